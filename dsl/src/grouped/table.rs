@@ -14,6 +14,8 @@ use crate::{
     topology::{BuilderRef, GraphId, GraphNode, InternalTopic, SinkTarget, SourceTopics, TopologyWriter, UpgradeFrom},
 };
 
+use super::operator_node::operator_node;
+
 const AGGREGATE: &str = "KTABLE-AGGREGATE-";
 const REDUCE: &str = "KTABLE-REDUCE-";
 
@@ -210,7 +212,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             subtract: step(-1),
             first: None,
         };
-        self.add(fold, materialized.into(), AGGREGATE, AGGREGATE, Some(&long))
+        self.add(fold, materialized.into(), AGGREGATE, Some(&long))
     }
     /// Combines the values of each group, starting from the first value.
     ///
@@ -313,8 +315,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             subtract,
             first: Some(|value| value),
         };
-        // Kafka Streams names the store of a reduction like that of an aggregation.
-        self.add(fold, materialized.into(), AGGREGATE, REDUCE, Some(&self.value))
+        self.add(fold, materialized.into(), REDUCE, Some(&self.value))
     }
     /// Aggregates per group. `adder` adds a row's new value, and `subtractor` removes its old one.
     ///
@@ -425,7 +426,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             }),
             first: None,
         };
-        self.add(fold, materialized.into(), AGGREGATE, AGGREGATE, None)
+        self.add(fold, materialized.into(), AGGREGATE, None)
     }
 
     #[track_caller]
@@ -433,12 +434,12 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         &self,
         fold: TableFold<K, V, A>,
         materialized: Materialized<K, A>,
-        store_prefix: &str,
         prefix: &str,
         inherited_value: Option<&SharedSerde<A>>,
     ) -> KTable<K, A> {
         let mut builder = self.builder.borrow_mut();
-        let store = materialized.store_name(&mut builder, store_prefix);
+        // Kafka Streams names the store of a reduction like that of an aggregation.
+        let store = materialized.store_name(&mut builder, AGGREGATE);
         let given = materialized.operator.name();
         let sink = builder.suffixed(given, "-sink", "KSTREAM-SINK-");
         let source = builder.suffixed(given, "-source", "KSTREAM-SOURCE-");
@@ -452,16 +453,10 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         drop(builder);
         let (parent, source) = self.repartition(&store, sink, source);
         let view = StoredView::new(&planned.plan);
-        let send_old = view.send_old.clone();
-        let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let factory = table_aggregate(fold.clone(), planned.plan.clone(), send_old.get());
-            writer.add_processor(name, parents, factory);
-            writer.add_store(planned.store.clone(), std::slice::from_ref(name));
-        };
-        let node = self
-            .builder
-            .borrow_mut()
-            .add(&[parent], GraphNode::new(name.clone(), write));
+        let (plan, send_old) = (planned.plan, view.send_old.clone());
+        let make = move || table_aggregate(fold.clone(), plan.clone(), send_old.get());
+        let node = operator_node(name.clone(), (planned.store, Box::new(make)));
+        let node = self.builder.borrow_mut().add(&[parent], node);
         let sources = Arc::new(BTreeSet::from([source]));
         view.into_table(&self.builder, (node, name), sources, materialized.name)
     }

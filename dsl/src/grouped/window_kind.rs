@@ -33,14 +33,6 @@ pub(crate) enum WindowKind<K, A> {
     Time(TimeWindowKind),
     Session(SessionWindows, Merge<K, A>),
 }
-impl<K, A> Clone for WindowKind<K, A> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Time(window_kind) => Self::Time(window_kind.clone()),
-            Self::Session(windows, merge) => Self::Session(*windows, merge.clone()),
-        }
-    }
-}
 
 impl TimeWindowKind {
     fn extent(&self) -> WindowExtent {
@@ -61,21 +53,6 @@ impl TimeWindowKind {
                 cached_on_close: false,
             },
         }
-    }
-    /// Whether a window ever ends.
-    fn closes(&self) -> bool {
-        match self {
-            Self::Aligned(windows) => windows.closes(),
-            Self::Sliding(_) => true,
-        }
-    }
-    /// Returns the first rule that the window definition violates.
-    fn problem(&self, strategy: EmitStrategy) -> Option<String> {
-        let Self::Aligned(windows) = self else { return None };
-        let never = strategy == EmitStrategy::OnWindowClose && !windows.closes();
-        windows
-            .problem()
-            .or_else(|| never.then(|| "a window that never closes cannot be emitted when it closes".to_owned()))
     }
 }
 
@@ -110,20 +87,19 @@ impl<K: 'static, A: 'static> WindowKind<K, A> {
     }
     /// Returns the first rule that the window definition violates.
     fn problem(&self, strategy: EmitStrategy) -> Option<String> {
-        let (own, closes) = match self {
-            Self::Time(window_kind) => (window_kind.problem(strategy), window_kind.closes()),
-            Self::Session(..) => (None, true),
-        };
-        let WindowExtent {
-            size_ms,
-            grace_ms,
-            min_retention_ms,
-            ..
-        } = self.extent();
-        own.or_else(|| {
-            (closes && min_retention_ms == i64::MAX).then(|| {
-                format!("windows of {size_ms} ms with a grace of {grace_ms} ms are longer than the timestamp range")
-            })
+        if let Self::Time(TimeWindowKind::Aligned(windows)) = self {
+            if let Some(problem) = windows.problem() {
+                return Some(problem);
+            }
+            if !windows.closes() {
+                let problem = "a window that never closes cannot be emitted when it closes";
+                return (strategy == EmitStrategy::OnWindowClose).then(|| problem.to_owned());
+            }
+        }
+        let extent = self.extent();
+        let WindowExtent { size_ms, grace_ms, .. } = extent;
+        (extent.min_retention_ms == i64::MAX).then(|| {
+            format!("windows of {size_ms} ms with a grace of {grace_ms} ms are longer than the timestamp range")
         })
     }
     /// How long after the end of its window a result may change.
@@ -152,7 +128,7 @@ impl<K: 'static, A: 'static> WindowKind<K, A> {
 /// A windowed table under construction.
 pub(super) struct WindowedTable<K, A> {
     pub(super) store: Arc<str>,
-    window_kind: WindowKind<K, A>,
+    window_kind: Rc<WindowKind<K, A>>,
     strategy: EmitStrategy,
     planned: PlannedStore<WindowPlan<K, A>>,
     queryable: Option<Arc<str>>,
@@ -179,7 +155,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         }
         Self {
             store,
-            window_kind,
+            window_kind: Rc::new(window_kind),
             strategy,
             planned,
             queryable: materialized.name.clone(),

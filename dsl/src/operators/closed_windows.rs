@@ -58,16 +58,30 @@ impl<W: WindowOperator> TimedOperator for W {
         self.closed().is_due()
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        self.closed().emit_due(cx, self.rows(), has_time)
+        let closed = self.closed();
+        closed.emit_until(cx, self.rows(), closed.last_closed(), cx.no_headers(), has_time)
     }
     fn next_due(&self) -> i64 {
-        self.closed().next_due()
+        let closed = self.closed();
+        match closed.emitted.next.get() {
+            next if closed.on_close && next <= closed.clock.newest() => next.saturating_add(closed.span_ms.max(1)),
+            _ => i64::MAX,
+        }
     }
+    /// Closes the windows up to `time`, so that they cannot change between this fetch and their emission.
     fn assume_no_input_before(&self, cx: &TaskContext, time: i64) -> ProcessResult {
-        self.closed().assume_no_input_before(cx, self.rows(), time)
+        let closed = self.closed();
+        closed.clock.advance(time);
+        if self.next_due() <= closed.clock.now() && closed.fetched.borrow().is_empty() {
+            let fetched = closed.fetch(cx, self.rows(), closed.last_closed())?;
+            closed.move_position_to_first(&fetched);
+            closed.fetched.replace(fetched);
+        }
+        Ok(())
     }
     fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        self.closed().emit_next(cx, self.rows(), has_time)
+        let closed = self.closed();
+        closed.emit_until(cx, self.rows(), closed.emitted.next.get(), cx.no_headers(), has_time)
     }
     fn emitted(&self) -> Option<&EmitPosition> {
         Some(&self.closed().emitted)
@@ -206,32 +220,6 @@ impl ClosedWindows {
         self.throttled_until
             .set(cx.wall_clock_ms().saturating_add(cx.emit_interval_ms()));
         self.emit_until(cx, rows, self.last_closed(), headers, &mut cx.inline_budget())
-    }
-
-    pub(crate) fn emit_due(&self, cx: &TaskContext, rows: &dyn ClosedRows, has_time: HasTime<'_>) -> ProcessResult {
-        self.emit_until(cx, rows, self.last_closed(), cx.no_headers(), has_time)
-    }
-
-    pub(crate) fn next_due(&self) -> i64 {
-        match self.emitted.next.get() {
-            next if self.on_close && next <= self.clock.newest() => next.saturating_add(self.span_ms.max(1)),
-            _ => i64::MAX,
-        }
-    }
-
-    /// Closes the windows up to `time`, so that they cannot change between this fetch and their emission.
-    pub(crate) fn assume_no_input_before(&self, cx: &TaskContext, rows: &dyn ClosedRows, time: i64) -> ProcessResult {
-        self.clock.advance(time);
-        if self.next_due() <= self.clock.now() && self.fetched.borrow().is_empty() {
-            let fetched = self.fetch(cx, rows, self.last_closed())?;
-            self.move_position_to_first(&fetched);
-            self.fetched.replace(fetched);
-        }
-        Ok(())
-    }
-
-    pub(crate) fn emit_next(&self, cx: &TaskContext, rows: &dyn ClosedRows, has_time: HasTime<'_>) -> ProcessResult {
-        self.emit_until(cx, rows, self.emitted.next.get(), cx.no_headers(), has_time)
     }
 
     /// Returns the rows up to `to` that have not been emitted.

@@ -6,10 +6,10 @@ use crate::{
     stream::{KStream, Named},
 };
 
-struct Filter<F, K, V> {
-    name: Arc<str>,
-    predicate: Arc<F>,
-    children: Children<K, V>,
+pub(super) struct Filter<F, K, V> {
+    pub(super) name: Arc<str>,
+    pub(super) predicate: Arc<F>,
+    pub(super) children: Children<K, V>,
 }
 
 impl<K, V, F> Receiver<K, V> for Filter<F, K, V>

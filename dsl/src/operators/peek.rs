@@ -1,32 +1,11 @@
 //! The `peek` operator.
 use std::sync::Arc;
 
+use super::filter::Filter;
 use crate::{
-    engine::{BoxError, Children, ProcessResult, Receiver, Record, TaskContext, Upcoming},
+    engine::BoxError,
     stream::{KStream, Named},
 };
-
-struct Peek<F, K, V> {
-    name: Arc<str>,
-    function: Arc<F>,
-    children: Children<K, V>,
-}
-
-impl<K, V, F> Receiver<K, V> for Peek<F, K, V>
-where
-    F: Fn(&K, &V) -> Result<(), BoxError>,
-{
-    fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        match cx.try_call(&self.name, || (self.function)(record.key, record.value)) {
-            Ok(()) => self.children.forward(cx, record),
-            Err(error) => cx.processing_failed(error, record.timestamp, record.headers),
-        }
-    }
-
-    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
-        self.children.expect(next)
-    }
-}
 
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Calls `function` with each record and passes the record on. After a failure it may see a record again.
@@ -154,11 +133,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> Result<(), E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V> {
-        let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
+        // A peek is a filter that keeps every record.
+        let predicate = Arc::new(move |k: &K, v: &V| function(k, v).map(|()| true).map_err(Into::<BoxError>::into));
         let name = self.next_name(&named.into(), "KSTREAM-PEEK-");
-        self.chain(name, self.same(), move |scope, children| Peek {
+        self.chain(name, self.same(), move |scope, children| Filter {
             name: scope.name().clone(),
-            function: function.clone(),
+            predicate: predicate.clone(),
             children,
         })
     }

@@ -187,14 +187,13 @@ impl<K: 'static, V: 'static> Printed<K, V> {
 struct Print<K, V> {
     name: Arc<str>,
     label: Arc<str>,
-    text: Text<K, V>,
-    target: Option<Target>,
+    printed: Arc<Printed<K, V>>,
     stdout: Stdout,
 }
 impl<K, V> Print<K, V> {
     fn print(&self, record: &Record<'_, K, V>) -> Result<(), BoxError> {
-        let line = format!("[{}]: {}\n", self.label, (self.text)(record.key, record.value));
-        match &self.target {
+        let line = format!("[{}]: {}\n", self.label, (self.printed.text)(record.key, record.value));
+        match &self.printed.target {
             None => self.stdout.lock().write_all(line.as_bytes())?,
             Some(target) => {
                 let mut target = target.lock().unwrap_or_else(PoisonError::into_inner);
@@ -251,20 +250,14 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     #[track_caller]
     pub fn print_with(&self, printed: Printed<K, V>) {
-        let Printed {
-            text,
-            label,
-            target,
-            name,
-        } = printed;
-        let label = label.unwrap_or_else(|| self.name.clone());
+        let printed = Arc::new(printed);
+        let label = printed.label.as_ref().unwrap_or(&self.name).clone();
         let nothing: Derived<(), ()> = Self::new_both();
-        let name = self.next_name(&name, "KSTREAM-PRINTER-");
+        let name = self.next_name(&printed.name, "KSTREAM-PRINTER-");
         self.chain(name, nothing, move |scope, _| Print {
             name: scope.name().clone(),
             label: label.clone(),
-            text: text.clone(),
-            target: target.clone(),
+            printed: printed.clone(),
             stdout: std::io::stdout(),
         });
     }

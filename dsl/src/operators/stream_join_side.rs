@@ -423,15 +423,9 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             };
             let result = cx.try_call(&self.node, || (plan.joiner)(key, sides.0, sides.1));
             let sent = result.and_then(|result| {
-                let unmatched = Record {
-                    key: &*key,
-                    value: &result,
-                    timestamp: place.time,
-                    headers,
-                    key_bytes: plan.reuse_key_bytes.applies(cx).then_some(place.key),
-                    is_copy: true,
-                };
-                self.children.forward(cx, unmatched)
+                let key_bytes = plan.reuse_key_bytes.applies(cx).then_some(place.key);
+                let record = Record::new(&*key, &result, place.time, headers);
+                self.children.forward(cx, Record { key_bytes, ..record })
             });
             sent.or_else(|error| cx.operator_failed(error, place.time, headers))
                 .or_else(|error| handle_downstream_error(cx, error, place.time, headers))?;

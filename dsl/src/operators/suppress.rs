@@ -371,14 +371,12 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             builder.source_aliases.insert(self.name.clone(), real);
         }
         Self {
-            builder: self.builder.clone(),
             node,
             name,
-            key_serde: self.key_serde.clone(),
-            value_serde: self.value_serde.clone(),
             sources: Arc::new(BTreeSet::from([self.name.clone()])),
             queryable: None,
             view: Rc::new(view),
+            ..self.clone()
         }
     }
 }

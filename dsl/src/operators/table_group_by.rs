@@ -101,15 +101,8 @@ impl<K, V, K2, V2> TableReceiver<K, V> for TableGroupBy<K, V, K2, V2> {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
             Ok(records) => records.iter().zip(keys.bytes()).try_for_each(|(record, key_bytes)| {
                 let Some((key, value)) = record else { return Ok(()) };
-                let record = Record {
-                    key,
-                    value,
-                    timestamp: change.timestamp,
-                    headers: change.headers,
-                    key_bytes,
-                    is_copy: true,
-                };
-                self.children.forward(cx, record)
+                let record = Record::new(key, value, change.timestamp, change.headers);
+                self.children.forward(cx, Record { key_bytes, ..record })
             }),
         };
         self.keys.replace(keys);

@@ -159,11 +159,7 @@ impl<K, V, VO, VR> ValueGetter<K, VR> for JoinGetter<K, V, VO, VR> {
         if !self.side.has_result(left.is_some(), right.is_some()) {
             return Ok(None);
         }
-        let timestamp = [&left.as_ref().map(|l| l.1), &right.as_ref().map(|r| r.1)]
-            .into_iter()
-            .flatten()
-            .max()
-            .copied();
+        let timestamp = left.as_ref().map(|row| row.1).max(right.as_ref().map(|row| row.1));
         let joined = cx.try_call(&self.node, || {
             (self.joiner)(left.as_ref().map(|(v, _)| v), right.as_ref().map(|(v, _)| v))
         })?;

@@ -22,7 +22,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     #[track_caller]
     pub fn to(&self, produced: impl Into<Produced<K, V>>) {
-        self.add_sink(produced.into(), None, "");
+        self.add_sink(produced.into(), None);
     }
     /// Writes each record to the topic that `topic` returns. These topics are not created automatically.
     ///
@@ -58,7 +58,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     #[track_caller]
     pub fn to_dynamic_with(&self, topic: impl Fn(&K, &V) -> String + Send + Sync + 'static, produced: Produced<K, V>) {
-        self.add_dynamic_sink(topic_of_pair(topic), produced);
+        self.add_sink(produced, Some(topic_of_pair(topic)));
     }
     /// Like [`to_dynamic_with`](Self::to_dynamic_with), with a fallible function that receives the whole record and its
     /// origin. Errors and empty topic names (null in Kafka Streams) go to the processing handler. If it continues, the
@@ -89,31 +89,21 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         produced: Produced<K, V>,
     ) {
         let topic: TopicFn<K, V> = Arc::new(move |record: &Outgoing<'_, K, V>| topic(record).map_err(Into::into));
-        self.add_dynamic_sink(topic, produced);
+        self.add_sink(produced, Some(topic));
     }
 
     #[track_caller]
-    fn add_dynamic_sink(&self, topic: TopicFn<K, V>, produced: Produced<K, V>) {
-        let description = if produced.topic.is_empty() {
-            "topic-fn".to_owned()
-        } else {
-            produced.topic.to_string()
-        };
-        self.add_sink(produced, Some(topic), &description);
-    }
-
-    #[track_caller]
-    fn add_sink(&self, produced: Produced<K, V>, topic_fn: Option<TopicFn<K, V>>, description: &str) {
+    fn add_sink(&self, produced: Produced<K, V>, topic_fn: Option<TopicFn<K, V>>) {
         let name = self.next_name(&produced.name, "KSTREAM-SINK-");
         let mut builder = self.builder.borrow_mut();
         let reuse_key_bytes = produced.key.is_none() && self.key_serde.is_some();
         let key = builder.resolve_serde(&name, produced.key.as_ref(), self.key_serde.as_ref());
         let value = builder.resolve_serde(&name, produced.value.as_ref(), self.value_serde.as_ref());
         builder.opt_in(&name, produced.takes_history);
-        let target = if topic_fn.is_some() {
-            SinkTarget::Dynamic(description.into())
-        } else {
-            SinkTarget::Topic(produced.topic.clone())
+        let target = match (&topic_fn, &*produced.topic) {
+            (None, _) => SinkTarget::Topic(produced.topic.clone()),
+            (Some(_), "") => SinkTarget::Dynamic("topic-fn".into()),
+            (Some(_), description) => SinkTarget::Dynamic(description.into()),
         };
         let options = SinkOptions {
             key,

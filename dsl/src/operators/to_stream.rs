@@ -11,24 +11,17 @@ use crate::{
 
 struct ToStream<K, V> {
     children: Children<K, Option<V>>,
-    /// Clones a value, because a stream record needs an owned `Option<V>`.
-    clone_value: Arc<dyn Fn(&V) -> V + Send + Sync>,
 }
-impl<K, V: 'static> TableReceiver<K, V> for ToStream<K, V> {
+impl<K, V: Clone + 'static> TableReceiver<K, V> for ToStream<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        let value = change.new.map(|value| (self.clone_value)(value));
+        // A stream record refers to an `Option<V>`, which has to own its value.
+        let value = change.new.cloned();
         let _json_guard = cx.encoded.transfer_to_clone(change.new, &value);
-        self.children.forward(
-            cx,
-            Record {
-                key: change.key,
-                value: &value,
-                timestamp: change.timestamp,
-                headers: change.headers,
-                key_bytes: change.key_bytes,
-                is_copy: true,
-            },
-        )
+        let record = Record {
+            key_bytes: change.key_bytes,
+            ..Record::new(change.key, &value, change.timestamp, change.headers)
+        };
+        self.children.forward(cx, record)
     }
 }
 
@@ -72,11 +65,8 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
     pub fn to_stream_with(&self, named: impl Into<Named>) -> KStream<K, Option<V>> {
         let name = self.next_name(&named.into(), "KTABLE-TOSTREAM-");
         let factory = factory(|scope| {
-            let clone_value: Arc<dyn Fn(&V) -> V + Send + Sync> = Arc::new(V::clone);
-            let mut port = table_port(ToStream::<K, V> {
-                children: scope.children()?,
-                clone_value,
-            });
+            let children = scope.children()?;
+            let mut port = table_port(ToStream::<K, V> { children });
             port.only_writes = scope.children_only_write();
             Ok(port)
         });

@@ -1,13 +1,12 @@
 //! The DSL handle of a global table.
-use std::{fmt, rc::Rc, sync::Arc};
+use std::{fmt, sync::Arc};
 
 use crate::{
-    engine::{ProcessError, TaskContext},
     serde::SharedSerde,
     store::{Queryable, ValueAndTimestamp},
 };
 
-use super::getter::{GetterFactory, RowOf, ValueGetter};
+use super::getter::{GetterFactory, RowOf, derived};
 
 /// A table that is fully replicated on every instance, for joins by any key. Kafka Streams: `GlobalKTable`. Cheap to
 /// clone, and does not borrow the builder.
@@ -102,35 +101,13 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
         GlobalKTable {
             store: self.store.clone(),
             key_serde: self.key_serde.clone(),
-            getter: Arc::new(move |scope| Ok(Rc::new(WithTimestamps(rows(scope)?)))),
+            getter: Arc::new(move |scope| Ok(derived(rows(scope)?, |_, _, row| Ok(timed(row))))),
             is_versioned: self.is_versioned,
             queryable: self.queryable.clone(),
         }
     }
 }
 
-struct WithTimestamps<K, V>(Rc<dyn ValueGetter<K, V>>);
-
 fn timed<V>(row: RowOf<V>) -> RowOf<ValueAndTimestamp<V>> {
     row.map(|(value, timestamp)| (ValueAndTimestamp { value, timestamp }, timestamp))
-}
-
-impl<K, V> ValueGetter<K, ValueAndTimestamp<V>> for WithTimestamps<K, V> {
-    fn get(
-        &self,
-        cx: &TaskContext,
-        key: &K,
-        key_bytes: Option<&[u8]>,
-    ) -> Result<RowOf<ValueAndTimestamp<V>>, Box<ProcessError>> {
-        self.0.get(cx, key, key_bytes).map(timed)
-    }
-    fn get_as_of(
-        &self,
-        cx: &TaskContext,
-        key: &K,
-        key_bytes: Option<&[u8]>,
-        timestamp: i64,
-    ) -> Result<RowOf<ValueAndTimestamp<V>>, Box<ProcessError>> {
-        self.0.get_as_of(cx, key, key_bytes, timestamp).map(timed)
-    }
 }
