@@ -1,13 +1,12 @@
 //! Verifies with a counting allocator that a chain of stateless operators allocates nothing per record.
-use std::{cell::Cell, error::Error, rc::Rc, sync::Arc};
+mod support;
+
+use std::{cell::Cell, error::Error, rc::Rc};
 
 use millstream_dsl::{
-    engine::{
-        Collector, CollectorError, OutgoingRecord, RawHeaders, RawRecord, SinkTopic, SourceIndex, TaskEnvironment,
-    },
+    engine::{Collector, CollectorError, OutgoingRecord, RawHeaders, RawRecord, SinkTopic, SourceIndex},
     prelude::*,
 };
-use millstream_state::{NoChangelog, StateEngine, TaskState};
 
 #[derive(Default)]
 struct Counter(Cell<u64>);
@@ -23,19 +22,7 @@ impl Collector for Counter {
 
 fn allocations_per_thousand(topology: &Topology) -> Result<(u64, u64), Box<dyn Error>> {
     let collector = Rc::new(Counter::default());
-    let database = StateEngine::in_memory().open_task("0_0", &[])?;
-    let graph = topology.build_task(
-        0,
-        TaskEnvironment {
-            application_id: "app".into(),
-            task_id: "0_0".into(),
-            partition: 0,
-            collector: collector.clone(),
-            state: TaskState::new(database, Rc::new(NoChangelog), 0),
-            handlers: Arc::new(Handlers::default()),
-            wall_clock_ms: 0,
-        },
-    )?;
+    let graph = support::first_task(topology, collector.clone(), Handlers::default());
     let one = |number: i64| {
         let (key, value) = (number.to_be_bytes(), number.to_be_bytes());
         let record = RawRecord {

@@ -2,7 +2,7 @@
 //! Kafka Streams.
 use millstream_dsl::topology::{Violation, ViolationKind};
 
-use super::*;
+use super::{support::FnProcessor, *};
 
 type Make = fn(&StreamsBuilder, &KStream<String, String>);
 
@@ -204,22 +204,15 @@ fn duplicate_and_invalid_names_are_rejected() {
     ]);
 }
 
-struct Nothing;
-impl Processor<String, String, String, String> for Nothing {
-    fn process(
-        &mut self,
-        _: &ProcessorContext<'_, String, String>,
-        _: Record<'_, String, String>,
-    ) -> Result<(), BoxError> {
-        Ok(())
-    }
+fn nothing(_: &ProcessorContext<'_, String, String>, _: Record<'_, String, String>) -> Result<(), BoxError> {
+    Ok(())
 }
 
 #[test]
 fn undefined_stores_are_rejected() {
     check_all(&[("a store of a processor", Shape, "it", "unknown", |_, s| {
-        s.process_with(|| Nothing, Processing::new().named("it").store("unknown"))
-            .to("out");
+        let processing = Processing::new().named("it").store("unknown");
+        s.process_with(|| FnProcessor(nothing), processing).to("out");
     })]);
 }
 
@@ -256,7 +249,7 @@ fn unsupported_store_options_are_rejected() {
 #[test]
 fn nodes_without_a_source_are_rejected() {
     let mut low = millstream_dsl::topology::TopologyBuilder::new();
-    low.add_processor("lonely", || Nothing, &["nobody"]);
+    low.add_processor("lonely", || FnProcessor(nothing), &["nobody"]);
     let error = low.build().err().map(|e| e.to_string()).unwrap_or_default();
     assert!(error.contains("lonely") && error.contains("nobody"), "{error}");
 }

@@ -4,9 +4,14 @@
     clippy::unwrap_used,
     reason = "each program uses a part of it, and a test fails by panicking"
 )]
-use std::{error::Error, sync::Arc};
+use std::{error::Error, rc::Rc, sync::Arc};
 
-use millstream_dsl::{prelude::*, testing::Runner};
+use millstream_dsl::{
+    engine::{Collector, TaskEnvironment, TaskGraph},
+    prelude::*,
+    testing::Runner,
+};
+use millstream_state::{NoChangelog, StateEngine, TaskState};
 
 pub(crate) type TestResult = Result<(), Box<dyn Error>>;
 
@@ -23,6 +28,32 @@ pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
 /// The stream of the topic `in`.
 pub(crate) fn input<V: DefaultSerde>(builder: &StreamsBuilder) -> KStream<String, V> {
     builder.stream("in")
+}
+
+type Process<K, V> = fn(&ProcessorContext<'_, K, V>, Record<'_, K, V>) -> Result<(), BoxError>;
+
+/// A processor that calls a function for each record.
+pub(crate) struct FnProcessor<K, V>(pub(crate) Process<K, V>);
+
+impl<K, V> Processor<K, V, K, V> for FnProcessor<K, V> {
+    fn process(&mut self, ctx: &ProcessorContext<'_, K, V>, record: Record<'_, K, V>) -> Result<(), BoxError> {
+        (self.0)(ctx, record)
+    }
+}
+
+/// Builds the first task of a topology that has no stores. The task sends its output to `collector`.
+pub(crate) fn first_task(topology: &Topology, collector: Rc<dyn Collector>, handlers: Handlers) -> TaskGraph {
+    let database = StateEngine::in_memory().open_task("0_0", &[]).unwrap();
+    let environment = TaskEnvironment {
+        application_id: "app".into(),
+        task_id: "0_0".into(),
+        partition: 0,
+        collector,
+        state: TaskState::new(database, Rc::new(NoChangelog), 0),
+        handlers: Arc::new(handlers),
+        wall_clock_ms: 0,
+    };
+    topology.build_task(0, environment).unwrap()
 }
 
 /// Handlers that skip a record whose processing fails.

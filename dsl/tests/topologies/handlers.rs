@@ -4,15 +4,14 @@ use std::{cell::Cell, rc::Rc, sync::Arc};
 use millstream_dsl::{
     engine::{
         Collector, CollectorError, OutgoingRecord, ProcessErrorKind, ProcessingHandler, RawHeaders, RawRecord,
-        Response, SinkTopic, SourceIndex, TaskEnvironment,
+        Response, SinkTopic, SourceIndex,
     },
     prelude::*,
     serde::SerdeError,
     testing::Runner,
 };
-use millstream_state::{NoChangelog, StateEngine, TaskState};
 
-use crate::support::{TestResult, continuing, input, text, with_dead_letters};
+use crate::support::{TestResult, continuing, first_task, input, text, with_dead_letters};
 
 fn fail_if_bad(v: &String) -> Result<String, String> {
     if v == "bad" {
@@ -261,19 +260,8 @@ fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
     let builder = StreamsBuilder::new();
     let words = builder.stream::<String, String>("in").filter(|_, _| true);
     words.to(Produced::topic("out").value_serde(FailingSerde));
-    let database = StateEngine::in_memory().open_task("0_0", &[])?;
-    let graph = builder.build()?.build_task(
-        0,
-        TaskEnvironment {
-            application_id: "app".into(),
-            task_id: "0_0".into(),
-            partition: 0,
-            collector: Rc::new(FailsFirstSend::default()),
-            state: TaskState::new(database, Rc::new(NoChangelog), 0),
-            handlers: Arc::new(with_dead_letters("dlq")),
-            wall_clock_ms: 0,
-        },
-    )?;
+    let collector = Rc::new(FailsFirstSend::default());
+    let graph = first_task(&builder.build()?, collector, with_dead_letters("dlq"));
     let record = RawRecord {
         topic: None,
         key: Some(b"k"),

@@ -7,19 +7,12 @@ use millstream_dsl::{
     testing::Runner,
 };
 
-use crate::support::TestResult;
+use crate::support::{FnProcessor, TestResult};
 
 /// Adds a header to its input record, in place.
-struct Mark;
-impl Processor<String, i64, String, i64> for Mark {
-    fn process(
-        &mut self,
-        ctx: &ProcessorContext<'_, String, i64>,
-        record: Record<'_, String, i64>,
-    ) -> Result<(), BoxError> {
-        record.headers.add("mark", Some(b"x"));
-        Ok(ctx.forward(record)?)
-    }
+fn mark(ctx: &ProcessorContext<'_, String, i64>, record: Record<'_, String, i64>) -> Result<(), BoxError> {
+    record.headers.add("mark", Some(b"x"));
+    Ok(ctx.forward(record)?)
 }
 
 /// Returns the header count of each record in a topic.
@@ -37,7 +30,7 @@ fn a_sibling_that_gets_the_same_record_later_sees_the_header() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     numbers.to("before");
-    numbers.process(|| Mark).to("marked");
+    numbers.process(|| FnProcessor(mark)).to("marked");
     numbers.to("after");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe("in", "k".to_owned(), 1i64)?;
@@ -53,7 +46,7 @@ fn derived_record_has_its_own_shared_headers() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     let doubled = numbers.map_values(|n| n * 2);
-    doubled.process(|| Mark).to("marked");
+    doubled.process(|| FnProcessor(mark)).to("marked");
     doubled.to("doubled");
     numbers.to("numbers");
     let runner = Runner::new(&builder.build()?)?;
@@ -69,7 +62,7 @@ fn derived_record_has_its_own_shared_headers() -> TestResult {
 fn each_of_several_results_of_one_record_has_headers_of_its_own() -> TestResult {
     let builder = StreamsBuilder::new();
     let twice = builder.stream::<String, i64>("in").flat_map_values(|n| vec![*n, *n]);
-    twice.process(|| Mark).to("marked");
+    twice.process(|| FnProcessor(mark)).to("marked");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe("in", "k".to_owned(), 1i64)?;
     assert_eq!(marks(&runner, "marked"), [1, 1]);

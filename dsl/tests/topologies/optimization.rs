@@ -8,7 +8,7 @@ use millstream_dsl::{
 };
 use millstream_state::StoreBackend;
 
-use crate::support::{TestResult, text, values};
+use crate::support::{FnProcessor, TestResult, text, values};
 
 fn optimized() -> StreamsBuilder {
     StreamsBuilder::with_config(TopologyConfig {
@@ -60,23 +60,17 @@ fn aggregations_after_a_shared_topic_keep_their_key_serdes() -> TestResult {
     Ok(())
 }
 
+fn set_key(ctx: &ProcessorContext<'_, String, String>, record: Record<'_, String, String>) -> Result<(), BoxError> {
+    Ok(ctx.forward(record.with_key(record.value))?)
+}
+
 #[test]
 fn a_processor_is_a_barrier_for_shared_topics() -> TestResult {
-    struct SetKey;
-    impl Processor<String, String, String, String> for SetKey {
-        fn process(
-            &mut self,
-            ctx: &ProcessorContext<'_, String, String>,
-            record: Record<'_, String, String>,
-        ) -> Result<(), BoxError> {
-            ctx.forward(record.with_key(record.value))?;
-            Ok(())
-        }
-    }
     let builder = optimized();
     let rekeyed = builder.stream::<String, String>("in").select_key(|_, _| text("x"));
     let _ = rekeyed.group_by_key().count();
-    rekeyed.process(|| SetKey).group_by_key().count().to_stream().to("out");
+    let processed = rekeyed.process(|| FnProcessor(set_key));
+    processed.group_by_key().count().to_stream().to("out");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe("in", text("k"), text("a"))?;
     runner.pipe("in", text("k"), text("b"))?;

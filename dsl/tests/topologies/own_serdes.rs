@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
 
-use crate::support::TestResult;
+use crate::support::{FnProcessor, TestResult};
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 struct CustomerId(u32);
@@ -74,25 +74,21 @@ fn order_sum(sum: &Order, order: &Order) -> Order {
 
 #[test]
 fn windows_stores_and_nullable_values_use_the_default_serde() -> TestResult {
-    struct Last;
-    impl Processor<CustomerId, Option<Order>, CustomerId, Option<Order>> for Last {
-        fn process(
-            &mut self,
-            ctx: &ProcessorContext<'_, CustomerId, Option<Order>>,
-            record: Record<'_, CustomerId, Option<Order>>,
-        ) -> Result<(), BoxError> {
-            let store = ctx.store::<KeyValueStore<CustomerId, Order>>("last")?;
-            let before = store.get(record.key)?;
-            if let Some(order) = record.value {
-                store.put(record.key, order)?;
-            }
-            Ok(ctx.forward(record.with_value(&before))?)
+    fn previous_order(
+        ctx: &ProcessorContext<'_, CustomerId, Option<Order>>,
+        record: Record<'_, CustomerId, Option<Order>>,
+    ) -> Result<(), BoxError> {
+        let store = ctx.store::<KeyValueStore<CustomerId, Order>>("last")?;
+        let before = store.get(record.key)?;
+        if let Some(order) = record.value {
+            store.put(record.key, order)?;
         }
+        Ok(ctx.forward(record.with_value(&before))?)
     }
     let builder = StreamsBuilder::new();
     let orders = builder.stream::<CustomerId, Option<Order>>("orders");
     let last = Processing::new().with_store(Store::<CustomerId, Order>::key_value("last"));
-    orders.process_with(|| Last, last).to("before");
+    orders.process_with(|| FnProcessor(previous_order), last).to("before");
     orders
         .group_by_key()
         .windowed_by(TimeWindows::of(seconds(10)))

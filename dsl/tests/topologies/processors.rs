@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use millstream_dsl::{engine::ProcessErrorKind, prelude::*, store::Handle, testing::Runner};
 
-use crate::support::{TestResult, input, text, values};
+use crate::support::{FnProcessor, TestResult, input, text, values};
 
 #[derive(Default)]
 struct Count(Option<KeyValueStore<String, i64>>);
@@ -217,22 +217,14 @@ fn wall_clock_punctuations_begin_one_interval_later_and_can_be_cancelled() -> Te
     Ok(())
 }
 
-struct Route;
-impl Processor<String, String, String, String> for Route {
-    fn process(
-        &mut self,
-        ctx: &ProcessorContext<'_, String, String>,
-        record: Record<'_, String, String>,
-    ) -> Result<(), BoxError> {
-        ctx.forward_to(record.value, record)?;
-        Ok(())
-    }
+fn route(ctx: &ProcessorContext<'_, String, String>, record: Record<'_, String, String>) -> Result<(), BoxError> {
+    Ok(ctx.forward_to(record.value, record)?)
 }
 
 #[test]
 fn records_go_to_the_named_child_and_an_unknown_one_is_an_error() -> TestResult {
     let builder = StreamsBuilder::new();
-    let routed = builder.stream::<String, String>("in").process(|| Route);
+    let routed = input::<String>(&builder).process(|| FnProcessor(route));
     routed.to(Produced::topic("left-topic").named("left"));
     routed.to(Produced::topic("right-topic").named("right"));
     let runner = Runner::new(&builder.build()?)?;
@@ -244,22 +236,14 @@ fn records_go_to_the_named_child_and_an_unknown_one_is_an_error() -> TestResult 
     Ok(())
 }
 
-struct Shift;
-impl Processor<String, String, String, String> for Shift {
-    fn process(
-        &mut self,
-        ctx: &ProcessorContext<'_, String, String>,
-        record: Record<'_, String, String>,
-    ) -> Result<(), BoxError> {
-        ctx.forward(record.with_timestamp(record.timestamp - 2))?;
-        Ok(())
-    }
+fn shift(ctx: &ProcessorContext<'_, String, String>, record: Record<'_, String, String>) -> Result<(), BoxError> {
+    Ok(ctx.forward(record.with_timestamp(record.timestamp - 2))?)
 }
 
 #[test]
 fn a_negative_timestamp_cannot_be_forwarded() -> TestResult {
     let builder = StreamsBuilder::new();
-    builder.stream::<String, String>("in").process(|| Shift).to("out");
+    input::<String>(&builder).process(|| FnProcessor(shift)).to("out");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe_at("in", text("a"), text("x"), 5)?;
     assert_eq!(runner.written()[0].timestamp, 3);

@@ -4,19 +4,17 @@ use std::collections::BTreeMap;
 
 use millstream_dsl::prelude::*;
 
-use crate::{support::row_count, timers::output};
+use crate::{
+    support::{FnProcessor, input, row_count, topology},
+    timers::output,
+};
 
 fn rows(ttl_ms: u64) -> Materialized<String, i64> {
     Materialized::named("rows").ttl(std::time::Duration::from_millis(ttl_ms))
 }
 
 fn run(define: impl FnOnce(&StreamsBuilder), records: &[(&str, &str, i64, i64)]) -> TopologyTestDriver {
-    let builder = StreamsBuilder::new();
-    define(&builder);
-    let driver = TopologyTestDriver::builder(&builder.build().unwrap())
-        .application_id("app")
-        .build()
-        .unwrap();
+    let driver = TopologyTestDriver::new(&topology(define)).unwrap();
     for (topic, key, value, time) in records {
         driver.pipe_at(topic, (*key).to_owned(), *value, *time).unwrap();
     }
@@ -103,27 +101,18 @@ fn every_kind_of_table_retracts_an_expired_row_once() {
 }
 
 /// Forwards the stored value, then stores any value but zero.
-struct Swap;
-
-impl Processor<String, i64, String, i64> for Swap {
-    fn process(
-        &mut self,
-        ctx: &ProcessorContext<'_, String, i64>,
-        record: Record<'_, String, i64>,
-    ) -> Result<(), BoxError> {
-        let store: KeyValueStore<String, i64> = ctx.store("rows")?;
-        ctx.forward(record.with_value(&store.get(record.key)?.unwrap_or(0)))?;
-        if *record.value != 0 {
-            store.put(record.key, record.value)?;
-        }
-        Ok(())
+fn swap_value(ctx: &ProcessorContext<'_, String, i64>, record: Record<'_, String, i64>) -> Result<(), BoxError> {
+    let store: KeyValueStore<String, i64> = ctx.store("rows")?;
+    ctx.forward(record.with_value(&store.get(record.key)?.unwrap_or(0)))?;
+    if *record.value != 0 {
+        store.put(record.key, record.value)?;
     }
+    Ok(())
 }
 
 fn swap(builder: &StreamsBuilder, store: Store<String, i64>) {
-    builder
-        .stream::<String, i64>("in")
-        .process_with(|| Swap, Processing::new().with_store(store))
+    input::<i64>(builder)
+        .process_with(|| FnProcessor(swap_value), Processing::new().with_store(store))
         .to("out");
 }
 
