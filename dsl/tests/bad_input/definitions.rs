@@ -1,6 +1,9 @@
 //! `build` rejects an invalid topology. The error names the operator, store or topic, and has the same category as in
 //! Kafka Streams.
-use millstream_dsl::topology::{Violation, ViolationKind};
+use millstream_dsl::{
+    topology::{Violation, ViolationKind},
+    window::Windows,
+};
 
 use super::{support::FnProcessor, *};
 
@@ -27,8 +30,14 @@ use ViolationKind::{Argument, State, Topology as Shape};
 
 const FOREVER: std::time::Duration = std::time::Duration::MAX;
 
-fn count(s: &KStream<String, String>, windows: TimeWindows) {
+fn count(s: &KStream<String, String>, windows: impl Windows) {
     let _ = s.group_by_key().windowed_by(windows).count_with("store");
+}
+
+fn join(builder: &StreamsBuilder, s: &KStream<String, String>, windows: JoinWindows) {
+    let both = |_: &String, a: &String, b: &String| Ok::<_, BoxError>(a.clone() + b);
+    s.try_join_stream_with(&builder.stream("other"), both, windows, StreamJoined::named("it"))
+        .to("out");
 }
 
 /// The store of a count, with a retention.
@@ -86,40 +95,20 @@ fn windows_that_overflow_or_start_before_the_epoch_are_rejected() {
                 .count_with("store");
         }),
         ("a join", Argument, "it-merge", "longer than", |b, s| {
-            let both = |_: &String, a: &String, b: &String| Ok::<_, BoxError>(a.clone() + b);
-            s.try_join_stream_with(
-                &b.stream("other"),
-                both,
-                JoinWindows::of(FOREVER),
-                StreamJoined::named("it"),
-            )
-            .to("out");
+            join(b, s, JoinWindows::of(FOREVER));
         }),
         (
             "an inverted join",
             Argument,
             "it-merge",
             "must not end before it starts",
-            |b, s| {
-                let both = |_: &String, a: &String, b: &String| Ok::<_, BoxError>(a.clone() + b);
-                let windows = JoinWindows::of(millis(5)).ends_before(millis(6));
-                s.try_join_stream_with(&b.stream("other"), both, windows, StreamJoined::named("it"))
-                    .to("out");
-            },
+            |b, s| join(b, s, JoinWindows::of(millis(5)).ends_before(millis(6))),
         ),
         ("before the epoch", Argument, "store", "before the epoch", |_, s| {
-            let _ = s
-                .group_by_key()
-                .windowed_by(UnlimitedWindows::of().start_on(-1))
-                .count_with("store");
+            count(s, UnlimitedWindows::of().start_on(-1));
         }),
     ]);
-    assert_eq!(
-        violations(|_, s| {
-            let _ = s.group_by_key().windowed_by(UnlimitedWindows::of()).count_with("store");
-        }),
-        []
-    );
+    assert_eq!(violations(|_, s| count(s, UnlimitedWindows::of())), []);
 }
 
 #[test]

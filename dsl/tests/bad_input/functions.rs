@@ -368,12 +368,10 @@ fn failure_in_a_timestamp_extractor_stops_the_task() -> TestResult {
 fn grouped(stream: &Stream) -> KGroupedStream<String, String> {
     stream.group_by_key()
 }
-fn reduced<'a>(way: FailureMode) -> impl Fn(String, &String) -> Result<Option<String>, String> + Send + Sync + 'a {
+fn reduced(way: FailureMode) -> impl Fn(String, &String) -> Result<Option<String>, String> {
     move |all, v| check(way, v).map(|()| Some(all + v))
 }
-fn merged<'a>(
-    way: FailureMode,
-) -> impl Fn(&String, String, String) -> Result<Option<String>, String> + Send + Sync + 'a {
+fn merged(way: FailureMode) -> impl Fn(&String, String, String) -> Result<Option<String>, String> {
     move |_, one, two| check(way, &(one.clone() + &two)).map(|()| Some(one + &two))
 }
 fn named<V: 'static>() -> Materialized<String, V> {
@@ -510,17 +508,13 @@ fn failure_in_a_cogroup_names_it() -> TestResult {
     ])
 }
 
-fn joined<'a>(way: FailureMode) -> impl Fn(&String, &String, &String) -> Result<String, String> + Send + Sync + 'a {
+fn joined(way: FailureMode) -> impl Fn(&String, &String, &String) -> Result<String, String> {
     move |_, one, two| check(way, one).and(check(way, two)).map(|()| one.clone() + two)
 }
-fn left_joined<'a>(
-    way: FailureMode,
-) -> impl Fn(&String, &String, Option<&String>) -> Result<String, String> + Send + Sync + 'a {
+fn left_joined(way: FailureMode) -> impl Fn(&String, &String, Option<&String>) -> Result<String, String> {
     move |_, one, two| check(way, one).map(|()| one.clone() + two.map_or("", String::as_str))
 }
-fn outer_joined<'a>(
-    way: FailureMode,
-) -> impl Fn(&String, Option<&String>, Option<&String>) -> Result<String, String> + Send + Sync + 'a {
+fn outer_joined(way: FailureMode) -> impl Fn(&String, Option<&String>, Option<&String>) -> Result<String, String> {
     move |_, one, two| {
         let all = [one, two].map(|v| v.map_or("", String::as_str)).concat();
         check(way, &all).map(|()| all)

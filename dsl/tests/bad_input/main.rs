@@ -48,9 +48,7 @@ fn check_or_panic(value: &str) {
 }
 
 /// An aggregator that fails for bad values.
-fn folded<'a>(
-    way: FailureMode,
-) -> impl Fn(&String, &String, String) -> Result<Option<String>, String> + Send + Sync + 'a {
+fn folded(way: FailureMode) -> impl Fn(&String, &String, String) -> Result<Option<String>, String> {
     move |_, v, all| check(way, v).map(|()| Some(all + v))
 }
 

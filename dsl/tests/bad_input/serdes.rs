@@ -66,11 +66,7 @@ fn check_value(what: &str, node: &str, value: &str, make: Make) -> TestResult {
     Ok(())
 }
 
-fn named<V>() -> Materialized<String, V>
-where
-    FailingSerde: Serde<V>,
-    V: 'static,
-{
+fn named() -> Materialized<String, String> {
     Materialized::named("store")
         .operator("it")
         .with(StringSerde, FailingSerde)

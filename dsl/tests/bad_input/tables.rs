@@ -91,17 +91,13 @@ fn failure_in_a_table_aggregation_names_it() -> TestResult {
     ])
 }
 
-fn joined<'a>(way: FailureMode) -> impl Fn(&String, &String) -> Result<Option<String>, String> + Send + Sync + 'a {
+fn joined(way: FailureMode) -> impl Fn(&String, &String) -> Result<Option<String>, String> {
     move |one, two| check(way, one).and(check(way, two)).map(|()| Some(one.clone() + two))
 }
-fn left_joined<'a>(
-    way: FailureMode,
-) -> impl Fn(&String, Option<&String>) -> Result<Option<String>, String> + Send + Sync + 'a {
+fn left_joined(way: FailureMode) -> impl Fn(&String, Option<&String>) -> Result<Option<String>, String> {
     move |one, _| check(way, one).map(|()| Some(one.clone()))
 }
-fn outer_joined<'a>(
-    way: FailureMode,
-) -> impl Fn(Option<&String>, Option<&String>) -> Result<Option<String>, String> + Send + Sync + 'a {
+fn outer_joined(way: FailureMode) -> impl Fn(Option<&String>, Option<&String>) -> Result<Option<String>, String> {
     move |one, two| {
         let all = [one, two].map(|v| v.map_or("", String::as_str)).concat();
         check(way, &all).map(|()| Some(all))

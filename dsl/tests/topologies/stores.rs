@@ -9,16 +9,12 @@ fn all<T>(rows: impl Iterator<Item = Result<T, StoreFailure>>) -> Result<Vec<T>,
     rows.collect()
 }
 
+type Lookups = fn(&FixedKeyContext<'_, '_, String, String>) -> Result<Vec<String>, BoxError>;
+
 /// Runs `look` once on a processor's store, and returns its result as text.
-fn run_lookups<F>(store: Store<String, i64>, look: F) -> Result<Vec<String>, Box<dyn Error>>
-where
-    F: Fn(&FixedKeyContext<'_, '_, String, String>) -> Result<Vec<String>, BoxError> + Send + Sync + Copy + 'static,
-{
-    struct Look<F>(F);
-    impl<F> FixedKeyProcessor<String, String, String> for Look<F>
-    where
-        F: Fn(&FixedKeyContext<'_, '_, String, String>) -> Result<Vec<String>, BoxError>,
-    {
+fn run_lookups(store: Store<String, i64>, look: Lookups) -> Result<Vec<String>, Box<dyn Error>> {
+    struct Look(Lookups);
+    impl FixedKeyProcessor<String, String, String> for Look {
         fn process(
             &mut self,
             ctx: &FixedKeyContext<'_, '_, String, String>,

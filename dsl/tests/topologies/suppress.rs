@@ -2,21 +2,18 @@
 
 use millstream_dsl::{engine::ProcessErrorKind, prelude::*, serde::TimeWindowedSerde, testing::Runner};
 
-use crate::support::{TestResult, continuing, text, values};
+use crate::support::{TestResult, continuing, text, topology, values};
 
-fn limited(builder: &StreamsBuilder, buffer: BufferConfig<impl Sized>) {
-    let table = builder.table::<String, i64>("in");
-    table
-        .suppress(Suppressed::until_time_limit(millis(100), buffer).named("held"))
-        .to_stream()
-        .to("out");
+fn limited(buffer: BufferConfig<impl Sized>) -> Topology {
+    topology(|builder| {
+        let limit = Suppressed::until_time_limit(millis(100), buffer).named("held");
+        builder.table::<String, i64>("in").suppress(limit).to_stream().to("out");
+    })
 }
 
 #[test]
 fn a_full_strict_buffer_is_an_error_of_its_operator_without_payload() -> TestResult {
-    let builder = StreamsBuilder::new();
-    limited(&builder, BufferConfig::max_records(1).shut_down_when_full());
-    let runner = Runner::new(&builder.build()?)?;
+    let runner = Runner::new(&limited(BufferConfig::max_records(1).shut_down_when_full()))?;
     runner.pipe_at("in", text("a"), Some(1i64), 1)?;
     let Err(error) = runner.pipe_at("in", text("secret"), Some(2i64), 2) else {
         return Err("the second key does not fit".into());
@@ -28,9 +25,8 @@ fn a_full_strict_buffer_is_an_error_of_its_operator_without_payload() -> TestRes
 
 #[test]
 fn update_stays_buffered_if_the_handler_continues_on_a_full_buffer() -> TestResult {
-    let builder = StreamsBuilder::new();
-    limited(&builder, BufferConfig::max_records(1).shut_down_when_full());
-    let runner = Runner::with(&builder.build()?, continuing(), 0)?;
+    let topology = limited(BufferConfig::max_records(1).shut_down_when_full());
+    let runner = Runner::with(&topology, continuing(), 0)?;
     runner.pipe_at("in", text("a"), Some(1i64), 1)?;
     runner.pipe_at("in", text("b"), Some(2i64), 2)?;
     assert_eq!(runner.graph().dropped_records(), 1);
@@ -69,9 +65,7 @@ fn while_updates_wait_a_join_sees_the_value_from_before_them() -> TestResult {
 
 #[test]
 fn abort_discards_uncommitted_updates() -> TestResult {
-    let builder = StreamsBuilder::new();
-    limited(&builder, BufferConfig::max_records(2));
-    let runner = Runner::new(&builder.build()?)?;
+    let runner = Runner::new(&limited(BufferConfig::max_records(2)))?;
     runner.pipe_at("in", text("a"), Some(1i64), 1)?;
     runner.graph().state().commit(&[])?;
     runner.pipe_at("in", text("b"), Some(2i64), 2)?;
@@ -85,9 +79,7 @@ fn abort_discards_uncommitted_updates() -> TestResult {
 
 #[test]
 fn emitted_update_keeps_its_own_timestamp() -> TestResult {
-    let builder = StreamsBuilder::new();
-    limited(&builder, BufferConfig::unbounded());
-    let runner = Runner::new(&builder.build()?)?;
+    let runner = Runner::new(&limited(BufferConfig::unbounded()))?;
     runner.pipe_at("in", text("a"), Some(1i64), 10)?;
     runner.pipe_at("in", text("a"), Some(2i64), 7)?;
     runner.pipe_at("in", text("z"), Some(9i64), 500)?;

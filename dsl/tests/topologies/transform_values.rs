@@ -3,7 +3,7 @@ use std::error::Error;
 
 use millstream_dsl::{prelude::*, testing::Runner};
 
-use crate::support::{TestResult, continuing, input, text, values};
+use crate::support::{TestResult, continuing, input, text, topology, values};
 
 /// Returns its arguments as text.
 struct Show;
@@ -115,16 +115,11 @@ fn materialized_result_supplies_old_values_without_a_second_call() -> TestResult
 
 #[test]
 fn transformer_failure_goes_to_the_processing_handler() -> TestResult {
-    let build = || -> Result<Topology, BuildError> {
-        let builder = StreamsBuilder::new();
-        builder
-            .table::<String, String>("in")
-            .transform_values(|| Show)
-            .to_stream()
-            .to("out");
-        builder.build()
-    };
-    let error = Runner::new(&build()?)?
+    let topology = topology(|builder| {
+        let table = builder.table::<String, String>("in");
+        table.transform_values(|| Show).to_stream().to("out");
+    });
+    let error = Runner::new(&topology)?
         .pipe("in", text("k"), Some(text("bad")))
         .err()
         .map(|e| e.to_string());
@@ -132,7 +127,7 @@ fn transformer_failure_goes_to_the_processing_handler() -> TestResult {
         error.as_deref(),
         Some("UserFunction in KTABLE-TRANSFORMVALUES-0000000003: a bad value")
     );
-    let runner = Runner::with(&build()?, continuing(), 0)?;
+    let runner = Runner::with(&topology, continuing(), 0)?;
     runner.pipe("in", text("k"), Some(text("bad")))?;
     runner.pipe("in", text("k"), Some(text("good")))?;
     assert_eq!(runner.read::<String, Option<String>>("out").len(), 1);
