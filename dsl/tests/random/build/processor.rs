@@ -69,27 +69,19 @@ impl Built {
     pub(super) fn process(&mut self, step: &Step) {
         let name = self.name("counts");
         let processing = Processing::new().with_store(Store::<String, i64>::key_value(name.as_str()));
-        let made = match *step {
-            Step::Process { from, every, wall } => {
-                let kind = if wall {
-                    PunctuationType::WallClock
-                } else {
-                    PunctuationType::StreamTime
-                };
-                let counting = move || Counting {
-                    store: name.clone(),
-                    schedule: Some((every, kind)),
-                };
-                self.stream(from).process_with(counting, processing)
-            }
-            Step::ProcessValues { from } => {
-                let counting = move || Counting {
-                    store: name.clone(),
-                    schedule: None,
-                };
-                self.stream(from).process_values_with(counting, processing)
-            }
+        let (from, schedule) = match *step {
+            Step::Process { from, every, wall } if wall => (from, Some((every, PunctuationType::WallClock))),
+            Step::Process { from, every, .. } => (from, Some((every, PunctuationType::StreamTime))),
+            Step::ProcessValues { from } => (from, None),
             _ => unreachable!("not a processor: {step:?}"),
+        };
+        let counting = move || Counting {
+            store: name.clone(),
+            schedule,
+        };
+        let made = match schedule {
+            Some(_) => self.stream(from).process_with(counting, processing),
+            None => self.stream(from).process_values_with(counting, processing),
         };
         self.streams.push(made);
     }

@@ -27,11 +27,8 @@ impl GraphBuilder {
                 let out = self.node(&[], Operation::Pass);
                 let join = self.world.joins.len();
                 self.world.joins.push(Join::new(kind, before, after, grace, out));
-                let sides = [(left, true), (right, false)].map(|(parent, left)| {
-                    let node = self.node(&[], Operation::JoinStream { join, left });
-                    self.world.nodes[parent].children.push(node);
-                    node
-                });
+                let sides = [(left, true), (right, false)]
+                    .map(|(parent, left)| self.node(&[parent], Operation::JoinStream { join, left }));
                 if kind != Kind::Inner {
                     self.joins_null_keys.extend(sides);
                 }

@@ -105,13 +105,7 @@ impl Join {
     fn join_matches(&mut self, left: bool, m: &Message) -> (Vec<Message>, bool) {
         self.now = self.now.max(m.time);
         if self.outer(left) && m.key.is_none() && m.new.is_some() {
-            return (
-                vec![Message {
-                    new: Self::result(left, &m.new, None),
-                    ..m.clone()
-                }],
-                false,
-            );
+            return (vec![m.with_value(Self::result(left, &m.new, None))], false);
         }
         if m.key.is_none() || m.new.is_none() {
             return (Vec::new(), true);
@@ -150,10 +144,7 @@ impl Join {
                 self.first_due = self.first_due.min(m.time);
                 self.waiting.push((m.time, left, m.key.clone(), m.new.clone()));
             } else {
-                results.push(Message {
-                    new: Self::result(left, &m.new, None),
-                    ..m.clone()
-                });
+                results.push(m.with_value(Self::result(left, &m.new, None)));
             }
         }
         (results, false)

@@ -23,13 +23,6 @@ struct Update {
     prior: Text,
 }
 
-/// The buffer's view of a key's row.
-pub(super) enum Prior {
-    /// No update is buffered.
-    Unknown,
-    Row(Text),
-}
-
 impl Buffer {
     pub(super) fn new(windows: bool, wait: i64, most: Option<u64>) -> Self {
         Self {
@@ -68,9 +61,10 @@ impl Buffer {
         let are_too_many = self.most.is_some_and(|most| self.waiting.len() as u64 > most);
         (is_due || are_too_many).then(|| slot.clone())
     }
-    pub(super) fn prior(&self, key: &Text) -> Prior {
+    /// Returns the key's value before its buffered updates, or `None` if it has no buffered update.
+    pub(super) fn prior(&self, key: &Text) -> Option<Text> {
         let found = self.waiting.values().find(|update| update.message.key == *key);
-        found.map_or(Prior::Unknown, |update| Prior::Row(update.prior.clone()))
+        found.map(|update| update.prior.clone())
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use super::{
     super::plan::{Fold, Key, Kind, Mapping, Rows, Text, joined, text},
     Message, Operation, World,
-    suppress::Prior,
     windows::Input,
 };
 
@@ -154,8 +153,8 @@ impl World {
                 .and_then(|(v, time)| Some((by.row(&v)?, time))),
             // While an update is buffered, readers see the previous value, whose timestamp is unknown.
             Origin::Suppressed { of, buffer } => match self.buffers[buffer].prior(key) {
-                Prior::Row(row) => row.map(|value| (value, -1)),
-                Prior::Unknown => self.row(of, key),
+                Some(row) => row.map(|value| (value, -1)),
+                None => self.row(of, key),
             },
             Origin::Join { left, right, kind } => {
                 let (left, right) = (self.row(left, key), self.row(right, key));
@@ -244,32 +243,28 @@ impl World {
             self.dropped += 1;
             return;
         };
-        let before = self.row(table, &m.key);
-        let old = before.as_ref().map(|(v, _)| v.clone());
-        let so_far = old.clone().unwrap_or_default();
+        let so_far = self.row(table, &m.key).map(|(value, _)| value).unwrap_or_default();
         let new = match fold {
             Fold::Count => Some((so_far.parse::<u32>().unwrap_or(0) + 1).to_string()),
             Fold::Text => input.add(&so_far, &m.new),
             Fold::Reduce => Some(so_far + value),
         };
-        let time = before.map_or(m.time, |(_, time)| time.max(m.time));
-        self.put(table, &m.key, &new, time);
         // For a new row, Kafka Streams sends the initial value as the old value.
         let initial = match fold {
             Fold::Count => Some("0".to_owned()),
             Fold::Text => Some(String::new()),
             Fold::Reduce => None,
         };
-        let old = old.or(initial).filter(|_| self.tables[table].sends_old_values);
-        self.forward(
-            node,
-            &Message {
-                new,
-                old,
-                time,
-                ..m.clone()
-            },
-        );
+        self.update_aggregate(node, table, m.with_value(new), initial);
+    }
+
+    /// Stores and forwards the aggregate in `update`. `initial` is forwarded as the old value if the row is new.
+    fn update_aggregate(&mut self, node: usize, table: usize, mut update: Message, initial: Text) {
+        let (old, time) = self.row(table, &update.key).unzip();
+        update.old = old.or(initial).filter(|_| self.tables[table].sends_old_values);
+        update.time = time.map_or(update.time, |time| time.max(update.time));
+        self.put(table, &update.key, &update.new, update.time);
+        self.forward(node, &update);
     }
 
     /// Regroups a row: subtracts it from its old group, then adds it to the new one. If both are equal, one record does
@@ -285,52 +280,29 @@ impl World {
         let place = |value: &Text| value.as_ref().and_then(|_| by.of(&m.key, value));
         let (from, to) = (place(&m.old), place(&m.new));
         if from.is_some() && from == to {
-            self.sent.push((topic, Message { key: to, ..m.clone() }));
+            self.sent.push((topic, m.with_key(to)));
             return;
         }
         if from.is_some() {
-            self.sent.push((
-                topic,
-                Message {
-                    key: from,
-                    new: None,
-                    ..m.clone()
-                },
-            ));
+            self.sent.push((topic, m.with_key(from).with_value(None)));
         }
         if to.is_some() {
-            self.sent.push((
-                topic,
-                Message {
-                    key: to,
-                    old: None,
-                    ..m.clone()
-                },
-            ));
+            let addition = Message {
+                old: None,
+                ..m.with_key(to)
+            };
+            self.sent.push((topic, addition));
         }
     }
     pub(super) fn ungroup(&mut self, node: usize, table: usize, m: &Message) {
-        let before = self.row(table, &m.key);
-        let old = before.as_ref().map(|(v, _)| v.clone());
-        let mut new = old.clone();
+        let mut new = self.row(table, &m.key).map(|(value, _)| value);
         if let (Some(all), Some(_)) = (&new, &m.old) {
             new = Some(format!("{all}-{}", text(&m.old)));
         }
         if m.new.is_some() {
             new = Some(format!("{}+{}", new.unwrap_or_default(), text(&m.new)));
         }
-        let time = before.map_or(m.time, |(_, time)| time.max(m.time));
-        self.put(table, &m.key, &new, time);
-        let old = old.filter(|_| self.tables[table].sends_old_values);
-        self.forward(
-            node,
-            &Message {
-                new,
-                old,
-                time,
-                ..m.clone()
-            },
-        );
+        self.update_aggregate(node, table, m.with_value(new), None);
     }
 
     /// Handles an update of one side of a table-table join.
