@@ -50,8 +50,8 @@ trait Member<K, A> {
 struct TypedMember<K, V, A> {
     grouped: KGroupedStream<K, V>,
     f: Aggregator<K, V, A>,
-    /// The serde that identifies null values. It is resolved early, because the builder is borrowed while operators are
-    /// created.
+    /// The serde that identifies null values. Looking it up borrows the builder, which is not possible while the
+    /// operators are created, so it is looked up when the stream joins the cogroup.
     null_check: Option<SharedSerde<V>>,
 }
 impl<K: 'static, V: 'static, A: 'static> TypedMember<K, V, A> {

@@ -1,6 +1,8 @@
 //! Emits each window or session once, after it has closed and before its store expires it.
 //!
-//! The time of a row is the start of a window or the end of a session.
+//! The *time* of a row is the start of its window, or the end of its session. Rows are emitted in that order, and the
+//! *position* records how far that has got. The *clock* is the operator's own event time (`engine/time.rs`). If the
+//! clock is *scheduled*, as in an ordered topology, `engine/schedule.rs` triggers the emission instead of the records.
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
@@ -119,7 +121,7 @@ pub(crate) struct ClosedWindows {
 }
 
 impl ClosedWindows {
-    /// The position is committed as in Kafka Streams: under the name of the store, `offset_ms` after the next row time.
+    /// As in Kafka Streams, the position is committed under the store's name, as a row time plus `offset_ms`.
     pub(crate) fn open(
         scope: &mut NodeScope<'_>,
         store: &str,
@@ -141,8 +143,8 @@ impl ClosedWindows {
                     let next = time.saturating_sub(offset_ms).max(0);
                     set.next.set(next);
                     set.is_restored.set(true);
-                    // In commits of Kafka Streams and earlier versions, only this position shows which windows have
-                    // closed.
+                    // Kafka Streams and earlier versions commit only this position, so derive from it which windows
+                    // have closed.
                     if next > 0 {
                         grace.close_until(next.saturating_add(span_ms.saturating_sub(grace_ms) - 1));
                     }
@@ -160,7 +162,9 @@ impl ClosedWindows {
         if on_close {
             let (store, clock, emitted) = (store.clone(), clock.clone(), emitted.clone());
             scope.on_flush(move |cx| {
-                // The position of an ordered task stops after its newest record.
+                // Positions inherited from the tasks before a change of the partition count are dropped once this task
+                // has reached them. A scheduled position stops just after the newest record, so it then counts as
+                // having reached them all.
                 let next = Some(emitted.next.get()).filter(|next| *next <= clock.newest() || !clock.is_scheduled());
                 cx.marks
                     .drop_reached_inherited(&store, next.map_or(i64::MAX, |next| next.saturating_add(offset_ms)));

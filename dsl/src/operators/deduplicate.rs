@@ -1,8 +1,8 @@
 //! Drops the records that a source repeats: `deduplicate`.
 //!
-//! After a key change the operator runs in two stages. The first stays in the task of the input, whose store holds the
-//! IDs seen
-//! by deployments that ran without the repartition. It also finds duplicates that were given different keys.
+//! After a key change, the operator runs in two stages with a repartition topic between them. The first stage stays in
+//! the task of the input, because that task's store holds the IDs that earlier deployments without the repartition have
+//! seen. The first stage also finds duplicates that were given different keys.
 use std::{sync::Arc, time::Duration};
 
 use crate::{
@@ -28,8 +28,9 @@ struct DeduplicationRule<K, V, I> {
 struct Deduplicate<K, V, I> {
     rule: Arc<DeduplicationRule<K, V, I>>,
     store: Arc<str>,
-    /// The key serde, if this is a first stage that leaves duplicates with equal keys to the second. Only the second
-    /// stage knows which records were forwarded, but without ordering it may receive duplicates too late.
+    /// The key serde, if this is a first stage that passes on duplicates with the key of their original. Dropping those
+    /// is better left to the second stage, which alone knows which records were finally forwarded. That needs an
+    /// ordered repartition, because otherwise a duplicate may reach the second stage too late to be recognized.
     key: Option<SharedSerde<K>>,
     /// The forwarded IDs by timestamp. The value is the serialized record key if `key` is set, and empty otherwise.
     forwarded_ids: Option<WindowStore<I, Vec<u8>>>,

@@ -63,8 +63,8 @@ impl<K, V, A> Fold<K, V, A> {
         let initial = self.initial.as_ref().map(|initial| cx.call(node, || initial()));
         initial.transpose()
     }
-    /// Returns the old value for the first update of a key: `None` with event-time settings, and otherwise the initial
-    /// value, as in Kafka Streams.
+    /// Returns the old value to forward with the first update of a key. As in Kafka Streams, it is the initial value,
+    /// unless the topology has `EventTime` settings. It is then `None`.
     pub(crate) fn old_of_first(
         &self,
         cx: &TaskContext,

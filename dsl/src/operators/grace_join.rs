@@ -186,8 +186,8 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         let key = encode::key(node, &plan.key, record.key, reusable, key_buffer)?;
         write(&*plan.value, record.value, value_buffer).map_err(|e| faults::write("value", node, e))?;
         let context = cx.update_context(record.timestamp, record.headers);
-        // The clock has already decided that the record must wait. It can be advanced and rewound, unlike the buffer's
-        // time.
+        // `i64::MAX` makes the buffer accept any record. The operator's clock has already decided that this one must
+        // wait. The buffer's own time cannot decide that, because unlike the clock it cannot be advanced or rewound.
         self.buffer
             .put(key, value_buffer, &context, i64::MAX)
             .map_err(|e| faults::store(node, e))

@@ -123,7 +123,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             record.timestamp.saturating_sub(self.windows.gap_ms),
             record.timestamp.saturating_add(self.windows.gap_ms),
         );
-        // Kafka Streams extends a closed session as long as the store has it, which counts its records in two final results.
+        // Kafka Streams lets a record extend a closed session as long as the store still has that session. Its records
+        // are then counted in two final results. In the strict cases below, closed sessions are left out of the search.
         let is_strict = self.late.is_some()
             || clock.is_ahead()
             || cx.time.has_event_time_settings.get()
@@ -190,8 +191,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             for row in found.rows() {
                 let (start, end) = row.session();
                 self.store.put(key, start, end, None, &context).map_err(failed)?;
-                // With decoded values, forward nothing here: a cache flush must not happen before the merged session is
-                // kept.
+                // Forwarding may flush the cache. With decoded aggregates, that must wait until `decoded.keep` below
+                // has received the merged session.
                 if decoded.is_none() {
                     let old = self.output.send_old.then(|| self.read(row.value)).transpose()?;
                     self.forward(cx, key, Window { start, end }, None, old.as_ref())?;

@@ -1,4 +1,4 @@
-//! Stores the unmatched records of a left or outer join until their window closes.
+//! Stores the unmatched records of a left or outer join, which are called *waiting* until their window closes.
 //!
 //! Rows are `time(8) ++ side(1: 1 = left, 0 = right) ++ key` to a list of `side(1) ++ value`, as Kafka Streams has them:
 //! `0x01 ++ count(4) ++ { length(4) ++ element }`.

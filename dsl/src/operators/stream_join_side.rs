@@ -1,4 +1,7 @@
 //! One side of a stream-stream join, which matches each record with the other stream's records in its window.
+//!
+//! In a left or outer join, an unmatched record *waits* in a store until its window has closed by the *clock*, which is
+//! the event time that both sides share. `engine/time.rs` can also advance that clock and emit such records.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -210,7 +213,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         if !(self.plan.other_is_outer && grace.is_ahead(now)) {
             return from;
         }
-        // A longer grace period extends the retention to records that have been emitted as unmatched.
+        // A deployment has lengthened the grace period, and with it the retention. The store may therefore show records
+        // that were already emitted as unmatched. They must not match now, so apply the former retention.
         let former_retention_ms =
             (windows.before_ms.saturating_add(windows.after_ms)).saturating_add(now - grace.closed(now));
         from.max(self.other.observed_time().min(now).saturating_sub(former_retention_ms))
@@ -230,8 +234,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
 
     /// Returns whether a record at `time` can still be matched by one that is up to `ahead` milliseconds later.
     ///
-    /// The sum wraps as in Kafka Streams: if no record is known (`i64::MAX`), the store is still scanned, and that scan
-    /// counts towards the throttle.
+    /// The sum wraps on overflow, as in Kafka Streams. If no waiting record is known, `time` is `i64::MAX`, so the
+    /// wrapped sum counts as closed. The store is then scanned, and that scan starts a new emit interval.
     fn is_open(&self, time: i64, ahead: i64) -> bool {
         time.wrapping_add(ahead).wrapping_add(self.plan.windows.grace_ms) >= self.time.clock.now()
     }
@@ -251,7 +255,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             let (cannot_stop, mut has_time) = (self.time.clock.feeds_timed_operator.get(), cx.inline_budget());
             return self.emit_closed(cx, record.headers, buffers, &mut || cannot_stop || has_time());
         }
-        // The rest emits at the same moments as Kafka Streams. The time hook emits any records that remain.
+        // The code below emits at the same moments as Kafka Streams. `emit_due` emits any records that remain.
         if record.timestamp < self.time.clock.now()
             || self.is_open(self.time.earliest_waiting.get(), self.plan.windows.after_ms)
         {

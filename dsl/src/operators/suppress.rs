@@ -80,7 +80,8 @@ struct Suppress<K, V> {
 
 impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        // Rows that are backfilled to a new downstream operator have already passed through this buffer.
+        // A backfill sends a table's existing rows to an operator that a deployment has added downstream. Those rows
+        // have already passed through this buffer, so they do not wait again.
         if self
             .switch
             .as_ref()
@@ -406,7 +407,8 @@ fn suppress_factory<K: 'static, V: 'static>(
     };
     timing.of(factory(move |scope| {
         let buffer = getter::suppress(scope, &store)?;
-        // Kafka Streams forwards the old value of the last update, which no operator downstream has seen.
+        // Kafka Streams forwards the old value of the last update, which no operator downstream has seen. With
+        // `EventTime` settings, forward the value from before the first buffered update instead.
         if scope.context().time.has_event_time_settings.get() {
             buffer.evict_prior_values();
         }

@@ -184,6 +184,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let (with_options, materialized) = (materialized.is_some(), materialized.unwrap_or_default());
         let predicate: Predicate<K, V> = Arc::new(move |k: &K, v: &V| predicate(k, v).map_err(Into::into));
         let mut builder = self.builder.borrow_mut();
+        // Kafka Streams consumes an index for the name of a store here, although the result gets no store.
         if with_options && materialized.stored && materialized.name.is_none() {
             builder.new_store_name(PREFIX);
         }

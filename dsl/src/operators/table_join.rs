@@ -2,6 +2,8 @@
 //!
 //! An update of either side triggers a result with the higher timestamp of the two rows. Old values are enabled for
 //! each side whose deletion can delete a result.
+//!
+//! If a deployment adds the join, a *backfill* sends it the existing rows of the first table, then those of the second.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{

@@ -254,8 +254,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let make = make.clone();
             let factory = factory(move |scope| {
                 scope.set_table_role(TableRole::Derived);
-                // Open the output first, because a transformer flushes all connected stores, including this one,
-                // without forwarding.
+                // Open the output first, so that its cache is flushed first. A transformer flushes all stores of its
+                // node, including the output's, and would not forward the cached updates.
                 let output = Output::open(scope, plan.as_ref(), send_old)?;
                 let mapping = make(scope)?;
                 Ok(table_port(TableMapValues { mapping, output }))

@@ -263,8 +263,8 @@ impl StreamsBuilder {
             make_source,
         } = TopicTable::new(&mut builder, &consumed, &materialized);
         let view = materialized.source_view(store, Some(&planned.plan));
-        // A restore from the source topic could not tell which records were rejected by `max_ahead` or have expired,
-        // and would lack the warm-start history.
+        // The source topic can replace the changelog only if reading it again gives the same rows. It still has the
+        // records that `max_ahead` has rejected or the TTL has expired, and it lacks the history of a warm start.
         let is_replayable = consumed.max_ahead.is_none() && materialized.ttl.is_none() && consumed.cut_over.is_none();
         let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source.clone(), view.clone());
         if topics.single().is_none() {

@@ -1,10 +1,11 @@
 //! Keeps the aggregates that wait in a record cache decoded, so that each is decoded and encoded once per flush.
 //!
-//! The store still gets a write for each record, which preserves the order and the origin of its updates. That write
-//! repeats the old bytes, and the flush replaces them. This is safe only while nothing else reads the store.
+//! The store still gets a write for each record, so that its cache keeps the order of the updates and the record that
+//! made each. That write repeats the row's old bytes, and the flush replaces them with the encoded aggregate. This
+//! *deferred* encoding is safe only if no other operator reads the store.
 //!
-//! An aggregator takes its aggregate by value, so a failure loses it. Encoding is therefore deferred only where every failure
-//! stops the task. Otherwise the store has current bytes, and only decoding is saved.
+//! An aggregator takes its aggregate by value, so the aggregate is lost if the aggregator fails. Encoding is therefore
+//! deferred only if every failure stops the task. Otherwise each update is encoded, and only decoding is saved.
 use std::{
     cell::{Cell, RefCell},
     sync::Arc,
@@ -42,8 +43,8 @@ pub(crate) struct DecodedAggregates<A> {
     store: StoreIndex,
     entries: RefCell<FxHashMap<Vec<u8>, Entry<A>>>,
     bytes: Cell<usize>,
-    /// [`Entry::unencoded_bytes`] of the aggregates that the current record has taken. It stays above 0 if
-    /// that record fails.
+    /// The sum of [`Entry::unencoded_bytes`] of the aggregates that the current record has taken. If that record fails,
+    /// the sum stays above 0, which is how `check` detects the lost aggregates.
     taken_unencoded_bytes: Cell<usize>,
     /// Two reusable key buffers: one for lookups, and one recovered from the last entry that was taken.
     keys: RefCell<[Vec<u8>; 2]>,

@@ -1,4 +1,7 @@
 //! Writes a table's updates to its store, if any, and forwards them immediately or when the cache is flushed.
+//!
+//! An operator may *omit* a tombstone if it knows of no row to delete. `TableReceiver::receive_omitted` explains why
+//! downstream operators are still notified.
 use std::{
     cell::{Cell, OnceCell},
     rc::Rc,
@@ -179,7 +182,8 @@ impl<K, V: 'static> Forwarder<K, V> {
         })
     }
 
-    /// Deletes an expired row and forwards that immediately, so that it precedes the record that made it due.
+    /// Deletes a row whose TTL has passed. The deletion bypasses the record cache, so that downstream operators receive
+    /// it before the record that has advanced the time.
     fn expire(&self, cx: &TaskContext, store: &KeyValueStore, key: &[u8], time: i64) -> ProcessResult {
         if store.is_waiting(key) {
             // Downstream operators must first receive the value that is retracted.
@@ -208,7 +212,7 @@ impl<K, V: 'static> Forwarder<K, V> {
         )
     }
 
-    /// Flushes a cache. The store's error type cannot carry a `ProcessError`, so that is kept in a separate slot.
+    /// Flushes a cache. The callbacks must return a `StateError`, so they leave their `ProcessError` in `failed`.
     fn flush(&self, cx: &TaskContext, store: &impl Cached) -> ProcessResult {
         let (failed, value, encoded_for) = (Cell::new(None), Cell::new(None), Cell::new(None));
         let fail = |error: Box<ProcessError>| {
@@ -359,8 +363,8 @@ impl<K, V> Rows<K, V> {
     pub(crate) fn decode_into(&self, bytes: &[u8], value: &mut Option<V>) -> Result<(), Box<ProcessError>> {
         read_into(&*self.value, Some(bytes), value).map_err(|e| faults::row::<V>(&self.node, self.store.name(), e))
     }
-    /// Writes or deletes a row. One that is older than the history retention is counted as dropped and must not be
-    /// forwarded.
+    /// Writes or deletes a row. An update that is older than the history retention or the TTL is counted as dropped,
+    /// and must not be forwarded. `origin` is the timestamp and the headers of the record that causes the update.
     #[inline]
     pub(crate) fn put(
         &self,
@@ -490,7 +494,8 @@ impl<K: 'static, V: 'static> Output<K, V> {
         let mut scratch = self.scratch.take();
         let key = rows.key_bytes(change.key, change.key_bytes, &mut scratch.key)?;
         let value_buffer = &mut scratch.value;
-        // The value that the update replaces upstream may have expired here, and must not be retracted twice.
+        // The old value in the update may already have expired from this store, which has retracted it downstream. Use
+        // the stored value instead, so that no value is retracted twice.
         let old = if old == OldValue::Given && rows.ttl.is_some() {
             OldValue::Stored
         } else {

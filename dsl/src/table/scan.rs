@@ -1,4 +1,4 @@
-//! Reads all rows of a table's store for a backfill.
+//! Reads all rows of a table's store for a backfill, which sends them to an operator that a deployment has added.
 use std::rc::Rc;
 
 use millstream_state::{CachedUpdate, Result, Row, SessionStore, UpdateContext, WindowStore};

@@ -1,7 +1,7 @@
 //! The build-time state of a table: whether it is materialized, whether it sends old values, and how it is read.
 //!
-//! Downstream operators may still change the first two, because a join needs lookups and a grouping needs old values.
-//! They are therefore cells, shared with the node's write function, which reads them at build time.
+//! An operator that is added later may still change the first two, because a join needs lookups and a grouping needs
+//! old values. The two flags are therefore `Cell`s, which the table's graph node reads only when `build()` runs.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Properties of the time hook, of final results and of the stream of late records, on seeded random input.
+//! Properties of advancing time without a record, of final results and of late records, on seeded random input.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Assigns idempotency keys.
+//! Assigns the idempotency key (`CallId`) of each call. It consists of the position of the source record and a number.
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ pub(super) struct CallIds {
     partition: i32,
     /// The topic of the last ID, and the part of that ID before the offset.
     prefix: Option<(Rc<str>, Arc<str>)>,
-    /// The origin of the last record: its topic, its offset, and the upstream call or the incarnation of the topic's
-    /// log.
+    /// The origin of the last record: its topic, its offset, and an optional ID. That ID identifies the upstream async
+    /// call that produced the record, or else the incarnation of a topic whose offsets have started over.
     last: Option<(Rc<str>, i64, Option<u64>)>,
     /// The number of records before the last one that had the same origin.
     count: u64,
@@ -37,9 +37,10 @@ impl CallIds {
 
     /// Returns the number that distinguishes the current record from the others derived from the same source record.
     ///
-    /// A counter works only for records that arrive in one uninterrupted run. Other records could get the same number
-    /// twice, and a service would skip the second call, so they get a hash. If a topic's offsets have started over, the
-    /// number also depends on the incarnation of its log.
+    /// Records that arrive in one uninterrupted run are simply counted. That does not work for a record from a cache, a
+    /// buffer or a timer: two could get the same number, and a service would skip the second call as a repetition. Such
+    /// records get a hash instead. If a topic's offsets have started over, the number also depends on the incarnation
+    /// of its log.
     pub(super) fn number(
         &mut self,
         cx: &TaskContext,

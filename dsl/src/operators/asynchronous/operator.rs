@@ -1,5 +1,8 @@
 //! The async operator in one task: serializes its input, starts and retries calls, and forwards their results.
 //!
+//! The operator *holds* a record from its arrival until its result is forwarded. Under ordered repartition, the result
+//! keeps the record's *stamp*, which is its position in time order (see `docs/ordered-repartition.md`).
+//!
 //! Serdes, stores and the fallback are used only here, on the stream thread.
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -35,8 +38,8 @@ use crate::{
     table::{encode, faults, getter},
 };
 
-/// A record above this size is stored on arrival, so that the production handler can still skip it if the changelog
-/// rejects it.
+/// Held records are normally stored at the next commit. A record above this size is stored on arrival instead, so that
+/// the production handler can still skip that record if the changelog rejects it.
 const LARGE_RECORD_BYTES: usize = 64 << 10;
 
 type Fallible<T> = Result<T, Box<ProcessError>>;
@@ -287,8 +290,8 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         Ok(())
     }
 
-    /// Fires the downstream timers that are due before the next result. Returns `false` if the result must wait until
-    /// the time hook has fired the rest.
+    /// Fires the downstream timers that are due before the next result. Returns `false` if too many are due. The result
+    /// must then wait until the task's time hook (`engine/time.rs`) has fired the rest.
     fn pass_gate(&self, cx: &TaskContext) -> Fallible<bool> {
         let Some(gate) = &self.gate else { return Ok(true) };
         let queue = self.queue.borrow();
@@ -416,7 +419,8 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             return Ok(());
         };
         let (timestamp, headers) = (held.context.timestamp, &held.context.headers);
-        // Downstream stream time must not decrease, but the task's may have been rewound since the record was stored.
+        // Downstream operators see the stream time of the record's arrival, or that of the previous result if it is
+        // higher. The task's current time is the upper limit, because it may have been rewound since then.
         let time = self.released_time.get().max(held.stream_time).min(cx.stream_time());
         self.released_time.set(time);
         cx.collector().set_stamp(held.stamp);

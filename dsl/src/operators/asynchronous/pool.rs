@@ -1,7 +1,8 @@
 //! Runs the calls of one operator for all tasks of an instance, oldest record first.
 //!
-//! A worker takes its next call itself, so calls continue while the stream threads commit. It also decides between result
-//! and timeout, so each attempt has exactly one outcome.
+//! A worker takes its next call from the queue itself, so calls continue while the stream threads commit. The worker
+//! also decides whether a call has returned or timed out, so each attempt has exactly one outcome. It puts that outcome
+//! into the *mailbox* of the record's task, which the stream thread empties.
 use std::{
     collections::BTreeMap,
     future::poll_fn,

@@ -1,4 +1,5 @@
-//! The records that one task holds. Decides which calls may start and which result is forwarded next.
+//! The records of one task whose results have not been forwarded yet, which are called *held*. Decides which calls may
+//! start and which result is forwarded next. Records get consecutive sequence numbers as they arrive.
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     time::Duration,
@@ -233,7 +234,8 @@ impl<W> Queue<W> {
         self.ready.extend(key_queue.sequences.front());
     }
 
-    /// Returns lower bounds for the timestamps and the stamps of the held records.
+    /// Returns lower bounds for the timestamps and the stamps (positions in an ordered repartition) of the held
+    /// records.
     pub(super) fn lowest(&self) -> Option<(i64, Stamp)> {
         self.timestamps.get().zip(self.stamps.get())
     }

@@ -1,4 +1,4 @@
-//! Keeps held records in a logged store, so that their offsets can be committed before their calls finish.
+//! Keeps the records that wait for a call in a logged store, so that a commit need not wait for their calls.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,

@@ -108,8 +108,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         };
         self.write_subscribe(writer);
         writer.copartition(&with(foreign, &names.registration_source));
-        // Rows that are partitioned by a key route can move to other partitions, which outdates those in their
-        // subscriptions.
+        // A response normally goes to the partition that its subscription names. But rows downstream of a repartition
+        // topic can move to other partitions. Responses to them are partitioned by key, as that topic (the route) is.
         let route = writer.common_route(primary_sources);
         let route = route.filter(|_| self.joined.partitioner.is_none());
         let of_responses = route.clone().map(|route| (names.response_source.clone(), route));

@@ -1,4 +1,5 @@
-//! The key format of the subscription store, for key migration, and the route of responses to rows that can move.
+//! The key format of the subscription store, which is needed to migrate stored keys to another encoding. Also finds the
+//! partition for a response if its primary row may have moved since it subscribed.
 use std::sync::Arc;
 
 use super::wire::put_prefix;

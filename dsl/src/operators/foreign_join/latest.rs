@@ -1,5 +1,5 @@
-//! Tracks a task's latest subscriptions, to distinguish a superseded response from one whose row only serializes
-//! differently.
+//! Tracks the latest subscription of each row in a task. The hash in a response can differ from that of its row because
+//! the row has changed, or only because an equal row serializes differently. This map tells the two cases apart.
 use std::cell::RefCell;
 
 use rustc_hash::FxHashMap;

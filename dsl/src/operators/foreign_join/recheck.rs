@@ -1,11 +1,12 @@
 //! Keeps an inner join from losing the deletion of a result.
 //!
-//! A response for an outdated row is dropped. If it reported a missing foreign row, no later response may repeat that,
-//! because an inner join usually subscribes with `KeepAndRespondIfFound`. The primary side therefore rechecks the row's
-//! current foreign key, and the foreign side responds only if the row has no result.
+//! A response is dropped if its row has changed since it subscribed. That response may have reported a missing foreign
+//! row, which should delete the result. The row's newer subscription may not report it again, because an inner join
+//! usually subscribes with `KeepAndRespondIfFound`. The primary side therefore *rechecks* the row's current foreign
+//! key, and the foreign side responds only if the row has no result.
 //!
-//! A recheck is a subscription with a header. It is never stored: it may show a row that is still in the record cache,
-//! and no later update would cancel it.
+//! A recheck is a subscription with a special header. The foreign side never stores it, because it may be for a version
+//! of the row that is still in the record cache. No later update would cancel such a subscription.
 use std::{cell::OnceCell, rc::Rc};
 
 use millstream_state::Headers;

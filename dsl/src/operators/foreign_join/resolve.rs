@@ -42,8 +42,8 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         write_key(&*self.key, record.key, &mut key).is_ok() && self.latest.supersedes(&key, record.value.hash)
     }
 
-    /// Returns whether a row still has the foreign key in a response. The response is then valid regardless of the
-    /// hash, which also varies with `HashMap` order and the row's schema.
+    /// Returns whether a row still has the foreign key that a response names. If so, the response is valid even if its
+    /// hash differs, because the hash of an unchanged row also varies with `HashMap` order and with the row's schema.
     fn refers_to(
         &self,
         cx: &TaskContext,
@@ -94,7 +94,8 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         } = record.value;
         let is_valid = match (&row, response_key) {
             _ if *subscribed_hash == hash => true,
-            // The later subscription also gets a response, unless an inner join finds no foreign row.
+            // The row has subscribed again and will get another response, so this one can be dropped. The exception is
+            // an inner join without a foreign row, where the new subscription may get no response.
             (_, Some(_)) if (self.left || !foreign.is_empty()) && self.is_superseded(record) => false,
             (Some(row), Some(response_key)) if subscribed_hash.is_some() => {
                 self.refers_to(cx, record.key, row, response_key.value.as_deref())?

@@ -214,8 +214,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         if input.sources.len() < 2 {
             return output;
         }
-        // Keep this rule, because existing groups were created with it. It also gives merged repartition topics the
-        // same partition count.
+        // Require merged sources to be co-partitioned. Existing streams groups were created with this requirement, so
+        // it must stay. It also gives merged repartition topics the same partition count.
         let sources: Vec<_> = input.sources.iter().cloned().collect();
         let copartition = move |_: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| writer.copartition(&sources);
         self.builder

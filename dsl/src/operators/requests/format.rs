@@ -73,7 +73,7 @@ impl Address {
 
 /// The header value that the first attempt of a request carries through the topology.
 pub(super) struct Ticket {
-    /// The key in the reply store. An ID that is reused after it has expired gets a new token.
+    /// The key of the request in the reply store. A request ID that is reused after it has expired gets a new token.
     pub(super) token: Vec<u8>,
     pub(super) address: Address,
 }

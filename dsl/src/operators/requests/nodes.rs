@@ -1,5 +1,8 @@
 //! The request operators: `AdmitRequest` separates first attempts from retries, `SendReply` sends results, and
 //! `RepeatReply` resends them.
+//!
+//! The first attempt of a request gets a *token*, which is its key in the reply store. It carries the token and the
+//! caller's reply address through the user's operators in a header, the *ticket*.
 use std::{cell::RefCell, sync::Arc};
 
 use millstream_state::Headers;
@@ -125,8 +128,8 @@ impl<K, V> Receiver<K, V> for AdmitRequest<K, V> {
             if cx.request_continues.replace(outer) {
                 return Ok(());
             }
-            // The request was dropped, so no later result can contradict this reply. It is delivered like that of a
-            // retry.
+            // The user's operators have dropped the request, so no result can follow and contradict an error reply.
+            // Store that reply, and let this attempt wait for it like a retry, so that `RepeatReply` sends it.
             let reply = Reply::error(DROPPED);
             reply.headers.add(NO_RESULT, Some(&[]));
             self.send_to_store(cx, &ticket.token, &ReplyState::Replied(reply), record.timestamp)?;
@@ -144,7 +147,7 @@ impl<K, V> Receiver<K, V> for AdmitRequest<K, V> {
     }
 }
 
-/// Sends a result to its caller, and then to the reply store. The caller therefore never waits for that store's topic.
+/// Sends a result to its caller, and then to the reply store, so the caller never waits for a repartition to the store.
 struct SendReply<V> {
     name: Arc<str>,
     value: SharedSerde<V>,

@@ -21,8 +21,9 @@ pub(super) const MAX_AHEAD_MS: i64 = 1_000;
 
 pub(super) struct RequestChecks<K, V> {
     pub(super) topic: Arc<str>,
-    /// Whether timestamps are raised to follow arrival order. Callers set them before they race to the broker, so
-    /// otherwise a request could miss an earlier one, and pass a limit that the two exceed together.
+    /// Whether timestamps are raised so that they follow the order of arrival. Callers set timestamps before sending,
+    /// so a request can arrive after one with a higher timestamp. Features as of its own time would then leave that
+    /// other request out, and two requests could both pass a limit that they exceed together.
     pub(super) in_arrival_order: bool,
     /// The limit for future timestamps. `None` if the source has its own limit or a custom event time.
     pub(super) max_ahead_ms: Option<i64>,

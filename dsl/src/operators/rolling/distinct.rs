@@ -2,6 +2,7 @@
 //!
 //! Each value has a row with its newest timestamp. A counter holds the number of values that were last seen at or after
 //! the start of its horizon. Moving the start visits only the entries between the old and the new start.
+//! `mod.rs` defines horizon, entry, tile, cell and slot.
 use std::ops::Range;
 
 use rustc_hash::FxHashMap;
@@ -49,8 +50,9 @@ impl<'a> Occurrence<'a> {
 pub(super) struct Counter {
     pub(super) slot: usize,
     horizon: Horizon,
-    /// Counts are kept per period of this length, and a period that has passed is dropped whole. That shortens the work
-    /// after a gap, and ends any error from a record that was half written under at-least-once processing.
+    /// Counts are kept per period of this length, so a period that has left the horizon is dropped without visiting its
+    /// entries. That saves work after a gap in the records. It also discards any miscount from a record whose rows were
+    /// only partly written before a crash under at-least-once processing.
     period: i64,
     start: i64,
     counts: Vec<(i64, u64)>,

@@ -1,7 +1,7 @@
 //! Computes all features of a key in one walk through its logs.
 //!
-//! The horizons end at the same time, so their starts cut time into bands. Each entry is added to one band, and a
-//! horizon is the sum of the bands up to its own.
+//! All horizons end at the same time, so their starts cut time into *bands*. Each entry is added to the band that
+//! contains it, and a horizon is the sum of the bands that it covers. `mod.rs` defines horizon, entry, cell and slot.
 use std::ops::RangeInclusive;
 
 use super::{

@@ -1,8 +1,8 @@
 //! Deletes the rows of keys that no longer affect any result.
 //!
-//! Expiry follows the operator's own clock, which also decides which records are late. A store TTL could run ahead of
-//! that clock. Each key has one index row, which is rescheduled if it becomes due too early, so records need not update
-//! it.
+//! Expiry follows the operator's own event time, which also decides which records are late. A store TTL is not used,
+//! because it could run ahead of that time. Each key has one row in an index by expiry time. Records do not update that
+//! row. If it becomes due while the key has newer records, it is moved to a later time.
 use std::{cell::Cell, rc::Rc};
 
 use millstream_state::{KeyValueStore, UpdateContext};

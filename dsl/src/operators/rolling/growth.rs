@@ -17,7 +17,7 @@ use crate::{
 struct RollingMover {
     router: Router,
     key: Arc<dyn KeyCodec>,
-    /// The rows that belong to no key (the catalog and the position of a sweep), by old partition and row key.
+    /// The rows that belong to no key (those of `catalog.rs` and `sweep.rs`), by old partition and row key.
     task_rows: BTreeMap<(i32, Vec<u8>), Vec<u8>>,
 }
 

@@ -1,4 +1,5 @@
 //! The head row of a key, and how its entries age: single records become tiles, and tiles are deleted.
+//! `mod.rs` defines head row, horizon, entry, tile, cell and slot.
 use millstream_state::UpdateContext;
 
 use super::{

@@ -1,7 +1,7 @@
 //! The definition of the features, and where a store keeps each input.
 //!
 //! Entries have one cell per slot. A catalog row assigns slots to inputs by name and never reuses one, so that features
-//! can be added, removed and reordered without rewriting a row.
+//! can be added, removed and reordered without rewriting a row. `mod.rs` defines input, entry, cell, slot and tile.
 use std::{iter::once, sync::Arc};
 
 use millstream_state::KeyValueStore;

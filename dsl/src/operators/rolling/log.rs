@@ -3,6 +3,7 @@
 //! The newest entries are in the head row. Full pages are immutable rows. As in a Fenwick tree, page `n` has summaries
 //! of the last 1, 2, 4 ... pages, for each power of two that divides `n + 1`. A walk from the end takes the largest
 //! summary that crosses no boundary of interest, so it reads single entries only near a boundary.
+//! `mod.rs` defines head row, entry, cell and tile.
 use std::{
     ops::{Range, RangeInclusive},
     rc::Rc,
@@ -155,7 +156,7 @@ impl Log {
         put_field(Some(&self.tail), head);
     }
 
-    /// Reads a page. It is missing only if it has expired and a crash has left the head row behind.
+    /// Reads a page. A page is missing only if its key has expired, and a crash came before the head row was deleted.
     fn page(&self, rows: &mut Rows, number: u64) -> Result<Option<Rc<Vec<u8>>>> {
         rows.page(self.series, number, self.pages.end - self.pages.start > LONG_LOG_PAGES)
     }

@@ -104,7 +104,8 @@ impl<V: 'static> Rolling<V> {
     }
 }
 
-/// Removes the time at which the operator was added from the offset metadata once the catalog holds it, to save space.
+/// The offset metadata records when this operator was added to the application. Once the store's catalog row holds that
+/// time too, this removes it from the metadata to save space.
 fn remove_added_at_once_cataloged(scope: &mut NodeScope<'_>, store: Rc<KeyValueStore>) {
     let name = scope.name().clone();
     scope.on_flush(move |cx| {

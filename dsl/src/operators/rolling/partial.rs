@@ -1,4 +1,5 @@
-//! Partial aggregates and their encoding. A record, a tile and a summary of pages all have one per input.
+//! Partial aggregates and their encoding, which is called a *cell*. A record, a tile and a summary of pages all have
+//! one cell per input. `mod.rs` defines input, tile and slot.
 use std::{any::Any, sync::Arc};
 
 use super::{
@@ -127,7 +128,7 @@ impl Kind {
     pub(super) fn may_overflow(&self, cell: &[u8]) -> Result<bool> {
         Ok(match self {
             Self::Int(Op::Sum | Op::Mean) => true,
-            // Near the largest number, any number of smaller terms is lost in rounding.
+            // Terms up to 1e200 cannot overflow a sum, because rounding discards them once the sum nears `f64::MAX`.
             Self::Float(Op::Sum | Op::Mean) => f64::from_be_bytes(Reader(cell).array()?).abs() > 1e200,
             _ => false,
         })

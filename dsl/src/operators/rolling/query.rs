@@ -149,7 +149,8 @@ impl Assemble for Assembler {
             if time < newest.saturating_sub(plan.grace).max(0) {
                 return Ok(Err(LATE));
             }
-            // Before the first record of a store, only its task knows whether the operator was added to a running application.
+            // Before a store has its first record, only its task knows whether the operator was added to a running
+            // application. Assume that it was added just now, so that no feature is wrongly reported as complete.
             let now = newest.max(time);
             let mut update = Update::open(plan, rows, now, now)?;
             update.evaluate(time, 0, true, |input, out| {

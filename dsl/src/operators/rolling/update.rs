@@ -1,4 +1,5 @@
 //! Applies one record to its key: first computes the features without writing, then writes the new rows.
+//! `mod.rs` defines input, cell and slot.
 use std::sync::Arc;
 
 use millstream_state::UpdateContext;
@@ -162,8 +163,8 @@ impl Update {
     }
 }
 
-/// Returns whether the record may overflow a sum. It must then be checked before it is stored, or later records would
-/// fail instead.
+/// Returns whether the record may overflow a sum. Its features must then be computed even if they are not emitted.
+/// Otherwise the record would be stored, and the overflow would fail the key's later records instead.
 fn may_overflow(layout: &Layout, cells: &[u8]) -> Result<bool> {
     let mut cells = Reader(cells);
     for slot in &layout.slots {

@@ -1,7 +1,8 @@
 //! Moves a ranking when partitions are added.
 //!
-//! A list holds the top N of one task, so the lists on both sides of the repartition topic are computed again from the
-//! ranked rows. If the new tasks sent them instead, results would be wrong until the last one had arrived.
+//! A *list* holds the top N rows of one group in one task, so it cannot be copied to tasks that have other rows. The
+//! lists on both sides of the repartition topic are therefore computed again from the ranked rows. If each new task
+//! sent its lists after starting instead, the results would be wrong until the last list had arrived.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

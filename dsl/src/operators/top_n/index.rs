@@ -1,4 +1,7 @@
 //! The store in which a task ranks its own rows. Each kind of row starts with its own byte.
+//!
+//! A *rank* is a row's score and key in sortable form (`rank.rs`). A *list* holds the top N ranks of one group. The
+//! *place* of a row is its group and its rank.
 use std::rc::Rc;
 
 use millstream_state::{KeyValueStore, Result, UpdateContext};

@@ -1,7 +1,8 @@
-//! Ranks the rows of one task, and sends `partition(4) ++ list` whenever the top N of a group change.
+//! Ranks the rows of one task, and sends `partition(4) ++ list` whenever the list of a group's top N rows changes.
 //!
-//! Under at-least-once processing, a change can reach the changelog while its list is lost, and the repeated input then
-//! changes nothing. A group is therefore marked until its list is acknowledged, and sent again after a failure.
+//! Under at-least-once processing, a change can reach the changelog while the record with its list is lost. The
+//! reprocessed input then changes nothing in the store, so it would send no list. A group is therefore marked as
+//! *unconfirmed* until its list is acknowledged, and the lists of unconfirmed groups are sent again after a failure.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,

@@ -1,7 +1,7 @@
-//! Merges the top lists that the upstream tasks send for a group.
+//! Merges the lists of a group's top N rows, one from each upstream task, into the result of the group.
 //!
-//! After N has changed, all groups are merged again, because in a rolling restart the old version may have received the
-//! longer lists.
+//! After N has changed, all groups are merged again. In a rolling restart, an instance with the old N may have received
+//! and merged the new, longer lists, and the upstream tasks do not send them a second time.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,

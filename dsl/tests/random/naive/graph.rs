@@ -1,4 +1,4 @@
-//! Converts a plan to nodes. Children receive records in the order of their creation.
+//! Converts a plan, which describes a random topology, to nodes. Children receive records in order of creation.
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
