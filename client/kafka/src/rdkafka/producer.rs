@@ -327,6 +327,8 @@ impl Producer for RdProducer {
         self.handle.poll(0);
         self.handle.deliveries().take_failure();
         aborted.map_err(|error| cluster_error(Call::Abort, error, "aborting a transaction", None))?;
+        // The aborted transaction may have been in the middle of its commit. The next one must send its own offsets.
+        self.offsets_sent = false;
         Ok(Step::Done(()))
     }
 
