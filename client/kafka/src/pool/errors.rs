@@ -105,7 +105,7 @@ pub(crate) fn broker_error(call: Call, code: impl Into<ErrorCode>, what: &str, d
     let detail = detail.filter(|text| !text.is_empty());
     let detail = detail.map(|text| format!(" {text}")).unwrap_or_default();
     let name = match missing_acl(call, code) {
-        Some(right) => format!("this application lacks the right {right}: {name}"),
+        Some(acl) => format!("this application lacks the ACL {acl}: {name}"),
         None => name,
     };
     let advice = advice(call, code).map(|text| format!("; {text}")).unwrap_or_default();

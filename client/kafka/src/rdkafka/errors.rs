@@ -114,10 +114,10 @@ pub(super) fn truncation_offset(error: &RawError) -> Option<i64> {
 fn missing_acl(call: Call, code: i32) -> Option<&'static str> {
     match (code, call) {
         (29, Call::Send | Call::Produce) => Some("the right WRITE on the topic"),
-        (29, Call::Fetch) => Some("the right READ on the topic"),
-        (29, _) => Some("the right DESCRIBE on the topic"),
-        (30, _) => Some("the right READ on the group"),
-        (31, _) => Some("the right IDEMPOTENT_WRITE on the cluster"),
+        (29, Call::Fetch) => Some("the ACL READ on the topic"),
+        (29, _) => Some("the ACL DESCRIBE on the topic"),
+        (30, _) => Some("the ACL READ on the group"),
+        (31, _) => Some("the ACL IDEMPOTENT_WRITE on the cluster"),
         (53, _) => Some("the right WRITE on the transactional id"),
         _ => None,
     }
