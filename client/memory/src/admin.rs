@@ -3,72 +3,48 @@ use std::time::Duration;
 
 use millstream_cluster::{Admin, Isolation, Result, TopicId, TopicInfo, TopicPartition};
 
-use crate::{
-    broker::Broker,
-    dispatch::{MemoryCluster, Request},
-    request_kind::RequestKind,
-};
+use crate::{broker::Broker, dispatch::MemoryCluster, request_kind::RequestKind};
 
-pub(crate) struct MemoryAdmin {
-    cluster: MemoryCluster,
-}
+/// Administers topics, and also groups (see the module `group_admin`).
+pub(crate) struct MemoryAdmin(pub(crate) MemoryCluster);
 
 impl MemoryAdmin {
-    pub(crate) fn new(cluster: MemoryCluster) -> Self {
-        MemoryAdmin { cluster }
-    }
-
-    fn admin_request<T>(&self, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
-        admin_request(&self.cluster, work)
-    }
-}
-
-/// Runs `work` on the broker as one admin request.
-pub(crate) fn admin_request<T>(cluster: &MemoryCluster, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
-    cluster.dispatch(AdminRequest(work))
-}
-
-struct AdminRequest<F>(F);
-
-impl<T, F: FnOnce(&mut Broker) -> Result<T>> Request for AdminRequest<F> {
-    type Response = T;
-    const KIND: RequestKind = RequestKind::Admin;
-
-    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<T> {
-        (self.0)(broker)
+    /// Runs `work` on the broker as one admin request.
+    pub(crate) fn request<T>(&self, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
+        self.0.dispatch(RequestKind::Admin, work)
     }
 }
 
 impl Admin for MemoryAdmin {
     fn cluster_id(&mut self, _timeout: Duration) -> Result<Option<String>> {
-        Ok(Some(self.cluster.id().to_owned()))
+        Ok(Some(self.0.id().to_owned()))
     }
 
     fn topic_ids(&mut self, topics: &[String], _timeout: Duration) -> Result<Vec<Option<TopicId>>> {
-        self.admin_request(|broker| Ok(topics.iter().map(|name| broker.topics.id(name)).collect()))
+        self.request(|broker| Ok(topics.iter().map(|name| broker.topics.id(name)).collect()))
     }
 
     fn topic_setting(&mut self, topics: &[String], name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {
-        self.admin_request(|broker| {
+        self.request(|broker| {
             let setting = |topic: &String| broker.topics.get(topic)?.config.raw.get(name).cloned();
             Ok(topics.iter().map(setting).collect())
         })
     }
 
     fn partition_counts(&mut self, topics: &[String], _timeout: Duration) -> Result<Vec<(String, i32)>> {
-        self.admin_request(|broker| {
+        self.request(|broker| {
             let count = |name: &String| Some((name.clone(), broker.topics.get(name)?.partitions.len() as i32));
             Ok(topics.iter().filter_map(count).collect())
         })
     }
 
     fn topics(&mut self, _timeout: Duration) -> Result<Vec<String>> {
-        self.admin_request(|broker| Ok(broker.topics.names().map(str::to_owned).collect()))
+        self.request(|broker| Ok(broker.topics.names().map(str::to_owned).collect()))
     }
 
     /// Tries every topic, and reports the first failure.
     fn create_topics(&mut self, topics: &[TopicInfo], _timeout: Duration) -> Result<()> {
-        self.admin_request(|broker| {
+        self.request(|broker| {
             let default = broker.config.default_partitions;
             let outcomes: Vec<Result<()>> = topics.iter().map(|info| broker.topics.create(info, default)).collect();
             outcomes.into_iter().collect()
@@ -77,7 +53,7 @@ impl Admin for MemoryAdmin {
 
     /// Tries every topic, and reports the first failure.
     fn delete_topics(&mut self, topics: &[String], _timeout: Duration) -> Result<()> {
-        self.admin_request(|broker| {
+        self.request(|broker| {
             let outcomes: Vec<Result<()>> = topics.iter().map(|name| broker.topics.delete(name)).collect();
             outcomes.into_iter().collect()
         })
@@ -89,7 +65,7 @@ impl Admin for MemoryAdmin {
         isolation: Isolation,
         _timeout: Duration,
     ) -> Result<Vec<(i64, i64)>> {
-        self.admin_request(|broker| partitions.iter().map(|p| broker.offsets(p, isolation)).collect())
+        self.request(|broker| partitions.iter().map(|p| broker.offsets(p, isolation)).collect())
     }
 
     fn offsets_since(
@@ -98,18 +74,18 @@ impl Admin for MemoryAdmin {
         since_ms: i64,
         _timeout: Duration,
     ) -> Result<Vec<Option<i64>>> {
-        self.admin_request(|broker| {
+        self.request(|broker| {
             let find = |partition| Ok(broker.topics.log(partition)?.first_since(since_ms));
             partitions.iter().map(find).collect()
         })
     }
 
     fn set_topic_configs(&mut self, topic: &str, configs: &[(String, String)], _timeout: Duration) -> Result<()> {
-        self.admin_request(|broker| broker.topics.configure(topic, configs))
+        self.request(|broker| broker.topics.configure(topic, configs))
     }
 
     fn delete_records(&mut self, below: &[(TopicPartition, i64)], _timeout: Duration) -> Result<()> {
-        self.admin_request(|broker| {
+        self.request(|broker| {
             for (partition, offset) in below {
                 let (log, _) = broker.topics.log_mut(partition)?;
                 log.delete_below(*offset).map_err(|error| error.at(partition.clone()))?;

@@ -68,13 +68,10 @@ impl PendingRequest {
     fn poll(&mut self, link: &mut Link) -> Option<Result<ClassicResponse>> {
         loop {
             if let Some(call) = &mut self.call {
-                match call.poll()? {
+                match link.poll(call)? {
                     Reply::Response(Ok(None)) => self.call = None,
                     Reply::Response(response) => return response.transpose(),
-                    Reply::Lost(cause) => {
-                        link.reconnect_after_loss(call);
-                        return Some(Err(cause.error(ErrorClass::Retry)));
-                    }
+                    Reply::Lost(cause) => return Some(Err(cause.error(ErrorClass::Retry))),
                 }
             }
             if link.cluster.network().is_some() {
@@ -119,7 +116,10 @@ struct MemberRequest {
 
 impl Request for MemberRequest {
     type Response = Option<ClassicResponse>;
-    const KIND: RequestKind = RequestKind::Heartbeat;
+
+    fn kind(&self) -> RequestKind {
+        RequestKind::Heartbeat
+    }
 
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<Option<ClassicResponse>> {
         let outcome = broker.classic(&self.group_id, &self.client_id, &self.request, &self.promise, now_ms)?;
@@ -154,7 +154,10 @@ struct DelayedDelivery(Result<ClassicResponse>);
 
 impl Request for DelayedDelivery {
     type Response = Option<ClassicResponse>;
-    const KIND: RequestKind = RequestKind::Heartbeat;
+
+    fn kind(&self) -> RequestKind {
+        RequestKind::Heartbeat
+    }
 
     fn apply(self, _broker: &mut Broker, _now_ms: i64) -> Result<Option<ClassicResponse>> {
         self.0.map(Some)

@@ -9,7 +9,7 @@ use millstream_cluster::{
 
 use crate::{
     admin::MemoryAdmin, classic_member::MemoryClassicMember, consumer::MemoryConsumer, dispatch::MemoryCluster,
-    errors::ToError, group_admin::MemoryGroupAdmin, group_client::MemoryGroupClient, producer::MemoryProducer,
+    errors::ToError, group_client::MemoryGroupClient, producer::MemoryProducer,
 };
 
 impl Cluster for MemoryCluster {
@@ -37,10 +37,10 @@ impl Cluster for MemoryCluster {
     }
 
     fn admin(&self, _client_id: &str) -> Result<Box<dyn Admin>> {
-        Ok(Box::new(MemoryAdmin::new(self.clone())))
+        Ok(Box::new(MemoryAdmin(self.clone())))
     }
 
     fn group_admin(&self, _client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
-        Ok(Some(Box::new(MemoryGroupAdmin::new(self.clone()))))
+        Ok(Some(Box::new(MemoryAdmin(self.clone()))))
     }
 }

@@ -7,14 +7,7 @@ use millstream_cluster::{
 };
 use rustc_hash::FxHashMap;
 
-use crate::{
-    admin::admin_request,
-    broker::Broker,
-    dispatch::{MemoryCluster, Request},
-    errors::ToError,
-    log::ReadResult,
-    request_kind::RequestKind,
-};
+use crate::{dispatch::MemoryCluster, errors::ToError, log::ReadResult, request_kind::RequestKind, topics::Topics};
 
 pub(crate) struct MemoryConsumer {
     cluster: MemoryCluster,
@@ -59,6 +52,45 @@ impl Position {
     fn unreported_end(&self) -> Option<i64> {
         self.reached_end.filter(|end| self.reported_end != Some(*end))
     }
+
+    /// Reads from this position without advancing it. Fails if the topic was recreated or the log was truncated.
+    fn read(
+        &mut self,
+        topics: &Topics,
+        key: &TopicPartition,
+        max_records: usize,
+        isolation: Isolation,
+    ) -> Result<ReadResult> {
+        let log = topics.log(key)?;
+        let from = match self.next {
+            StartOffset::At(offset) => offset,
+            StartOffset::Earliest => log.start_offset(),
+            StartOffset::Latest => log.end_offset(isolation),
+        };
+        let TopicPartition { topic, partition } = key;
+        let (known, id) = (&mut self.log_identity, topics.id(topic));
+        known.topic_id = known.topic_id.or(id);
+        if known.topic_id != id {
+            let message = format!("topic {topic} was deleted and recreated");
+            return Err(INCONSISTENT_TOPIC_ID.on(key, message));
+        }
+        let unseen = log.truncations().iter().skip(known.truncations.unwrap_or(usize::MAX));
+        known.truncated_at = unseen
+            .copied()
+            .chain(known.truncations.map(|_| log.end_offset(Isolation::ReadUncommitted)))
+            .min()
+            .filter(|end| *end < from && self.next == StartOffset::At(from));
+        if let Some(end) = known.truncated_at {
+            let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
+            return Err(LOG_TRUNCATED.on(key, message));
+        }
+        let read = log.read(from, max_records, isolation).map_err(|mut error| {
+            error.message = format!("{topic}-{partition}: {}", error.message);
+            error.at(key.clone())
+        })?;
+        known.truncations = Some(log.truncations().len());
+        Ok(read)
+    }
 }
 
 impl MemoryConsumer {
@@ -73,105 +105,12 @@ impl MemoryConsumer {
     }
 }
 
-struct Watch<'a> {
-    consumer: &'a MemoryConsumer,
-    partition: &'a TopicPartition,
-}
-
-impl Request for Watch<'_> {
-    type Response = ();
-    const KIND: RequestKind = RequestKind::Fetch;
-
-    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
-        let Watch { consumer, partition } = self;
-        broker.watch(consumer.consumer_id, partition, consumer.isolation, &consumer.waker);
-        Ok(())
-    }
-}
-
-struct Unwatch<'a> {
-    consumer_id: u64,
-    partitions: Vec<&'a TopicPartition>,
-}
-
-impl Request for Unwatch<'_> {
-    type Response = ();
-    const KIND: RequestKind = RequestKind::Fetch;
-
-    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
-        for partition in self.partitions {
-            broker.unwatch(self.consumer_id, partition);
-        }
-        Ok(())
-    }
-}
-
-struct Fetch<'a> {
-    consumer_id: u64,
-    isolation: Isolation,
-    partition: &'a TopicPartition,
-    from: StartOffset,
-    max_records: usize,
-    log_identity: &'a mut LogIdentity,
-}
-
-impl Request for Fetch<'_> {
-    type Response = ReadResult;
-    const KIND: RequestKind = RequestKind::Fetch;
-
-    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<ReadResult> {
-        let log = broker.topics.log(self.partition)?;
-        let from = match self.from {
-            StartOffset::At(offset) => offset,
-            StartOffset::Earliest => log.start_offset(),
-            StartOffset::Latest => log.end_offset(self.isolation),
-        };
-        let TopicPartition { topic, partition } = self.partition;
-        let id = broker.topics.id(topic);
-        self.log_identity.topic_id = self.log_identity.topic_id.or(id);
-        if self.log_identity.topic_id != id {
-            let message = format!("topic {topic} was deleted and recreated");
-            return Err(INCONSISTENT_TOPIC_ID.on(self.partition, message));
-        }
-        let unseen = log
-            .truncations()
-            .iter()
-            .skip(self.log_identity.truncations.unwrap_or(usize::MAX));
-        self.log_identity.truncated_at = unseen
-            .copied()
-            .chain(
-                self.log_identity
-                    .truncations
-                    .map(|_| log.end_offset(Isolation::ReadUncommitted)),
-            )
-            .min()
-            .filter(|end| *end < from && self.from == StartOffset::At(from));
-        if let Some(end) = self.log_identity.truncated_at {
-            let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
-            return Err(LOG_TRUNCATED.on(self.partition, message));
-        }
-        let read = log.read(from, self.max_records, self.isolation).map_err(|mut error| {
-            error.message = format!(
-                "{}-{}: {}",
-                self.partition.topic, self.partition.partition, error.message
-            );
-            error.at(self.partition.clone())
-        })?;
-        self.log_identity.truncations = Some(log.truncations().len());
-        if read.at_end {
-            broker.wake_on_append(self.consumer_id, self.partition);
-        }
-        Ok(read)
-    }
-}
-
 impl Consumer for MemoryConsumer {
     fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
         // Registering a waker is local to the process, so it bypasses the network.
-        self.cluster.apply(Watch {
-            consumer: self,
-            partition,
-        })?;
+        self.cluster.serve(RequestKind::Fetch, |broker, _| {
+            broker.watch(self.consumer_id, partition, self.isolation, &self.waker);
+        });
         self.assigned.insert(partition.clone(), Position::new(start));
         // The partition may already have records, which a sleeping caller must not miss.
         self.waker.wake();
@@ -180,17 +119,19 @@ impl Consumer for MemoryConsumer {
 
     fn unassign(&mut self, partition: &TopicPartition) {
         if self.assigned.remove(partition).is_some() {
-            // Removing a watcher cannot fail.
-            let _never = self.cluster.apply(Unwatch {
-                consumer_id: self.consumer_id,
-                partitions: vec![partition],
+            self.cluster.serve(RequestKind::Fetch, |broker, _| {
+                broker.unwatch(self.consumer_id, partition)
             });
         }
     }
 
     fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
         let Some(position) = self.assigned.get_mut(partition) else {
-            return Err(not_assigned(partition));
+            let message = format!(
+                "{}-{} is not assigned to this consumer",
+                partition.topic, partition.partition
+            );
+            return Err(INVALID_REQUEST.on(partition, message));
         };
         let topic_id = position.log_identity.topic_id;
         *position = Position::new(StartOffset::At(offset));
@@ -207,14 +148,14 @@ impl Consumer for MemoryConsumer {
             .cluster
             .network()
             .map_or(max_records, |network| network.fetch_limit(max_records));
-        let read = match self.cluster.dispatch(Fetch {
-            consumer_id: self.consumer_id,
-            isolation: self.isolation,
-            partition,
-            from: position.next,
-            max_records: max_records.max(1),
-            log_identity: &mut position.log_identity,
-        }) {
+        let response = self.cluster.dispatch(RequestKind::Fetch, |broker| {
+            let read = position.read(&broker.topics, partition, max_records.max(1), self.isolation)?;
+            if read.at_end {
+                broker.wake_on_append(self.consumer_id, partition);
+            }
+            Ok(read)
+        });
+        let read = match response {
             // The next call retries a fetch that got no response.
             Err(e) if e.class == ErrorClass::Retry => return Ok(Fetched::Nothing),
             other => other?,
@@ -254,10 +195,9 @@ impl Consumer for MemoryConsumer {
     }
 
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
-        admin_request(&self.cluster, |broker| {
-            broker.offsets(partition, Isolation::ReadUncommitted)
+        self.cluster.dispatch(RequestKind::Admin, |broker| {
+            broker.offsets(partition, Isolation::ReadUncommitted).map(Some)
         })
-        .map(Some)
     }
 
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
@@ -282,20 +222,10 @@ impl Consumer for MemoryConsumer {
 
 impl Drop for MemoryConsumer {
     fn drop(&mut self) {
-        let partitions = self.assigned.keys().collect();
-        let _never = self.cluster.apply(Unwatch {
-            consumer_id: self.consumer_id,
-            partitions,
+        self.cluster.serve(RequestKind::Fetch, |broker, _| {
+            for partition in self.assigned.keys() {
+                broker.unwatch(self.consumer_id, partition);
+            }
         });
     }
-}
-
-fn not_assigned(partition: &TopicPartition) -> millstream_cluster::ClusterError {
-    INVALID_REQUEST.on(
-        partition,
-        format!(
-            "{}-{} is not assigned to this consumer",
-            partition.topic, partition.partition
-        ),
-    )
 }

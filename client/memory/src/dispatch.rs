@@ -27,15 +27,13 @@ struct Shared {
     clock: Arc<dyn Clock>,
 }
 
-/// A request, which is applied to the cluster atomically.
+/// A request that can stay in flight on a simulated network. It is applied to the cluster atomically.
 pub(crate) trait Request {
     type Response;
-    const KIND: RequestKind;
+    fn kind(&self) -> RequestKind;
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<Self::Response>;
     /// Describes the request for traces, without payloads.
-    fn describe(&self) -> String {
-        String::new()
-    }
+    fn describe(&self) -> String;
 }
 
 impl MemoryCluster {
@@ -86,27 +84,38 @@ impl MemoryCluster {
     }
 
     /// Sends a blocking request. Requests that can stay in flight use [`Link::call`](crate::transport::Link::call).
-    pub(crate) fn dispatch<R: Request>(&self, request: R) -> Result<R::Response> {
-        match self.network.as_ref().map_or(Delivery::Answered, |n| n.fate(R::KIND)) {
-            Delivery::Answered => self.apply(request),
+    pub(crate) fn dispatch<T>(&self, kind: RequestKind, work: impl FnOnce(&mut Broker) -> Result<T>) -> Result<T> {
+        let serve = || self.serve(kind, |broker, _| work(broker));
+        match self.network.as_ref().map_or(Delivery::Answered, |n| n.fate(kind)) {
+            Delivery::Answered => serve(),
             Delivery::RequestLost => Err(NetworkError::TimedOut.error(ErrorClass::Retry)),
-            Delivery::AnswerLost => self
-                .apply(request)
-                .and(Err(NetworkError::TimedOut.error(ErrorClass::Retry))),
+            Delivery::AnswerLost => serve().and(Err(NetworkError::TimedOut.error(ErrorClass::Retry))),
         }
     }
 
-    /// Applies a request that has arrived, after running the timers that are due. Wakers are called after the lock is
-    /// released, so that they may call the cluster.
-    pub(crate) fn apply<R: Request>(&self, request: R) -> Result<R::Response> {
-        let now_ms = self.shared.clock.now_ms();
-        self.with_broker(|broker| {
-            *broker.requests.entry(R::KIND).or_default() += 1;
-            broker.run_timers(now_ms);
-            request.apply(broker, now_ms)
+    /// Returns the partition count of a topic, as one admin request.
+    pub(crate) fn request_partition_count(&self, topic: &str) -> Result<usize> {
+        self.dispatch(RequestKind::Admin, |broker| {
+            Ok(broker.topics.existing(topic)?.partitions.len())
         })
     }
 
+    /// Applies a request that has arrived.
+    pub(crate) fn apply<R: Request>(&self, request: R) -> Result<R::Response> {
+        self.serve(request.kind(), |broker, now_ms| request.apply(broker, now_ms))
+    }
+
+    /// Counts a request, runs the timers that are due, and then calls `work` with the broker and the time.
+    pub(crate) fn serve<T>(&self, kind: RequestKind, work: impl FnOnce(&mut Broker, i64) -> T) -> T {
+        let now_ms = self.now_ms();
+        self.with_broker(|broker| {
+            *broker.requests.entry(kind).or_default() += 1;
+            broker.run_timers(now_ms);
+            work(broker, now_ms)
+        })
+    }
+
+    /// Runs `work` under the lock. Wakers are called after the lock is released, so that they may call the cluster.
     pub(crate) fn with_broker<T>(&self, work: impl FnOnce(&mut Broker) -> T) -> T {
         let (response, to_wake) = {
             // Only a violated internal invariant panics under the lock, and the state stays readable.

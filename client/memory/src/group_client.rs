@@ -2,8 +2,8 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use millstream_cluster::{
-    ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse,
-    MemberDescription, OffsetToCommit, QueryEndpoint, RequestId, Result, TaskId, TopicPartition, Waker,
+    ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, QueryEndpoint, RequestId, Result, TaskId,
+    Waker,
 };
 
 use crate::{
@@ -17,15 +17,8 @@ pub(crate) struct MemoryGroupClient {
     link: Link,
     group_id: Arc<str>,
     next_request: u64,
-    waiting: VecDeque<(RequestId, PendingCall)>,
+    waiting: VecDeque<(RequestId, Call<CoordinatorResponse>)>,
     endpoints: Option<Vec<QueryEndpoint>>,
-}
-
-enum PendingCall {
-    Heartbeat(Call<HeartbeatResult>),
-    CommitOffsets(Call<()>),
-    FetchOffsets(Call<Vec<OffsetToCommit>>),
-    DescribeMember(Call<Option<MemberDescription>>),
 }
 
 impl MemoryGroupClient {
@@ -38,52 +31,15 @@ impl MemoryGroupClient {
             endpoints: None,
         }
     }
-
-    fn start(&self, request: GroupRequest) -> PendingCall {
-        let group_id = self.group_id.clone();
-        match request {
-            GroupRequest::Heartbeat(request) => PendingCall::Heartbeat(self.link.call(Heartbeat { group_id, request })),
-            GroupRequest::CommitOffsets { identity, offsets } => {
-                PendingCall::CommitOffsets(self.link.call(CommitOffsets { identity, offsets }))
-            }
-            GroupRequest::FetchOffsets {
-                identity,
-                partitions,
-                require_stable,
-            } => PendingCall::FetchOffsets(self.link.call(FetchOffsets {
-                group_id,
-                identity,
-                partitions,
-                require_stable,
-            })),
-            GroupRequest::DescribeMember { member_id } => {
-                PendingCall::DescribeMember(self.link.call(DescribeMember { group_id, member_id }))
-            }
-        }
-    }
-}
-
-/// Polls a call. A lost response completes it with `Retry`, which the caller handles.
-fn poll_call<A>(
-    link: &mut Link,
-    call: &mut Call<A>,
-    wrap: impl FnOnce(A) -> GroupResponse,
-) -> Option<Result<GroupResponse>> {
-    Some(match call.poll()? {
-        Reply::Response(response) => response.map(wrap),
-        Reply::Lost(cause) => {
-            link.reconnect_after_loss(call);
-            Err(cause.error(ErrorClass::Retry))
-        }
-    })
 }
 
 impl GroupClient for MemoryGroupClient {
     fn send(&mut self, request: GroupRequest) -> RequestId {
         self.next_request += 1;
         let id = RequestId(self.next_request);
-        let waiting = self.start(request);
-        self.waiting.push_back((id, waiting));
+        let group_id = self.group_id.clone();
+        let call = self.link.call(CoordinatorRequest { group_id, request });
+        self.waiting.push_back((id, call));
         if self.link.cluster.network().is_none() {
             self.link.waker.wake();
         }
@@ -91,22 +47,19 @@ impl GroupClient for MemoryGroupClient {
     }
 
     fn poll(&mut self) -> Option<(RequestId, Result<GroupResponse>)> {
-        let (link, endpoints) = (&mut self.link, &mut self.endpoints);
-        let (at, response) = self.waiting.iter_mut().enumerate().find_map(|(at, (_, waiting))| {
-            let response = match waiting {
-                PendingCall::Heartbeat(call) => poll_call(link, call, |(response, changed)| {
-                    if changed.is_some() {
-                        *endpoints = changed;
-                    }
-                    GroupResponse::Heartbeat(response)
-                }),
-                PendingCall::CommitOffsets(call) => poll_call(link, call, |()| GroupResponse::CommitOffsets),
-                PendingCall::FetchOffsets(call) => poll_call(link, call, GroupResponse::FetchOffsets),
-                PendingCall::DescribeMember(call) => poll_call(link, call, GroupResponse::Member),
-            };
-            Some((at, response?))
-        })?;
+        let mut calls = self.waiting.iter_mut().enumerate();
+        let (at, reply) = calls.find_map(|(at, (_, call))| Some((at, self.link.poll(call)?)))?;
         let (id, _) = self.waiting.remove(at)?;
+        let response = match reply {
+            Reply::Response(Ok((response, endpoints))) => {
+                if endpoints.is_some() {
+                    self.endpoints = endpoints;
+                }
+                Ok(response)
+            }
+            Reply::Response(Err(error)) => Err(error),
+            Reply::Lost(cause) => Err(cause.error(ErrorClass::Retry)),
+        };
         Some((id, response))
     }
 
@@ -115,104 +68,71 @@ impl GroupClient for MemoryGroupClient {
     }
 }
 
-/// A heartbeat response, with the query endpoints if they have changed for this member.
-type HeartbeatResult = (HeartbeatResponse, Option<Vec<QueryEndpoint>>);
+/// A response. A heartbeat response comes with the query endpoints, if they have changed for this member.
+type CoordinatorResponse = (GroupResponse, Option<Vec<QueryEndpoint>>);
 
 #[derive(Clone)]
-struct Heartbeat {
+struct CoordinatorRequest {
     group_id: Arc<str>,
-    request: HeartbeatRequest,
+    request: GroupRequest,
 }
 
-impl Request for Heartbeat {
-    type Response = HeartbeatResult;
-    const KIND: RequestKind = RequestKind::Heartbeat;
+impl Request for CoordinatorRequest {
+    type Response = CoordinatorResponse;
 
-    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<HeartbeatResult> {
-        let response = broker.heartbeat(&self.group_id, &self.request, now_ms)?;
-        let has_changed = response.endpoint_epoch != self.request.endpoint_epoch;
-        let endpoints = has_changed.then(|| broker.endpoints(&self.group_id));
-        Ok((response, endpoints))
+    fn kind(&self) -> RequestKind {
+        match self.request {
+            GroupRequest::Heartbeat(_) => RequestKind::Heartbeat,
+            GroupRequest::CommitOffsets { .. } => RequestKind::CommitOffsets,
+            GroupRequest::FetchOffsets { .. } => RequestKind::FetchOffsets,
+            GroupRequest::DescribeMember { .. } => RequestKind::DescribeMember,
+        }
+    }
+
+    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<CoordinatorResponse> {
+        let group_id = &*self.group_id;
+        match &self.request {
+            GroupRequest::Heartbeat(request) => {
+                let response = broker.heartbeat(group_id, request, now_ms)?;
+                let has_changed = response.endpoint_epoch != request.endpoint_epoch;
+                let endpoints = has_changed.then(|| broker.groups.endpoints(group_id));
+                Ok((GroupResponse::Heartbeat(response), endpoints))
+            }
+            GroupRequest::CommitOffsets { identity, offsets } => {
+                broker.commit_offsets(identity, offsets)?;
+                broker.groups.renew_session_after_commit(identity, now_ms);
+                Ok((GroupResponse::CommitOffsets, None))
+            }
+            GroupRequest::FetchOffsets {
+                identity,
+                partitions,
+                require_stable,
+            } => {
+                let groups = &broker.groups;
+                let offsets = groups.fetch_offsets(group_id, identity.as_ref(), partitions, *require_stable)?;
+                Ok((GroupResponse::FetchOffsets(offsets), None))
+            }
+            GroupRequest::DescribeMember { member_id } => {
+                let member = broker.groups.describe_member(group_id, member_id);
+                Ok((GroupResponse::Member(member), None))
+            }
+        }
     }
 
     fn describe(&self) -> String {
-        let HeartbeatRequest {
-            member_id,
-            member_epoch,
-            owned,
-            ..
-        } = &self.request;
-        let list = |tasks: &[TaskId]| {
-            let names: Vec<String> = tasks
-                .iter()
-                .map(|t| format!("{}_{}", t.subtopology, t.partition))
-                .collect();
-            names.join(" ")
-        };
-        let owned = owned
-            .as_ref()
-            .map_or_else(|| "unchanged".into(), |o| format!("[{}]", list(&o.active)));
-        format!("{member_id} epoch {member_epoch} owns {owned}")
+        match &self.request {
+            GroupRequest::Heartbeat(request) => describe_heartbeat(request),
+            GroupRequest::DescribeMember { member_id } => member_id.clone(),
+            GroupRequest::CommitOffsets { .. } | GroupRequest::FetchOffsets { .. } => String::new(),
+        }
     }
 }
 
-#[derive(Clone)]
-struct CommitOffsets {
-    identity: GroupIdentity,
-    offsets: Vec<OffsetToCommit>,
-}
-
-impl Request for CommitOffsets {
-    type Response = ();
-    const KIND: RequestKind = RequestKind::CommitOffsets;
-
-    fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<()> {
-        broker.commit_offsets(&self.identity, &self.offsets)?;
-        broker.groups.renew_session_after_commit(&self.identity, now_ms);
-        Ok(())
-    }
-}
-
-#[derive(Clone)]
-struct FetchOffsets {
-    group_id: Arc<str>,
-    identity: Option<GroupIdentity>,
-    partitions: Vec<TopicPartition>,
-    require_stable: bool,
-}
-
-impl Request for FetchOffsets {
-    type Response = Vec<OffsetToCommit>;
-    const KIND: RequestKind = RequestKind::FetchOffsets;
-
-    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<Vec<OffsetToCommit>> {
-        let FetchOffsets {
-            group_id,
-            identity,
-            partitions,
-            require_stable,
-        } = self;
-        broker
-            .groups
-            .fetch_offsets(&group_id, identity.as_ref(), &partitions, require_stable)
-    }
-}
-
-#[derive(Clone)]
-struct DescribeMember {
-    group_id: Arc<str>,
-    member_id: String,
-}
-
-impl Request for DescribeMember {
-    type Response = Option<MemberDescription>;
-    const KIND: RequestKind = RequestKind::DescribeMember;
-
-    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<Option<MemberDescription>> {
-        Ok(broker.groups.describe_member(&self.group_id, &self.member_id))
-    }
-
-    fn describe(&self) -> String {
-        self.member_id.clone()
-    }
+fn describe_heartbeat(request: &HeartbeatRequest) -> String {
+    let name = |task: &TaskId| format!("{}_{}", task.subtopology, task.partition);
+    let owned = match &request.owned {
+        Some(owned) => format!("[{}]", owned.active.iter().map(name).collect::<Vec<_>>().join(" ")),
+        None => "unchanged".into(),
+    };
+    format!("{} epoch {} owns {owned}", request.member_id, request.member_epoch)
 }

@@ -10,7 +10,7 @@ use crate::{
     batch::Batch,
     dispatch::{MemoryCluster, partition},
     errors::ToError,
-    producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, PartitionCount, Produce},
+    producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, Produce},
     request_kind::RequestKind,
     sequence::{BatchIdentity, sequence_after},
     transactions::ProducerIdentity,
@@ -352,7 +352,7 @@ impl Producer for MemoryProducer {
         if let Some(at) = self.topics.iter().position(|t| &*t.name == name) {
             return Ok(TopicHandle(at as u32));
         }
-        let count = self.link.cluster.dispatch(PartitionCount { topic: name })?;
+        let count = self.link.cluster.request_partition_count(name)?;
         self.topics.push(Topic {
             name: name.into(),
             partitions: (0..count).map(|_| PartitionBuffer::default()).collect(),
@@ -369,7 +369,7 @@ impl Producer for MemoryProducer {
 
     fn partition_count_now(&mut self, topic: TopicHandle) -> Result<i32> {
         if let Some(topic) = self.topics.get_mut(topic.0 as usize) {
-            let count = self.link.cluster.dispatch(PartitionCount { topic: &topic.name })?;
+            let count = self.link.cluster.request_partition_count(&topic.name)?;
             // A lower count means that the topic was recreated. Records buffered for the missing partitions will be
             // rejected.
             let count = count.max(topic.partitions.len());
@@ -530,14 +530,11 @@ enum CallState<A> {
 
 /// Polls a call. Retriable errors are reported as `Lost`.
 fn poll_call<A>(link: &mut Link, call: &mut Call<A>) -> Result<CallState<A>> {
-    match call.poll() {
+    match link.poll(call) {
         None => Ok(CallState::Pending),
         Some(Reply::Response(Ok(response))) => Ok(CallState::Done(response)),
         Some(Reply::Response(Err(error))) if error.class == ErrorClass::Retry => Ok(CallState::Lost(None)),
         Some(Reply::Response(Err(error))) => Err(error),
-        Some(Reply::Lost(cause)) => {
-            link.reconnect_after_loss(call);
-            Ok(CallState::Lost(Some(cause)))
-        }
+        Some(Reply::Lost(cause)) => Ok(CallState::Lost(Some(cause))),
     }
 }

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use millstream_cluster::{
     GroupIdentity, OffsetToCommit, Result, TopicPartition,
-    codes::{INVALID_RECORD, MESSAGE_TOO_LARGE, UNKNOWN_TOPIC_OR_PARTITION},
+    codes::{INVALID_RECORD, MESSAGE_TOO_LARGE},
 };
 
 use crate::{
@@ -19,7 +19,10 @@ pub(crate) struct InitProducer {
 
 impl Request for InitProducer {
     type Response = ProducerIdentity;
-    const KIND: RequestKind = RequestKind::InitProducerId;
+
+    fn kind(&self) -> RequestKind {
+        RequestKind::InitProducerId
+    }
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<ProducerIdentity> {
         broker.init_producer(self.transactional_id.as_deref(), self.timeout_ms)
@@ -27,22 +30,6 @@ impl Request for InitProducer {
 
     fn describe(&self) -> String {
         self.transactional_id.as_deref().unwrap_or("idempotent").to_owned()
-    }
-}
-
-pub(crate) struct PartitionCount<'a> {
-    pub(crate) topic: &'a str,
-}
-
-impl Request for PartitionCount<'_> {
-    type Response = usize;
-    const KIND: RequestKind = RequestKind::Admin;
-
-    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<usize> {
-        match broker.topics.get(self.topic) {
-            Some(topic) => Ok(topic.partitions.len()),
-            None => Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {} does not exist", self.topic))),
-        }
     }
 }
 
@@ -55,7 +42,10 @@ pub(crate) struct AddPartition {
 
 impl Request for AddPartition {
     type Response = ();
-    const KIND: RequestKind = RequestKind::AddPartition;
+
+    fn kind(&self) -> RequestKind {
+        RequestKind::AddPartition
+    }
 
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<()> {
         broker.add_partition(&self.transactional_id, self.producer, &self.partition, now_ms)
@@ -80,7 +70,10 @@ pub(crate) struct Produce {
 
 impl Request for Produce {
     type Response = i64;
-    const KIND: RequestKind = RequestKind::Produce;
+
+    fn kind(&self) -> RequestKind {
+        RequestKind::Produce
+    }
 
     fn apply(mut self, broker: &mut Broker, now_ms: i64) -> Result<i64> {
         let (log, config) = broker.topics.log_mut(&self.partition)?;
@@ -127,7 +120,10 @@ pub(crate) struct AddOffsets {
 
 impl Request for AddOffsets {
     type Response = ();
-    const KIND: RequestKind = RequestKind::AddOffsets;
+
+    fn kind(&self) -> RequestKind {
+        RequestKind::AddOffsets
+    }
 
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<()> {
         broker.add_offsets(
@@ -163,7 +159,10 @@ pub(crate) struct EndTransaction {
 
 impl Request for EndTransaction {
     type Response = ();
-    const KIND: RequestKind = RequestKind::EndTransaction;
+
+    fn kind(&self) -> RequestKind {
+        RequestKind::EndTransaction
+    }
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
         broker.end_transaction(&self.transactional_id, self.producer, self.commit)

@@ -132,6 +132,12 @@ impl Topics {
         self.by_name.get(name)
     }
 
+    /// Returns a topic, or UNKNOWN_TOPIC_OR_PARTITION if there is none with this name.
+    pub(crate) fn existing(&mut self, name: &str) -> Result<&mut Topic> {
+        let unknown = || UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist"));
+        self.by_name.get_mut(name).ok_or_else(unknown)
+    }
+
     pub(crate) fn id(&self, name: &str) -> Option<TopicId> {
         TopicId::new(self.get(name)?.id.into())
     }
@@ -193,9 +199,7 @@ impl Topics {
 
     /// Changes the given settings of a topic and keeps the others.
     pub(crate) fn configure(&mut self, name: &str, configs: &[(String, String)]) -> Result<()> {
-        let Some(topic) = self.by_name.get_mut(name) else {
-            return Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist")));
-        };
+        let topic = self.existing(name)?;
         let all = topic.config.raw.clone().into_iter().chain(configs.iter().cloned());
         topic.config = TopicConfig::parse(&all.collect::<Vec<_>>())?;
         Ok(())
@@ -203,9 +207,7 @@ impl Topics {
 
     /// Adds partitions to a topic. Fails if `count` is below the current count.
     pub(crate) fn add_partitions(&mut self, name: &str, count: i32) -> Result<()> {
-        let Some(topic) = self.by_name.get_mut(name) else {
-            return Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist")));
-        };
+        let topic = self.existing(name)?;
         let wanted = usize::try_from(count).unwrap_or(0);
         if wanted < topic.partitions.len() {
             return Err(INVALID_PARTITIONS.error(format!("topic {name} cannot lose partitions")));
@@ -215,10 +217,9 @@ impl Topics {
     }
 
     pub(crate) fn delete(&mut self, name: &str) -> Result<()> {
-        match self.by_name.remove(name) {
-            Some(_) => Ok(()),
-            None => Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist"))),
-        }
+        self.existing(name)?;
+        self.by_name.remove(name);
+        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Carries requests from clients to the cluster.
 //!
 //! Without a [`Network`], a request is applied immediately. With one, it becomes a [`Message`] that the network
-//! delivers later, and `Call::poll` returns its response.
+//! delivers later, and `Link::poll` returns its response.
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millstream_cluster::{ClusterError, Result, Waker};
@@ -74,16 +74,6 @@ pub(crate) enum Call<A> {
 
 type Slot<A> = Arc<Mutex<Option<Reply<A>>>>;
 
-impl<A> Call<A> {
-    /// Takes the reply, if it has arrived.
-    pub(crate) fn poll(&mut self) -> Option<Reply<A>> {
-        match self {
-            Self::Ready(reply) => reply.take(),
-            Self::InFlight { slot, .. } => slot.lock().unwrap_or_else(PoisonError::into_inner).take(),
-        }
-    }
-}
-
 struct InFlight<R: Request> {
     cluster: MemoryCluster,
     request: R,
@@ -108,7 +98,7 @@ where
     R::Response: Send,
 {
     fn kind(&self) -> RequestKind {
-        R::KIND
+        self.request.kind()
     }
 
     fn describe(&self) -> String {
@@ -182,13 +172,20 @@ impl Link {
         self.connection.number += 1;
     }
 
-    /// Reconnects after a call got no response, as real clients do. Requests in flight on the old connection may then
+    /// Takes the reply to a call, if it has arrived.
+    ///
+    /// Reconnects if the call got no response, as real clients do. Requests in flight on the old connection may then
     /// arrive after later ones.
-    pub(crate) fn reconnect_after_loss<A>(&mut self, call: &Call<A>) {
-        if let Call::InFlight { connection, .. } = call
-            && *connection == self.connection.number
-        {
-            self.reconnect();
+    pub(crate) fn poll<A>(&mut self, call: &mut Call<A>) -> Option<Reply<A>> {
+        match call {
+            Call::Ready(reply) => reply.take(),
+            Call::InFlight { slot, connection } => {
+                let reply = slot.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+                if matches!(reply, Reply::Lost(_)) && *connection == self.connection.number {
+                    self.reconnect();
+                }
+                Some(reply)
+            }
         }
     }
 }

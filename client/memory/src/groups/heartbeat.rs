@@ -53,19 +53,13 @@ impl Broker {
     }
 }
 
-impl Broker {
-    /// Returns the query endpoints of an application.
-    pub(crate) fn endpoints(&mut self, group_id: &str) -> Vec<QueryEndpoint> {
-        let group = self
-            .groups
-            .by_id
-            .get_mut(group_id)
-            .and_then(|g| g.membership.streams_mut());
-        group.map(|group| group.endpoints()).unwrap_or_default()
-    }
-}
-
 impl Groups {
+    /// Returns the query endpoints of an application.
+    pub(crate) fn endpoints(&self, group_id: &str) -> Vec<QueryEndpoint> {
+        let group = self.by_id.get(group_id).and_then(|g| g.membership.streams());
+        group.map(StreamsGroup::endpoints).unwrap_or_default()
+    }
+
     /// Returns the group to join. Creates it if it does not exist, or is an empty group of another kind.
     fn streams_to_join(&mut self, group_id: &str, topology: &TopologyDescription) -> Result<&mut StreamsGroup> {
         let membership = &mut self.by_id.entry(group_id.to_owned()).or_default().membership;
