@@ -8,11 +8,7 @@ use crate::{CopartitionGroup, SubtopologyDescription, TopologyDescription};
 /// This happens after partitions were added to an input topic. Keeping the count keeps every key in its partition.
 /// Co-partitioned topics are not changed.
 pub fn declare_existing(topology: &mut TopologyDescription, count: impl Fn(&str) -> Option<i32>) {
-    let sources = topology.subtopologies.iter().flat_map(|s| &s.source_topics);
-    let mut known: BTreeMap<String, i32> = sources.filter_map(|n| Some((n.clone(), count(n)?))).collect();
-    let declared = topology.subtopologies.iter().flat_map(|s| &s.repartition_source_topics);
-    let declared = declared.filter(|t| t.partitions > 0);
-    known.extend(declared.map(|t| (t.name.clone(), t.partitions)));
+    let mut known = given_counts(topology, &count);
     // One topic at a time, because declaring its count can change the derived counts downstream.
     while let Some((name, partitions)) = first_that_differs(topology, known.clone(), &count) {
         let topics = topology
@@ -24,6 +20,21 @@ pub fn declare_existing(topology: &mut TopologyDescription, count: impl Fn(&str)
             .for_each(|t| t.partitions = partitions);
         known.insert(name, partitions);
     }
+}
+
+/// Returns the partition counts that need no derivation: those of the source topics that exist, and those that
+/// repartition topics declare.
+pub(crate) fn given_counts(
+    topology: &TopologyDescription,
+    count: impl Fn(&str) -> Option<i32>,
+) -> BTreeMap<String, i32> {
+    let sources = topology.subtopologies.iter().flat_map(|s| &s.source_topics);
+    let existing = sources.filter_map(|n| Some((n.clone(), count(n)?)));
+    let repartitions = topology.subtopologies.iter().flat_map(|s| &s.repartition_source_topics);
+    let declared = repartitions.filter(|t| t.partitions > 0);
+    let mut known: BTreeMap<String, i32> = existing.collect();
+    known.extend(declared.map(|t| (t.name.clone(), t.partitions)));
+    known
 }
 
 fn first_that_differs(
@@ -67,6 +78,12 @@ pub fn members<'a>(s: &'a SubtopologyDescription, group: &CopartitionGroup) -> V
     sources.chain(repartitions).collect()
 }
 
+/// Returns the topic names of every co-partition group in the topology.
+pub(crate) fn copartitioned(topology: &TopologyDescription) -> impl Iterator<Item = Vec<&str>> {
+    let subtopologies = topology.subtopologies.iter();
+    subtopologies.flat_map(|s| s.copartition_groups.iter().map(move |group| members(s, group)))
+}
+
 /// Adds the missing partition counts of repartition topics to `known`.
 ///
 /// A topic takes the count of its co-partition group, or else that of the inputs of the sub-topologies that write it.
@@ -74,13 +91,10 @@ pub fn members<'a>(s: &'a SubtopologyDescription, group: &CopartitionGroup) -> V
 pub fn derive(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
     loop {
         let before = known.len();
-        for s in &topology.subtopologies {
-            for group in &s.copartition_groups {
-                let names = members(s, group);
-                if let Some(count) = names.iter().find_map(|n| known.get(*n).copied()) {
-                    for name in names {
-                        known.entry(name.to_owned()).or_insert(count);
-                    }
+        for names in copartitioned(topology) {
+            if let Some(count) = names.iter().find_map(|n| known.get(*n).copied()) {
+                for name in names {
+                    known.entry(name.to_owned()).or_insert(count);
                 }
             }
         }
@@ -106,14 +120,11 @@ fn derive_from_writers(topology: &TopologyDescription, known: &mut BTreeMap<Stri
             *count = largest.max(*count);
         }
     }
-    for s in &topology.subtopologies {
-        for group in &s.copartition_groups {
-            let names = members(s, group);
-            let largest = names.iter().filter_map(|n| learned.get(*n)).max().copied();
-            for name in names {
-                if let (Some(largest), Some(count)) = (largest, learned.get_mut(name)) {
-                    *count = largest;
-                }
+    for names in copartitioned(topology) {
+        let largest = names.iter().filter_map(|n| learned.get(*n)).max().copied();
+        for name in names {
+            if let (Some(largest), Some(count)) = (largest, learned.get_mut(name)) {
+                *count = largest;
             }
         }
     }

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     TaskId, TopicInfo, TopologyDescription,
-    derivation::{derive, inputs, members},
+    derivation::{copartitioned, derive, given_counts, inputs},
 };
 
 /// Status codes of heartbeat responses.
@@ -42,24 +42,11 @@ pub fn configure(topology: &TopologyDescription, count: impl Fn(&str) -> Option<
         let text = format!("Source topics {} are missing.", absent.join(", "));
         return problem(MISSING_SOURCE_TOPICS, text);
     }
-    let mut known: BTreeMap<String, i32> = sources.iter().filter_map(|n| Some(((*n).clone(), count(n)?))).collect();
-    let repartitions = || topology.subtopologies.iter().flat_map(|s| &s.repartition_source_topics);
-    known.extend(
-        repartitions()
-            .filter(|t| t.partitions > 0)
-            .map(|t| (t.name.clone(), t.partitions)),
-    );
+    let mut known = given_counts(topology, &count);
     derive(topology, &mut known);
 
-    for (s, group) in topology
-        .subtopologies
-        .iter()
-        .flat_map(|s| s.copartition_groups.iter().map(move |g| (s, g)))
-    {
-        let counts: BTreeMap<&str, i32> = members(s, group)
-            .into_iter()
-            .filter_map(|n| Some((n, *known.get(n)?)))
-            .collect();
+    for names in copartitioned(topology) {
+        let counts: BTreeMap<&str, i32> = names.into_iter().filter_map(|n| Some((n, *known.get(n)?))).collect();
         if counts.values().collect::<BTreeSet<_>>().len() > 1 {
             let list: Vec<String> = counts.iter().map(|(n, c)| format!("{n}={c}")).collect();
             let text = format!(

@@ -27,11 +27,7 @@ impl ClusterError {
     /// Creates the error for a record that exceeds a size limit. The producer remains usable.
     #[doc(hidden)]
     pub fn too_large(bytes: usize, limit: &str) -> Self {
-        Self {
-            class: ErrorClass::Refused,
-            code: MESSAGE_TOO_LARGE,
-            message: format!("a record of {bytes} bytes exceeds {limit} (MESSAGE_TOO_LARGE)"),
-            partition: None,
-        }
+        let message = format!("a record of {bytes} bytes exceeds {limit} (MESSAGE_TOO_LARGE)");
+        Self::new(ErrorClass::Refused, MESSAGE_TOO_LARGE, message)
     }
 }
