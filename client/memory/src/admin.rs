@@ -39,7 +39,7 @@ impl Admin for MemoryAdmin {
     }
 
     fn topics(&mut self, _timeout: Duration) -> Result<Vec<String>> {
-        self.request(|broker| Ok(broker.topics.names().map(str::to_owned).collect()))
+        self.request(|broker| Ok(broker.topics.names()))
     }
 
     /// Tries every topic, and reports the first failure.

@@ -100,10 +100,6 @@ impl Batch {
         self.bytes.len()
     }
 
-    pub(crate) fn capacity(&self) -> (usize, usize) {
-        (self.bytes.len(), self.locations.len())
-    }
-
     pub(crate) fn max_timestamp(&self) -> i64 {
         self.max_timestamp
     }
@@ -137,7 +133,7 @@ impl Batch {
 
     /// Copies the records that `keep` selects, preserving their relative offsets.
     pub(crate) fn retain(&self, keep: impl Fn(usize) -> bool) -> Batch {
-        let mut kept = Batch::with_capacity(0, 0);
+        let mut kept = Batch::default();
         for (index, location) in self.locations.iter().enumerate().filter(|(i, _)| keep(*i)) {
             let mut copy = *location;
             copy.start = kept.bytes.len() as u32;

@@ -18,6 +18,7 @@ struct Watcher {
     waiting: bool,
 }
 
+#[derive(Default)]
 pub(crate) struct Broker {
     pub(crate) config: MemoryClusterConfig,
     pub(crate) topics: Topics,
@@ -40,13 +41,7 @@ impl Broker {
             next_cleanup_ms: now_ms.saturating_add(config.cleanup_interval_ms),
             config,
             topics: Topics::with_ids_after(last_topic_id),
-            transactions: Transactions::default(),
-            groups: Groups::default(),
-            watchers: FxHashMap::default(),
-            to_wake: Vec::new(),
-            requests: FxHashMap::default(),
-            has_timer_thread: false,
-            next_client: 0,
+            ..Broker::default()
         }
     }
 
@@ -75,7 +70,7 @@ impl Broker {
     /// Applies retention and compaction to every partition, and deletes idle groups.
     pub(crate) fn clean_logs(&mut self, now_ms: i64) {
         self.groups.delete_idle();
-        for (_, topic) in self.topics.iter_mut() {
+        for topic in self.topics.iter_mut() {
             for log in &mut topic.partitions {
                 compaction::clean(log, &topic.config, now_ms);
             }

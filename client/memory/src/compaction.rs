@@ -73,9 +73,10 @@ fn compact(log: &mut PartitionLog, end: i64, delete_retention_ms: i64, now_ms: i
             }
         }
     }
+    let is_expired =
+        |cleaned_at_ms: i64| cleaned_at_ms != now_ms && now_ms.saturating_sub(cleaned_at_ms) >= delete_retention_ms;
     for entry in log.entries.iter_mut().take_while(|e| e.last_offset < end) {
-        let cleaned_at_ms = *entry.cleaned_at_ms.get_or_insert(now_ms);
-        let expired = now_ms.saturating_sub(cleaned_at_ms) >= delete_retention_ms && cleaned_at_ms != now_ms;
+        let expired = is_expired(*entry.cleaned_at_ms.get_or_insert(now_ms));
         let (batch, base) = (&entry.batch, entry.base_offset);
         let keep = |index: usize| {
             entry.kind == EntryKind::Stable
@@ -87,10 +88,8 @@ fn compact(log: &mut PartitionLog, end: i64, delete_retention_ms: i64, now_ms: i
         }
     }
     log.entries.retain(|e| {
-        let expired_marker = e.kind == EntryKind::Marker
-            && e.cleaned_at_ms
-                .is_some_and(|at| at != now_ms && now_ms.saturating_sub(at) >= delete_retention_ms);
-        e.last_offset >= end || (e.kind == EntryKind::Marker && !expired_marker) || e.batch.len() > 0
+        let is_live_marker = e.kind == EntryKind::Marker && !e.cleaned_at_ms.is_some_and(is_expired);
+        e.last_offset >= end || is_live_marker || e.batch.len() > 0
     });
     log.recompute_size();
 }

@@ -1,5 +1,5 @@
 //! [`MemoryCluster`], the handle through which every request reaches the broker state.
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use millstream_cluster::{ErrorClass, OffsetToCommit, Result, TopicInfo, TopicPartition};
 
@@ -119,8 +119,7 @@ impl MemoryCluster {
     pub(crate) fn with_broker<T>(&self, work: impl FnOnce(&mut Broker) -> T) -> T {
         let (response, to_wake) = {
             // Only a violated internal invariant panics under the lock, and the state stays readable.
-            let lock: std::result::Result<_, PoisonError<_>> = self.shared.broker.lock();
-            let mut broker: MutexGuard<'_, Broker> = lock.unwrap_or_else(PoisonError::into_inner);
+            let mut broker = self.shared.broker.lock().unwrap_or_else(PoisonError::into_inner);
             let response = work(&mut broker);
             (response, std::mem::take(&mut broker.to_wake))
         };
@@ -201,7 +200,7 @@ impl MemoryCluster {
     /// Removes the records of a partition from offset `end` on, as an unclean leader election does. Open consumers that have
     /// read past `end` get [`LOG_TRUNCATED`](millstream_cluster::ClusterError::LOG_TRUNCATED).
     pub fn truncate(&self, topic: &str, partition: i32, end: i64) -> Result<()> {
-        let partition = self::partition(&topic.into(), partition);
+        let partition = TopicPartition::new(topic, partition);
         self.with_broker(|broker| {
             broker.topics.log_mut(&partition)?.0.truncate(end)?;
             broker.wake_consumers(&partition, true);
@@ -226,7 +225,7 @@ impl MemoryCluster {
     /// Returns the sorted names of all topics.
     #[must_use]
     pub fn topics(&self) -> Vec<String> {
-        self.with_broker(|broker| broker.topics.iter_mut().map(|(name, _)| name.to_string()).collect())
+        self.with_broker(|broker| broker.topics.names())
     }
 
     /// Returns the sorted transactional IDs that have an open transaction.
@@ -253,7 +252,7 @@ impl MemoryCluster {
     /// Returns the numbers of member sessions and of transactions that have timed out.
     #[must_use]
     pub fn timed_out(&self) -> (u64, u64) {
-        self.with_broker(|broker| (broker.groups.sessions_expired(), broker.transactions.timed_out))
+        self.with_broker(|broker| (broker.groups.sessions_expired, broker.transactions.timed_out))
     }
 
     /// Returns the group's committed offsets in partition order, excluding those of open transactions.
@@ -272,8 +271,4 @@ impl Default for MemoryCluster {
     fn default() -> Self {
         Self::new()
     }
-}
-
-pub(crate) fn partition(topic: &Arc<str>, partition: i32) -> TopicPartition {
-    TopicPartition::new(Arc::clone(topic), partition)
 }

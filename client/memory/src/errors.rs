@@ -85,9 +85,9 @@ pub enum NetworkError {
 impl NetworkError {
     pub(crate) fn error(self, class: ErrorClass) -> ClusterError {
         let (code, what) = match self {
-            Self::NotSent => (-187, "no connection to the cluster"),
-            Self::Broken => (-195, "the connection was lost before the response arrived"),
-            Self::TimedOut => (-185, "no response in time"),
+            Self::NotSent => (NOT_SENT, "no connection to the cluster"),
+            Self::Broken => (LOST, "the connection was lost before the response arrived"),
+            Self::TimedOut => (TIMED_OUT, "no response in time"),
         };
         ClusterError::new(class, code, what)
     }

@@ -90,34 +90,24 @@ impl PartitionLog {
     }
 
     /// Appends a batch and returns its base offset. A duplicate is not appended, and returns the original offset.
-    pub(crate) fn append(
-        &mut self,
-        identity: Option<BatchIdentity>,
-        transactional: bool,
-        batch: Arc<Batch>,
-    ) -> Result<i64> {
+    pub(crate) fn append(&mut self, identity: BatchIdentity, transactional: bool, batch: Arc<Batch>) -> Result<i64> {
         let count = batch.len() as i64;
         let base_offset = self.end_offset;
-        if let Some(identity) = identity {
-            let producer = self.producers.entry(identity.producer_id).or_default();
-            match producer.check(identity, count, transactional) {
-                SequenceCheck::Next => producer.record_append(identity, count, base_offset),
-                SequenceCheck::Duplicate(offset) => return Ok(offset),
-                SequenceCheck::OldEpoch => {
-                    return Err(INVALID_PRODUCER_EPOCH.error(format!(
-                        "producer {} writes with epoch {}, a newer epoch exists",
-                        identity.producer_id, identity.epoch
-                    )));
-                }
-                SequenceCheck::OutOfOrder => {
-                    return Err(OUT_OF_ORDER_SEQUENCE_NUMBER.error(format!(
-                        "producer {} sent sequence {} out of order",
-                        identity.producer_id, identity.sequence
-                    )));
-                }
+        let BatchIdentity { producer_id, epoch, .. } = identity;
+        let producer = self.producers.entry(producer_id).or_default();
+        match producer.check(identity, count, transactional) {
+            SequenceCheck::Next => producer.record_append(identity, count, base_offset),
+            SequenceCheck::Duplicate(offset) => return Ok(offset),
+            SequenceCheck::OldEpoch => {
+                let message = format!("producer {producer_id} writes with epoch {epoch}, a newer epoch exists");
+                return Err(INVALID_PRODUCER_EPOCH.error(message));
+            }
+            SequenceCheck::OutOfOrder => {
+                let sequence = identity.sequence;
+                let message = format!("producer {producer_id} sent sequence {sequence} out of order");
+                return Err(OUT_OF_ORDER_SEQUENCE_NUMBER.error(message));
             }
         }
-        let producer_id = identity.map_or(-1, |s| s.producer_id);
         if transactional {
             self.open.entry(producer_id).or_insert(base_offset);
         }
@@ -131,7 +121,7 @@ impl PartitionLog {
                 EntryKind::Stable
             },
             producer_id,
-            epoch: identity.map_or(-1, |s| s.epoch),
+            epoch,
             batch,
             cleaned_at_ms: None,
         });

@@ -8,7 +8,7 @@ use millstream_cluster::{
 
 use crate::{
     batch::Batch,
-    dispatch::{MemoryCluster, partition},
+    dispatch::MemoryCluster,
     errors::ToError,
     producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, Produce},
     request_kind::RequestKind,
@@ -176,7 +176,7 @@ impl MemoryProducer {
         let topic = &mut self.topics[topic_at];
         let buffer = &mut topic.partitions[partition_at];
         let link = &mut self.link;
-        let target = || partition(&topic.name, partition_at as i32);
+        let target = || TopicPartition::new(topic.name.clone(), partition_at as i32);
         while !buffer.is_flushed() {
             if let Some((batch, call)) = &mut buffer.sending {
                 let count = batch.len() as i64;
@@ -496,9 +496,8 @@ impl PartitionBuffer {
     }
 
     fn take_batch(&mut self) -> Arc<Batch> {
-        let (bytes, records) = self.batch.capacity();
         // The next batch is likely to be as large as this one.
-        let fresh = Batch::with_capacity(bytes, records);
+        let fresh = Batch::with_capacity(self.batch.size_bytes(), self.batch.len());
         Arc::new(std::mem::replace(&mut self.batch, fresh))
     }
 }

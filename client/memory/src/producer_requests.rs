@@ -92,7 +92,7 @@ impl Request for Produce {
             self.batch = Arc::new(self.batch.with_timestamp(now_ms));
         }
         let base_offset = log
-            .append(Some(self.identity), self.transactional, self.batch)
+            .append(self.identity, self.transactional, self.batch)
             .map_err(|error| error.at(self.partition.clone()))?;
         broker.wake_consumers(&self.partition, !self.transactional);
         Ok(base_offset)

@@ -4,18 +4,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use millstream_cluster::{Result, Waker};
 
 /// A one-shot response slot, shared by the cluster and the waiting client.
+#[derive(Clone)]
 pub(crate) struct Promise<A> {
     response: Arc<Mutex<Option<Result<A>>>>,
     waker: Arc<dyn Waker>,
-}
-
-impl<A> Clone for Promise<A> {
-    fn clone(&self) -> Self {
-        Promise {
-            response: self.response.clone(),
-            waker: self.waker.clone(),
-        }
-    }
 }
 
 impl<A> Promise<A> {

@@ -117,6 +117,7 @@ pub(crate) struct Topic {
 }
 
 /// All topics by name, in name order.
+#[derive(Default)]
 pub(crate) struct Topics {
     by_name: BTreeMap<Arc<str>, Topic>,
     last_id: u64,
@@ -142,12 +143,12 @@ impl Topics {
         TopicId::new(self.get(name)?.id.into())
     }
 
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.by_name.keys().map(|name| &**name)
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.by_name.keys().map(|name| name.to_string()).collect()
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (&Arc<str>, &mut Topic)> {
-        self.by_name.iter_mut()
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Topic> {
+        self.by_name.values_mut()
     }
 
     pub(crate) fn log(&self, partition: &TopicPartition) -> Result<&PartitionLog> {

@@ -258,8 +258,7 @@ impl StreamsGroup {
         let mut member = self.members.remove(id)?;
         let target = self.target.get(id).cloned().unwrap_or_default();
         let before = member.assigned.lists();
-        let members = &self.members;
-        let holders = |me: &Member| TaskHolders::of(members.iter().chain(std::iter::once((id, me))));
+        let holders = |me: &Member| TaskHolders::of(self.members.values().chain([me]));
         member.reconcile(&target, self.target_epoch, request.owned.as_ref(), holders, now_ms);
         let after = member.assigned.lists();
         let changed = before != after;

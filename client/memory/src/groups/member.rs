@@ -62,26 +62,25 @@ pub(super) struct Member {
     pub(super) revoke_deadline_ms: Option<i64>,
 }
 
-/// The current holders of each task, including this member. A task that is being revoked is still held.
+/// The process IDs of the members that hold each task, including this member. A task that is being revoked is still
+/// held.
 #[derive(Default)]
 pub(super) struct TaskHolders {
-    active: BTreeMap<TaskId, Vec<(String, String)>>,
-    standby: BTreeMap<TaskId, Vec<(String, String)>>,
+    active: BTreeMap<TaskId, Vec<String>>,
+    standby: BTreeMap<TaskId, Vec<String>>,
 }
 
 impl TaskHolders {
-    pub(super) fn of<'a>(members: impl Iterator<Item = (&'a String, &'a Member)>) -> Self {
+    pub(super) fn of<'a>(members: impl Iterator<Item = &'a Member>) -> Self {
         let mut holders = TaskHolders::default();
-        for (id, member) in members {
+        for member in members {
             for tasks in [&member.assigned, &member.revoking] {
-                for (held, map) in [
-                    (&tasks.active, &mut holders.active),
-                    (&tasks.standby, &mut holders.standby),
-                ] {
-                    for task in held.keys() {
-                        let holder = (id.clone(), member.process_id.clone());
-                        map.entry(*task).or_default().push(holder);
-                    }
+                for task in tasks.active.keys() {
+                    holders.active.entry(*task).or_default().push(member.process_id.clone());
+                }
+                for task in tasks.standby.keys() {
+                    let processes = holders.standby.entry(*task).or_default();
+                    processes.push(member.process_id.clone());
                 }
             }
         }
@@ -90,20 +89,13 @@ impl TaskHolders {
 
     /// Returns whether no member runs the task, and the receiving process has no standby of it.
     fn active_is_free(&self, task: &TaskId, process: &str) -> bool {
-        let elsewhere = self.active.get(task).is_none_or(Vec::is_empty);
-        let here = self.standby.get(task).into_iter().flatten().any(|(_, p)| p == process);
-        elsewhere && !here
+        !self.active.contains_key(task) && self.standby_is_free(task, process)
     }
 
     /// Returns whether the receiving process has neither the active task nor a standby of it.
     fn standby_is_free(&self, task: &TaskId, process: &str) -> bool {
-        let holders = self
-            .active
-            .get(task)
-            .into_iter()
-            .chain(self.standby.get(task))
-            .flatten();
-        !holders.into_iter().any(|(_, p)| p == process)
+        let holders = self.active.get(task).into_iter().chain(self.standby.get(task));
+        !holders.flatten().any(|holder| holder == process)
     }
 }
 
@@ -155,28 +147,22 @@ impl Member {
         }
         let holders = others(self);
         let mut waiting = false;
-        for task in target
-            .active
-            .iter()
-            .filter(|t| !self.assigned.active.contains_key(t))
-            .copied()
-            .collect::<Vec<_>>()
-        {
-            if holders.active_is_free(&task, &self.process_id) {
-                self.assigned.active.insert(task, target_epoch);
+        for task in &target.active {
+            if self.assigned.active.contains_key(task) {
+                continue;
+            }
+            if holders.active_is_free(task, &self.process_id) {
+                self.assigned.active.insert(*task, target_epoch);
             } else {
                 waiting = true;
             }
         }
-        for task in target
-            .standby
-            .iter()
-            .filter(|t| !self.assigned.standby.contains_key(t))
-            .copied()
-            .collect::<Vec<_>>()
-        {
-            if holders.standby_is_free(&task, &self.process_id) {
-                self.assigned.standby.insert(task, target_epoch);
+        for task in &target.standby {
+            if self.assigned.standby.contains_key(task) {
+                continue;
+            }
+            if holders.standby_is_free(task, &self.process_id) {
+                self.assigned.standby.insert(*task, target_epoch);
             } else {
                 waiting = true;
             }

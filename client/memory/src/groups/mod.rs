@@ -72,7 +72,7 @@ pub(crate) struct Groups {
     by_id: BTreeMap<String, Group>,
     configs: GroupConfigs,
     /// The number of members that were removed after a timeout.
-    expired: u64,
+    pub(crate) sessions_expired: u64,
     /// The number of JoinGroup requests, from which member IDs are generated.
     joins: u64,
 }
@@ -83,9 +83,9 @@ impl Groups {
         for group in self.by_id.values_mut() {
             match &mut group.membership {
                 Membership::None => {}
-                Membership::Streams(group) => self.expired += group.expire_members(now_ms),
+                Membership::Streams(group) => self.sessions_expired += group.expire_members(now_ms),
                 Membership::Classic(group) => {
-                    self.expired += group.run_timers(now_ms);
+                    self.sessions_expired += group.run_timers(now_ms);
                     to_wake.extend(group.take_wakers());
                 }
             }
@@ -96,10 +96,6 @@ impl Groups {
     pub(crate) fn has_waiting_member(&self) -> bool {
         let mut groups = self.by_id.values();
         groups.any(|g| matches!(&g.membership, Membership::Classic(group) if group.has_waiting_member()))
-    }
-
-    pub(crate) fn sessions_expired(&self) -> u64 {
-        self.expired
     }
 
     pub(crate) fn next_timeout_ms(&self) -> i64 {
@@ -276,10 +272,6 @@ impl Groups {
         }
     }
 
-    pub(crate) fn store_offsets(&mut self, group: &str, offsets: &[OffsetToCommit]) {
-        self.by_id.entry(group.to_owned()).or_default().offsets.commit(offsets);
-    }
-
     /// Holds the offsets of an open transaction until it ends.
     pub(crate) fn add_pending_offsets(&mut self, group: &str, producer_id: i64, offsets: &[OffsetToCommit]) {
         let group = self.by_id.entry(group.to_owned()).or_default();
@@ -337,7 +329,8 @@ impl crate::broker::Broker {
             let log = self.topics.log(&offset.partition);
             log.map_err(|e| e.of_class(ErrorClass::Retry))?;
         }
-        self.groups.store_offsets(&identity.group_id, offsets);
+        let group = self.groups.by_id.entry(identity.group_id.clone()).or_default();
+        group.offsets.commit(offsets);
         Ok(())
     }
 }

@@ -13,6 +13,7 @@ use crate::errors::ToError;
 /// recreated.
 pub(super) type TopicFingerprint = Vec<(String, Option<(u64, usize)>)>;
 
+#[derive(Default)]
 pub(super) struct StreamsGroup {
     /// Increases with every change that requires a new assignment.
     pub(super) epoch: i32,
@@ -39,16 +40,8 @@ impl StreamsGroup {
         StreamsGroup {
             epoch: 1,
             target_epoch: 1,
-            target: BTreeMap::new(),
-            members: BTreeMap::new(),
             topology,
-            topics: Vec::new(),
-            internal_partition_counts: BTreeMap::new(),
-            delay_until_ms: 0,
-            last_assignment_ms: None,
-            endpoint_epoch: 0,
-            shutdown_requested_by: None,
-            creation_failures: BTreeMap::new(),
+            ..StreamsGroup::default()
         }
     }
 
@@ -147,12 +140,9 @@ impl StreamsGroup {
 
     /// Returns the tasks that read the partition.
     fn tasks_of<'a>(&'a self, partition: &'a TopicPartition) -> impl Iterator<Item = TaskId> + 'a {
-        let reads = |names: &[String]| names.iter().any(|n| **n == *partition.topic);
-        self.topology.subtopologies.iter().filter_map(move |s| {
-            let repartitions = s.repartition_source_topics.iter().any(|t| *t.name == *partition.topic);
-            let subtopology = s.id.parse().ok()?;
-            (repartitions || reads(&s.source_topics)).then_some(TaskId::new(subtopology, partition.partition))
-        })
+        let subtopologies = self.topology.subtopologies.iter();
+        let readers = subtopologies.filter(move |s| inputs(s).any(|topic| topic == &*partition.topic));
+        readers.filter_map(move |s| Some(TaskId::new(s.id.parse().ok()?, partition.partition)))
     }
 }
 
