@@ -2,11 +2,7 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::ResponseError;
-use millstream_cluster::{
-    ClusterError, ErrorClass,
-    codes::{BROKER_NOT_AVAILABLE, ErrorCode, UNKNOWN_SERVER_ERROR},
-    log_throttle,
-};
+use millstream_cluster::{ClusterError, ErrorClass, codes::*, log_throttle};
 
 /// How long an unexpected error is retried.
 const RETRY_FOR: Duration = Duration::from_secs(60);
@@ -48,6 +44,11 @@ pub(crate) fn is_retriable(code: impl Into<ErrorCode>) -> bool {
 pub(crate) fn is_transient(code: impl Into<ErrorCode>) -> bool {
     let code = code.into();
     is_retriable(code) || matches!(code, UNKNOWN_SERVER_ERROR | BROKER_NOT_AVAILABLE)
+}
+
+/// Whether the error concerns a record, as opposed to its topic, the producer or the broker.
+pub(crate) fn is_record_error(code: ErrorCode) -> bool {
+    matches!(code, MESSAGE_TOO_LARGE | INVALID_TIMESTAMP | INVALID_RECORD)
 }
 
 /// Logs an unexpected error that is retried, at a limited rate.

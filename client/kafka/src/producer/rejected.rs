@@ -1,19 +1,11 @@
 //! Fingerprints the records that a broker rejected for their content, so that they are recognized when their input is
 //! reprocessed.
-use millstream_cluster::{
-    RecordPrint, RefusedRecord, TopicPartition,
-    codes::{INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE},
-};
+use millstream_cluster::{RecordPrint, RefusedRecord, TopicPartition};
 
 use crate::batch::{
     decode::{NULL, record},
     decompress_batch,
 };
-
-/// Returns whether the error concerns a record, as opposed to its topic or the producer.
-pub(super) fn is_record_error(code: i32) -> bool {
-    matches!(code, MESSAGE_TOO_LARGE | INVALID_TIMESTAMP | INVALID_RECORD)
-}
 
 /// Returns the records that may have caused a batch to be rejected: those whose indexes the broker `named`, or else all
 /// of them.

@@ -12,12 +12,12 @@ use super::{
     accumulator::{InFlightBatch, Reply},
     drive::Tag,
     errors::{Call, ErrorAction, describe, error, error_action},
-    rejected::{is_record_error, rejected_records},
+    rejected::rejected_records,
     requests::{self, ErrorDetail},
     transaction::{OperationResult, RequestOutcome, Transaction},
 };
 use crate::{
-    connection::codes::{is_retriable, warn_of_retry},
+    connection::codes::{is_record_error, is_retriable, warn_of_retry},
     polled::{
         brokers::{BrokerResponse, CoordinatorType, Purpose},
         channel::Response,

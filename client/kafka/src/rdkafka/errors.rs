@@ -63,11 +63,6 @@ const NO_SUCH_TOPIC: [i32; 3] = [3, -188, -190];
 const WRONG_STATE: i32 = -172;
 const TIMEOUTS: [i32; 3] = [-185, 7, -192];
 
-/// Returns whether the error concerns the record, as opposed to its topic, the producer or the broker.
-pub(super) fn is_record_error(code: i32) -> bool {
-    matches!(code, MESSAGE_TOO_LARGE | INVALID_TIMESTAMP | INVALID_RECORD)
-}
-
 pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {
     let code = error.code;
     let is_final = NEEDS_OPERATOR.contains(&code) || code == WRONG_STATE && !matches!(call, Call::Send | Call::Produce);
@@ -86,7 +81,7 @@ pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {
         Call::Fetch if NO_SUCH_TOPIC.contains(&code) || code == BAD_MESSAGE => ErrorClass::Fatal,
         // librdkafka retries everything else, such as lost connections and leader changes.
         Call::Fetch | Call::Client => ErrorClass::Retry,
-        Call::Send if is_record_error(code) || code == UNKNOWN_PARTITION => ErrorClass::Refused,
+        Call::Send if codes::is_record_error(code) || code == UNKNOWN_PARTITION => ErrorClass::Refused,
         Call::Send | Call::Produce if UNDELIVERABLE.contains(&code) => ErrorClass::Fatal,
         // This producer cannot deliver the record, so its input must be reprocessed.
         Call::Send | Call::Produce => ErrorClass::AbortTransaction,

@@ -19,15 +19,15 @@ use std::{
     time::Duration,
 };
 
-use millstream_cluster::{RecordPrint, Waker};
+use millstream_cluster::{ProducerRecord, RecordPrint, Waker};
 use millstream_record::{HeaderSource, Headers, RawHeaders, RawRecord};
-use rdkafka_sys as sys;
+use rdkafka_sys::{self as sys, rd_kafka_type_t as Kind};
 
 use super::{
     deliveries::{Deliveries, Refused},
-    errors::is_record_error,
     outstanding::OutstandingRequests,
 };
+use crate::connection::codes::is_record_error;
 
 /// How long destroying a client may take before a warning is logged. It continues in the background.
 const DESTROY_DEADLINE: Duration = Duration::from_secs(10);
@@ -122,12 +122,6 @@ struct Shared {
     deliveries: UnsafeCell<Deliveries>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Consumer,
-    Producer,
-}
-
 /// A librdkafka client. It is destroyed on a separate thread once everything created from it has been dropped.
 pub(super) struct Handle {
     rk: NonNull<sys::rd_kafka_t>,
@@ -162,17 +156,13 @@ impl Handle {
         });
         // SAFETY: a box is never null. Only shared references to it are created until it is freed.
         let shared = unsafe { NonNull::new_unchecked(Box::into_raw(shared)) };
-        let kind = match kind {
-            Kind::Consumer => sys::rd_kafka_type_t::RD_KAFKA_CONSUMER,
-            Kind::Producer => sys::rd_kafka_type_t::RD_KAFKA_PRODUCER,
-        };
         // SAFETY: `conf` is valid; the callbacks have the types librdkafka expects and `shared` outlives the client;
         // `error` is a buffer of the length given.
         let rk = unsafe {
             sys::rd_kafka_conf_set_opaque(conf, shared.as_ptr().cast());
             sys::rd_kafka_conf_set_log_cb(conf, Some(on_log));
             sys::rd_kafka_conf_set_error_cb(conf, Some(on_error));
-            if kind == sys::rd_kafka_type_t::RD_KAFKA_PRODUCER {
+            if kind == Kind::RD_KAFKA_PRODUCER {
                 sys::rd_kafka_conf_set_dr_msg_cb(conf, Some(on_delivery));
             }
             sys::rd_kafka_conf_interceptor_add_on_new(conf, NAME.as_ptr(), Some(on_new), shared.as_ptr().cast());
@@ -188,7 +178,7 @@ impl Handle {
             });
         };
         let handle = Arc::new(Self { rk, shared });
-        if kind == sys::rd_kafka_type_t::RD_KAFKA_CONSUMER {
+        if kind == Kind::RD_KAFKA_CONSUMER {
             // SAFETY: the client is a live consumer.
             unsafe { sys::rd_kafka_poll_set_consumer(rk.as_ptr()) };
         }
@@ -298,11 +288,7 @@ extern "C" fn on_log(_: *const sys::rd_kafka_t, level: c_int, facility: *const c
 extern "C" fn on_error(_: *mut sys::rd_kafka_t, code: c_int, reason: *const c_char, opaque: *mut c_void) {
     // SAFETY: `opaque` is the `Shared` given at creation, which outlives the client; `reason` is a terminated string.
     let (shared, message) = unsafe { (&*opaque.cast::<Shared>(), text(reason)) };
-    let error = RawError {
-        code,
-        message,
-        ..RawError::default()
-    };
+    let error = RawError::local(code, message);
     *shared.client_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
     shared.waker.wake();
 }
@@ -418,7 +404,7 @@ impl PartitionList {
             // The element takes ownership of the metadata and releases it with `free`, so `strdup` allocates it with
             // `malloc`. The stored length excludes the NUL.
             unsafe {
-                let element = sys::rd_kafka_topic_partition_list_add(self_ptr(&list), topic.as_ptr(), partition);
+                let element = sys::rd_kafka_topic_partition_list_add(list.0.as_ptr(), topic.as_ptr(), partition);
                 (*element).offset = offset;
                 if !metadata.is_empty() {
                     let copy = c_string(metadata)?;
@@ -429,10 +415,6 @@ impl PartitionList {
         }
         Ok(list)
     }
-}
-
-fn self_ptr(list: &PartitionList) -> *mut sys::rd_kafka_topic_partition_list_t {
-    list.0.as_ptr()
 }
 
 unsafe extern "C" {
@@ -453,7 +435,7 @@ pub(super) struct ConsumerHandle(Arc<Handle>);
 
 impl ConsumerHandle {
     pub(super) fn new(settings: &[(String, String)], waker: Arc<dyn Waker>) -> Result<Self> {
-        Handle::new(Kind::Consumer, settings, waker).map(Self)
+        Handle::new(Kind::RD_KAFKA_CONSUMER, settings, waker).map(Self)
     }
 
     /// Detaches a partition's queue from the main queue. Call it before assigning the partition, so that no record
@@ -476,12 +458,12 @@ impl ConsumerHandle {
 
     pub(super) fn assign(&self, list: &PartitionList) -> Result<()> {
         // SAFETY: client and list are live; the list is only read.
-        check(unsafe { sys::rd_kafka_incremental_assign(self.0.raw(), self_ptr(list)) })
+        check(unsafe { sys::rd_kafka_incremental_assign(self.0.raw(), list.0.as_ptr()) })
     }
 
     pub(super) fn unassign(&self, list: &PartitionList) -> Result<()> {
         // SAFETY: as above.
-        check(unsafe { sys::rd_kafka_incremental_unassign(self.0.raw(), self_ptr(list)) })
+        check(unsafe { sys::rd_kafka_incremental_unassign(self.0.raw(), list.0.as_ptr()) })
     }
 
     /// Returns the number of Metadata responses. Each is counted before librdkafka acts on it.
@@ -608,11 +590,7 @@ impl Message {
     pub(super) fn error(&self) -> RawError {
         // SAFETY: the message is live; the text belongs to it or is static.
         let message = unsafe { text(sys::rd_kafka_message_errstr(self.0.as_ptr())) };
-        RawError {
-            code: self.code(),
-            message,
-            ..RawError::default()
-        }
+        RawError::local(self.code(), message)
     }
 
     fn record(&self) -> RawRecord<'_> {
@@ -730,20 +708,9 @@ impl Drop for Topic {
     }
 }
 
-/// A record to send. librdkafka copies all of it.
-pub(super) struct Outgoing<'a> {
-    pub(super) topic: u32,
-    pub(super) partition: i32,
-    pub(super) key: Option<&'a [u8]>,
-    pub(super) value: Option<&'a [u8]>,
-    /// The timestamp; 0 means the time of sending.
-    pub(super) timestamp: i64,
-    pub(super) headers: Option<&'a Headers>,
-}
-
 impl ProducerHandle {
     pub(super) fn new(settings: &[(String, String)], waker: Arc<dyn Waker>) -> Result<Self> {
-        let handle = Handle::new(Kind::Producer, settings, waker)?;
+        let handle = Handle::new(Kind::RD_KAFKA_PRODUCER, settings, waker)?;
         Ok(Self {
             topics: Vec::new(),
             handle,
@@ -790,62 +757,31 @@ impl ProducerHandle {
         }
     }
 
-    /// Queues a record. Fails with `_QUEUE_FULL` if there is no room.
-    pub(super) fn produce(&mut self, record: &Outgoing<'_>) -> Result<()> {
+    /// Queues a copy of a record with this `timestamp`, for which 0 means the time of sending. Fails with
+    /// `_QUEUE_FULL` if there is no room.
+    pub(super) fn produce(&mut self, record: &ProducerRecord<'_>, timestamp: i64) -> Result<()> {
         use sys::rd_kafka_vtype_t as tag;
-        let topic = self
-            .topics
-            .get(record.topic as usize)
-            .ok_or_else(unknown_topic)?
-            .raw
-            .as_ptr();
+        let number = record.topic.0 as usize;
+        let topic = self.topics.get(number).ok_or_else(unknown_topic)?.raw.as_ptr();
         let headers = match record.headers {
             Some(headers) if !headers.is_empty() => Some(OutgoingHeaders::new(headers)?),
             _ => None,
         };
-        let opaque = (record.topic as usize + 1) as *mut c_void;
+        let opaque = (number + 1) as *mut c_void;
+        let flags = sys::RD_KAFKA_MSG_F_COPY;
+        let (key, value) = (memory(record.key), memory(record.value));
+        let raw_headers = headers.as_ref().map_or(ptr::null_mut(), |headers| headers.0.as_ptr());
         type Value = sys::rd_kafka_vu_s__bindgen_ty_1;
+        let argument = |vtype, u| sys::rd_kafka_vu_t { vtype, u };
         let arguments = [
-            sys::rd_kafka_vu_t {
-                vtype: tag::RD_KAFKA_VTYPE_RKT,
-                u: Value { rkt: topic },
-            },
-            sys::rd_kafka_vu_t {
-                vtype: tag::RD_KAFKA_VTYPE_PARTITION,
-                u: Value { i32_: record.partition },
-            },
-            sys::rd_kafka_vu_t {
-                vtype: tag::RD_KAFKA_VTYPE_MSGFLAGS,
-                u: Value {
-                    i: sys::RD_KAFKA_MSG_F_COPY,
-                },
-            },
-            sys::rd_kafka_vu_t {
-                vtype: tag::RD_KAFKA_VTYPE_VALUE,
-                u: Value {
-                    mem: memory(record.value),
-                },
-            },
-            sys::rd_kafka_vu_t {
-                vtype: tag::RD_KAFKA_VTYPE_KEY,
-                u: Value {
-                    mem: memory(record.key),
-                },
-            },
-            sys::rd_kafka_vu_t {
-                vtype: tag::RD_KAFKA_VTYPE_TIMESTAMP,
-                u: Value { i64_: record.timestamp },
-            },
-            sys::rd_kafka_vu_t {
-                vtype: tag::RD_KAFKA_VTYPE_OPAQUE,
-                u: Value { ptr: opaque },
-            },
-            sys::rd_kafka_vu_t {
-                vtype: tag::RD_KAFKA_VTYPE_HEADERS,
-                u: Value {
-                    headers: headers.as_ref().map_or(ptr::null_mut(), |headers| headers.0.as_ptr()),
-                },
-            },
+            argument(tag::RD_KAFKA_VTYPE_RKT, Value { rkt: topic }),
+            argument(tag::RD_KAFKA_VTYPE_PARTITION, Value { i32_: record.partition }),
+            argument(tag::RD_KAFKA_VTYPE_MSGFLAGS, Value { i: flags }),
+            argument(tag::RD_KAFKA_VTYPE_VALUE, Value { mem: value }),
+            argument(tag::RD_KAFKA_VTYPE_KEY, Value { mem: key }),
+            argument(tag::RD_KAFKA_VTYPE_TIMESTAMP, Value { i64_: timestamp }),
+            argument(tag::RD_KAFKA_VTYPE_OPAQUE, Value { ptr: opaque }),
+            argument(tag::RD_KAFKA_VTYPE_HEADERS, Value { headers: raw_headers }),
         ];
         let count = if headers.is_some() {
             arguments.len()
@@ -919,7 +855,7 @@ impl OffsetsSender {
     pub(super) fn send(&self, offsets: &PartitionList, group: &GroupMetadata, timeout_ms: i32) -> Result<()> {
         // SAFETY: client, list and metadata are live and only read; no delivery report runs here.
         check(unsafe {
-            sys::rd_kafka_send_offsets_to_transaction(self.0.raw(), self_ptr(offsets), group.0.as_ptr(), timeout_ms)
+            sys::rd_kafka_send_offsets_to_transaction(self.0.raw(), offsets.0.as_ptr(), group.0.as_ptr(), timeout_ms)
         })
     }
 }

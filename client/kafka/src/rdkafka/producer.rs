@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 use super::{
     deliveries::{Refused, Undelivered},
     errors::{Call, cluster_error, with_code},
-    ffi::{GroupMetadata, Outgoing, PartitionList, ProducerHandle, RawError, describe},
+    ffi::{GroupMetadata, PartitionList, ProducerHandle, RawError, describe},
     offsets::Calls,
 };
 use crate::batch::size::RecordSizer;
@@ -125,19 +125,12 @@ impl RdProducer {
             }
         };
         calls.poll(Duration::from_millis(COMMIT_STEP_MS as u64), || {
-            let list = offsets.iter().map(|o| {
-                (
-                    &*o.partition.topic,
-                    o.partition.partition,
-                    o.offset,
-                    o.metadata.as_str(),
-                )
-            });
-            let list = PartitionList::new(list)?;
-            Ok((
-                list,
-                GroupMetadata::new(&group.group_id, &group.member_id, group.member_epoch)?,
-            ))
+            let offsets = offsets
+                .iter()
+                .map(|o| (&*o.partition.topic, o.partition.partition, o.offset, &*o.metadata));
+            let list = PartitionList::new(offsets)?;
+            let metadata = GroupMetadata::new(&group.group_id, &group.member_id, group.member_epoch)?;
+            Ok((list, metadata))
         })
     }
 
@@ -208,15 +201,8 @@ impl Producer for RdProducer {
     }
 
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
-        let outgoing = Outgoing {
-            topic: record.topic.0,
-            partition: record.partition,
-            key: record.key,
-            value: record.value,
-            timestamp: record.timestamp.map_or(0, nonzero_timestamp),
-            headers: record.headers,
-        };
-        match self.handle.produce(&outgoing) {
+        let timestamp = record.timestamp.map_or(0, nonzero_timestamp);
+        match self.handle.produce(record, timestamp) {
             Ok(()) => {
                 self.since_served += 1;
                 if self.since_served >= SERVE_EVERY {
@@ -229,7 +215,7 @@ impl Producer for RdProducer {
                 Ok(Sent::Full)
             }
             Err(error) => {
-                let partition = TopicPartition::new(self.topic_name(outgoing.topic), outgoing.partition);
+                let partition = TopicPartition::new(self.topic_name(record.topic.0), record.partition);
                 let what = format!("sending to {}-{}", partition.topic, partition.partition);
                 Err(cluster_error(Call::Send, error, &what, Some(partition)))
             }

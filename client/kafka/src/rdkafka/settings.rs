@@ -1,8 +1,8 @@
 //! The librdkafka settings: defaults that users can override, and fixed values that they cannot.
-use millstream_cluster::{ClusterError, ConsumerConfig, ErrorClass, Isolation, ProducerConfig};
+use millstream_cluster::{ClusterError, ConsumerConfig, Isolation, ProducerConfig};
 
 use super::ffi::config_errors;
-use crate::connection::reserved::unprefixed_name;
+use crate::connection::{errors::fatal, reserved::unprefixed_name};
 
 /// The validated user properties. A name with the prefix `consumer.` or `producer.` applies only to those clients.
 #[derive(Clone, Default)]
@@ -12,14 +12,14 @@ impl Properties {
     /// Rejects the properties that librdkafka does not accept, listing all of them in one error.
     pub(super) fn checked(properties: &[(String, String)]) -> Result<Self, ClusterError> {
         if let Some(why) = unsupported_security(properties) {
-            return Err(wrong(why.into()));
+            return Err(fatal(0, why.into()));
         }
         let set = properties
             .iter()
             .map(|(name, value)| (unprefixed_name(name), value.as_str()));
         let refused = config_errors(set);
         if !refused.is_empty() {
-            return Err(wrong(format!("the Kafka client rejects {}", refused.join(", "))));
+            return Err(fatal(0, format!("the Kafka client rejects {}", refused.join(", "))));
         }
         Ok(Self(properties.to_vec()))
     }
@@ -58,10 +58,6 @@ fn unsupported_security(properties: &[(String, String)]) -> Option<&'static str>
         "TLS and SCRAM are not part of this build's librdkafka: use Client::Native, or enable the feature `tls` of \
          the crate `millstream`",
     )
-}
-
-fn wrong(message: String) -> ClusterError {
-    ClusterError::new(ErrorClass::Fatal, 0, message)
 }
 
 /// Omits the values, which may be secrets.
@@ -167,16 +163,12 @@ pub(super) fn producer(bootstrap: &str, config: &ProducerConfig, properties: &Pr
 mod tests {
     use millstream_cluster::{ConsumerConfig, Isolation};
 
-    use super::{Properties, consumer};
-
-    fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
-        super::owned(list)
-    }
+    use super::{Properties, consumer, owned};
 
     #[test]
     fn security_that_the_build_lacks_names_the_feature() {
         for properties in [("security.protocol", "sasl_ssl"), ("sasl.mechanism", "SCRAM-SHA-256")] {
-            let refused = Properties::checked(&pairs(&[properties])).err();
+            let refused = Properties::checked(&owned(&[properties])).err();
             assert_eq!(refused.is_none(), cfg!(feature = "tls"));
             assert!(refused.is_none_or(|error| error.message.contains("the feature `tls`")));
         }
@@ -184,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_prefixed_property_reaches_only_its_client_and_wins_over_defaults() {
-        let properties = Properties::checked(&pairs(&[
+        let properties = Properties::checked(&owned(&[
             ("producer.linger.ms", "1"),
             ("consumer.fetch.wait.max.ms", "10"),
             ("fetch.wait.max.ms", "50"),
