@@ -1,7 +1,7 @@
 //! Builds record batches in format 2. Each record is copied once, into the buffer that is sent.
 //!
 //! The producer ID, the sequence number and the checksum are not known until the batch is sent, so [`stamp`] adds them.
-use millstream_cluster::Headers;
+use millstream_cluster::{Headers, ProducerRecord};
 
 use super::{
     compression::{Codec, Compressor},
@@ -9,7 +9,7 @@ use super::{
 };
 
 /// The maximum size of a record, excluding its key, value and headers.
-pub(crate) const RECORD_OVERHEAD: usize = 36;
+const RECORD_OVERHEAD: usize = 36;
 /// Byte positions of the batch header fields.
 const LENGTH: usize = 8;
 const LEADER_EPOCH: usize = 12;
@@ -201,8 +201,15 @@ fn put_nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     }
 }
 
+/// Returns an upper bound on the encoded size of a record.
+#[inline]
+pub(crate) fn max_record_bytes(record: &ProducerRecord<'_>) -> usize {
+    let key_and_value = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+    key_and_value + record.headers.map_or(0, headers_length) + RECORD_OVERHEAD
+}
+
 /// Returns the encoded size of a record's headers, including their count.
-pub(crate) fn headers_length(headers: &Headers) -> usize {
+fn headers_length(headers: &Headers) -> usize {
     let mut length = varint_length(zigzag(headers.len() as i64));
     headers.for_each(|name, value| length += nullable_length(Some(name.as_bytes())) + nullable_length(value));
     length

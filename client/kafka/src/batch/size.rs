@@ -3,10 +3,9 @@ use millstream_cluster::{ClusterError, ProducerRecord, RecordSize, Result};
 
 use super::{
     compression::{Codec, Compressor},
-    encode::{Builder, RECORD_OVERHEAD, headers_length},
+    encode::{Builder, max_record_bytes},
+    header::HEADER_BYTES,
 };
-
-const BATCH_HEADER_BYTES: usize = 61;
 
 /// Implements [`Producer::measure`](millstream_cluster::Producer::measure) for the clients of real brokers.
 pub(crate) struct RecordSizer {
@@ -45,17 +44,12 @@ impl RecordSizer {
     }
 
     pub(crate) fn measure(&self, record: &ProducerRecord<'_>, above: usize) -> Result<Option<RecordSize>> {
-        let bytes = record.key.map_or(0, <[u8]>::len)
-            + record.value.map_or(0, <[u8]>::len)
-            + record.headers.map_or(0, headers_length)
-            + RECORD_OVERHEAD;
+        let bytes = max_record_bytes(record);
         if bytes > self.request_bytes {
-            return Err(ClusterError::too_large(
-                bytes,
-                &format!("max.request.size, {} bytes", self.request_bytes),
-            ));
+            let limit = format!("max.request.size, {} bytes", self.request_bytes);
+            return Err(ClusterError::too_large(bytes, &limit));
         }
-        if bytes + BATCH_HEADER_BYTES <= above {
+        if bytes + HEADER_BYTES <= above {
             return Ok(None);
         }
         let mut batch = Builder::new(Vec::new());

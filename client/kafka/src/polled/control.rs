@@ -340,14 +340,11 @@ pub(crate) fn lookup_error(of: CoordinatorType, key: &str, code: i16) -> Cluster
     } else {
         ""
     };
-    ClusterError {
-        class: if codes::is_transient(code) {
-            ErrorClass::Retry
-        } else {
-            ErrorClass::Fatal
-        },
-        code: i32::from(code),
-        message: format!("finding the coordinator of the {what} {key}: {name} ({code}){advice}"),
-        partition: None,
-    }
+    let class = if codes::is_transient(code) {
+        ErrorClass::Retry
+    } else {
+        ErrorClass::Fatal
+    };
+    let message = format!("finding the coordinator of the {what} {key}: {name} ({code}){advice}");
+    ClusterError::new(class, code.into(), message)
 }

@@ -28,6 +28,7 @@ const LARGE_READ: usize = 32 << 10;
 const COALESCE_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The frame that is being received.
+#[derive(Default)]
 pub(super) struct Incoming {
     length_prefix: [u8; 4],
     /// The number of bytes of the length prefix, `length_prefix`, that have been received.
@@ -46,14 +47,8 @@ pub(super) struct Incoming {
 impl Incoming {
     pub(super) fn new(frames: Arc<FramePool>) -> Self {
         Self {
-            length_prefix: [0; 4],
-            length_prefix_bytes: 0,
-            length: 0,
-            frame: BytesMut::new(),
             frames,
-            last_read_at: None,
-            is_coalescing: false,
-            last_read_bytes: 0,
+            ..Self::default()
         }
     }
 

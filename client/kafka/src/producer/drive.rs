@@ -1,12 +1,12 @@
 //! Drives the producer's state machines: sends the requests that are due.
 use std::time::{Duration, Instant};
 
-use millstream_cluster::{ErrorClass, Result};
+use millstream_cluster::{ClusterError, ErrorClass, Result};
 
 use super::{
     DELETED_TOPIC_TIMEOUT, NativeProducer,
     accumulator::{InFlightBatch, Reply},
-    errors::{Call, error},
+    errors::Call,
     requests,
     transaction::{AccumulatorState, OperationResult, Transaction},
 };
@@ -75,7 +75,8 @@ impl NativeProducer {
                 .is_some_and(|since| now >= since + DELETED_TOPIC_TIMEOUT);
             if gone && self.accumulator.has_records_for(number) {
                 let message = format!("records for topic {name} cannot be delivered: it does not exist any more");
-                self.failed.get_or_insert(error(ErrorClass::Fatal, 3, message, None));
+                self.failed
+                    .get_or_insert(ClusterError::new(ErrorClass::Fatal, 3, message));
             }
         }
     }
@@ -104,7 +105,7 @@ impl NativeProducer {
             {
                 let message = "records of the transaction were not acknowledged and may still be written; the next producer \
                      ends the transaction";
-                self.failed = Some(error(ErrorClass::Unknown, 0, message.into(), None));
+                self.failed = Some(ClusterError::new(ErrorClass::Unknown, 0, message));
             }
         } else if !self.is_requesting_producer_id
             && now >= self.request_producer_id_at
@@ -247,12 +248,8 @@ impl NativeProducer {
             }
             (Call::End, Some(producer)) => {
                 let request = requests::end(id, producer, transaction.is_committing());
-                channel.request(
-                    &request,
-                    either(requests::END_IMPLICIT, requests::END_EXPLICIT),
-                    tag,
-                    now,
-                )?;
+                let versions = either(requests::END_IMPLICIT, requests::END_EXPLICIT);
+                channel.request(&request, versions, tag, now)?;
             }
             (Call::Produce, _) | (_, None) => return Ok(false),
         }

@@ -1,5 +1,5 @@
 //! Classifies the broker errors of Produce and transaction requests.
-use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
+use millstream_cluster::{ErrorClass, codes::*};
 
 use crate::connection::codes;
 
@@ -121,15 +121,6 @@ pub(super) fn describe(code: i32) -> String {
         _ => "",
     };
     format!("{name} (error {code}){hint}")
-}
-
-pub(super) fn error(class: ErrorClass, code: i32, message: String, partition: Option<TopicPartition>) -> ClusterError {
-    ClusterError {
-        class,
-        code,
-        message,
-        partition,
-    }
 }
 
 #[cfg(test)]

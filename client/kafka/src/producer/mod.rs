@@ -20,7 +20,7 @@ use std::{
 
 use accumulator::{PushResult, RecordAccumulator};
 use drive::Tag;
-use errors::{describe, error};
+use errors::describe;
 use first_send_delay::FirstSendDelay;
 use millstream_cluster::{
     ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
@@ -92,7 +92,7 @@ impl NativeProducer {
             timer: brokers.timer(),
             brokers,
             accumulator: RecordAccumulator::new(limits, transactional, now),
-            transaction: transactional.then(Transaction::new),
+            transaction: transactional.then(Transaction::default),
             transactional_id: config.transactional_id.clone(),
             transaction_timeout_ms: i32::try_from(config.transaction_timeout.as_millis()).unwrap_or(i32::MAX),
             produce_timeout,
@@ -114,13 +114,8 @@ impl NativeProducer {
     }
 
     fn partition(&self, topic: u32, partition: i32) -> TopicPartition {
-        TopicPartition::new(
-            self.topic_names
-                .get(topic as usize)
-                .cloned()
-                .unwrap_or_else(|| "?".into()),
-            partition,
-        )
+        let name = self.topic_names.get(topic as usize).cloned();
+        TopicPartition::new(name.unwrap_or_else(|| "?".into()), partition)
     }
 
     /// Performs pending I/O, then returns the producer's error if it has failed.
@@ -128,6 +123,12 @@ impl NativeProducer {
         if self.failed.is_none() {
             self.advance(Instant::now());
         }
+        self.check_usable()
+    }
+
+    /// Returns the error that made this producer unusable, if there is one.
+    #[inline]
+    fn check_usable(&self) -> Result<()> {
         match &self.failed {
             Some(error) => Err(error.clone()),
             None => Ok(()),
@@ -135,14 +136,7 @@ impl NativeProducer {
     }
 
     fn transaction(&mut self) -> Result<&mut Transaction> {
-        let none = || {
-            error(
-                ErrorClass::Fatal,
-                INVALID_TXN_STATE,
-                "this producer has no transactional id".into(),
-                None,
-            )
-        };
+        let none = || wrong_state("this producer has no transactional id");
         self.transaction.as_mut().ok_or_else(none)
     }
 
@@ -183,7 +177,7 @@ impl NativeProducer {
                 }
             };
             let message = format!("topic {name} to write to: {why}; create it, or check its name and the ACLs");
-            return Err(error(class, code, message, None));
+            return Err(ClusterError::new(class, code, message));
         }
     }
 
@@ -200,12 +194,12 @@ impl NativeProducer {
             }
             _ => (3, format!("{to}: the topic has no such partition")),
         };
-        error(ErrorClass::Refused, code, message, Some(partition))
+        ClusterError::new(ErrorClass::Refused, code, message).at(partition)
     }
 }
 
 fn wrong_state(message: &str) -> ClusterError {
-    error(ErrorClass::Fatal, INVALID_TXN_STATE, message.into(), None)
+    ClusterError::new(ErrorClass::Fatal, INVALID_TXN_STATE, message)
 }
 
 fn wall_ms() -> i64 {
@@ -236,9 +230,7 @@ impl Producer for NativeProducer {
     }
 
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
-        if let Some(error) = &self.failed {
-            return Err(error.clone());
-        }
+        self.check_usable()?;
         match &self.transaction {
             Some(transaction) if transaction.is_checking_fencing() => return Ok(Sent::Full),
             Some(transaction) if !transaction.is_open() => return Err(wrong_state("no transaction has been begun")),
@@ -295,9 +287,7 @@ impl Producer for NativeProducer {
     }
 
     fn begin_transaction(&mut self) -> Result<()> {
-        if let Some(error) = &self.failed {
-            return Err(error.clone());
-        }
+        self.check_usable()?;
         let transaction = self.transaction()?;
         if !transaction.is_ready() {
             return Err(wrong_state(
@@ -321,9 +311,7 @@ impl Producer for NativeProducer {
     }
 
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
-        if let Some(error) = &self.failed {
-            return Err(error.clone());
-        }
+        self.check_usable()?;
         if self.ended.take().is_some() {
             return Ok(Step::Done(()));
         }

@@ -2,7 +2,7 @@
 use std::time::{Duration, Instant};
 
 use millstream_cluster::{
-    ErrorClass, Result, Step,
+    ClusterError, ErrorClass, Result, Step,
     codes::{DELIVERY_TIMED_OUT, NOT_SENT, UNKNOWN_SERVER_ERROR},
     failpoint::fail_point,
 };
@@ -11,7 +11,7 @@ use super::{
     NativeProducer,
     accumulator::{InFlightBatch, Reply},
     drive::Tag,
-    errors::{Call, ErrorAction, describe, error, error_action},
+    errors::{Call, ErrorAction, describe, error_action},
     rejected::rejected_records,
     requests::{self, ErrorDetail},
     transaction::{OperationResult, RequestOutcome, Transaction},
@@ -42,7 +42,8 @@ impl NativeProducer {
                     Ok((code, None)) => {
                         if let ErrorAction::Failed(class) = error_action(Call::Initialise, code) {
                             let message = format!("no producer id: {}", describe(code.into()));
-                            self.failed.get_or_insert(error(class, code.into(), message, None));
+                            self.failed
+                                .get_or_insert(ClusterError::new(class, code.into(), message));
                         }
                     }
                     Err(error) => tracing::debug!(%error, "retrying the request for a producer ID"),
@@ -62,7 +63,7 @@ impl NativeProducer {
         } else if error_action(call, code) == ErrorAction::Retry && !is_retriable(code) {
             let id = self.transactional_id.as_deref().unwrap_or("an idempotent producer");
             let message = format!("{} of {id}: {}", call.activity(), describe(code.into()));
-            let mut error = error(ErrorClass::Retry, code.into(), message, None);
+            let mut error = ClusterError::new(ErrorClass::Retry, code.into(), message);
             self.retry_budget.failed(&mut error, now);
             if error.class == ErrorClass::Fatal {
                 self.failed.get_or_insert(error);
@@ -133,9 +134,9 @@ impl NativeProducer {
                 self.accumulator.discard();
             }
             None => {
-                let message = "the producer's epoch is no longer valid".into();
+                let message = "the producer's epoch is no longer valid";
                 self.failed
-                    .get_or_insert(error(ErrorClass::AbortTransaction, 47, message, None));
+                    .get_or_insert(ClusterError::new(ErrorClass::AbortTransaction, 47, message));
             }
         }
     }
@@ -170,7 +171,7 @@ impl NativeProducer {
             Ok(ErrorAction::Split) => ErrorClass::Fatal,
             _ => ErrorClass::AbortTransaction,
         };
-        self.failed = Some(error(class, failure.code, message, Some(partition)));
+        self.failed = Some(ClusterError::new(class, failure.code, message).at(partition));
     }
 
     fn handle_coordinator_response(
@@ -241,13 +242,14 @@ impl NativeProducer {
             }
             OperationResult::TimedOut => {
                 let message = "the transaction has timed out (transaction.timeout.ms) and was aborted";
-                self.failed = Some(error(ErrorClass::AbortTransaction, 47, message.into(), None));
+                self.failed = Some(ClusterError::new(ErrorClass::AbortTransaction, 47, message));
             }
             OperationResult::Failed(class) => {
                 let id = self.transactional_id.as_deref().unwrap_or_default();
                 let what = call.activity();
                 let message = format!("{what} of {id}: {}", describe(code.into()));
-                self.failed.get_or_insert(error(class, code.into(), message, None));
+                self.failed
+                    .get_or_insert(ClusterError::new(class, code.into(), message));
             }
         }
     }

@@ -18,7 +18,7 @@ use queue::{Batch, MAX_IN_FLIGHT, PartitionQueue};
 use super::errors::{Call, ErrorAction, error_action};
 use crate::batch::{
     compression::{Codec, Compressor},
-    encode::{Builder, ProducerIdentity, RECORD_OVERHEAD, headers_length},
+    encode::{Builder, ProducerIdentity, max_record_bytes},
     split::split,
 };
 
@@ -198,10 +198,7 @@ impl RecordAccumulator {
         let Some(queue) = queue_mut(&mut self.topics, record.topic.0, record.partition) else {
             return PushResult::NoSuchPartition;
         };
-        let size = record.key.map_or(0, <[u8]>::len)
-            + record.value.map_or(0, <[u8]>::len)
-            + record.headers.map_or(0, headers_length)
-            + RECORD_OVERHEAD;
+        let size = max_record_bytes(record);
         if let Some((builder, _)) = &mut queue.open
             && builder.len() + size <= self.limits.batch_bytes.min(queue.size_limit)
             && self.open_bytes + self.closed_bytes + size <= self.limits.memory_bytes

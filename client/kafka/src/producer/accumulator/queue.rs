@@ -85,6 +85,7 @@ pub(in crate::producer) struct InFlightBatch {
     pub(super) discard_count: u32,
 }
 
+#[derive(Default)]
 pub(super) struct PartitionQueue {
     /// The batch that accepts records, and when it was opened.
     pub(super) open: Option<(Builder, Instant)>,
@@ -118,22 +119,9 @@ pub(super) struct PartitionQueue {
 impl PartitionQueue {
     pub(super) fn new(leader: Option<i32>) -> Self {
         Self {
-            open: None,
             size_limit: usize::MAX,
-            batches: VecDeque::new(),
-            sent: 0,
-            in_flight: 0,
-            sequence: 0,
-            identity: None,
-            is_known_to_broker: false,
-            rewinding: false,
-            failures: 0,
-            last_error_code: None,
-            not_before: None,
             leader,
-            acknowledged: None,
-            is_listed_non_empty: false,
-            is_in_transaction: false,
+            ..Self::default()
         }
     }
 

@@ -23,9 +23,10 @@ use crate::{batch::encode::ProducerIdentity, connection::backoff::exponential};
 const INITIAL_BACKOFF: Duration = Duration::from_micros(500);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     /// The producer has no valid identity.
+    #[default]
     New,
     Initialising,
     Ready,
@@ -90,6 +91,7 @@ pub(super) enum RequestOutcome {
     Lost,
 }
 
+#[derive(Default)]
 pub(super) struct Transaction {
     phase: Phase,
     /// Whether `transaction.version` is at least 2.
@@ -112,24 +114,6 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn new() -> Self {
-        Self {
-            phase: Phase::New,
-            implicit: false,
-            identity: None,
-            has_sent_request: false,
-            is_short: false,
-            may_have_duplicate: false,
-            number: 0,
-            offsets: None,
-            adding_partitions: Progress::Due,
-            adding_offsets: Progress::Due,
-            committing_offsets: Progress::Due,
-            final_request: Progress::Due,
-            failures: 0,
-        }
-    }
-
     pub(super) fn initialise(&mut self) {
         if self.phase == Phase::New {
             self.enter(Phase::Initialising);

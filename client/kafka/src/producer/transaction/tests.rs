@@ -31,7 +31,7 @@ struct Harness {
 impl Harness {
     fn new(implicit: bool) -> Self {
         let mut harness = Self {
-            transaction: Transaction::new(),
+            transaction: Transaction::default(),
             now: Instant::now(),
         };
         harness.transaction.initialise();
