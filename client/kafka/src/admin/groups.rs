@@ -2,9 +2,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::FutureExt;
-use kafka_protocol::{
-    messages::{DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest},
-    protocol::StrBytes,
+use kafka_protocol::messages::{
+    DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
 };
 use millstream_cluster::{
     ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupKind, GroupMember, GroupMembers, OffsetToCommit,
@@ -20,7 +19,7 @@ use crate::{
         coordinator::find_coordinator,
         errors::{Call, broker_error, no_streams_groups},
     },
-    protocol::{describe, offsets},
+    protocol::{describe, offsets, text},
 };
 
 const DELETE_GROUPS: (i16, i16) = (0, 2);
@@ -51,12 +50,8 @@ pub(crate) async fn describe_streams_group(
         GROUP_ID_NOT_FOUND => Ok(None),
         code => {
             let what = format!("description of group {group_id}");
-            Err(broker_error(
-                Call::DescribeGroup,
-                code,
-                &what,
-                group.error_message.as_deref(),
-            ))
+            let detail = group.error_message.as_deref();
+            Err(broker_error(Call::DescribeGroup, code, &what, detail))
         }
     }
 }
@@ -97,8 +92,7 @@ async fn describe_members(connection: &mut Connection, group_id: &str) -> Result
         Err(error) if error.code == UNSUPPORTED_VERSION => {}
         Err(error) => return Err(error),
     }
-    let name = GroupId(StrBytes::from_string(group_id.to_owned()));
-    let request = DescribeGroupsRequest::default().with_groups(vec![name]);
+    let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group_id))]);
     let response = connection.request(&request, DESCRIBE_GROUPS).await?;
     let group = response.groups.into_iter().next();
     let group = group.ok_or_else(|| malformed("DescribeGroups"))?;
@@ -131,8 +125,7 @@ async fn all_groups(pool: &mut Pool) -> Result<Vec<String>> {
     for broker in pool.metadata([]).await?.brokers {
         let address = pool.broker(broker.node_id.0)?;
         let request = ListGroupsRequest::default();
-        let response = pool.connection_to(&address).await?.request(&request, LIST_GROUPS).await;
-        let response = response.inspect_err(|_| pool.close_connection(&address))?;
+        let response = pool.request(&address, &request, LIST_GROUPS).await?;
         if response.error_code != 0 {
             return Err(broker_error(
                 Call::DescribeGroup,
@@ -169,24 +162,14 @@ async fn all_committed(pool: &mut Pool, group_id: &str) -> Result<Vec<OffsetToCo
 async fn commit(pool: &mut Pool, group_id: &str, offsets: &[OffsetToCommit]) -> Result<()> {
     let address = find_coordinator(pool, group_id).await?;
     let request = offsets::commit_request(&GroupIdentity::non_member(group_id), offsets);
-    let response = pool
-        .connection_to(&address)
-        .await?
-        .request(&request, offsets::VERSIONS)
-        .await;
-    offsets::commit_response(group_id, &response.inspect_err(|_| pool.close_connection(&address))?)
+    let response = pool.request(&address, &request, offsets::VERSIONS).await?;
+    offsets::commit_response(group_id, &response)
 }
 
 async fn delete(pool: &mut Pool, group_id: &str) -> Result<()> {
     let address = find_coordinator(pool, group_id).await?;
-    let name = GroupId(StrBytes::from_string(group_id.to_owned()));
-    let request = DeleteGroupsRequest::default().with_groups_names(vec![name]);
-    let response = pool
-        .connection_to(&address)
-        .await?
-        .request(&request, DELETE_GROUPS)
-        .await;
-    let response = response.inspect_err(|_| pool.close_connection(&address))?;
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(group_id))]);
+    let response = pool.request(&address, &request, DELETE_GROUPS).await?;
     let result = response.results.first().ok_or_else(|| malformed("DeleteGroups"))?;
     match i32::from(result.error_code) {
         0 | GROUP_ID_NOT_FOUND => Ok(()),
@@ -202,9 +185,7 @@ async fn delete(pool: &mut Pool, group_id: &str) -> Result<()> {
 
 impl GroupAdmin for WireAdmin {
     fn describe(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupDescription>> {
-        self.run(timeout, group.to_owned(), move |pool, group| {
-            describe(pool, group).boxed()
-        })
+        self.run(timeout, group.to_owned(), |pool, group| describe(pool, group).boxed())
     }
 
     fn members(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupMembers>> {
@@ -222,7 +203,7 @@ impl GroupAdmin for WireAdmin {
     }
 
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
-        self.run(timeout, group.to_owned(), move |pool, group| {
+        self.run(timeout, group.to_owned(), |pool, group| {
             all_committed(pool, group).boxed()
         })
     }
@@ -237,13 +218,11 @@ impl GroupAdmin for WireAdmin {
     fn set_configs(&mut self, group: &str, configs: &[(String, String)], timeout: Duration) -> Result<()> {
         let (group, configs) = (group.to_owned(), configs.to_vec());
         self.run(timeout, (group, configs), move |pool, (group, configs)| {
-            topic_configs::set_for_group(pool, group, configs).boxed()
+            topic_configs::set(pool, topic_configs::GROUP, group, configs).boxed()
         })
     }
 
     fn delete(&mut self, group: &str, timeout: Duration) -> Result<()> {
-        self.run(timeout, group.to_owned(), move |pool, group| {
-            delete(pool, group).boxed()
-        })
+        self.run(timeout, group.to_owned(), |pool, group| delete(pool, group).boxed())
     }
 }

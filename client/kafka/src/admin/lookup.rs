@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 use millstream_cluster::{ClusterError, Isolation, Result, TopicId, TopicPartition, Waker};
 use tokio::sync::{Mutex, oneshot};
 
-use super::{by_leader, send_to, topic_ids};
+use super::{LATEST, LIST_OFFSETS, by_leader, topic_ids};
 use crate::{
     connection::{Shared, errors::malformed, metadata::topic_name},
     pool::{
@@ -24,7 +24,6 @@ use crate::{
     wire::WireClient,
 };
 
-const LIST_OFFSETS: (i16, i16) = (2, 7);
 /// The supported versions. Before version 3, the request requires the ACLs of a broker.
 const OFFSET_FOR_LEADER_EPOCH: (i16, i16) = (3, 4);
 /// The delay before failed results are returned, so that the caller needs no backoff of its own.
@@ -178,8 +177,8 @@ async fn request_end(
             let request = ListOffsetsRequest::default()
                 .with_replica_id(BrokerId(-1))
                 .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
-                .with_topics(vec![topic.with_partitions(vec![wanted.with_timestamp(-1)])]);
-            let response = send_to(pool, &address, &request, LIST_OFFSETS).await?;
+                .with_topics(vec![topic.with_partitions(vec![wanted.with_timestamp(LATEST)])]);
+            let response = pool.request(&address, &request, LIST_OFFSETS).await?;
             let found = response.topics.first().and_then(|topic| topic.partitions.first());
             Ok(found.map(|found| (found.error_code, found.offset)))
         }
@@ -189,7 +188,7 @@ async fn request_end(
             let request = OffsetForLeaderEpochRequest::default()
                 .with_replica_id(BrokerId(-1))
                 .with_topics(vec![topic.with_partitions(vec![wanted.with_leader_epoch(epoch)])]);
-            let response = send_to(pool, &address, &request, OFFSET_FOR_LEADER_EPOCH).await?;
+            let response = pool.request(&address, &request, OFFSET_FOR_LEADER_EPOCH).await?;
             let found = response.topics.first().and_then(|topic| topic.partitions.first());
             Ok(found.map(|found| (found.error_code, found.end_offset)))
         }

@@ -30,13 +30,13 @@ use tokio::sync::Mutex;
 
 use crate::{
     connection::{
-        Request, Shared,
+        Shared,
         codes::warn_of_retry,
         errors::{malformed, retry},
         metadata::topic_name,
     },
     pool::{
-        Address, Pool,
+        Pool,
         errors::{Call, broker_error, with_partition},
     },
 };
@@ -103,22 +103,6 @@ impl WireAdmin {
     }
 }
 
-/// Sends a request that any broker can serve.
-pub(crate) async fn send_to_any<R: Request>(pool: &mut Pool, request: &R, versions: (i16, i16)) -> Result<R::Response> {
-    let address = pool.any_broker().await?;
-    send_to(pool, &address, request, versions).await
-}
-
-pub(crate) async fn send_to<R: Request>(
-    pool: &mut Pool,
-    at: &Address,
-    request: &R,
-    versions: (i16, i16),
-) -> Result<R::Response> {
-    let response = pool.connection_to(at).await?.request(request, versions).await;
-    response.inspect_err(|_| pool.close_connection(at))
-}
-
 async fn partition_counts(pool: &mut Pool, topics: &[String]) -> Result<Vec<(String, i32)>> {
     let metadata = pool.metadata(topics.iter().map(String::as_str)).await?;
     let mut counts = Vec::new();
@@ -171,6 +155,28 @@ fn create_topics_request(topics: &[TopicInfo], limit: Duration) -> CreateTopicsR
         .with_timeout_ms(millis(limit))
 }
 
+async fn create_topics(pool: &mut Pool, topics: &[TopicInfo], limit: Duration) -> Result<()> {
+    let request = create_topics_request(topics, limit);
+    let controller = pool.controller().await?;
+    for topic in pool.request(&controller, &request, CREATE_TOPICS).await?.topics {
+        if !matches!(i32::from(topic.error_code), 0 | TOPIC_ALREADY_EXISTS) {
+            let what = format!("creating topic {}", &*topic.name.0);
+            let detail = topic.error_message.as_deref();
+            return Err(broker_error(Call::CreateTopics, topic.error_code, &what, detail));
+        }
+    }
+    // Brokers learn of a new topic shortly after the controller has created it.
+    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
+    let seen = partition_counts(pool, &names).await?;
+    for name in &names {
+        if !seen.iter().any(|(found, _)| found == name) {
+            let message = format!("topic {name} is not in the metadata yet");
+            return Err(retry(UNKNOWN_TOPIC_OR_PARTITION, message));
+        }
+    }
+    Ok(())
+}
+
 fn delete_topics_request(version: i16, topics: &[String], limit: Duration) -> DeleteTopicsRequest {
     let request = DeleteTopicsRequest::default().with_timeout_ms(millis(limit));
     let names = topics.iter().map(|name| topic_name(name));
@@ -179,6 +185,22 @@ fn delete_topics_request(version: i16, topics: &[String], limit: Duration) -> De
     }
     let states = names.map(|name| DeleteTopicState::default().with_name(Some(name)));
     request.with_topics(states.collect())
+}
+
+async fn delete_topics(pool: &mut Pool, topics: &[String], limit: Duration) -> Result<()> {
+    let controller = pool.controller().await?;
+    let connection = pool.connection_to(&controller).await?;
+    let version = connection.version::<DeleteTopicsRequest>(DELETE_TOPICS)?;
+    let request = delete_topics_request(version, topics, limit);
+    for topic in pool.request(&controller, &request, (version, version)).await?.responses {
+        if !matches!(i32::from(topic.error_code), 0 | UNKNOWN_TOPIC_OR_PARTITION) {
+            let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
+            let what = format!("deleting topic {name}");
+            let detail = topic.error_message.as_deref();
+            return Err(broker_error(Call::DeleteTopics, topic.error_code, &what, detail));
+        }
+    }
+    Ok(())
 }
 
 fn millis(limit: Duration) -> i32 {
@@ -224,13 +246,14 @@ pub(crate) fn by_leader(
     Ok(leaders)
 }
 
-/// Lists the offset of each partition at a timestamp, or at `EARLIEST` or `LATEST`.
+/// Lists the offset of each partition at a timestamp, or at `EARLIEST` or `LATEST`. The result is in the order of
+/// `partitions`.
 async fn list_offsets(
     pool: &mut Pool,
     partitions: &[TopicPartition],
     isolation: Isolation,
     at: i64,
-) -> Result<BTreeMap<TopicPartition, i64>> {
+) -> Result<Vec<i64>> {
     let metadata = pool.metadata(names(partitions)).await?;
     let mut offsets = BTreeMap::new();
     for (leader, topics) in by_leader(&metadata, partitions)? {
@@ -248,7 +271,7 @@ async fn list_offsets(
             .with_isolation_level(i8::from(isolation == Isolation::ReadCommitted))
             .with_topics(topics.collect());
         let address = pool.broker(leader)?;
-        let response = send_to(pool, &address, &request, LIST_OFFSETS).await?;
+        let response = pool.request(&address, &request, LIST_OFFSETS).await?;
         for topic in &response.topics {
             for partition in &topic.partitions {
                 if partition.error_code != 0 {
@@ -260,7 +283,8 @@ async fn list_offsets(
             }
         }
     }
-    Ok(offsets)
+    let offset = |partition: &TopicPartition| offsets.get(partition).copied().ok_or_else(|| malformed("ListOffsets"));
+    partitions.iter().map(offset).collect()
 }
 
 async fn delete_records(pool: &mut Pool, below: &BTreeMap<TopicPartition, i64>, limit: Duration) -> Result<()> {
@@ -284,7 +308,7 @@ async fn delete_records(pool: &mut Pool, below: &BTreeMap<TopicPartition, i64>, 
             .with_topics(topics.collect())
             .with_timeout_ms(millis(limit));
         let address = pool.broker(leader)?;
-        let response = send_to(pool, &address, &request, DELETE_RECORDS).await?;
+        let response = pool.request(&address, &request, DELETE_RECORDS).await?;
         for topic in &response.topics {
             if let Some(partition) = topic.partitions.iter().find(|partition| partition.error_code != 0) {
                 let error = broker_error(Call::DeleteRecords, partition.error_code, "deleting records", None);
@@ -315,7 +339,7 @@ impl Admin for WireAdmin {
     }
 
     fn topic_ids(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<Option<TopicId>>> {
-        self.run(timeout, topics.to_vec(), move |pool, topics| {
+        self.run(timeout, topics.to_vec(), |pool, topics| {
             topic_ids::all(pool, topics).boxed()
         })
     }
@@ -342,7 +366,7 @@ impl Admin for WireAdmin {
     fn set_topic_configs(&mut self, topic: &str, configs: &[(String, String)], timeout: Duration) -> Result<()> {
         let (topic, configs) = (topic.to_owned(), configs.to_vec());
         self.run(timeout, (topic, configs), move |pool, (topic, configs)| {
-            topic_configs::set(pool, topic, configs).boxed()
+            topic_configs::set(pool, topic_configs::TOPIC, topic, configs).boxed()
         })
     }
 
@@ -354,40 +378,8 @@ impl Admin for WireAdmin {
 
     /// Leaves existing topics unchanged. Returns once every topic appears in the metadata.
     fn create_topics(&mut self, topics: &[TopicInfo], timeout: Duration) -> Result<()> {
-        let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-        let request = (create_topics_request(topics, timeout), names);
-        self.run(timeout, request, move |pool, request| {
-            async move {
-                let controller = pool.controller().await?;
-                let response = send_to(pool, &controller, &request.0, CREATE_TOPICS).await?;
-                if let Some(topic) = response
-                    .topics
-                    .iter()
-                    .find(|topic| ![0, TOPIC_ALREADY_EXISTS].contains(&topic.error_code.into()))
-                {
-                    let what = format!("creating topic {}", &*topic.name.0);
-                    return Err(broker_error(
-                        Call::CreateTopics,
-                        topic.error_code,
-                        &what,
-                        topic.error_message.as_deref(),
-                    ));
-                }
-                // Brokers learn of a new topic shortly after the controller has created it.
-                let seen = partition_counts(pool, &request.1).await?;
-                match request
-                    .1
-                    .iter()
-                    .find(|name| !seen.iter().any(|(found, _)| found == *name))
-                {
-                    Some(missing) => Err(retry(
-                        UNKNOWN_TOPIC_OR_PARTITION,
-                        format!("topic {missing} is not in the metadata yet"),
-                    )),
-                    None => Ok(()),
-                }
-            }
-            .boxed()
+        self.run(timeout, topics.to_vec(), move |pool, topics| {
+            create_topics(pool, topics, timeout).boxed()
         })
     }
 
@@ -405,31 +397,7 @@ impl Admin for WireAdmin {
     /// Ignores topics that do not exist.
     fn delete_topics(&mut self, topics: &[String], timeout: Duration) -> Result<()> {
         self.run(timeout, topics.to_vec(), move |pool, topics| {
-            async move {
-                let address = pool.controller().await?;
-                let version = pool
-                    .connection_to(&address)
-                    .await?
-                    .version::<DeleteTopicsRequest>(DELETE_TOPICS)?;
-                let request = delete_topics_request(version, topics, timeout);
-                let response = send_to(pool, &address, &request, (version, version)).await?;
-                if let Some(topic) = response
-                    .responses
-                    .iter()
-                    .find(|topic| ![0, UNKNOWN_TOPIC_OR_PARTITION].contains(&topic.error_code.into()))
-                {
-                    let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-                    let what = format!("deleting topic {name}");
-                    return Err(broker_error(
-                        Call::DeleteTopics,
-                        topic.error_code,
-                        &what,
-                        topic.error_message.as_deref(),
-                    ));
-                }
-                Ok(())
-            }
-            .boxed()
+            delete_topics(pool, topics, timeout).boxed()
         })
     }
 
@@ -443,11 +411,7 @@ impl Admin for WireAdmin {
             async move {
                 let first = list_offsets(pool, partitions, isolation, EARLIEST).await?;
                 let end = list_offsets(pool, partitions, isolation, LATEST).await?;
-                let both = |partition| Some((*first.get(partition)?, *end.get(partition)?));
-                partitions
-                    .iter()
-                    .map(|p| both(p).ok_or_else(|| malformed("ListOffsets")))
-                    .collect()
+                Ok(first.into_iter().zip(end).collect())
             }
             .boxed()
         })
@@ -465,11 +429,10 @@ impl Admin for WireAdmin {
         self.run(timeout, partitions, move |pool, partitions| {
             async move {
                 let found = list_offsets(pool, partitions, Isolation::ReadUncommitted, since_ms).await?;
-                let offset = |p| found.get(p).map(|offset| Some(*offset).filter(|offset| *offset >= 0));
-                partitions
-                    .iter()
-                    .map(|p| offset(p).ok_or_else(|| malformed("ListOffsets")))
-                    .collect()
+                Ok(found
+                    .into_iter()
+                    .map(|offset| (offset >= 0).then_some(offset))
+                    .collect())
             }
             .boxed()
         })

@@ -1,42 +1,30 @@
 //! Reads and alters the configuration of existing topics and groups.
-use kafka_protocol::{
-    messages::{
-        DescribeConfigsRequest, IncrementalAlterConfigsRequest,
-        describe_configs_request::DescribeConfigsResource,
-        incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
-    },
-    protocol::StrBytes,
+use kafka_protocol::messages::{
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest,
+    describe_configs_request::DescribeConfigsResource,
+    incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
 };
 use millstream_cluster::Result;
 
-use super::send_to_any;
-use crate::pool::{
-    Pool,
-    errors::{Call, broker_error},
+use crate::{
+    pool::{
+        Pool,
+        errors::{Call, broker_error},
+    },
+    protocol::text,
 };
 
 const DESCRIBE_CONFIGS: (i16, i16) = (1, 4);
 const ALTER_CONFIGS: (i16, i16) = (0, 1);
 /// Resource types.
-const TOPIC: i8 = 2;
-const GROUP: i8 = 32;
+pub(super) const TOPIC: i8 = 2;
+pub(super) const GROUP: i8 = 32;
 /// Error codes that leave a setting unknown: the topic was deleted, or the principal is not authorized.
 const IGNORED_ERRORS: [i16; 3] = [3, 29, 31];
 const SET: i8 = 0;
 
-/// Changes the given settings of a topic and keeps the others.
-pub(crate) async fn set(pool: &mut Pool, topic: &str, configs: &[(String, String)]) -> Result<()> {
-    alter(pool, (TOPIC, "topic", topic), configs).await
-}
-
-/// Changes the given settings of a group and keeps the others.
-pub(crate) async fn set_for_group(pool: &mut Pool, group: &str, configs: &[(String, String)]) -> Result<()> {
-    alter(pool, (GROUP, "group", group), configs).await
-}
-
-async fn alter(pool: &mut Pool, of: (i8, &str, &str), configs: &[(String, String)]) -> Result<()> {
-    let (kind, kind_name, name) = of;
-    let text = |text: &str| StrBytes::from_string(text.to_owned());
+/// Changes the given settings of a resource and keeps the others. `kind` is `TOPIC` or `GROUP`.
+pub(super) async fn set(pool: &mut Pool, kind: i8, name: &str, configs: &[(String, String)]) -> Result<()> {
     let configs = configs.iter().map(|(name, value)| {
         AlterableConfig::default()
             .with_name(text(name))
@@ -48,19 +36,15 @@ async fn alter(pool: &mut Pool, of: (i8, &str, &str), configs: &[(String, String
         .with_resource_name(text(name))
         .with_configs(configs.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response = send_to_any(pool, &request, ALTER_CONFIGS).await?;
-    match response.responses.iter().find(|r| r.error_code != 0) {
-        Some(r) => {
-            let what = format!("changing the settings of {kind_name} {name}");
-            Err(broker_error(
-                Call::AlterTopics,
-                r.error_code,
-                &what,
-                r.error_message.as_deref(),
-            ))
-        }
-        None => Ok(()),
+    let broker = pool.any_broker().await?;
+    let response = pool.request(&broker, &request, ALTER_CONFIGS).await?;
+    if let Some(result) = response.responses.iter().find(|result| result.error_code != 0) {
+        let kind = if kind == GROUP { "group" } else { "topic" };
+        let what = format!("changing the settings of {kind} {name}");
+        let message = result.error_message.as_deref();
+        return Err(broker_error(Call::AlterTopics, result.error_code, &what, message));
     }
+    Ok(())
 }
 
 /// Returns one setting of each topic, or `None` where it is unknown.
@@ -68,11 +52,12 @@ pub(crate) async fn describe_setting(pool: &mut Pool, topics: &[String], name: &
     let resources = topics.iter().map(|topic| {
         DescribeConfigsResource::default()
             .with_resource_type(TOPIC)
-            .with_resource_name(StrBytes::from_string(topic.clone()))
-            .with_configuration_keys(Some(vec![StrBytes::from_string(name.to_owned())]))
+            .with_resource_name(text(topic))
+            .with_configuration_keys(Some(vec![text(name)]))
     });
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
-    let response = send_to_any(pool, &request, DESCRIBE_CONFIGS).await?;
+    let broker = pool.any_broker().await?;
+    let response = pool.request(&broker, &request, DESCRIBE_CONFIGS).await?;
     let failed = |code: &i16| *code != 0 && !IGNORED_ERRORS.contains(code);
     if let Some(result) = response.results.iter().find(|result| failed(&result.error_code)) {
         let what = format!("the settings of topic {}", result.resource_name);

@@ -9,7 +9,7 @@ use millstream_cluster::{Result, codes::NOT_SENT};
 
 pub(crate) use crate::connection::Address;
 use crate::connection::{
-    Connection, Directory, Settings,
+    Connection, Directory, Request, Settings,
     errors::retry,
     metadata::{self, Metadata},
 };
@@ -50,6 +50,17 @@ impl Pool {
         self.open
             .get_mut(address)
             .ok_or_else(|| retry(NOT_SENT, "no connection".into()))
+    }
+
+    /// Sends a request to an address. Closes the connection if there is no valid response.
+    pub(crate) async fn request<R: Request>(
+        &mut self,
+        to: &Address,
+        request: &R,
+        ours: (i16, i16),
+    ) -> Result<R::Response> {
+        let response = self.connection_to(to).await?.request(request, ours).await;
+        response.inspect_err(|_| self.close_connection(to))
     }
 
     /// Connects to any broker and returns its address. Prefers an open connection, then a known broker, then a
@@ -108,8 +119,7 @@ impl Pool {
 
     pub(crate) async fn request_metadata(&mut self, request: MetadataRequest) -> Result<MetadataResponse> {
         let address = self.any_broker().await?;
-        let response = self.connection_to(&address).await?.request(&request, METADATA).await;
-        let response = response.inspect_err(|_| self.close_connection(&address))?;
+        let response = self.request(&address, &request, METADATA).await?;
         if let Err(error) = self.directory().update(&response) {
             self.close_connection(&address);
             self.directory().failed(address);
