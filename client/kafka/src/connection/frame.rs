@@ -28,13 +28,8 @@ impl Frame {
     }
 }
 
-/// Encodes a request with its length prefix and header.
-pub(crate) fn framed(
-    frame: Frame,
-    correlation_id: i32,
-    client_id: &StrBytes,
-    body: impl FnOnce(&mut BytesMut) -> Result<()>,
-) -> Result<BytesMut> {
+/// Starts a request with a placeholder for its length, and its header.
+pub(crate) fn begin(frame: Frame, correlation_id: i32, client_id: &StrBytes) -> Result<BytesMut> {
     let mut out = BytesMut::with_capacity(512);
     out.put_i32(0);
     let header = RequestHeader::default()
@@ -43,13 +38,24 @@ pub(crate) fn framed(
         .with_correlation_id(correlation_id)
         .with_client_id(Some(client_id.clone()));
     encode(&header, &mut out, frame.request_header)?;
+    Ok(out)
+}
+
+/// Encodes a request with its length prefix and header.
+pub(crate) fn framed(
+    frame: Frame,
+    correlation_id: i32,
+    client_id: &StrBytes,
+    body: impl FnOnce(&mut BytesMut) -> Result<()>,
+) -> Result<BytesMut> {
+    let mut out = begin(frame, correlation_id, client_id)?;
     body(&mut out)?;
     let length = i32::try_from(out.len() - 4).map_err(|_| fatal(MESSAGE_TOO_LARGE, "a request is too large".into()))?;
     out[..4].copy_from_slice(&length.to_be_bytes());
     Ok(out)
 }
 
-pub(super) fn encode<T: Encodable>(value: &T, out: &mut BytesMut, version: i16) -> Result<()> {
+pub(crate) fn encode<T: Encodable>(value: &T, out: &mut BytesMut, version: i16) -> Result<()> {
     value
         .encode(out, version)
         .map_err(|error| fatal(0, format!("a request could not be encoded: {error}")))

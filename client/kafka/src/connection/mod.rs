@@ -9,7 +9,7 @@ mod counted;
 mod diagnosis;
 mod directory;
 pub(crate) mod errors;
-mod frame;
+pub(crate) mod frame;
 pub(crate) mod metadata;
 mod open;
 mod properties;
@@ -31,8 +31,6 @@ pub(crate) use api_versions::ApiVersions;
 pub use counted::open_connections;
 pub(crate) use directory::{Address, Directory};
 pub(crate) use frame::Frame;
-#[cfg(test)]
-pub(crate) use frame::framed;
 use millstream_cluster::Result;
 pub(crate) use open::{Connection, ConnectionParts};
 pub(crate) use properties::{Properties, name_with_aliases};

@@ -164,24 +164,15 @@ impl Connection {
             ApiVersionsResponse::decode(&mut bytes, 3)
         };
         let response = response.map_err(|_| malformed("ApiVersions"))?;
-        if codes::is_transient(response.error_code) {
-            let message = format!(
-                "ApiVersions request to {}: {}",
-                self.address,
-                codes::name(response.error_code)
-            );
+        let (code, address) = (i32::from(response.error_code), &self.address);
+        if codes::is_transient(code) {
+            let message = format!("ApiVersions request to {address}: {}", codes::name(code));
             codes::warn_of_retry(&message);
             return Err(retry(NOT_SENT, message));
         }
-        if response.error_code != 0 {
-            return Err(fatal(
-                i32::from(response.error_code),
-                format!(
-                    "{} rejected the ApiVersions request: {}",
-                    self.address,
-                    codes::name(response.error_code)
-                ),
-            ));
+        if code != 0 {
+            let message = format!("{address} rejected the ApiVersions request: {}", codes::name(code));
+            return Err(fatal(code, message));
         }
         self.api_versions = ApiVersions::of(response);
         Ok(())

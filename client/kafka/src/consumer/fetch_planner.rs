@@ -188,7 +188,7 @@ impl NativeConsumer {
     /// Later lanes expire together with the first, so that their partitions merge into its next request. The last lane
     /// waits only briefly, to stay available for partitions with a backlog.
     fn max_wait(&self, node: i32, lane: u8, now: Instant) -> Duration {
-        let longest = Duration::from_millis(self.settings.wait_ms.unsigned_abs().into());
+        let longest = self.settings.max_wait();
         let first = self.lane_last_used.get(&(node, 0)).copied().unwrap_or(now);
         let max_wait = match lane {
             0 => longest,

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use crate::{
     batch::fetched::AbortedTransaction,
     protocol::primitives::{
-        Decoded, Malformed, get_i16, get_i32, get_i64, get_nullable_array, get_nullable_string, get_varint, skip_tags,
+        Decoded, Malformed, get_i16, get_i32, get_i64, get_nullable_array, get_slice, get_string, get_varint, skip_tags,
     },
 };
 
@@ -128,10 +128,10 @@ fn array<T>(from: &mut Bytes, version: i16, mut get: impl FnMut(&mut Bytes) -> D
 
 fn name(from: &mut Bytes, version: i16) -> Decoded<String> {
     if version >= FIRST_FLEXIBLE_VERSION {
-        return get_nullable_string(from)?.ok_or(Malformed);
+        return get_string(from);
     }
     let length = usize::try_from(get_i16(from)?).map_err(|_| Malformed)?;
-    String::from_utf8(split(from, length)?.into()).map_err(|_| Malformed)
+    String::from_utf8(get_slice(from, length)?.into()).map_err(|_| Malformed)
 }
 
 fn bytes(from: &mut Bytes, version: i16) -> Decoded<Bytes> {
@@ -140,14 +140,7 @@ fn bytes(from: &mut Bytes, version: i16) -> Decoded<Bytes> {
         // A length of -1 means null.
         false => usize::try_from(get_i32(from)?).unwrap_or_default(),
     };
-    split(from, length)
-}
-
-fn split(from: &mut Bytes, length: usize) -> Decoded<Bytes> {
-    if from.len() < length {
-        return Err(Malformed);
-    }
-    Ok(from.split_to(length))
+    get_slice(from, length)
 }
 
 /// Skips the tagged fields at the end of a struct.
@@ -165,11 +158,7 @@ fn diverges_at(from: &mut Bytes) -> Decoded<Option<i64>> {
     for _ in 0..get_varint(from)? {
         let tag = get_varint(from)?;
         let size = get_varint(from)? as usize;
-        if from.len() < size {
-            return Err(Malformed);
-        }
-        let mut field = from.slice(..size);
-        from.advance(size);
+        let mut field = get_slice(from, size)?;
         if tag == DIVERGING_EPOCH {
             let (epoch, end) = (get_i32(&mut field)?, get_i64(&mut field)?);
             diverges = (epoch >= 0 || end >= 0).then_some(end);

@@ -54,7 +54,8 @@ impl WireGroup {
         let mut coordinator = Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id);
         shared.spawn(async move {
             while let Some((id, request)) = inbox.recv().await {
-                let response = respond(&mut coordinator, request, &latest_endpoints).await;
+                let mut response = attempt(&mut coordinator, request, &latest_endpoints).await;
+                coordinator.handle_result(&mut response);
                 completed
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
@@ -96,16 +97,6 @@ impl GroupClient for WireGroup {
     fn take_endpoints(&mut self) -> Option<Vec<QueryEndpoint>> {
         self.endpoints.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
-}
-
-async fn respond(
-    coordinator: &mut Coordinator,
-    request: GroupRequest,
-    latest_endpoints: &Endpoints,
-) -> Result<GroupResponse> {
-    let mut response = attempt(coordinator, request, latest_endpoints).await;
-    coordinator.handle_result(&mut response);
-    response
 }
 
 async fn attempt(
@@ -175,12 +166,8 @@ async fn send_heartbeat(
                 request.member_id,
                 topics_of(request)
             );
-            Err(broker_error(
-                Call::Heartbeat,
-                code,
-                &what,
-                response.error_message.as_deref(),
-            ))
+            let detail = response.error_message.as_deref();
+            Err(broker_error(Call::Heartbeat, code, &what, detail))
         }
     }
 }
@@ -205,13 +192,8 @@ fn missing_create_acl(group_id: &str, response: &HeartbeatResponse) -> Option<Cl
 
 /// Lists the topics of the topology, for errors that do not name the affected one.
 fn topics_of(request: &HeartbeatRequest) -> String {
-    let names = request
-        .topology
-        .as_ref()
-        .map(|topology| topology.topic_names())
-        .unwrap_or_default();
-    match names.is_empty() {
-        true => String::new(),
-        false => format!(" with the topics {}", Vec::from_iter(names).join(", ")),
+    match request.topology.as_ref().map(|topology| topology.topic_names()) {
+        Some(names) if !names.is_empty() => format!(" with the topics {}", Vec::from_iter(names).join(", ")),
+        _ => String::new(),
     }
 }

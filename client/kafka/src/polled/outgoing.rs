@@ -7,14 +7,11 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use kafka_protocol::{
-    messages::RequestHeader,
-    protocol::{Encodable, StrBytes},
-};
+use kafka_protocol::protocol::{Encodable, StrBytes};
 use millstream_cluster::{Result, codes::MESSAGE_TOO_LARGE};
 use tokio::io::AsyncWrite;
 
-use crate::connection::{Frame, errors::fatal};
+use crate::connection::{Frame, errors::fatal, frame};
 
 /// The maximum number of slices in one vectored write.
 const MAX_SLICES: usize = 32;
@@ -29,26 +26,15 @@ pub(crate) struct Body {
 impl Body {
     /// Starts a request with a placeholder for its length, and its header.
     pub(crate) fn begin(frame: Frame, correlation: i32, client_id: &StrBytes) -> Result<Self> {
-        let mut small = BytesMut::with_capacity(512);
-        small.extend_from_slice(&[0; 4]);
-        let header = RequestHeader::default()
-            .with_request_api_key(frame.key)
-            .with_request_api_version(frame.version)
-            .with_correlation_id(correlation)
-            .with_client_id(Some(client_id.clone()));
-        let mut body = Self {
-            small,
+        Ok(Self {
+            small: frame::begin(frame, correlation, client_id)?,
             shared: Vec::new(),
-        };
-        body.encode(&header, frame.request_header)?;
-        Ok(body)
+        })
     }
 
     /// Appends a `kafka-protocol` message.
     pub(crate) fn encode(&mut self, value: &impl Encodable, version: i16) -> Result<()> {
-        value
-            .encode(&mut self.small, version)
-            .map_err(|error| fatal(0, format!("a request could not be encoded: {error}")))
+        frame::encode(value, &mut self.small, version)
     }
 
     /// Returns the buffer for encoding small fields directly.

@@ -21,6 +21,7 @@ use crate::{
     connection::errors::malformed,
     polled::outgoing::Body,
     protocol::{
+        offsets::by_topic,
         primitives::{put_nullable_string, put_tags, put_varint},
         text,
     },
@@ -195,10 +196,8 @@ pub(super) fn commit_offsets(
     offsets: &[OffsetToCommit],
     group: &GroupIdentity,
 ) -> TxnOffsetCommitRequest {
-    let mut sorted: Vec<&OffsetToCommit> = offsets.iter().collect();
-    sorted.sort_by(|a, b| a.partition.cmp(&b.partition));
-    let topics = sorted.chunk_by(|a, b| a.partition.topic == b.partition.topic);
-    let topics = topics.filter_map(|offsets| {
+    let topics = by_topic(offsets, |offset| &offset.partition);
+    let topics = topics.into_iter().map(|(name, offsets)| {
         let partitions = offsets.iter().map(|offset| {
             TxnOffsetCommitRequestPartition::default()
                 .with_partition_index(offset.partition.partition)
@@ -207,7 +206,7 @@ pub(super) fn commit_offsets(
                 .with_committed_metadata(Some(text(&offset.metadata)))
         });
         let topic = TxnOffsetCommitRequestTopic::default().with_partitions(partitions.collect());
-        Some(topic.with_name(TopicName(text(&offsets.first()?.partition.topic))))
+        topic.with_name(TopicName(text(name)))
     });
     TxnOffsetCommitRequest::default()
         .with_transactional_id(TransactionalId(text(id)))
@@ -280,7 +279,7 @@ mod tests {
             ProduceRequest, RequestHeader,
             produce_response::{PartitionProduceResponse, TopicProduceResponse},
         },
-        protocol::{Encodable, HeaderVersion},
+        protocol::Encodable,
     };
 
     use super::*;
@@ -302,12 +301,7 @@ mod tests {
         let batches = batches.map(|(flight, batch)| (flight, Bytes::from_static(batch.as_bytes())));
         for version in PRODUCE.0..=PRODUCE.1 {
             for id in [None, Some("id")] {
-                let frame = Frame {
-                    key: 0,
-                    version,
-                    request_header: ProduceRequest::header_version(version),
-                    response_header: 0,
-                };
+                let frame = Frame::of::<ProduceRequest>(version);
                 let mut body = Body::begin(frame, 1, &text("client")).unwrap();
                 produce(&mut body, version, id, 7, &batches, |topic| ["a", "b"][topic as usize]);
                 let (mut out, mut written) = (Outgoing::default(), Vec::new());

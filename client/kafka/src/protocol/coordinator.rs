@@ -3,7 +3,8 @@ pub(crate) use kafka_protocol::messages::{
     FindCoordinatorRequest as Request, FindCoordinatorResponse as Response,
     find_coordinator_response::Coordinator as Found,
 };
-use kafka_protocol::protocol::StrBytes;
+
+use super::text;
 
 pub(crate) const VERSIONS: (i16, i16) = (3, 4);
 const FIRST_VERSION_WITH_LISTS: i16 = 4;
@@ -11,13 +12,10 @@ const FIRST_VERSION_WITH_LISTS: i16 = 4;
 pub(crate) const GROUP: i8 = 0;
 
 pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
-    let (request, key) = (
-        Request::default().with_key_type(key_type),
-        StrBytes::from_string(key.to_owned()),
-    );
+    let request = Request::default().with_key_type(key_type);
     match version >= FIRST_VERSION_WITH_LISTS {
-        true => request.with_coordinator_keys(vec![key]),
-        false => request.with_key(key),
+        true => request.with_coordinator_keys(vec![text(key)]),
+        false => request.with_key(text(key)),
     }
 }
 
@@ -37,24 +35,20 @@ pub(crate) fn found(version: i16, response: Response) -> Option<Found> {
 
 #[cfg(test)]
 mod tests {
-    use bytes::BytesMut;
-    use kafka_protocol::protocol::{Decodable, Encodable};
-
     use super::*;
+    use crate::tests::round_trip;
 
     #[test]
     fn lookup_round_trips_in_each_version() {
         for version in 3..=6 {
-            let mut bytes = BytesMut::new();
-            request(version, 1, "key").encode(&mut bytes, version).unwrap();
-            let read = Request::decode(&mut bytes.freeze(), version).unwrap();
+            let read = round_trip(&request(version, 1, "key"), version);
             let keys = read.coordinator_keys.iter().chain([&read.key]);
             assert_eq!(keys.filter(|key| **key == *"key").count(), 1, "{version}");
             assert_eq!(read.key_type, 1);
 
             let here = Found::default()
                 .with_node_id(7.into())
-                .with_host(StrBytes::from_static_str("host"))
+                .with_host(text("host"))
                 .with_port(9092);
             let response = match version {
                 3 => Response::default()
@@ -63,9 +57,7 @@ mod tests {
                     .with_port(here.port),
                 _ => Response::default().with_coordinators(vec![here.clone()]),
             };
-            let mut bytes = BytesMut::new();
-            response.encode(&mut bytes, version).unwrap();
-            let read = found(version, Response::decode(&mut bytes.freeze(), version).unwrap());
+            let read = found(version, round_trip(&response, version));
             assert_eq!(
                 read.map(|c| (c.node_id, c.host, c.port)),
                 Some((here.node_id, here.host, here.port))

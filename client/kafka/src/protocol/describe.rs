@@ -89,20 +89,16 @@ fn get_topic(from: &mut Bytes) -> Decoded<TopicInfo> {
         name: get_string(from)?,
         partitions: get_i32(from)?,
         replication_factor: get_i16(from)?,
-        configs: get_array(from, |from| {
-            let pair = (get_string(from)?, get_string(from)?);
-            skip_tags(from)?;
-            Ok(pair)
-        })?,
+        configs: get_array(from, get_pair)?,
     };
     skip_tags(from)?;
     Ok(topic)
 }
 
-fn skip_pair(from: &mut Bytes) -> Decoded<()> {
-    get_string(from)?;
-    get_string(from)?;
-    skip_tags(from)
+fn get_pair(from: &mut Bytes) -> Decoded<(String, String)> {
+    let pair = (get_string(from)?, get_string(from)?);
+    skip_tags(from)?;
+    Ok(pair)
 }
 
 fn get_member(from: &mut Bytes) -> Decoded<Member> {
@@ -116,7 +112,7 @@ fn get_member(from: &mut Bytes) -> Decoded<Member> {
         let _address = (get_string(from)?, get_u16(from)?);
         skip_tags(from)
     })?;
-    get_array(from, skip_pair)?;
+    let _client_tags = get_array(from, get_pair)?;
     get_array(from, skip_task_offset)?;
     get_array(from, skip_task_offset)?;
     let assigned = get_assignment(from)?;

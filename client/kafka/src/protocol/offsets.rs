@@ -1,4 +1,6 @@
 //! OffsetCommit and OffsetFetch, by topic name, with the member ID and the member epoch or classic generation.
+use std::collections::BTreeMap;
+
 use kafka_protocol::messages::{
     GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
@@ -124,12 +126,8 @@ pub(crate) fn fetch_response(
 ) -> Result<Vec<OffsetToCommit>> {
     let group = only_group(version, response).ok_or_else(|| malformed("OffsetFetch"))?;
     if group.error_code != 0 {
-        return Err(broker_error(
-            Call::FetchOffsets,
-            group.error_code,
-            &format!("reading committed offsets of group {group_id}"),
-            None,
-        ));
+        let what = format!("reading committed offsets of group {group_id}");
+        return Err(broker_error(Call::FetchOffsets, group.error_code, &what, None));
     }
     let mut offsets = Vec::new();
     for topic in &group.topics {
@@ -156,16 +154,12 @@ pub(crate) fn fetch_response(
 }
 
 /// Groups items by topic, sorted by topic name and partition.
-fn by_topic<'a, T>(items: &'a [T], partition: impl Fn(&'a T) -> &'a TopicPartition) -> Vec<(&'a str, Vec<&'a T>)> {
+pub(crate) fn by_topic<T>(items: &[T], partition: impl Fn(&T) -> &TopicPartition) -> BTreeMap<&str, Vec<&T>> {
     let mut sorted: Vec<&T> = items.iter().collect();
     sorted.sort_by(|a, b| partition(a).cmp(partition(b)));
-    let mut topics: Vec<(&'a str, Vec<&'a T>)> = Vec::new();
+    let mut topics: BTreeMap<&str, Vec<&T>> = BTreeMap::new();
     for item in sorted {
-        let name: &'a str = &partition(item).topic;
-        match topics.last_mut() {
-            Some((last, items)) if *last == name => items.push(item),
-            _ => topics.push((name, vec![item])),
-        }
+        topics.entry(&*partition(item).topic).or_default().push(item);
     }
     topics
 }

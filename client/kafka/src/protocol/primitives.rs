@@ -68,17 +68,20 @@ pub(crate) fn get_i64(from: &mut Bytes) -> Decoded<i64> {
     from.try_get_i64().map_err(|_| Malformed)
 }
 
+/// Takes `length` bytes without copying them.
+pub(crate) fn get_slice(from: &mut Bytes, length: usize) -> Decoded<Bytes> {
+    if from.len() < length {
+        return Err(Malformed);
+    }
+    Ok(from.split_to(length))
+}
+
 pub(crate) fn get_nullable_string(from: &mut Bytes) -> Decoded<Option<String>> {
     let Some(length) = get_varint(from)?.checked_sub(1) else {
         return Ok(None);
     };
-    let length = length as usize;
-    if from.len() < length {
-        return Err(Malformed);
-    }
-    String::from_utf8(from.split_to(length).to_vec())
-        .map(Some)
-        .map_err(|_| Malformed)
+    let bytes = get_slice(from, length as usize)?;
+    String::from_utf8(bytes.to_vec()).map(Some).map_err(|_| Malformed)
 }
 
 pub(crate) fn get_string(from: &mut Bytes) -> Decoded<String> {
@@ -117,10 +120,7 @@ pub(crate) fn skip_tags(from: &mut Bytes) -> Decoded<()> {
     for _ in 0..get_varint(from)? {
         get_varint(from)?;
         let size = get_varint(from)? as usize;
-        if from.len() < size {
-            return Err(Malformed);
-        }
-        from.advance(size);
+        get_slice(from, size)?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use super::{
     heartbeat::{FRAME, Response, decode_response, encode_request},
     primitives::Decoded,
 };
-use crate::connection::framed;
+use crate::connection::frame::framed;
 
 const JOIN: &str = "0058000000000001000163000267026d00000000ffffffff0000000493e001000000000202300204696e3401010101010000 \
      0101010270ff0100000000";

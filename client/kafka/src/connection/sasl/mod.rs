@@ -99,41 +99,35 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
 
 /// Returns the mechanisms that the broker offers, or `None` if the listener does not use SASL.
 pub(super) async fn offered_mechanisms(connection: &mut Connection) -> Result<Option<String>> {
-    let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
+    let (code, offers) = request_handshake(connection, "PLAIN").await?;
+    Ok((code != ILLEGAL_SASL_STATE).then_some(offers))
+}
+
+/// Sends SaslHandshake. Returns its error code and the mechanisms that the broker offers.
+async fn request_handshake(connection: &mut Connection, mechanism: &'static str) -> Result<(ErrorCode, String)> {
+    let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
     let response = connection.request(&request, (1, 1)).await?;
-    let offers = || {
-        response
-            .mechanisms
-            .iter()
-            .map(|name| name.as_str())
-            .collect::<Vec<_>>()
-            .join(", ")
-    };
-    Ok((i32::from(response.error_code) != ILLEGAL_SASL_STATE).then(offers))
+    let offers: Vec<_> = response.mechanisms.iter().map(|name| name.as_str()).collect();
+    Ok((response.error_code.into(), offers.join(", ")))
 }
 
 async fn handshake(connection: &mut Connection, mechanism: &'static str) -> Result<()> {
-    let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(mechanism));
-    let response = connection.request(&request, (1, 1)).await?;
+    let (code, offers) = request_handshake(connection, mechanism).await?;
     let address = connection.address();
-    let message = match i32::from(response.error_code) {
+    let message = match code {
         0 => return Ok(()),
-        UNSUPPORTED_SASL_MECHANISM => {
-            let offers: Vec<_> = response.mechanisms.iter().map(|name| name.as_str()).collect();
-            format!(
-                "the broker at {address} does not accept SASL {mechanism}; set sasl.mechanism to what it offers: {}",
-                offers.join(", ")
-            )
-        }
+        UNSUPPORTED_SASL_MECHANISM => format!(
+            "the broker at {address} does not accept SASL {mechanism}; set sasl.mechanism to what it offers: {offers}"
+        ),
         ILLEGAL_SASL_STATE => format!(
             "the broker at {address} asks for no SASL there: set security.protocol to PLAINTEXT or SSL, or use the port for SASL"
         ),
-        code => format!(
+        _ => format!(
             "the broker at {address} refused to begin SASL {mechanism} ({}, error {code})",
             super::codes::name(code)
         ),
     };
-    Err(fatal(i32::from(response.error_code), message))
+    Err(fatal(code, message))
 }
 
 async fn send_message(
@@ -162,10 +156,8 @@ async fn exchange(
     if response.error_code == 0 {
         return Ok(response);
     }
-    let (address, reason) = (
-        connection.address(),
-        response.error_message.as_deref().unwrap_or_default(),
-    );
+    let address = connection.address();
+    let reason = response.error_message.as_deref().unwrap_or_default();
     // MSK reports its connection rate limit as a failed login, also for the first one.
     if reason.contains("Too many connects") {
         return Err(credentials_unavailable(format!(
