@@ -13,7 +13,7 @@ use super::{
     heartbeat::{FRAME, Response, decode_response, encode_request},
     primitives::Decoded,
 };
-use crate::connection::frame::framed;
+use crate::{connection::frame::framed, tests::from_hex};
 
 const JOIN: &str = "0058000000000001000163000267026d00000000ffffffff0000000493e001000000000202300204696e3401010101010000 \
      0101010270ff0100000000";
@@ -54,11 +54,6 @@ const DESCRIPTION: &str = "00000002 00 00000000 02 0000 00 0267 07537461626c65 0
      00000000 00000001 00000002 00000003 00 01 01 00 02 0230 05 00000000 00000001 00000002 00000003 00 01 01 00 \
      00 00 00000d48 00 00";
 
-fn bytes(hex: &str) -> Vec<u8> {
-    let digits: Vec<u32> = hex.chars().filter_map(|c| c.to_digit(16)).collect();
-    digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect()
-}
-
 #[track_caller]
 fn check_request(correlation: i32, client: &'static str, group: &str, request: &HeartbeatRequest, hex: &str) {
     let client = StrBytes::from_static_str(client);
@@ -68,12 +63,12 @@ fn check_request(correlation: i32, client: &'static str, group: &str, request: &
     });
     let encoded = encoded.expect("encodes");
     assert_eq!(encoded[..4], (encoded.len() as u32 - 4).to_be_bytes());
-    assert_eq!(encoded[4..], bytes(hex));
+    assert_eq!(encoded[4..], from_hex(hex));
 }
 
 /// Decodes a response and checks that no bytes remain. Its header has only the correlation ID and no tags.
 fn decode_with<T>(decode_response: fn(&mut Bytes) -> Decoded<T>, correlation: i32, hex: &str) -> T {
-    let mut frame = Bytes::from(bytes(hex));
+    let mut frame = Bytes::from(from_hex(hex));
     assert_eq!((frame.get_i32(), frame.get_u8()), (correlation, 0));
     // Truncation at any position is an error, not a panic.
     for cut in 0..frame.len() {
@@ -101,6 +96,13 @@ fn plain(member_epoch: i32) -> HeartbeatRequest {
         member_epoch,
         rebalance_timeout_ms: -1,
         ..HeartbeatRequest::default()
+    }
+}
+
+fn owning(tasks: TaskLists) -> HeartbeatRequest {
+    HeartbeatRequest {
+        owned: Some(tasks),
+        ..plain(2)
     }
 }
 
@@ -151,16 +153,7 @@ fn join_response_has_the_tasks() {
 
 #[test]
 fn an_acknowledgement_carries_the_lists_and_nothing_else() {
-    check_request(
-        2,
-        "c",
-        "g",
-        &HeartbeatRequest {
-            owned: Some(active(&[0])),
-            ..plain(2)
-        },
-        ACK,
-    );
+    check_request(2, "c", "g", &owning(active(&[0])), ACK);
 }
 
 #[test]
@@ -197,17 +190,11 @@ fn a_join_with_internal_topics_and_an_endpoint() {
         repartition_source_topics: vec![topic("r", 0, &[("cleanup.policy", "delete")])],
         ..SubtopologyDescription::default()
     };
-    let request = join(vec![source("0", "in4", Some("r")), counting]);
-    check_request(
-        1,
-        "c",
-        "g",
-        &HeartbeatRequest {
-            user_endpoint: Some(("h".into(), 9)),
-            ..request
-        },
-        JOIN_INTERNAL,
-    );
+    let request = HeartbeatRequest {
+        user_endpoint: Some(("h".into(), 9)),
+        ..join(vec![source("0", "in4", Some("r")), counting])
+    };
+    check_request(1, "c", "g", &request, JOIN_INTERNAL);
 }
 
 #[test]
@@ -272,15 +259,8 @@ fn the_join_of_the_java_client() {
 fn tasks_are_grouped_by_subtopology_in_order() {
     let owned = TaskLists::of_active([TaskId::new(1, 0), TaskId::new(0, 1), TaskId::new(0, 0)]);
     let mut body = bytes::BytesMut::new();
-    encode_request(
-        "g",
-        &HeartbeatRequest {
-            owned: Some(owned),
-            ..plain(2)
-        },
-        &mut body,
-    );
-    let lists = bytes("03 0230 03 00000000 00000001 00 0231 02 00000000 00 01 01");
+    encode_request("g", &owning(owned), &mut body);
+    let lists = from_hex("03 0230 03 00000000 00000001 00 0231 02 00000000 00 01 01");
     assert!(body.windows(lists.len()).any(|window| window == lists));
 }
 
@@ -291,7 +271,7 @@ fn a_described_group_names_the_tasks_of_its_members() {
         describe::encode_request("g", body);
         Ok(())
     });
-    assert_eq!(encoded.expect("encodes")[4..], bytes(DESCRIBE));
+    assert_eq!(encoded.expect("encodes")[4..], from_hex(DESCRIBE));
 
     let groups = decode_with(describe::decode_response, 2, DESCRIPTION);
     let member = MemberDescription {

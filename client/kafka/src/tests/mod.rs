@@ -31,6 +31,12 @@ pub(crate) fn owned(properties: &[(&str, &str)]) -> Vec<(String, String)> {
         .collect()
 }
 
+/// Decodes hexadecimal digits, ignoring all other characters.
+pub(crate) fn from_hex(hex: &str) -> Vec<u8> {
+    let digits: Vec<u32> = hex.chars().filter_map(|c| c.to_digit(16)).collect();
+    digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect()
+}
+
 /// Polls until there is a result.
 pub(crate) fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();

@@ -1,5 +1,6 @@
 //! Tests that every codec round-trips, and rejects corrupt or oversized input.
 use super::{Codec, Compressor, DecompressError, Decompressor};
+use crate::tests::from_hex;
 
 const ALL: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 const LIMIT: usize = 1 << 20;
@@ -117,10 +118,6 @@ fn truncated_or_corrupt_input_never_panics() {
 /// The vectors come from Kafka's Java client, librdkafka (unframed Snappy) and the `lz4` program.
 #[test]
 fn decodes_the_output_of_other_clients() {
-    let of = |text: &str| -> Vec<u8> {
-        let digit = |at| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
-        (0..text.len()).step_by(2).map(digit).collect()
-    };
     for (codec, bytes) in [
         (
             Codec::Gzip,
@@ -142,7 +139,7 @@ fn decodes_the_output_of_other_clients() {
         (Codec::Zstd, "28b52ffd00586c00003868656c6c6f200a0100b94b11010000"),
         (Codec::Zstd, "28b52ffd24246d00003868656c6c6f200a0100b94b116b1f0867"),
     ] {
-        let read = decompressed(codec, &of(bytes), LIMIT);
+        let read = decompressed(codec, &from_hex(bytes), LIMIT);
         assert_eq!(
             read.as_deref(),
             Ok(&b"hello hello hello hello hello hello\n"[..]),

@@ -37,10 +37,7 @@ impl Harness {
         harness.transaction.initialise();
         harness.transaction.set_implicit(implicit);
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::Initialise));
-        assert_eq!(
-            harness.succeed(Call::Initialise, Some(epoch(0))),
-            Some(OperationResult::Completed)
-        );
+        harness.complete(Call::Initialise, Some(epoch(0)));
         harness.transaction.begin();
         harness
     }
@@ -64,6 +61,12 @@ impl Harness {
 
     fn succeed(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<OperationResult> {
         self.respond(call, RequestOutcome::Succeeded(identity))
+    }
+
+    /// Responds with success, and asserts that this completes the caller's operation.
+    #[track_caller]
+    fn complete(&mut self, call: Call, identity: Option<ProducerIdentity>) {
+        assert_eq!(self.succeed(call, identity), Some(OperationResult::Completed));
     }
 
     fn code(&mut self, call: Call, code: i16) -> Option<OperationResult> {
@@ -98,10 +101,7 @@ fn offsets_are_sent_with_the_last_records_and_end_txn_after_both() {
     assert_eq!(harness.send_due(MAX_IN_FLIGHT), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
     assert!(harness.transaction.is_committing());
-    assert_eq!(
-        harness.succeed(Call::End, Some(epoch(1))),
-        Some(OperationResult::Completed)
-    );
+    harness.complete(Call::End, Some(epoch(1)));
     assert_eq!(harness.transaction.identity(), Some(epoch(1)));
     assert!(harness.transaction.is_ready() && harness.transaction.is_settled());
 }
@@ -144,10 +144,7 @@ fn retried_end_txn_is_settled_only_with_an_epoch_bump() {
             assert_eq!(harness.respond(Call::End, lost), None);
         }
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
-        assert_eq!(
-            harness.succeed(Call::End, implicit.then_some(epoch(1))),
-            Some(OperationResult::Completed)
-        );
+        harness.complete(Call::End, implicit.then_some(epoch(1)));
         assert_eq!(harness.transaction.is_settled(), implicit);
     }
 }
@@ -212,7 +209,7 @@ fn older_clusters_need_partitions_and_offsets_added_first() {
     assert_eq!(harness.send_due(MAX_IN_FLIGHT), Some(Call::CommitOffsets));
     assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
-    assert_eq!(harness.succeed(Call::End, None), Some(OperationResult::Completed));
+    harness.complete(Call::End, None);
     assert_eq!(harness.transaction.identity(), Some(epoch(0)), "the epoch stays");
 }
 
@@ -225,10 +222,7 @@ fn abort_on_an_older_cluster_requests_a_new_epoch() {
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
     assert_eq!(harness.succeed(Call::End, None), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::Initialise));
-    assert_eq!(
-        harness.succeed(Call::Initialise, Some(epoch(1))),
-        Some(OperationResult::Completed)
-    );
+    harness.complete(Call::Initialise, Some(epoch(1)));
     assert_eq!(harness.transaction.identity(), Some(epoch(1)));
 }
 
@@ -261,10 +255,7 @@ fn fenced_member_can_abort_and_stale_responses_are_ignored() {
     );
     harness.transaction.abort();
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
-    assert_eq!(
-        harness.succeed(Call::End, Some(epoch(1))),
-        Some(OperationResult::Completed)
-    );
+    harness.complete(Call::End, Some(epoch(1)));
     harness.transaction.begin();
     harness.commit(1);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::CommitOffsets));
