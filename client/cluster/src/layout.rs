@@ -1,4 +1,5 @@
-//! Computes the tasks of a topology from the existing topics, or the group status that prevents an assignment.
+//! Computes the layout of a topology: its tasks and internal topics, given the topics that exist. If a topic is missing
+//! or has the wrong partition count, the result is the status that a group coordinator would report instead.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{

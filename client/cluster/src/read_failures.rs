@@ -1,7 +1,8 @@
 //! The partitions that the consumers of an instance cannot read.
 //!
-//! A report expires unless it is repeated. It therefore survives a partition being assigned again after each error, and needs no
-//! cleanup when a task or a consumer is closed.
+//! A consumer repeats its report for as long as the failure lasts, and a report that is not repeated expires. The
+//! duration of a failure therefore keeps counting when the partition is assigned again after each error, and nothing
+//! has to be removed when a task or a consumer is closed.
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -59,8 +60,10 @@ impl ReadFailures {
         failures.insert(partition.clone(), failure);
     }
 
-    /// Reports the partition that the cause of `error` names, if any. A changelog without a leader fails before it is assigned
-    /// to a consumer, when its end offset is looked up.
+    /// Reports a failed offset lookup, if the source of `error` is a `ClusterError` that names a partition.
+    ///
+    /// This covers a changelog without a leader. The lookup of its end offset fails before the partition is assigned,
+    /// so no consumer would report it.
     pub fn lookup_failed(&self, error: &dyn std::error::Error, lasting: Duration) {
         if let Some(cause) = error.source().and_then(|cause| cause.downcast_ref::<ClusterError>())
             && let Some(partition) = &cause.partition

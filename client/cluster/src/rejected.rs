@@ -1,4 +1,7 @@
-//! Identifies rejected records when their input is reprocessed.
+//! Identifies records that a broker has rejected.
+//!
+//! A rejection fails the producer, so the input is processed again and yields the same records. A fingerprint lets the
+//! caller recognize them before they are sent a second time.
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::TopicPartition;

@@ -34,8 +34,8 @@ pub enum Client {
     Rdkafka,
 }
 
-/// Properties that both clients enforce. They select librdkafka where possible, so that existing applications keep
-/// their client.
+/// Properties that both clients enforce. If one is set, librdkafka is selected as long as it supports the other
+/// settings, so that an existing application with such a property does not change its client.
 const PREFERS_LIBRDKAFKA: [&str; 2] = ["ssl.crl.location", "ssl.cipher.suites"];
 
 impl Client {

@@ -19,8 +19,10 @@ impl LeaderEpochs {
         }
     }
 
-    /// Returns the epoch of the offset below `position`. Between two epochs it is unknown: a guess that is too low would
-    /// later look like a truncation.
+    /// Returns the leader epoch of the offset just below `position`.
+    ///
+    /// The result is `None` if that offset is in a gap between the ranges of two epochs. Guessing is unsafe: if the
+    /// guess were too low, a later validation of the position would report a truncation.
     pub(crate) fn below(&self, position: i64) -> Option<i32> {
         let (offsets, epoch) = self.0.iter().rfind(|(offsets, _)| offsets.start < position)?;
         (position <= offsets.end && *epoch >= 0).then_some(*epoch)

@@ -1,4 +1,7 @@
 //! The client of a classic group member. It has one connection, whose requests are served in order.
+//!
+//! JoinGroup and SyncGroup may have to wait for other members. Each request therefore carries a `Promise`: a slot into
+//! which the coordinator puts the response later.
 use std::{collections::VecDeque, sync::Arc};
 
 use millstream_cluster::{

@@ -288,8 +288,8 @@ impl MemoryProducer {
         }
     }
 
-    /// Discards the buffered records and waits for the batches in flight. One that arrived after the marker would
-    /// become part of the next transaction.
+    /// Discards the buffered records and waits for the batches in flight. A batch that arrived after the abort marker
+    /// would become part of the next transaction.
     fn discard_records(&mut self) -> Result<Step<()>> {
         let mut step = Step::Done(());
         for buffer in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {

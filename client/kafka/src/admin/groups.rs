@@ -108,7 +108,7 @@ async fn describe_members(connection: &mut Connection, group_id: &str) -> Result
                 ..GroupMember::default()
             });
             let (kind, members) = (GroupKind::Classic, members.collect());
-            // The first member sets the protocol type, which remains after the last has left.
+            // A group has a protocol type from the time that its first member joins, even after all have left.
             Ok(Some((GroupMembers { kind, members }, !group.protocol_type.is_empty())))
         }
         code => {

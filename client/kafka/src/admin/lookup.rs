@@ -136,8 +136,8 @@ async fn metadata(pool: &mut Pool, topics: &BTreeSet<String>) -> Result<Metadata
     pool.metadata(topics.iter().map(String::as_str)).await
 }
 
-/// Looks up one end offset. `unreachable` holds the brokers that have failed, so that each costs one timeout instead of
-/// one per partition.
+/// Looks up one end offset. `unreachable` holds the brokers that have already failed in this lookup. They are not tried
+/// again, so a dead broker costs one timeout instead of one per partition.
 async fn end(
     pool: &mut Pool,
     metadata: &MetadataResponse,

@@ -1,6 +1,7 @@
 //! Builds record batches in format 2. Each record is copied once, into the buffer that is sent.
 //!
-//! The producer ID, the sequence number and the checksum are not known until the batch is sent, so [`stamp`] adds them.
+//! A batch is finished in two steps. *Sealing* compresses its records and fills in most of the header. *Stamping*
+//! ([`stamp`]) adds the producer ID, the sequence number and the checksum, which are not known until the batch is sent.
 use millstream_cluster::{Headers, ProducerRecord};
 
 use super::{

@@ -1,4 +1,4 @@
-//! The batches that one fetch response holds for a partition, decoded lazily as records are taken.
+//! A chunk: the batches that one fetch response holds for a partition, decoded lazily as records are taken.
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -280,8 +280,8 @@ impl Records {
         }
     }
 
-    /// Returns whether the records of a batch can be added to these. A decompressed batch cannot, because it has its
-    /// own buffer.
+    /// Returns whether the records of `open` can be added to this list. They must be in the same buffer, which rules
+    /// out another decompressed batch, and their offsets must fit into a 32-bit delta from `base_offset`.
     fn can_append(&self, open: &OpenBatch) -> bool {
         let reach = open.header.next_offset().checked_sub(self.base_offset);
         std::ptr::eq(&*self.buffer, &*open.buffer) && reach.is_some_and(|reach| (0..i64::from(NULL)).contains(&reach))

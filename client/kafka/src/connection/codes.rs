@@ -70,7 +70,8 @@ impl RetryBudget {
         self.failures = None;
     }
 
-    /// Logs the error, or makes it `Fatal` if it has persisted.
+    /// Logs the error, or makes it `Fatal` if requests have been failing for `RETRY_FOR`. That period starts again
+    /// after a success, or after half of it has passed without a failure.
     pub(crate) fn failed(&mut self, error: &mut ClusterError, now: Instant) {
         let ongoing = self.failures.filter(|(_, latest)| now < *latest + RETRY_FOR / 2);
         let first = ongoing.map_or(now, |(first, _)| first);

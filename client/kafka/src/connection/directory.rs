@@ -63,7 +63,8 @@ impl Directory {
         !self.known().brokers.is_empty()
     }
 
-    /// Returns the number of rebootstraps (KIP-1102). Connections and addresses that predate one must not be used.
+    /// Returns how often the clients have returned to the bootstrap servers (KIP-1102). A connection or an address that
+    /// was obtained under a lower count must not be used.
     pub(crate) fn rebootstrap_count(&self) -> u64 {
         self.rebootstrap_count.load(Relaxed)
     }

@@ -50,7 +50,8 @@ pub(crate) struct Connection {
     settings: Settings,
     /// The value of `Directory::rebootstrap_count` when the connection was opened.
     rebootstrap_count: u64,
-    /// Whether the broker has served a request that requires authentication.
+    /// `false` while a connection without SASL has had no response beyond ApiVersions. If the broker closes it in that
+    /// state, the listener may require SASL.
     is_accepted: bool,
     last_used: Instant,
     /// The end of the broker's quota throttling.

@@ -34,7 +34,7 @@ impl Rejections {
         if !self.has_worked || error.class != ErrorClass::Fatal || !matches!(error.code, AUTHENTICATION | TLS) {
             return error;
         }
-        // The reason may contain a request ID, so it cannot be the key of the log throttle.
+        // The broker's reason may contain a request ID, which would make every message look new to the log throttle.
         let key = format!("rejected by {broker:?}");
         self.rejection_spans.retain(|_, (_, latest)| now - *latest < RETRY_FOR);
         let (first, latest) = self.rejection_spans.entry(broker).or_insert((now, now));

@@ -1,6 +1,7 @@
 //! Rejects security settings that would not hold on every connection.
 //!
-//! Group and admin connections are native with either client, so a restriction that only librdkafka enforces is not enough.
+//! Group and admin requests always use the native client, even if librdkafka carries the records. A restriction that
+//! only librdkafka can enforce would leave those connections unrestricted.
 use millstream_cluster::Result;
 
 use super::{Properties, errors::fatal, name_with_aliases, reserved::unprefixed_name, tls::policy};

@@ -1,4 +1,7 @@
 //! Plans Fetch and ListOffsets requests: which partitions, to which broker, and when.
+//!
+//! A *lane* is one of several fetch connections to the same broker. A broker serves one request per connection at a
+//! time, and a fetch of caught-up partitions waits there for new records. Other partitions use another lane meanwhile.
 use std::time::{Duration, Instant};
 
 use kafka_protocol::{messages::FetchRequest, protocol::StrBytes};
@@ -15,8 +18,7 @@ use crate::{
     polled::brokers::{Brokers, Purpose},
 };
 
-/// The number of fetch connections (lanes) per broker. A fetch of caught-up partitions waits on the broker, and must
-/// not delay the others.
+/// The number of lanes per broker.
 const LANES: u8 = 3;
 const LAST_LANE: u8 = LANES - 1;
 /// The minimum fetch size per partition, however many there are. Brokers return the first batch whole, whatever its
@@ -58,8 +60,8 @@ impl NativeConsumer {
         any
     }
 
-    /// Returns the fetch size per partition. It is half of a partition's share of the budget, because as much again may
-    /// be buffered.
+    /// Returns the fetch size per partition, which is half of the partition's share of `max_buffered_bytes`. The other
+    /// half is for the records that may still be buffered when the response arrives.
     pub(super) fn partition_bytes(&self) -> usize {
         let share = self.settings.max_buffered_bytes / (2 * self.partitions.len().max(1));
         share.max(MIN_PARTITION_BYTES).min(self.settings.partition_bytes)
@@ -70,7 +72,8 @@ impl NativeConsumer {
         if self.brokers.response_bytes() <= self.settings.max_buffered_bytes {
             return self.partition_bytes();
         }
-        // The records of a paused partition keep their whole response in memory.
+        // The responses exceed the memory limit. The records of one paused partition keep their whole response in
+        // memory, so copy them out, and fetch only the partitions that have nothing buffered.
         for assigned in self.partitions.values_mut() {
             assigned.compact();
         }
@@ -164,8 +167,9 @@ impl NativeConsumer {
     fn free_lane(&mut self, node: i32, all_at_end: bool, now: Instant) -> Option<u8> {
         for lane in 0..LANES {
             let is_busy = self.brokers.channel(node, Purpose::Fetch(lane), now)?.in_flight() > 0;
-            // A busy lane may complete shortly and take these partitions in its next request. On the last lane,
-            // caught-up partitions wait to allow for that.
+            // The request on a busy lane may complete shortly, and the lane's next request could then include these
+            // partitions. So wait a little before trying the next lane. For the same reason, partitions that are all
+            // caught up wait between two uses of the last lane.
             let pause = match is_busy {
                 true => Some(LANE_DELAY),
                 false if lane == LAST_LANE && all_at_end => Some(LANE_DELAY * 2),
@@ -185,8 +189,9 @@ impl NativeConsumer {
 
     /// Returns how long the broker may wait for records.
     ///
-    /// Later lanes expire together with the first, so that their partitions merge into its next request. The last lane
-    /// waits only briefly, to stay available for partitions with a backlog.
+    /// The first lane waits for the full `fetch.wait.max.ms`. A fetch on the middle lane ends at the same time, so that
+    /// the partitions of both merge into the next request of the first lane. The last lane waits only briefly, to stay
+    /// available for partitions with a backlog.
     fn max_wait(&self, node: i32, lane: u8, now: Instant) -> Duration {
         let longest = self.settings.max_wait();
         let first = self.lane_last_used.get(&(node, 0)).copied().unwrap_or(now);

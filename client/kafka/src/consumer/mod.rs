@@ -57,7 +57,7 @@ pub(crate) struct NativeConsumer {
     fetching: Option<u64>,
     /// Whether data has arrived for other partitions, so that the caller must be woken to fetch them.
     others_ready: bool,
-    /// When each fetch connection, keyed by broker and lane, was last used.
+    /// When each fetch connection was last used, by broker and lane. `fetch_planner` explains lanes.
     lane_last_used: FxHashMap<(i32, u8), Instant>,
     /// The admin client for `bounds`, which blocks. It connects on first use.
     admin: Box<dyn Admin>,

@@ -189,8 +189,8 @@ impl AssignedPartition {
         self.leader_only_until.is_some_and(|until| now < until)
     }
 
-    /// Returns `true`, and abandons the follower, if no request could be sent for a while. Without a connection no
-    /// request fails, so nothing else would detect this.
+    /// Returns `true` if no request could be sent for `UNREACHABLE_AFTER`, and then switches from a follower back to
+    /// the leader. Nothing else would detect an unreachable broker: without a connection there is no request to fail.
     pub(super) fn check_unreachable(&mut self, leader: i32, now: Instant) -> bool {
         if now < *self.unsent_since.get_or_insert(now) + UNREACHABLE_AFTER {
             return false;
@@ -259,7 +259,8 @@ impl AssignedPartition {
         true
     }
 
-    /// Restarts under a new assignment ID, so that every accepted response has been validated against this epoch.
+    /// Makes the next fetch send `leader_epoch` as its last fetched epoch, so that the broker checks the position. The
+    /// new assignment ID causes the responses to earlier requests, which had no such check, to be ignored.
     pub(super) fn validate(&mut self, assignment_id: u64, leader_epoch: i32) {
         if let (NextFetch::At(_), position @ 1..) = (self.next, self.position) {
             *self = Self::new(assignment_id, NextFetch::At(position));

@@ -16,7 +16,7 @@ pub(crate) struct Settings {
     /// How long a broker waits for `min_bytes`.
     pub(super) wait_ms: i32,
     pub(super) min_bytes: i32,
-    /// The fetch size per partition. As much again may be buffered.
+    /// The fetch size per partition. A partition is fetched again once it has at most this many bytes buffered.
     pub(super) partition_bytes: usize,
     /// The maximum size of a response.
     pub(super) response_bytes: usize,

@@ -1,7 +1,7 @@
 //! The group client: sends heartbeats and offset requests to the coordinator, and completes each exactly once.
 //!
 //! A task on the I/O thread serves the requests in order. The code of an error shows whether the request may have taken
-//! effect (see `errors`).
+//! effect: not after `NOT_SENT`, but possibly after `LOST` or `TIMED_OUT`.
 pub(crate) mod classic;
 
 use std::{

@@ -32,7 +32,7 @@ use crate::connection::{
 /// separate connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// A fetch lane. Several fetches may wait concurrently.
+    /// Fetch requests. The number selects one of several connections, so that several fetches can wait concurrently.
     Fetch(u8),
     /// ListOffsets requests.
     ListOffsets,
@@ -184,8 +184,8 @@ impl<T> Brokers<T> {
     /// Performs pending I/O and returns the next response. Call it until it returns `None`; only then is the waker
     /// registered.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<BrokerResponse<T>> {
-        // The caller may block inside a tokio task. Its cooperative budget is then never renewed, and once that is
-        // spent, every socket would report that it is not ready.
+        // tokio allows a task only a limited number of socket operations until it yields. The caller may be a tokio
+        // task that blocks and never yields, for which every socket would soon appear not ready. So lift that limit.
         let poll = tokio::task::unconstrained(async { self.poll_links(now) });
         futures::FutureExt::now_or_never(poll).flatten()
     }

@@ -224,8 +224,8 @@ impl<T> Channel<T> {
             self.throttled_until = None;
             let before = self.outgoing.written();
             self.outgoing.write(&mut self.parts.transport, context)?;
-            // Only progress on the oldest request counts, because the socket accepts later ones even if the broker is
-            // dead.
+            // Restart the timeouts only if bytes of the oldest request were written. Writing later requests does not
+            // show that the broker is alive, because the socket buffer accepts them even if it is dead.
             if self.outgoing.written() > before && self.pending.get(1).is_none_or(|next| before < next.start_position) {
                 self.timeouts_from = self.timeouts_from.max(now);
             }

@@ -31,7 +31,7 @@ const COALESCE_TIMEOUT: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub(super) struct Incoming {
     length_prefix: [u8; 4],
-    /// The number of bytes of the length prefix, `length_prefix`, that have been received.
+    /// How many bytes of `length_prefix` have been received.
     length_prefix_bytes: usize,
     length: usize,
     frame: BytesMut,

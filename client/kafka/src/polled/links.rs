@@ -34,7 +34,7 @@ pub(super) struct Link<T> {
 /// The result of polling a link.
 pub(super) enum LinkEvent<T> {
     Response(Response<T>),
-    /// The connection attempt failed, or an idle connection was lost.
+    /// The connection attempt failed.
     Failed(ClusterError),
 }
 

@@ -1,9 +1,9 @@
 //! An adaptive delay for the first records of a transaction.
 //!
 //! The coordinator confirms the end of a transaction before it has written the markers. If a record of the next
-//! transaction arrives in between, the broker parks it for at least 20 ms, which also blocks the rest of the
-//! connection. A delay of a few milliseconds avoids this. The right delay depends on the cluster, so it is adjusted
-//! from the latency of each transaction's first request.
+//! transaction arrives in between, the broker *parks* the request: it delays the request for at least 20 ms, which also
+//! blocks the later requests of that connection. Waiting a few milliseconds before sending avoids this. The right delay
+//! depends on the cluster, so it is adjusted from the latency of each transaction's first request.
 use std::time::{Duration, Instant};
 
 const MIN_DELAY: Duration = Duration::from_millis(1);

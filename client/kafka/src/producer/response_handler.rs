@@ -218,7 +218,8 @@ impl NativeProducer {
                 .mark_in_transaction(&std::mem::take(&mut self.partitions_being_added)),
             (Call::CommitOffsets, RequestOutcome::Succeeded(_)) => {
                 fail_point("commit.offsets_sent");
-                // The offsets were accepted, so the previous transaction is complete and records need no more delay.
+                // The coordinator accepts offsets only once the previous transaction is complete. The broker will
+                // therefore not delay the records, and `first_send_delay` need not be waited for.
                 self.accumulator.hold_until(now);
             }
             (_, RequestOutcome::Rejected(ErrorAction::Ambiguous)) => self.accumulator.discard(),

@@ -24,11 +24,12 @@ struct Assigned {
     queue: PartitionQueue,
     /// Records and errors that have arrived but have not been delivered.
     undelivered: VecDeque<QueueItem>,
-    /// The generation of [`LogChecks`] when the contents of `undelivered` and `end` arrived.
+    /// The generation of [`LogChecks`] when the contents of `undelivered` and `end` arrived. They are delivered only
+    /// after a lookup that began in this generation or later has confirmed the topic ID.
     arrived: u64,
     epochs: LeaderEpochs,
-    /// The leader epoch of the last delivered record and the offset after it. They are validated when a later epoch
-    /// appears.
+    /// The leader epoch of the last delivered record, and the offset after that record. Before a record of a later
+    /// epoch is delivered, the leader must confirm that this epoch reaches that offset.
     unvalidated: Option<(i32, i64)>,
     /// The end of the partition after the buffered records, kept until it is delivered, because librdkafka reports each
     /// end only once.
@@ -87,7 +88,8 @@ impl Assigned {
         Ok(any)
     }
 
-    /// Keeps only the records of the first leader epoch in `records` and notes that epoch. The others are requeued.
+    /// Keeps only the records of the first leader epoch in `records`, and remembers that epoch as `unvalidated`. The
+    /// other records go back to the front of `undelivered`.
     fn keep_one_epoch(&mut self, records: &mut Vec<Message>) {
         let Some(first) = records.first() else { return };
         let (start, epoch) = (first.offset(), first.leader_epoch());

@@ -6,6 +6,9 @@
 //!   Records of a new epoch are therefore held until the previous epoch is validated.
 //! - It retries most fetch errors without reporting them. A partition that delivers nothing is therefore probed: its
 //!   end offset is looked up and compared with the position.
+//!
+//! A *generation* is a counter that increases with each assignment and with each Metadata response that librdkafka
+//! receives. Comparing generations shows whether a lookup began after some records arrived.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -36,7 +39,7 @@ pub(super) struct Log {
     pub(super) last_error: Option<String>,
     /// The offset after the delivered records; negative until the start is resolved.
     pub(super) position: i64,
-    /// The generation (see `LogChecks`) in which the partition was assigned.
+    /// The generation in which the partition was assigned.
     assigned: u64,
     /// The generation up to which the topic ID is confirmed.
     confirmed: u64,
@@ -119,8 +122,7 @@ impl Log {
     }
 }
 
-/// The checks of one consumer. Its *generation* increases with each assignment and each Metadata response that
-/// librdkafka receives.
+/// The checks of one consumer.
 pub(super) struct LogChecks {
     pub(super) logs: FxHashMap<TopicPartition, Log>,
     pub(super) failures: ReadFailures,

@@ -104,9 +104,9 @@ pub(super) fn consumer(
         ("queued.min.messages", "4000"),
         ("queued.max.messages.kbytes", "16384"),
         ("fetch.message.max.bytes", "1048576"),
-        // A fetch that omits a full partition may find nothing in the others and wait this long. A partition that is
-        // joined with an idle topic therefore yields only 4,000 records per wait. A lower value increases the load on
-        // idle brokers.
+        // librdkafka omits a partition with a full queue from its fetch. If the other partitions have no records, that
+        // fetch waits this long, and the full partition is not fetched meanwhile. A partition that is joined with an
+        // idle topic therefore yields only 4,000 records per wait. A lower value increases the load on idle brokers.
         ("fetch.wait.max.ms", "50"),
         ("check.crcs", "true"),
         ("allow.auto.create.topics", "false"),

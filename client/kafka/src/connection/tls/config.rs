@@ -74,7 +74,8 @@ fn certified((chain, key): Identity, provider: &CryptoProvider) -> Result<Single
     let leaf = chain
         .first()
         .ok_or("ssl.keystore.location has no certificate for its key")?;
-    // rustls would parse the certificate for this check and reject X.509 version 1, which brokers accept.
+    // Check that the key belongs to the certificate by searching the certificate's bytes for the public key. The check
+    // of rustls parses the certificate, and so rejects X.509 version 1, which brokers accept.
     if key
         .public_key()
         .is_some_and(|public| !leaf.windows(public.len().max(1)).any(|part| part == &public[..]))

@@ -13,7 +13,8 @@ pub(super) struct Store {
     pub(super) identities: Vec<Identity>,
 }
 
-/// A password property. It is read only when needed, so that an unused one is reported.
+/// A password property. It is looked up only when it is needed, because a security property that is never looked up
+/// causes a warning that it has no effect.
 #[derive(Clone, Copy)]
 pub(super) struct Password<'a> {
     pub(super) name: &'static str,

@@ -24,7 +24,8 @@ pub(super) fn read(bytes: &[u8], password: Password<'_>, key_password: Option<Pa
     })?;
     let mut store = Store::default();
     for bag in &archive.certs {
-        // As in Java, the issuers in a key's chain are not trusted. OpenSSL marks no certificate as trusted.
+        // As in Java, trust the certificates that are marked as trusted and those that belong to a key, but not the
+        // issuers in a key's chain. OpenSSL marks no certificate, so a store without keys is trusted entirely.
         if bag.trusted || bag.local_key_id.is_some() || archive.keys.is_empty() {
             store.trusted.push(bag.cert.as_der().to_vec().into());
         }

@@ -40,8 +40,10 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Returns the maximum total size of the batches in one request. A limit below Kafka's default is usually a
-    /// service's limit for the whole request, as on Event Hubs, so this leaves room for the headers.
+    /// Returns the maximum total size of the batches in one request.
+    ///
+    /// A `request_bytes` below Kafka's default usually comes from a service such as Event Hubs, which applies the limit
+    /// to the whole request. In that case some room is left for the request's own fields.
     fn combined_bytes(&self) -> usize {
         match self.request_bytes {
             bytes if bytes < 1 << 20 => bytes - bytes / 32,
@@ -110,14 +112,16 @@ pub(super) struct RecordAccumulator {
     open_bytes: usize,
     closed_bytes: usize,
     identity: Option<ProducerIdentity>,
-    /// Nothing is sent before this time.
+    /// Nothing is sent before this time. The module `first_send_delay` explains why a transaction starts with a delay.
     held_until: Option<Instant>,
     /// Batches that were opened by this time do not linger.
     flushed_at: Option<Instant>,
     /// Whether a response was lost and some records have been unacknowledged ever since.
     has_lost_response: bool,
-    /// Whether any partition has an offset for `take_acknowledged`. It avoids a scan, as a commit calls that per task.
+    /// Whether any partition has an offset for `take_acknowledged`. A commit calls that method once per task, and this
+    /// flag saves most of those calls a scan of all partitions.
     has_acknowledged: bool,
+    /// The number of calls of `discard`. A response to a batch that was sent under a lower count is ignored.
     discard_count: u32,
     now: Instant,
     failure: Option<Failure>,
@@ -257,8 +261,8 @@ impl RecordAccumulator {
         true
     }
 
-    /// Ends the linger of all open batches. They still accept records until a request can be sent. Otherwise a caller
-    /// that flushes faster than the broker responds would queue one request per record.
+    /// Ends the linger of all open batches, but leaves them open until a request can be sent. If they were closed here,
+    /// a caller that flushes faster than the broker responds would queue one request per record.
     pub(super) fn flush(&mut self) {
         self.flushed_at = Some(self.now);
     }
@@ -473,7 +477,8 @@ impl RecordAccumulator {
         if self.split(topic, partition, 0).is_none() {
             return self.fail(topic, partition, MESSAGE_TOO_LARGE, (count == 1).then_some(length));
         }
-        // The rejected length exceeds `max.message.bytes`, so the new limit is at least half of that setting.
+        // Limit later batches of the topic to half of the rejected length. That length exceeds `max.message.bytes`, so
+        // the new limit is never less than half of what the topic allows.
         for queue in self.topics.get_mut(topic as usize).into_iter().flatten() {
             queue.size_limit = queue.size_limit.min(length / 2);
         }
@@ -555,7 +560,8 @@ impl RecordAccumulator {
         }
     }
 
-    /// Returns the next deadline after `now`. Work that was due earlier is waiting for a response.
+    /// Returns the next deadline after `now`. Earlier deadlines need no timer: the work that they made due is waiting
+    /// for a response, and the response wakes the producer.
     pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
         let times = self.non_empty.iter().flat_map(|&(topic, partition)| {
             self.queue(topic, partition).map_or([None; 3], |queue| {

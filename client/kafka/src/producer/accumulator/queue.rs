@@ -2,6 +2,9 @@
 //!
 //! Every failure is retried in the same way: the partition waits until it has no request in flight, rewinds to the
 //! first unacknowledged batch, and resends the same bytes. The broker deduplicates them by sequence number.
+//!
+//! A batch is *stamped* when it is first sent: the producer ID, the epoch, its base sequence and its checksum are
+//! written into it.
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
@@ -33,7 +36,8 @@ pub(super) struct Batch {
     /// When its first record arrived.
     since: Instant,
     length: usize,
-    /// Whether a broker may have received the batch. It would then recognize a retry only if the batch is unchanged.
+    /// Whether a broker may have received the batch. The broker recognizes a retry as a duplicate only if the batch is
+    /// unchanged, so such a batch is not split unless the broker has rejected it.
     was_sent: bool,
 }
 
@@ -99,9 +103,12 @@ pub(super) struct PartitionQueue {
     /// The base sequence of the next batch to be stamped under `identity`.
     sequence: i32,
     identity: Option<ProducerIdentity>,
-    /// Whether the broker has acknowledged a batch under this identity. Until then it accepts any sequence number as
-    /// the first, so a batch that overtook another would prevent the earlier one from ever being written.
+    /// Whether the broker has acknowledged a batch under this identity.
+    ///
+    /// Until then, only one batch may be in flight. A broker accepts any sequence number from a producer that it does
+    /// not know, so if the second batch overtook the first, the first could never be written.
     is_known_to_broker: bool,
+    /// Whether the partition waits for its requests in flight, to resend from the first unacknowledged batch.
     rewinding: bool,
     failures: u32,
     /// The cause of the last retry: Kafka's error code, or 0 for a lost connection.

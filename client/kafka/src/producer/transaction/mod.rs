@@ -157,10 +157,14 @@ impl Transaction {
 
     /// Returns whether batches may be sent.
     ///
-    /// A short transaction (see `is_short`) sends its offsets first. A broker checks each partition that is new to the
-    /// transaction with the coordinator, and fails the first of two such checks that it has queued. The offsets also
-    /// reveal when the previous transaction is complete: until then they are rejected immediately, whereas the broker
-    /// would delay records for 20 ms.
+    /// A transaction is *short* if its commit began before any of its requests was sent. It sends no batches until its
+    /// offsets have been accepted, for two reasons.
+    ///
+    /// First, a broker asks the coordinator about each partition that is new to the transaction. If it has two such
+    /// checks queued, it fails the first. Sending offsets and records together would cause that.
+    ///
+    /// Second, the previous transaction may not be complete yet. Offsets are then rejected immediately and can be
+    /// retried, whereas the broker would delay records for 20 ms.
     ///
     /// The order cannot affect atomicity. Offsets and records are both invisible until EndTxn, which waits for both.
     pub(super) fn may_send(&self) -> bool {
@@ -269,9 +273,10 @@ impl Transaction {
 
     /// Returns whether ending the transaction is unsafe.
     ///
-    /// A late Produce request would write after the marker under the same epoch, and become part of the next
-    /// transaction. The next producer's InitProducerId instead ends this one under a new epoch in every partition. With
-    /// `transaction.version` 2, EndTxn does so itself.
+    /// A Produce request whose response was lost may still arrive. Without `transaction.version` 2, EndTxn keeps the
+    /// epoch, so those records would be written after the marker and become part of the next transaction. The
+    /// transaction is left to the next producer instead: its InitProducerId ends it under a new epoch in every
+    /// partition, and the broker rejects the late request. With `transaction.version` 2, EndTxn itself bumps the epoch.
     fn is_unsafe_to_end(&self, records: AccumulatorState) -> bool {
         records.has_lost_response && !self.implicit
     }

@@ -22,8 +22,9 @@ impl ClassicGroup {
             let text = format!("Generation {generation} is not the current one, {}.", self.generation);
             return Err(ILLEGAL_GENERATION.error(text));
         }
-        // The next owner of these partitions is about to read their offsets. A transactional commit is safe, because it
-        // blocks that read.
+        // The next owner of these partitions is about to read their offsets, and could miss this commit. A
+        // transactional commit is safe, because that read fails with UNSTABLE_OFFSET_COMMIT until the transaction has
+        // ended.
         if self.state == State::CompletingRebalance && !in_transaction {
             return Err(rebalancing());
         }

@@ -1,4 +1,7 @@
 //! JoinGroup: admits members and starts rebalances.
+//!
+//! A request that must wait for other members returns `None`. Its `promise` is a slot that the coordinator keeps, and
+//! fills with the response when the rebalance is complete.
 use millstream_cluster::{
     Result,
     classic::{ClassicResponse, JoinGroup, JoinedGroup, JoinedMember},

@@ -78,7 +78,8 @@ impl ClassicGroup {
 
     fn begin_generation(&mut self, now_ms: i64) {
         let late = |m: &super::member::Member| !m.has_joined() && m.instance_id.is_none();
-        // A late static member stays in the group, with its last subscription, until its session expires.
+        // Remove the members that have not rejoined in time. A static member stays in the group, with its last
+        // subscription, until its session expires.
         let late: Vec<String> = self
             .members
             .iter()

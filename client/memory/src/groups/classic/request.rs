@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl Broker {
-    /// Handles a request. Returns `None` if it waits for other members, in which case the promise is fulfilled later.
+    /// Handles a request. Returns `None` if it waits for other members. The response is then put into `promise` later.
     pub(crate) fn classic(
         &mut self,
         group_id: &str,

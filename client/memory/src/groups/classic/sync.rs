@@ -1,4 +1,7 @@
 //! SyncGroup, Heartbeat and LeaveGroup.
+//!
+//! A SyncGroup request that must wait for the leader's assignment returns `None`. Its `promise` is a slot that the
+//! coordinator keeps, and fills with the response later.
 use millstream_cluster::{
     Result,
     classic::{ClassicIdentity, ClassicResponse, SyncGroup},
