@@ -15,7 +15,7 @@ const ACKNOWLEDGED: AccumulatorState = AccumulatorState {
     nothing_in_flight: true,
     has_lost_response: false,
 };
-const MAX_IN_FLIGHT: AccumulatorState = AccumulatorState {
+const IN_FLIGHT: AccumulatorState = AccumulatorState {
     has_partitions_to_add: false,
     all_acknowledged: false,
     nothing_in_flight: false,
@@ -91,14 +91,14 @@ fn offsets_are_sent_with_the_last_records_and_end_txn_after_both() {
     harness.transaction.batch_sent();
     harness.commit(1);
     assert!(harness.transaction.may_send());
-    assert_eq!(harness.send_due(MAX_IN_FLIGHT), Some(Call::CommitOffsets));
-    assert_eq!(harness.send_due(MAX_IN_FLIGHT), None);
+    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
+    assert_eq!(harness.send_due(IN_FLIGHT), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), None, "the offsets are in flight");
     // The previous transaction is still being completed.
     assert_eq!(harness.code(Call::CommitOffsets, 51), None);
-    assert_eq!(harness.send_due(MAX_IN_FLIGHT), Some(Call::CommitOffsets));
+    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
     assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
-    assert_eq!(harness.send_due(MAX_IN_FLIGHT), None);
+    assert_eq!(harness.send_due(IN_FLIGHT), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
     assert!(harness.transaction.is_committing());
     harness.complete(Call::End, Some(epoch(1)));
@@ -125,7 +125,7 @@ fn a_short_transaction_sends_its_offsets_then_its_records_and_only_then_end_txn(
     assert_eq!(harness.send_due(unsent), Some(Call::CommitOffsets));
     assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
     assert!(harness.transaction.may_send());
-    for records in [unsent, MAX_IN_FLIGHT] {
+    for records in [unsent, IN_FLIGHT] {
         assert_eq!(harness.send_due(records), None);
         assert!(!harness.transaction.end_locally(records));
     }
@@ -158,7 +158,7 @@ fn abort_distinguishes_a_timeout_from_fencing() {
         let mut harness = Harness::new(true);
         harness.transaction.batch_sent();
         harness.transaction.check_fencing();
-        assert_eq!(harness.send_due(MAX_IN_FLIGHT), None, "records are still in flight");
+        assert_eq!(harness.send_due(IN_FLIGHT), None, "records are still in flight");
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
         assert!(!harness.transaction.is_committing());
         // The fencing producer's transaction is being completed.
@@ -192,7 +192,7 @@ fn older_clusters_need_partitions_and_offsets_added_first() {
     let mut harness = Harness::new(false);
     let to_add = AccumulatorState {
         has_partitions_to_add: true,
-        ..MAX_IN_FLIGHT
+        ..IN_FLIGHT
     };
     assert_eq!(harness.send_due(to_add), Some(Call::AddPartitions));
     assert_eq!(harness.send_due(to_add), None);
@@ -203,10 +203,10 @@ fn older_clusters_need_partitions_and_offsets_added_first() {
     assert_eq!(harness.send_due(to_add), Some(Call::AddPartitions));
     assert_eq!(harness.succeed(Call::AddPartitions, None), None);
     harness.commit(2);
-    assert_eq!(harness.send_due(MAX_IN_FLIGHT), Some(Call::AddOffsets));
+    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::AddOffsets));
     assert_eq!(harness.send_due(ACKNOWLEDGED), None);
     assert_eq!(harness.succeed(Call::AddOffsets, None), None);
-    assert_eq!(harness.send_due(MAX_IN_FLIGHT), Some(Call::CommitOffsets));
+    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
     assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
     harness.complete(Call::End, None);
@@ -218,7 +218,7 @@ fn abort_on_an_older_cluster_requests_a_new_epoch() {
     let mut harness = Harness::new(false);
     harness.transaction.batch_sent();
     harness.transaction.abort();
-    assert_eq!(harness.send_due(MAX_IN_FLIGHT), None);
+    assert_eq!(harness.send_due(IN_FLIGHT), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
     assert_eq!(harness.succeed(Call::End, None), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::Initialise));
