@@ -15,11 +15,7 @@ use std::{
 use super::{
     Next,
     coarse_clock::CoarseClock,
-    control::{
-        ClassicControl, ClassicParts, Compatibility, Control, GroupLeader, JoinTopologies, LeaderHandle, LeaderParts,
-        StreamsControl, arrangements,
-        takeover::{Takeover, member_prefix},
-    },
+    control::{ClassicControl, Control, GroupLeader, StreamsControl, takeover::member_prefix},
     globals::{GlobalThreadFactory, Globals},
     horizon::HorizonTracker,
     link::{ControlHandle, MemberLink, MemberShared, ThreadLink, ToControl},
@@ -27,7 +23,6 @@ use super::{
     positions::Positions,
     restore_consumer::restore_consumer,
     source_counts::SourceCounts,
-    source_tables::{is_restored, source_changelogs, warn_of_missing_standbys},
     standby_offsets::StandbyOffsets,
     state_machine::{State, StateMachine, ThreadState},
     stream::{StopFlags, StreamThread, ThreadContext, UncaughtAction},
@@ -37,7 +32,6 @@ use super::{
     wake::Park,
 };
 use crate::{
-    assignor::Settings,
     clock::Now,
     cluster::{Cluster, Consumer, ConsumerConfig, ProducerConfig, TopologyDescription, Waker},
     config::StreamsConfig,
@@ -135,9 +129,18 @@ impl Assembly {
         let blueprint = Arc::new(blueprint);
         let client_id = client_id(&blueprint);
         let positions = blueprint.config.group.is_classic().then(Arc::<Positions>::default);
-        let (control, control_machine, leader) = match &positions {
-            None => make_control(&blueprint, &client_id, wakers.control)?,
-            Some(positions) => make_classic_control(&blueprint, &client_id, positions, wakers.control, wakers.leader)?,
+        let (sender, commands) = channel();
+        let waker = wakers.control;
+        let (control_machine, leader) = match &positions {
+            None => {
+                let streams = StreamsControl::new(&blueprint, &client_id, commands, waker.clone())?;
+                (Control::Streams(Box::new(streams)), None)
+            }
+            Some(positions) => {
+                let (leader, handle) = GroupLeader::new(&blueprint, &client_id, wakers.leader, waker.clone())?;
+                let classic = ClassicControl::new(&blueprint, &client_id, positions, commands, handle, waker.clone());
+                (Control::Classic(Box::new(classic)), Some(leader))
+            }
         };
         let globals = Globals::of(&blueprint.topology, &blueprint.state);
         let (updater, updater_machine) =
@@ -146,7 +149,7 @@ impl Assembly {
             globals,
             blueprint,
             client_id,
-            control,
+            control: ControlHandle { sender, waker },
             updater,
         };
         let services = Services {
@@ -205,90 +208,6 @@ fn client_id(b: &Blueprint) -> String {
     let instance = b.config.group.instance_name.as_deref().unwrap_or(b.engine.process_id());
     let configured = b.config.client_id.clone();
     configured.unwrap_or_else(|| format!("{}-{instance}", b.config.application_id))
-}
-
-type ControlComponents = (ControlHandle, Control, Option<GroupLeader>);
-
-fn make_control(b: &Arc<Blueprint>, client_id: &str, waker: Arc<dyn Waker>) -> Result<ControlComponents> {
-    warn_of_missing_standbys(&b.topology, &b.config);
-    let group = b
-        .cluster
-        .group(&format!("{client_id}-control"), &b.config.application_id, waker.clone())?;
-    let (sender, receiver) = channel();
-    let control = StreamsControl::new(
-        group,
-        receiver,
-        b.config.missing_topic_timeout,
-        JoinTopologies {
-            arrangements: arrangements(&b.description, &b.topology, &b.config.application_id),
-            input_has_grown: b.description != super::topology::describe(&b.topology, &b.config),
-        },
-        b.state.clone(),
-        b.owners.clone(),
-        Takeover::new(b, client_id)?,
-    );
-    Ok((
-        ControlHandle { sender, waker },
-        Control::Streams(Box::new(control)),
-        None,
-    ))
-}
-
-fn make_classic_control(
-    b: &Arc<Blueprint>,
-    client_id: &str,
-    positions: &Arc<Positions>,
-    waker: Arc<dyn Waker>,
-    leader_waker: Arc<dyn Waker>,
-) -> Result<ControlComponents> {
-    let group = &b.config.group;
-    let compatibility = Compatibility::new(&b.topology, &b.config.application_id, b.patterns.clone());
-    let fingerprint = compatibility.fingerprint().to_owned();
-    let parts = LeaderParts {
-        compatibility,
-        source_changelogs: source_changelogs(&b.topology),
-        group_id: b.config.application_id.clone(),
-        admin: b.cluster.admin(&format!("{client_id}-leader"))?,
-        groups: b.cluster.group_admin(&format!("{client_id}-leader"))?,
-        description: b.description.clone(),
-        patterns: b.patterns.clone(),
-        settings: Settings {
-            standbys: group.standby_replicas.unwrap_or(0),
-            warmups: group.warmup_replicas,
-            acceptable_lag: i64::try_from(group.acceptable_recovery_lag).unwrap_or(i64::MAX),
-            spread_over: group.standby_tags.clone(),
-            probing_interval_ms: i64::try_from(group.probing_interval.as_millis()).unwrap_or(i64::MAX),
-        },
-        // A member that exceeds the rebalance timeout is removed from the group.
-        timeout: b.config.rebalance_timeout / 2,
-        interval: b.config.metadata_max_age,
-    };
-    let (leader, handle): (GroupLeader, LeaderHandle) = GroupLeader::new(parts, leader_waker, waker.clone());
-    let (sender, receiver) = channel();
-    let parts = ClassicParts {
-        fingerprint,
-        stateful: b
-            .topology
-            .subtopologies()
-            .iter()
-            .filter(|s| s.stores.iter().any(is_restored))
-            .map(|s| s.id)
-            .collect(),
-        cluster: b.cluster.clone(),
-        client_id: client_id.to_owned(),
-        group_id: b.config.application_id.clone(),
-        description: b.description.clone(),
-        session_timeout: group.session_timeout(),
-        missing_topic_timeout: b.config.missing_topic_timeout,
-        instance_name: group.instance_name.clone(),
-        with_java: group.with_kafka_streams,
-        positions: positions.clone(),
-        state: b.state.clone(),
-        owners: b.owners.clone(),
-        waker: waker.clone(),
-    };
-    let control = Control::Classic(Box::new(ClassicControl::new(parts, receiver, handle)));
-    Ok((ControlHandle { sender, waker }, control, Some(leader)))
 }
 
 fn make_updater(

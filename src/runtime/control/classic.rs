@@ -23,24 +23,22 @@ use crate::{
     assignor::{Instructions, PayloadError, Subscription},
     clock::Now,
     cluster::{
-        Cluster, ClusterError, ErrorClass, TaskId, TaskLists, TopicPartition, TopologyDescription, Waker,
+        ClusterError, ErrorClass, TaskId, TaskLists, TopicPartition, Waker,
         classic::{ClassicIdentity, ClassicMember, ClassicRequest, ClassicResponse, JoinGroup},
         codes::FENCED_INSTANCE_ID,
         derivation::all_inputs,
     },
-    hosting::{
-        assignment::{Heartbeats, MemberStatus},
-        owners::PartitionOwners,
-    },
+    hosting::assignment::{Heartbeats, MemberStatus},
     membership::{
         GroupStatus, StatusCode,
         classic::{Assigned, ClassicAction, ClassicConfig, ClassicMembership, Response},
     },
     runtime::{
         Next,
+        assembly::Blueprint,
         link::{ThreadLink, ToControl, ToThread},
         positions::Positions,
-        state_machine::StateMachine,
+        source_tables::is_restored,
     },
 };
 
@@ -58,25 +56,17 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// predecessor, and a broker may not know a new internal topic yet.
 const MAX_REJOINS: u32 = 3;
 
-pub(crate) struct ClassicParts {
-    /// See [`super::Compatibility`].
-    pub(crate) fingerprint: String,
+/// What the members of this process share.
+struct ClassicParts {
+    blueprint: Arc<Blueprint>,
     /// Sub-topologies with stores that are restored.
-    pub(crate) stateful: BTreeSet<u32>,
-    pub(crate) cluster: Arc<dyn Cluster>,
-    pub(crate) client_id: String,
-    pub(crate) group_id: String,
-    pub(crate) instance_name: Option<String>,
-    pub(crate) description: Arc<TopologyDescription>,
-    pub(crate) session_timeout: Duration,
-    pub(crate) missing_topic_timeout: Duration,
-    /// Whether the group may contain Kafka Streams members.
-    pub(crate) with_java: bool,
-    pub(crate) positions: Arc<Positions>,
-    pub(crate) state: Arc<StateMachine>,
-    pub(crate) owners: Arc<PartitionOwners>,
+    stateful: BTreeSet<u32>,
+    /// A hash of the topology's topics; see the module `compatibility`.
+    fingerprint: String,
+    client_id: String,
+    positions: Arc<Positions>,
     /// Wakes the control thread.
-    pub(crate) waker: Arc<dyn Waker>,
+    waker: Arc<dyn Waker>,
 }
 
 impl ClassicParts {
@@ -127,10 +117,26 @@ struct Member {
 }
 
 impl ClassicControl {
-    pub(crate) fn new(parts: ClassicParts, commands: Receiver<ToControl>, leader: LeaderHandle) -> Self {
+    pub(crate) fn new(
+        b: &Arc<Blueprint>,
+        client_id: &str,
+        positions: &Arc<Positions>,
+        commands: Receiver<ToControl>,
+        leader: LeaderHandle,
+        waker: Arc<dyn Waker>,
+    ) -> Self {
+        let subtopologies = b.topology.subtopologies().iter();
+        let stateful = subtopologies.filter(|s| s.stores.iter().any(is_restored));
         Self {
-            topics: all_inputs(&parts.description),
-            parts,
+            parts: ClassicParts {
+                blueprint: b.clone(),
+                stateful: stateful.map(|s| s.id).collect(),
+                fingerprint: leader.fingerprint.clone(),
+                client_id: client_id.to_owned(),
+                positions: positions.clone(),
+                waker,
+            },
+            topics: all_inputs(&b.description),
             commands,
             leader,
             was_leader: false,
@@ -164,14 +170,13 @@ impl ClassicControl {
             }
         }
         self.members.retain(|m| !m.finished);
-        self.parts
-            .owners
-            .update_members(self.members.iter().map(|m| MemberStatus {
-                member: m.link.member,
-                tasks: m.membership.target(),
-                settled: m.membership.is_settled(),
-                heartbeats: m.heartbeats,
-            }));
+        let owners = &self.parts.blueprint.owners;
+        owners.update_members(self.members.iter().map(|m| MemberStatus {
+            member: m.link.member,
+            tasks: m.membership.target(),
+            settled: m.membership.is_settled(),
+            heartbeats: m.heartbeats,
+        }));
         let leads = self.members.iter().any(|m| m.membership.is_leader());
         if self.was_leader && !leads {
             self.leader.send(ToLeader::StopWatching);
@@ -212,15 +217,9 @@ impl ClassicControl {
     }
 
     fn join(&mut self, link: ThreadLink) {
-        let ClassicParts {
-            cluster,
-            client_id,
-            group_id,
-            session_timeout,
-            waker,
-            ..
-        } = &self.parts;
-        let client = cluster.classic_member(&format!("{client_id}-group"), group_id, waker.clone());
+        let (b, client_id) = (&self.parts.blueprint, format!("{}-group", self.parts.client_id));
+        let (group_id, session_timeout) = (&b.config.application_id, b.config.group.session_timeout());
+        let client = b.cluster.classic_member(&client_id, group_id, self.parts.waker.clone());
         let client = match client {
             Ok(client) => client,
             Err(error) => {
@@ -232,7 +231,7 @@ impl ClassicControl {
             group_id: group_id.clone(),
             instance_id: link.config.member_id.clone(),
             session_timeout_ms: i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX),
-            beat_interval_ms: millis(HEARTBEAT_INTERVAL.min(*session_timeout / 10)),
+            beat_interval_ms: millis(HEARTBEAT_INTERVAL.min(session_timeout / 10)),
         });
         self.members.push(Member {
             link,
@@ -306,13 +305,13 @@ impl ClassicControl {
         let response = member.client.poll();
         let response = response.map(|response| member.monitor.retry_server_error(response, now.elapsed));
         if let Some(response) = &response {
-            outage.record_result(&parts.state, response.as_ref().err(), now.elapsed);
+            outage.record_result(&parts.blueprint.state, response.as_ref().err(), now.elapsed);
         }
         let response = match response {
             Some(response) => response
                 .map(|response| member.convert_response(response, parts, leader, now))
                 .transpose(),
-            None => member.take_verified_response(&parts.owners, now),
+            None => member.take_verified_response(parts, now),
         };
         let actions = member.membership.step(millis(now.elapsed), response);
         let membership = &member.membership;
@@ -352,7 +351,8 @@ impl ClassicControl {
                 ClassicAction::Left => member.end(parts),
             }
         }
-        if let Some(error) = member.monitor.take_expired(now.elapsed, parts.missing_topic_timeout) {
+        let missing_topic_timeout = parts.blueprint.config.missing_topic_timeout;
+        if let Some(error) = member.monitor.take_expired(now.elapsed, missing_topic_timeout) {
             member.link.notify(ToThread::Failed(error));
         }
         if member.shutdown_deadline.is_some_and(|at| at <= now.elapsed) {
@@ -384,12 +384,13 @@ impl Member {
             (parts.preferred_protocol(), subscription.clone()),
             (PROTOCOL.to_owned(), subscription.clone()),
         ];
-        if parts.with_java {
+        let settings = &parts.blueprint.config.group;
+        if settings.with_kafka_streams {
             protocols.push((JAVA_PROTOCOL.to_owned(), subscription));
         }
         Ok(JoinGroup {
             identity,
-            session_timeout_ms: i32::try_from(parts.session_timeout.as_millis()).unwrap_or(i32::MAX),
+            session_timeout_ms: i32::try_from(settings.session_timeout().as_millis()).unwrap_or(i32::MAX),
             rebalance_timeout_ms: self.link.config.rebalance_timeout_ms,
             protocols,
         })
@@ -453,7 +454,7 @@ impl Member {
                     self.unverified = Some(instructions);
                     return None;
                 }
-                instructions => Response::Synced(instructions.map(|i| self.apply_assignment(i, &parts.owners, now))),
+                instructions => Response::Synced(instructions.map(|i| self.apply_assignment(i, parts, now))),
             },
             ClassicResponse::Beaten => Response::Beaten,
             ClassicResponse::Left => Response::Left,
@@ -463,15 +464,12 @@ impl Member {
     }
 
     /// Returns the response to the last sync, once its assignment has been verified.
-    fn take_verified_response(&mut self, owners: &PartitionOwners, now: Now) -> Option<Result<Response, ClusterError>> {
+    fn take_verified_response(&mut self, parts: &ClassicParts, now: Now) -> Option<Result<Response, ClusterError>> {
         let verification = self.verification.take()?;
         let instructions = self.unverified.take()?;
         let Err(error) = verification else {
-            return Some(Ok(Response::Synced(Some(self.apply_assignment(
-                instructions,
-                owners,
-                now,
-            )))));
+            let assigned = self.apply_assignment(instructions, parts, now);
+            return Some(Ok(Response::Synced(Some(assigned))));
         };
         if is_rejection(&error) && self.rejections < MAX_REJOINS {
             self.rejections += 1;
@@ -484,7 +482,7 @@ impl Member {
         Some(Ok(Response::Synced(None)))
     }
 
-    fn apply_assignment(&mut self, instructions: Instructions, owners: &PartitionOwners, now: Now) -> Assigned {
+    fn apply_assignment(&mut self, instructions: Instructions, parts: &ClassicParts, now: Now) -> Assigned {
         self.rejections = 0;
         self.handle_status(&instructions, now);
         self.revoke_changed_tasks(&instructions);
@@ -498,7 +496,7 @@ impl Member {
         {
             self.membership.join_again();
         }
-        owners.set_endpoints(instructions.endpoints);
+        parts.blueprint.owners.set_endpoints(instructions.endpoints);
         let tasks = TaskLists {
             active: instructions.active.iter().map(|(task, _)| *task).collect(),
             standby: instructions.standby.iter().map(|(task, _)| *task).collect(),
@@ -562,17 +560,16 @@ impl Member {
     }
 
     fn fail(&mut self, error: ClusterError, parts: &ClassicParts) {
-        match &parts.instance_name {
+        let (b, group_id) = (&parts.blueprint, &parts.blueprint.config.application_id);
+        match &b.config.group.instance_name {
             // Bypasses the error handler: a replacement thread would fence the other process again.
             Some(name) if error.code == FENCED_INSTANCE_ID => {
-                let error = duplicate_name(&parts.group_id, name);
+                let error = duplicate_name(group_id, name);
                 tracing::error!(%error, "stopping this instance");
-                parts.state.fail(error);
+                b.state.fail(error);
                 self.link.notify(ToThread::ShutdownRequested);
             }
-            _ => self
-                .link
-                .notify(ToThread::Failed(membership_error(error, &parts.group_id))),
+            _ => self.link.notify(ToThread::Failed(membership_error(error, group_id))),
         }
         self.end(parts);
     }

@@ -26,7 +26,8 @@ use crate::{
         derivation::{all_inputs, inputs},
         layout::{Layout, MISSING_INTERNAL_TOPICS, MISSING_SOURCE_TOPICS, configure},
     },
-    runtime::{Next, REQUEST_TIMEOUT, patterns::Patterns},
+    error::Error,
+    runtime::{Next, REQUEST_TIMEOUT, assembly::Blueprint, source_tables::source_changelogs},
 };
 
 /// The timeout for fetching committed offsets. It is short, because the whole group waits for the leader, and the
@@ -96,6 +97,8 @@ pub(crate) struct LeaderHandle {
     pub(super) requests: Sender<ToLeader>,
     pub(super) responses: Receiver<FromLeader>,
     pub(super) waker: Arc<dyn Waker>,
+    /// The fingerprint with which the leader compares those of the members.
+    pub(super) fingerprint: String,
 }
 
 impl LeaderHandle {
@@ -104,23 +107,6 @@ impl LeaderHandle {
             self.waker.wake();
         }
     }
-}
-
-pub(crate) struct LeaderParts {
-    pub(crate) group_id: String,
-    pub(crate) admin: Box<dyn Admin>,
-    /// `None` if the cluster cannot describe the members' assignments.
-    pub(crate) groups: Option<Box<dyn GroupAdmin>>,
-    pub(crate) description: Arc<TopologyDescription>,
-    pub(crate) patterns: Arc<Patterns>,
-    pub(crate) compatibility: Compatibility,
-    /// Source topics that serve as changelogs.
-    pub(crate) source_changelogs: BTreeSet<Arc<str>>,
-    pub(crate) settings: Settings,
-    /// The time limit for computing one assignment.
-    pub(crate) timeout: Duration,
-    /// The interval of metadata checks.
-    pub(crate) interval: Duration,
 }
 
 struct PendingAssignment {
@@ -143,9 +129,18 @@ struct TopicWatch {
 }
 
 type PartitionCounts = BTreeMap<String, i32>;
+/// The assignments of all members, and all input topics of the application.
+type Plan = (Assignments, Vec<String>);
 
 pub(crate) struct GroupLeader {
-    parts: LeaderParts,
+    blueprint: Arc<Blueprint>,
+    admin: Box<dyn Admin>,
+    /// `None` if the cluster cannot describe the members' assignments.
+    groups: Option<Box<dyn GroupAdmin>>,
+    compatibility: Compatibility,
+    /// Source topics that serve as changelogs.
+    source_changelogs: BTreeSet<Arc<str>>,
+    settings: Settings,
     requests: Receiver<ToLeader>,
     responses: Sender<FromLeader>,
     control: Arc<dyn Waker>,
@@ -153,23 +148,30 @@ pub(crate) struct GroupLeader {
     watching: Option<TopicWatch>,
 }
 
-/// The result of a successful attempt to assign the tasks.
-enum AssignmentOutcome {
-    Done {
-        assignments: Assignments,
-        inputs: Vec<String>,
-    },
-    /// Topics were created, so their metadata must be fetched again.
-    Again,
-}
-
 impl GroupLeader {
     /// `waker` wakes the leader's thread, and `control` the thread that receives its responses.
-    pub(crate) fn new(parts: LeaderParts, waker: Arc<dyn Waker>, control: Arc<dyn Waker>) -> (Self, LeaderHandle) {
+    pub(crate) fn new(
+        b: &Arc<Blueprint>,
+        client_id: &str,
+        waker: Arc<dyn Waker>,
+        control: Arc<dyn Waker>,
+    ) -> Result<(Self, LeaderHandle), Error> {
+        let group = &b.config.group;
         let (to_leader, requests) = std::sync::mpsc::channel();
         let (responses, from_leader) = std::sync::mpsc::channel();
         let leader = Self {
-            parts,
+            blueprint: b.clone(),
+            admin: b.cluster.admin(&format!("{client_id}-leader"))?,
+            groups: b.cluster.group_admin(&format!("{client_id}-leader"))?,
+            compatibility: Compatibility::new(&b.topology, &b.config.application_id, b.patterns.clone()),
+            source_changelogs: source_changelogs(&b.topology),
+            settings: Settings {
+                standbys: group.standby_replicas.unwrap_or(0),
+                warmups: group.warmup_replicas,
+                acceptable_lag: i64::try_from(group.acceptable_recovery_lag).unwrap_or(i64::MAX),
+                spread_over: group.standby_tags.clone(),
+                probing_interval_ms: super::millis(group.probing_interval),
+            },
             requests,
             responses,
             control,
@@ -180,8 +182,9 @@ impl GroupLeader {
             requests: to_leader,
             responses: from_leader,
             waker,
+            fingerprint: leader.compatibility.fingerprint().to_owned(),
         };
-        (leader, handle)
+        Ok((leader, handle))
     }
 
     pub(crate) fn step(&mut self, now: Now) -> Next {
@@ -198,7 +201,8 @@ impl GroupLeader {
                         generation,
                         members,
                         retry_at: now.elapsed,
-                        deadline: now.elapsed + self.parts.timeout,
+                        // A member that exceeds the rebalance timeout is removed from the group.
+                        deadline: now.elapsed + self.blueprint.config.rebalance_timeout / 2,
                     });
                 }
                 Ok(ToLeader::Watch { member }) => self.watch(member, None, now),
@@ -231,7 +235,7 @@ impl GroupLeader {
         let (topology, counts) = self.fetch_metadata()?;
         // Best effort: the member's own assignment is enough to keep it from running a wrong task.
         let group = self.assignments().unwrap_or_default().unwrap_or_default();
-        self.parts.compatibility.verify(own, &group, &counts)?;
+        self.compatibility.verify(own, &group, &counts)?;
         // A leader creates all of its internal topics before it assigns a task.
         let has_tasks = !own.active.is_empty() || !own.standby.is_empty();
         match configure(&topology, |name| counts.get(name).copied()).missing.first() {
@@ -245,10 +249,10 @@ impl GroupLeader {
 
     /// Returns the current assignment of each member ID, or `None` if the cluster does not report them.
     fn assignments(&mut self) -> Result<Option<Vec<(String, Instructions)>>, ClusterError> {
-        let Some(groups) = &mut self.parts.groups else {
+        let Some(groups) = &mut self.groups else {
             return Ok(None);
         };
-        let found = groups.members(&self.parts.group_id, REQUEST_TIMEOUT)?;
+        let found = groups.members(&self.blueprint.config.application_id, REQUEST_TIMEOUT)?;
         let members = found.map(|found| found.members).unwrap_or_default();
         let decoded = members
             .into_iter()
@@ -264,16 +268,9 @@ impl GroupLeader {
     }
 
     fn plan(&mut self, mut planning: PendingAssignment, now: Now) {
-        let mut inputs = Vec::new();
-        let plan = match self.attempt(&planning, now) {
-            Ok(AssignmentOutcome::Done {
-                assignments,
-                inputs: found,
-            }) => {
-                inputs = found;
-                Ok(assignments)
-            }
-            Ok(AssignmentOutcome::Again) => {
+        let (plan, inputs) = match self.attempt(&planning, now) {
+            Ok(Some((assignments, inputs))) => (Ok(assignments), inputs),
+            Ok(None) => {
                 planning.retry_at = now.elapsed;
                 self.planning = Some(planning);
                 return;
@@ -286,7 +283,7 @@ impl GroupLeader {
                 self.planning = Some(planning);
                 return;
             }
-            Err(error) => Err(error),
+            Err(error) => (Err(error), Vec::new()),
         };
         self.respond(FromLeader::Planned {
             member: planning.member,
@@ -296,15 +293,16 @@ impl GroupLeader {
         });
     }
 
-    fn attempt(&mut self, planning: &PendingAssignment, now: Now) -> Result<AssignmentOutcome, ClusterError> {
+    /// Returns `None` after creating topics, because their metadata must be fetched before tasks can be assigned.
+    fn attempt(&mut self, planning: &PendingAssignment, now: Now) -> Result<Option<Plan>, ClusterError> {
         // Admission comes first, because a rejected version must not create its topics.
-        let admission = self.parts.compatibility.admit(&planning.members)?;
+        let admission = self.compatibility.admit(&planning.members)?;
         let (topology, counts) = self.fetch_metadata()?;
         let layout = configure(&topology, |name| counts.get(name).copied());
         let status = match &layout.status {
             None => None,
             Some((MISSING_INTERNAL_TOPICS, _)) => match self.create(&layout.missing)? {
-                None => return Ok(AssignmentOutcome::Again),
+                None => return Ok(None),
                 rejected => rejected,
             },
             wrong => wrong.clone(),
@@ -319,20 +317,12 @@ impl GroupLeader {
             watching.check_at = now.elapsed + DEGRADED_INTERVAL;
             watching.rebalance_at = (code == MISSING_INTERNAL_TOPICS).then_some(now.elapsed + CREATE_RETRY_INTERVAL);
         }
-        Ok(AssignmentOutcome::Done {
-            assignments,
-            inputs: all_inputs(&topology),
-        })
+        Ok(Some((assignments, all_inputs(&topology))))
     }
 
     /// Returns the topology with its patterns resolved, and the partition counts of its topics.
     fn fetch_metadata(&mut self) -> Result<(Arc<TopologyDescription>, PartitionCounts), ClusterError> {
-        let LeaderParts {
-            admin,
-            description,
-            patterns,
-            ..
-        } = &mut self.parts;
+        let (admin, description, patterns) = (&mut self.admin, &self.blueprint.description, &self.blueprint.patterns);
         let topology = match patterns.is_empty() {
             true => description.clone(),
             false => Arc::new(patterns.with_matching_topics(description, &admin.topics(REQUEST_TIMEOUT)?)),
@@ -344,7 +334,7 @@ impl GroupLeader {
 
     /// Creates the missing topics. If that fails permanently, returns the reason as a group status.
     fn create(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
-        let admin = self.parts.admin.as_mut();
+        let admin = self.admin.as_mut();
         let mut created = admin.create_topics(missing, REQUEST_TIMEOUT);
         if let Err(rejected) = &created
             && REJECTED_SETTINGS.contains(&rejected.code)
@@ -386,14 +376,11 @@ impl GroupLeader {
     ) -> Result<Assignments, ClusterError> {
         let mut tasks = task_facts(topology, layout, counts);
         for task in tasks.values_mut() {
-            let tables = task
-                .inputs
-                .iter()
-                .filter(|p| self.parts.source_changelogs.contains(&p.topic));
+            let tables = task.inputs.iter().filter(|p| self.source_changelogs.contains(&p.topic));
             task.changelogs.extend(tables.cloned());
         }
         self.fetch_end_offsets(&mut tasks);
-        let mut plan = plan(&admission.admitted, &tasks, &self.parts.settings, now.wall_ms);
+        let mut plan = plan(&admission.admitted, &tasks, &self.settings, now.wall_ms);
         admission.add_excluded_members(&mut plan.instructions);
         for (member, error) in &plan.unreadable {
             tracing::warn!(member, %error, "a subscription in the group cannot be read; its member gets no tasks");
@@ -411,7 +398,6 @@ impl GroupLeader {
             .flat_map(|task| task.changelogs.iter().cloned())
             .collect();
         let ends = match self
-            .parts
             .admin
             .offsets(&changelogs, Isolation::ReadUncommitted, REQUEST_TIMEOUT)
         {
@@ -434,12 +420,9 @@ impl GroupLeader {
     /// Returns the committed offsets, if there are source tables. Such a table is complete at its committed offset.
     /// Where that is unavailable, the caller uses the end of the log as an upper bound.
     fn committed_table_offsets(&mut self) -> BTreeMap<TopicPartition, i64> {
-        let groups = self
-            .parts
-            .groups
-            .as_mut()
-            .filter(|_| !self.parts.source_changelogs.is_empty());
-        let committed = groups.and_then(|groups| groups.committed(&self.parts.group_id, OFFSET_FETCH_TIMEOUT).ok());
+        let groups = self.groups.as_mut().filter(|_| !self.source_changelogs.is_empty());
+        let group_id = &self.blueprint.config.application_id;
+        let committed = groups.and_then(|groups| groups.committed(group_id, OFFSET_FETCH_TIMEOUT).ok());
         committed
             .into_iter()
             .flatten()
@@ -448,11 +431,12 @@ impl GroupLeader {
     }
 
     fn watch(&mut self, member: u64, counts: Option<PartitionCounts>, now: Now) {
+        let interval = self.blueprint.config.metadata_max_age;
         self.watching = Some(TopicWatch {
             member,
             counts,
-            check_at: now.elapsed + self.parts.interval,
-            interval: self.parts.interval,
+            check_at: now.elapsed + interval,
+            interval,
             rebalance_at: None,
         });
     }

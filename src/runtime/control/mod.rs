@@ -13,11 +13,9 @@ pub(crate) mod takeover;
 
 use std::time::Duration;
 
-pub(crate) use arrangements::arrangements;
-pub(crate) use classic::{ClassicControl, ClassicParts};
-pub(crate) use compatibility::Compatibility;
-pub(crate) use leader::{GroupLeader, LeaderHandle, LeaderParts};
-pub(crate) use streams::{JoinTopologies, StreamsControl};
+pub(crate) use classic::ClassicControl;
+pub(crate) use leader::GroupLeader;
+pub(crate) use streams::StreamsControl;
 
 use super::Next;
 use crate::clock::Now;

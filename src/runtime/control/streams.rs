@@ -1,14 +1,12 @@
 //! Drives the members of a streams group, one per stream thread.
 
-use std::{
-    sync::{
-        Arc,
-        mpsc::{Receiver, TryRecvError},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    mpsc::{Receiver, TryRecvError},
 };
 
 use super::{
+    arrangements::arrangements,
     millis,
     status::{CoordinatorOutage, StatusMonitor},
     takeover::Takeover,
@@ -18,18 +16,18 @@ use crate::{
     clock::Now,
     cluster::{
         ClusterError, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatResponse, MemberDescription,
-        RequestId, TopologyDescription, codes::UNKNOWN_SERVER_ERROR,
+        RequestId, TopologyDescription, Waker, codes::UNKNOWN_SERVER_ERROR,
     },
-    hosting::{
-        assignment::{Heartbeats, MemberStatus},
-        owners::PartitionOwners,
-    },
+    error::Error,
+    hosting::assignment::{Heartbeats, MemberStatus},
     membership::{Action, Membership},
     runtime::{
         Next,
+        assembly::Blueprint,
         deployment::{is_other_topology, join_error},
         link::{ThreadLink, ToControl, ToThread},
-        state_machine::StateMachine,
+        source_tables::warn_of_missing_standbys,
+        topology::describe,
     },
 };
 
@@ -50,50 +48,48 @@ struct Member {
 }
 
 /// The topology descriptions with which members try to join.
-pub(crate) struct JoinTopologies {
+struct JoinTopologies {
     /// Equivalent descriptions that differ in order.
-    pub(crate) arrangements: Vec<Arc<TopologyDescription>>,
+    arrangements: Vec<Arc<TopologyDescription>>,
     /// Whether existing partition counts are declared explicitly, because the input has grown.
-    pub(crate) input_has_grown: bool,
+    input_has_grown: bool,
 }
 
 /// Drives every [`Membership`] of the process over one group client.
 pub(crate) struct StreamsControl {
+    blueprint: Arc<Blueprint>,
     group: Box<dyn GroupClient>,
     commands: Receiver<ToControl>,
     members: Vec<Member>,
-    missing_topic_timeout: Duration,
     topologies: JoinTopologies,
     /// The arrangement that the group last accepted.
     accepted: usize,
-    state: Arc<StateMachine>,
-    owners: Arc<PartitionOwners>,
     outage: CoordinatorOutage,
     takeover: Option<Takeover>,
 }
 
 impl StreamsControl {
     pub(crate) fn new(
-        group: Box<dyn GroupClient>,
+        b: &Arc<Blueprint>,
+        client_id: &str,
         commands: Receiver<ToControl>,
-        missing_topic_timeout: Duration,
-        topologies: JoinTopologies,
-        state: Arc<StateMachine>,
-        owners: Arc<PartitionOwners>,
-        takeover: Option<Takeover>,
-    ) -> Self {
-        Self {
-            group,
+        waker: Arc<dyn Waker>,
+    ) -> Result<Self, Error> {
+        warn_of_missing_standbys(&b.topology, &b.config);
+        let group_id = &b.config.application_id;
+        Ok(Self {
+            blueprint: b.clone(),
+            group: b.cluster.group(&format!("{client_id}-control"), group_id, waker)?,
             commands,
             members: Vec::new(),
-            missing_topic_timeout,
-            topologies,
+            topologies: JoinTopologies {
+                arrangements: arrangements(&b.description, &b.topology, group_id),
+                input_has_grown: b.description != describe(&b.topology, &b.config),
+            },
             accepted: 0,
-            state,
-            owners,
             outage: CoordinatorOutage::default(),
-            takeover,
-        }
+            takeover: Takeover::new(b, client_id)?,
+        })
     }
 
     pub(crate) fn step(&mut self, now: Now) -> Next {
@@ -104,12 +100,12 @@ impl StreamsControl {
                 Err(TryRecvError::Empty) => break,
             }
         }
+        let b = &self.blueprint;
         while let Some((id, result)) = self.group.poll() {
             let Some(index) = self.members.iter().position(|m| m.in_flight == Some(id)) else {
                 continue;
             };
-            self.outage
-                .record_result(&self.state, result.as_ref().err(), now.elapsed);
+            self.outage.record_result(&b.state, result.as_ref().err(), now.elapsed);
             if let Some(member) = self.members.get_mut(index) {
                 member.in_flight = None;
                 let was_member = member.membership.identity().is_some();
@@ -126,7 +122,7 @@ impl StreamsControl {
             }
         }
         if let Some(endpoints) = self.group.take_endpoints() {
-            self.owners.set_endpoints(endpoints);
+            b.owners.set_endpoints(endpoints);
         }
         if let Some(takeover) = self.takeover.as_mut().filter(|_| !self.members.is_empty()) {
             takeover.step(self.group.as_mut(), now.elapsed);
@@ -140,13 +136,13 @@ impl StreamsControl {
             if let Some(error) = member.step(self.group.as_mut(), now, None) {
                 member.on_fatal(&self.topologies, error);
             }
-            if let Some(error) = member.monitor.take_expired(now.elapsed, self.missing_topic_timeout) {
+            if let Some(error) = member.monitor.take_expired(now.elapsed, b.config.missing_topic_timeout) {
                 member.link.notify(ToThread::Failed(error));
             }
             wake_ms = wake_ms.min(member.membership.next_wake_ms());
         }
         self.members.retain(|m| !m.finished);
-        self.owners.update_members(self.members.iter().map(|m| MemberStatus {
+        b.owners.update_members(self.members.iter().map(|m| MemberStatus {
             member: m.link.member,
             tasks: m.membership.target(),
             settled: m.membership.is_settled(),
