@@ -17,18 +17,13 @@ use super::{
     coarse_clock::CoarseClock,
     control::{ClassicControl, Control, GroupLeader, StreamsControl, takeover::member_prefix},
     globals::{GlobalThreadFactory, Globals},
-    horizon::HorizonTracker,
     link::{ControlHandle, MemberLink, MemberShared, ThreadLink, ToControl},
     patterns::Patterns,
     positions::Positions,
-    restore_consumer::restore_consumer,
     source_counts::SourceCounts,
-    standby_offsets::StandbyOffsets,
     state_machine::{State, StateMachine, ThreadState},
     stream::{StopFlags, StreamThread, ThreadContext, UncaughtAction},
-    tombstone_retention::TombstoneRetention,
-    updater::{Command, StateUpdater, UpdaterHandle, UpdaterParts},
-    upkeep::{PurgeableOffsets, Upkeep},
+    updater::{Command, StateUpdater, UpdaterHandle},
     wake::Park,
 };
 use crate::{
@@ -142,9 +137,9 @@ impl Assembly {
                 (Control::Classic(Box::new(classic)), Some(leader))
             }
         };
-        let globals = Globals::of(&blueprint.topology, &blueprint.state);
-        let (updater, updater_machine) =
-            make_updater(&blueprint, &client_id, wakers.updater, positions, globals.clone())?;
+        let globals = Globals::of(&blueprint);
+        let (updater_machine, updater) =
+            StateUpdater::new(&blueprint, &client_id, wakers.updater, positions, globals.clone())?;
         let assembly = Self {
             globals,
             blueprint,
@@ -160,18 +155,14 @@ impl Assembly {
         Ok((assembly, services))
     }
 
-    /// Returns the number of stream threads, which is zero if the topology has only global stores.
-    pub(crate) fn stream_threads(&self) -> usize {
-        stream_threads(&self.blueprint.topology, &self.blueprint.config)
-    }
-
     /// Returns the factory for the global thread, if the topology has global stores.
     pub(crate) fn globals(&self, waker: Arc<dyn Waker>) -> Option<GlobalThreadFactory> {
-        let client_id = format!("{}-global", self.client_id);
-        let consumer = consumer_config(&self.blueprint, format!("{client_id}-consumer"));
-        self.globals
-            .register_waker(waker.clone())
-            .then(|| GlobalThreadFactory::new(self.blueprint.clone(), self.globals.clone(), consumer, client_id, waker))
+        self.globals.register_waker(waker.clone()).then(|| GlobalThreadFactory {
+            blueprint: self.blueprint.clone(),
+            globals: self.globals.clone(),
+            client_id: format!("{}-global", self.client_id),
+            waker,
+        })
     }
 
     /// Returns the factory for the stream thread with this zero-based index.
@@ -197,6 +188,7 @@ impl Assembly {
     }
 }
 
+/// Returns the number of stream threads, which is zero if the topology has only global stores.
 pub(crate) fn stream_threads(topology: &Topology, config: &StreamsConfig) -> usize {
     match topology.subtopologies() {
         [] => 0,
@@ -208,51 +200,6 @@ fn client_id(b: &Blueprint) -> String {
     let instance = b.config.group.instance_name.as_deref().unwrap_or(b.engine.process_id());
     let configured = b.config.client_id.clone();
     configured.unwrap_or_else(|| format!("{}-{instance}", b.config.application_id))
-}
-
-fn make_updater(
-    b: &Arc<Blueprint>,
-    client_id: &str,
-    waker: Arc<dyn Waker>,
-    positions: Option<Arc<Positions>>,
-    globals: Arc<Globals>,
-) -> Result<(UpdaterHandle, StateUpdater)> {
-    let (sender, commands) = channel();
-    let processed = Arc::new(PurgeableOffsets::of(&b.topology, &b.config.application_id));
-    let handle = UpdaterHandle::new(sender, waker.clone(), processed.clone());
-    let parts = UpdaterParts {
-        horizon: HorizonTracker::new(b, client_id, handle.horizon.clone(), waker.clone())?,
-        application_id: b.config.application_id.clone(),
-        topology: b.topology.clone(),
-        config: b.config.clone(),
-        globals,
-        standby_offsets: StandbyOffsets::new(
-            b.cluster.clone(),
-            client_id,
-            b.config.application_id.clone(),
-            waker.clone(),
-        ),
-        engine: b.engine.clone(),
-        consumer: restore_consumer(b, client_id, &waker)?,
-        admin: b.cluster.admin(&format!("{client_id}-admin"))?,
-        commands,
-        metrics: b.metrics.clone(),
-        state: b.state.clone(),
-        batch_records: b.config.restore_batch_records,
-        upkeep: Upkeep::new(b, processed.clone()),
-        cluster_hash: None,
-        tombstone_retention: TombstoneRetention::default(),
-        positions,
-        patterns: b.patterns.clone(),
-        views: b.views.clone(),
-    };
-    let updater = StateUpdater::new(parts, b.config.state_cleanup_delay);
-    Ok((handle, updater))
-}
-
-fn consumer_config(b: &Blueprint, client_id: String) -> ConsumerConfig {
-    let isolation = b.config.isolation();
-    ConsumerConfig { client_id, isolation }
 }
 
 /// Creates a stream thread and its replacements.
@@ -320,7 +267,7 @@ impl StreamRunner {
             }
             Stage::Running(thread) => match thread.step(now) {
                 Next::Stopped => {
-                    let failure = thread.take_exit().and_then(|ended| ended.failure);
+                    let failure = thread.take_failure();
                     Ok(self.ended(failure, now))
                 }
                 next => Ok(next),
@@ -359,7 +306,7 @@ impl StreamThreadFactory {
     fn create_thread(&self, now: Now) -> Result<StreamThread> {
         let b = &self.blueprint;
         let waker: Arc<dyn Waker> = self.waker.clone();
-        let config = consumer_config(b, format!("{}-consumer", self.name));
+        let config = ConsumerConfig::new(format!("{}-consumer", self.name), b.config.isolation());
         let consumer = b.consumer(&config, waker.clone())?;
         let group = b.cluster.group(
             &format!("{}-offsets", self.name),
@@ -378,7 +325,6 @@ impl StreamThreadFactory {
         let cx = ThreadContext {
             index: self.index,
             compact_offsets: b.compact_offsets,
-            process_id: b.engine.process_id().to_owned(),
             config: b.config.clone(),
             topology: b.topology.clone(),
             engine: b.engine.clone(),

@@ -22,11 +22,11 @@ use std::{
 
 use loader::GlobalStoreLoader;
 
-use super::{Next, assembly::Blueprint, state_machine::StateMachine, stream::UncaughtAction};
+use super::{Next, assembly::Blueprint, stream::UncaughtAction};
 use crate::{
     clock::Now,
     cluster::{Admin, Consumer, ConsumerConfig, ErrorClass, Waker},
-    dsl::engine::{CompleteUntil, Topology},
+    dsl::engine::CompleteUntil,
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     state::{GlobalReader, StateError},
@@ -39,22 +39,20 @@ pub(crate) struct Globals {
     needed: bool,
     reader: OnceLock<GlobalReader>,
     pub(super) complete_until: CompleteUntil,
-    state: Arc<StateMachine>,
     stop: AtomicBool,
     waker: OnceLock<Arc<dyn Waker>>,
 }
 
 impl Globals {
-    pub(super) fn of(topology: &Topology, state: &Arc<StateMachine>) -> Arc<Self> {
-        let needed = !topology.global_stores().is_empty();
+    pub(super) fn of(b: &Blueprint) -> Arc<Self> {
+        let needed = !b.topology.global_stores().is_empty();
         if !needed {
-            state.set_globals_ready();
+            b.state.set_globals_ready();
         }
         Arc::new(Self {
             needed,
             reader: OnceLock::new(),
             complete_until: CompleteUntil::default(),
-            state: state.clone(),
             stop: AtomicBool::new(false),
             waker: OnceLock::new(),
         })
@@ -86,29 +84,10 @@ impl Globals {
 /// Creates the [`GlobalRunner`] on the thread that drives it.
 #[derive(Clone)]
 pub(crate) struct GlobalThreadFactory {
-    blueprint: Arc<Blueprint>,
-    globals: Arc<Globals>,
-    consumer: ConsumerConfig,
-    client_id: String,
-    waker: Arc<dyn Waker>,
-}
-
-impl GlobalThreadFactory {
-    pub(super) fn new(
-        blueprint: Arc<Blueprint>,
-        globals: Arc<Globals>,
-        consumer: ConsumerConfig,
-        client_id: String,
-        waker: Arc<dyn Waker>,
-    ) -> Self {
-        Self {
-            blueprint,
-            globals,
-            consumer,
-            client_id,
-            waker,
-        }
-    }
+    pub(super) blueprint: Arc<Blueprint>,
+    pub(super) globals: Arc<Globals>,
+    pub(super) client_id: String,
+    pub(super) waker: Arc<dyn Waker>,
 }
 
 /// The Kafka clients of the global thread.
@@ -162,8 +141,9 @@ impl GlobalRunner {
         let later = Next::WaitUntil(now.elapsed + b.config.poll_interval);
         match &mut self.stage {
             Stage::Starting => {
+                let config = ConsumerConfig::new(format!("{}-consumer", self.factory.client_id), b.config.isolation());
                 let clients = Clients {
-                    consumer: b.consumer(&self.factory.consumer, self.factory.waker.clone())?,
+                    consumer: b.consumer(&config, self.factory.waker.clone())?,
                     admin: b.cluster.admin(&format!("{}-admin", self.factory.client_id))?,
                 };
                 self.stage = Stage::Opening(clients, now.elapsed);
@@ -227,7 +207,7 @@ impl GlobalRunner {
         let check_at = now.elapsed + self.factory.blueprint.config.metadata_max_age;
         self.stage = Stage::Following(loader, clients, check_at);
         self.factory.globals.reader.get_or_init(|| reader);
-        self.factory.globals.state.set_globals_ready();
+        self.factory.blueprint.state.set_globals_ready();
         Ok(Next::Again)
     }
 

@@ -47,11 +47,18 @@ pub(crate) mod updater;
 pub(crate) mod upkeep;
 pub(crate) mod wake;
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+
 pub use stall::Stall;
 pub use state_machine::State;
 
 /// The default timeout of a blocking admin request.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Hashes a value. The result can differ between Rust releases, so it must not be part of a stored format.
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
 
 /// When to call a state machine's `step` again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,23 +3,16 @@
 //! Producers never request automatic creation: it would recreate a deleted changelog without compaction.
 use std::time::Duration;
 
+use super::topology::external_names;
 use crate::cluster::Admin;
-use crate::dsl::engine::{TopicRef, Topology};
+use crate::dsl::engine::Topology;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks the brokers to create missing output topics. A failure is only logged, because a sink may never get a record.
 pub(crate) fn request(topology: &Topology, admin: &mut dyn Admin) {
-    let sinks = topology
-        .subtopologies()
-        .iter()
-        .flat_map(|subtopology| &subtopology.sinks);
-    let mut topics: Vec<String> = sinks
-        .filter_map(|topic| match topic {
-            TopicRef::External(name) => Some(name.to_string()),
-            TopicRef::Internal(_) | TopicRef::Pattern(_) => None,
-        })
-        .collect();
+    let sinks = topology.subtopologies().iter().flat_map(|s| &s.sinks);
+    let mut topics: Vec<String> = external_names(sinks).collect();
     topics.extend(topology.dead_letter_topics().iter().map(|(topic, _)| topic.to_string()));
     topics.sort();
     topics.dedup();

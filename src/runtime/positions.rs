@@ -9,11 +9,13 @@ use std::{
     },
 };
 
-use super::updater::{UpdaterParts, close};
+use super::{
+    topology::find_subtopology,
+    updater::{UpdaterParts, close},
+};
 use crate::{
     assignor::Position,
     cluster::TaskId,
-    dsl::engine::Subtopology,
     state::{StoreIndex, TaskDatabase},
 };
 
@@ -90,7 +92,7 @@ impl UpdaterParts {
             return;
         };
         for name in self.engine.idle_tasks().unwrap_or_default() {
-            let subtopology = task_of(&name).and_then(|task| self.subtopology(task));
+            let subtopology = task_of(&name).and_then(|task| find_subtopology(&self.topology, task.subtopology));
             let Some(subtopology) = subtopology else { continue };
             match self.open_database(subtopology, &name) {
                 Ok(database) => self.close(&name, database),
@@ -113,7 +115,7 @@ impl UpdaterParts {
         let (Some(positions), Some(task)) = (&self.positions, task_of(name)) else {
             return;
         };
-        let Some(subtopology) = self.subtopology(task) else {
+        let Some(subtopology) = find_subtopology(&self.topology, task.subtopology) else {
             return;
         };
         let stores = subtopology
@@ -132,10 +134,6 @@ impl UpdaterParts {
         if let (Some(positions), Some(task)) = (&self.positions, task_of(name)) {
             positions.forget(task);
         }
-    }
-
-    fn subtopology(&self, task: TaskId) -> Option<&Subtopology> {
-        self.topology.subtopologies().iter().find(|s| s.id == task.subtopology)
     }
 }
 

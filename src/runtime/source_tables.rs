@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     REQUEST_TIMEOUT,
-    updater::{OpenedTask, UpdaterParts, retry_if_transient},
+    updater::{OpenedTask, UpdaterParts, restore_error, retry_if_transient},
 };
 use crate::{
     cluster::{Isolation, OffsetToCommit, TaskId, TopicPartition},
@@ -16,7 +16,7 @@ use crate::{
     dsl::engine::{StoreDefinition, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     restore::{Changelog, Replay},
-    state::{StateError, StoreIndex, TaskDatabase},
+    state::{StoreIndex, TaskDatabase},
     task::{CommittedMetadata, LoggedStores, TableMarker},
 };
 
@@ -140,7 +140,8 @@ impl UpdaterParts {
         Ok(tables)
     }
 
-    fn bounds_of(&mut self, partition: &TopicPartition) -> Result<(i64, i64)> {
+    /// Returns the start offset and the high watermark of a partition.
+    pub(super) fn bounds_of(&mut self, partition: &TopicPartition) -> Result<(i64, i64)> {
         let bounds = self.admin.offsets(
             std::slice::from_ref(partition),
             Isolation::ReadUncommitted,
@@ -187,11 +188,7 @@ impl UpdaterParts {
         changelogs: &[Changelog],
         tables: &[SourceTable],
     ) -> Result<()> {
-        let failed = |e: StateError| {
-            Error::new(ErrorKind::State, "the state cannot be restored")
-                .task(task)
-                .caused_by(e)
-        };
+        let failed = |e| restore_error(e).task(task);
         let noted = database.note(STORE_TOPICS).map_err(failed)?;
         let noted = noted.as_deref().map(String::from_utf8_lossy);
         let mut lines = Vec::new();

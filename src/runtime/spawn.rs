@@ -11,7 +11,7 @@ use std::{
 
 use super::{
     Next,
-    assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner},
+    assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner, stream_threads},
     connect::ConnectorRunner,
     globals::GlobalRunner,
     state_machine::{State, ThreadState},
@@ -137,7 +137,7 @@ impl Instance {
             threads: Vec::new(),
             controls: controls.clone(),
         };
-        for index in 0..threads.assembly.stream_threads() {
+        for index in 0..stream_threads(&b.topology, &b.config) {
             threads.spawn(index)?;
         }
         #[cfg(feature = "rocksdb")]

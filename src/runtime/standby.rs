@@ -14,6 +14,7 @@ use super::{
     lookups::Lookups,
     source_tables::in_source,
     staleness::Staleness,
+    topology::find_subtopology,
     updater::{UpdaterParts, close, earlier_wakeup, wipe},
 };
 use crate::{
@@ -231,7 +232,7 @@ fn follow(
 ) -> (Stage, Next) {
     let at = |wait: Duration| Next::WaitUntil(now.elapsed + wait);
     let before = replica.restored();
-    let progress = replica.step(parts.consumer.as_mut(), parts.batch_records);
+    let progress = replica.step(parts.consumer.as_mut(), parts.config.restore_batch_records);
     add(&parts.metrics.standby_records, replica.restored() - before);
     parts
         .metrics
@@ -308,8 +309,7 @@ fn follow_commits(
 }
 
 fn subtopology(topology: &Topology, task: TaskId) -> Result<&Subtopology> {
-    let found = topology.subtopologies().iter().find(|s| s.id == task.subtopology);
-    found.ok_or_else(|| {
+    find_subtopology(topology, task.subtopology).ok_or_else(|| {
         Error::new(
             ErrorKind::Topology,
             "the group assigned a standby task that this topology does not have",

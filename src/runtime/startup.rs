@@ -12,13 +12,14 @@ use super::{
     control::takeover::{members_named, remove_member},
     deployment::{ClusterAdmin, Deployment},
     history::WarmStart,
+    topology::external_names,
     wake::ThreadWaker,
 };
 use crate::{
     clock::{Clock, Now},
     cluster::{Admin, Cluster, ClusterError, ErrorClass},
     config::StreamsConfig,
-    dsl::engine::{TopicRef, Topology},
+    dsl::engine::Topology,
     error::{Error, ErrorKind, Result},
 };
 
@@ -36,13 +37,9 @@ pub(crate) struct StartupCheck {
 impl StartupCheck {
     pub(crate) fn new(topology: &Topology, connect_timeout: Duration, missing_topic_timeout: Duration) -> Result<Self> {
         let sources = topology.subtopologies().iter().flat_map(|s| &s.sources);
-        let mut topics: Vec<String> = sources
-            .filter_map(|t| match t {
-                TopicRef::External(name) => Some(name.to_string()),
-                TopicRef::Internal(_) | TopicRef::Pattern(_) => None,
-            })
-            .collect();
-        topics.extend(global_topics(topology).map(str::to_owned));
+        let mut topics: Vec<String> = external_names(sources).collect();
+        let globals = topology.global_stores().iter();
+        topics.extend(globals.filter_map(|store| store.source_changelog.as_deref().map(str::to_owned)));
         topics.sort();
         topics.dedup();
         Ok(Self {
@@ -170,12 +167,8 @@ fn check_copartitioned(topology: &Topology, counts: &[(String, i32)]) -> Result<
     for subtopology in topology.subtopologies() {
         for group in &subtopology.copartition_groups {
             let sources = group.iter().filter_map(|i| subtopology.sources.get(*i));
-            let known: Vec<&(String, i32)> = sources
-                .filter_map(|t| match t {
-                    TopicRef::External(name) => counts.iter().find(|(n, _)| **n == **name),
-                    TopicRef::Internal(_) | TopicRef::Pattern(_) => None,
-                })
-                .collect();
+            let with_count = |name: String| counts.iter().find(|(n, _)| *n == name);
+            let known: Vec<&(String, i32)> = external_names(sources).filter_map(with_count).collect();
             if known.windows(2).any(|w| matches!(w, [a, b] if a.1 != b.1)) {
                 let list: Vec<String> = known.iter().map(|(n, c)| format!("{n} has {c}")).collect();
                 return Err(Error::new(
@@ -189,14 +182,6 @@ fn check_copartitioned(topology: &Topology, counts: &[(String, i32)]) -> Result<
         }
     }
     Ok(())
-}
-
-/// Returns the source topics of the global stores.
-fn global_topics(topology: &Topology) -> impl Iterator<Item = &str> {
-    topology
-        .global_stores()
-        .iter()
-        .filter_map(|s| s.source_changelog.as_deref())
 }
 
 /// Returns the error for a pattern source, which streams groups do not support as of Kafka 4.3.

@@ -4,13 +4,16 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::REQUEST_TIMEOUT;
+use super::{
+    REQUEST_TIMEOUT,
+    updater::{UpdaterParts, restore_error},
+};
 use crate::{
     cluster::Admin,
     dsl::engine::repeats,
-    error::{Error, ErrorKind, Result},
+    error::Result,
     restore::{Changelog, DELETIONS_KEPT_MS, is_too_old},
-    state::{StateError, TaskDatabase},
+    state::TaskDatabase,
 };
 
 const SETTING: &str = "delete.retention.ms";
@@ -39,20 +42,19 @@ impl TombstoneRetention {
             }
         }
     }
+}
 
+impl UpdaterParts {
     /// Wipes the stores that may have missed tombstones. If no old rows remain, records the state as complete now.
     pub(super) fn wipe_outdated(
         &mut self,
         task: &str,
         database: &mut TaskDatabase,
         changelogs: &[Changelog],
-        admin: &mut dyn Admin,
         now_ms: i64,
     ) -> Result<()> {
-        let failed = |e: StateError| {
-            let error = Error::new(ErrorKind::State, "the state cannot be restored").task(task);
-            error.caused_by(e)
-        };
+        let failed = |e| restore_error(e).task(task);
+        let (retention, admin) = (&mut self.tombstone_retention, self.admin.as_mut());
         let whole_at_ms = database.whole_at_ms().map_err(failed)?;
         let age_ms = whole_at_ms.map_or(0, |at| now_ms.saturating_sub(at));
         let mut kept = false;
@@ -61,7 +63,10 @@ impl TombstoneRetention {
                 continue;
             };
             let topic = &changelog.partition.topic;
-            if whole_at_ms.is_some() && changelog.may_have_gaps(stored) && is_too_old(age_ms, self.of(topic, admin)) {
+            if whole_at_ms.is_some()
+                && changelog.may_have_gaps(stored)
+                && is_too_old(age_ms, retention.of(topic, admin))
+            {
                 repeats::warn(
                     "the local state is so old that tombstones may have been compacted out of its changelog; it is \
                      restored from the beginning",

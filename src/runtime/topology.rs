@@ -18,9 +18,28 @@ pub(crate) fn describe(topology: &Topology, config: &StreamsConfig) -> Arc<Topol
 
 /// Returns the full names of the repartition topics.
 pub(crate) fn repartition_topics(topology: &Topology, application_id: &str) -> impl Iterator<Item = String> {
-    let sources = topology.subtopologies().iter().flat_map(|s| &s.sources);
-    let internal = sources.filter(|source| matches!(source, TopicRef::Internal(_)));
+    internal_names(topology.subtopologies().iter().flat_map(|s| &s.sources), application_id)
+}
+
+/// Returns the full names of the internal topics among `topics`.
+pub(super) fn internal_names<'a>(
+    topics: impl IntoIterator<Item = &'a TopicRef>,
+    application_id: &str,
+) -> impl Iterator<Item = String> {
+    let internal = topics.into_iter().filter(|t| matches!(t, TopicRef::Internal(_)));
     internal.map(move |topic| topic.full_name(application_id))
+}
+
+/// Returns the names of those `topics` that are neither internal nor a pattern.
+pub(super) fn external_names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>) -> impl Iterator<Item = String> {
+    topics.into_iter().filter_map(|topic| match topic {
+        TopicRef::External(name) => Some(name.to_string()),
+        TopicRef::Internal(_) | TopicRef::Pattern(_) => None,
+    })
+}
+
+pub(crate) fn find_subtopology(topology: &Topology, id: u32) -> Option<&Subtopology> {
+    topology.subtopologies().iter().find(|s| s.id == id)
 }
 
 fn subtopology(s: &Subtopology, config: &StreamsConfig) -> SubtopologyDescription {
@@ -64,12 +83,7 @@ fn subtopology(s: &Subtopology, config: &StreamsConfig) -> SubtopologyDescriptio
         })
         .collect();
     sort_and_dedup(&mut changelogs);
-    let mut sinks: Vec<String> = s
-        .sinks
-        .iter()
-        .filter(|t| matches!(t, TopicRef::Internal(_)))
-        .map(|t| t.full_name(application_id))
-        .collect();
+    let mut sinks: Vec<String> = internal_names(&s.sinks, application_id).collect();
     sinks.sort();
     sinks.dedup();
     SubtopologyDescription {

@@ -19,7 +19,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     log_throttle,
-    runtime::{Next, REQUEST_TIMEOUT, State, assembly::Blueprint, stream::UncaughtAction},
+    runtime::{Next, REQUEST_TIMEOUT, State, assembly::Blueprint, stream::UncaughtAction, topology::find_subtopology},
 };
 
 /// The interval at which the assignment is checked.
@@ -269,11 +269,7 @@ impl ConnectorRunner {
 
     fn look_up_counts(&mut self) -> cluster::Result<Option<(usize, usize)>> {
         let (b, endpoint) = (&self.cx.blueprint, self.plan.endpoint().1);
-        let own = b
-            .topology
-            .subtopologies()
-            .iter()
-            .filter(|s| s.id == endpoint.subtopology);
+        let own = find_subtopology(&b.topology, endpoint.subtopology).into_iter();
         let named = own.flat_map(|s| &s.sources).filter(|topic| !topic.is_pattern());
         let inputs: BTreeSet<String> = named.map(|topic| topic.full_name(&b.config.application_id)).collect();
         let topics: BTreeSet<String> = inputs.iter().chain([&endpoint.topic]).cloned().collect();

@@ -37,11 +37,8 @@ impl SinkOffset {
     }
 
     pub(super) fn to_commit(&self, partition: &TopicPartition) -> OffsetToCommit {
-        OffsetToCommit {
-            partition: partition.clone(),
-            offset: self.next,
-            metadata: format!("{PREFIX}{}:{}", self.topic_id, self.written),
-        }
+        let metadata = format!("{PREFIX}{}:{}", self.topic_id, self.written);
+        OffsetToCommit::new(partition.clone(), self.next, metadata)
     }
 
     pub(super) fn belongs_to(&self, topic_id: &str) -> bool {

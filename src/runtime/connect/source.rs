@@ -178,13 +178,7 @@ impl SourceWorker {
             }
             let (topic, waker) = (&split.plan.endpoint.topic, cx.waker.clone());
             split.limits = TimeLimits::of(cx.admin.as_mut(), topic)?;
-            self.writer = Some(SourceWriter::with_waker(
-                &*b.cluster,
-                &b.config,
-                &split.key,
-                topic,
-                waker,
-            )?);
+            self.writer = Some(SourceWriter::new(&*b.cluster, &b.config, &split.key, topic, waker)?);
             self.claim = Some(Claim {
                 positions: PositionReader::new(&split.application_id, &split.key),
                 ids: BTreeMap::new(),

@@ -107,13 +107,7 @@ impl Transaction {
         let expired = stored.ids.expired(began, batch.caught_up);
         let deleted = stored.ids.batches(expired).map(|batch| (batch, None));
         for (batch, value) in deleted.chain(ids.iter().map(|ids| (ids, Some(ids.encode())))) {
-            let record = SourceRecord {
-                partition: 0,
-                key: Some(batch.key(&split.key)),
-                value,
-                timestamp: now_ms,
-                headers: Vec::new(),
-            };
+            let record = SourceRecord::new(0, batch.key(&split.key), value, now_ms);
             outbox.push(Target::Positions, record, None);
         }
         // The next message may have the same timestamp as the latest.
@@ -144,7 +138,7 @@ impl Transaction {
             producer.serve()?;
             fail_point("source-sent");
         }
-        writer.commit(&VecDeque::new(), &self.position.encode())
+        writer.commit(&VecDeque::new(), &self.position.encode(), &[])
     }
 
     pub(super) fn update_status(&self, status: &mut Status) {

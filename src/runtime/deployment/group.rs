@@ -42,7 +42,7 @@ impl Deployment {
             }
             // A deployment was interrupted. If a member that had lost its session recreated the group, only the backup
             // has the offsets.
-            None if !self.backup_offsets(admin)?.is_empty() => self.restore_backup(admin),
+            None if !admin.backup_offsets(&self.config.application_id)?.is_empty() => self.restore_backup(admin),
             None => Ok(()),
         }
     }
@@ -88,7 +88,7 @@ impl Deployment {
         }
         let offsets = admin.committed(group)?;
         if !offsets.is_empty() {
-            admin.groups.commit(&self.backup_group(), &offsets, REQUEST_TIMEOUT)?;
+            admin.groups.commit(&backup_group(group), &offsets, REQUEST_TIMEOUT)?;
         }
         // Another instance may have recreated the group and resumed processing in the meantime.
         let again = admin.committed(group)?;
@@ -104,7 +104,7 @@ impl Deployment {
     /// Commits the backed-up offsets that the group lacks, then deletes the backup.
     fn restore_backup(&self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let group = &self.config.application_id;
-        let backup = self.backup_offsets(admin)?;
+        let backup = admin.backup_offsets(group)?;
         let missing = |present: &[OffsetToCommit]| -> Vec<OffsetToCommit> {
             let absent = backup
                 .iter()
@@ -118,7 +118,7 @@ impl Deployment {
                 return Err(self.concurrent_change());
             }
         }
-        admin.groups.delete(&self.backup_group(), REQUEST_TIMEOUT)?;
+        admin.groups.delete(&backup_group(group), REQUEST_TIMEOUT)?;
         tracing::info!(
             group,
             partitions = backup.len(),
@@ -130,7 +130,7 @@ impl Deployment {
     /// Handles a first start, or a group that was deleted by an interrupted deployment or an administrator.
     fn handle_missing_group(&self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let group = &self.config.application_id;
-        if !self.backup_offsets(admin)?.is_empty() {
+        if !admin.backup_offsets(group)?.is_empty() {
             return self.restore_backup(admin);
         }
         let subtopologies = self.description.subtopologies.iter();
@@ -177,13 +177,5 @@ impl Deployment {
             Err(error) if error.class == ErrorClass::Migrated && self.config.group.is_classic() => Ok(()),
             committed => Ok(committed?),
         }
-    }
-
-    fn backup_group(&self) -> String {
-        backup_group(&self.config.application_id)
-    }
-
-    fn backup_offsets(&self, admin: &mut ClusterAdmin<'_>) -> Attempt<Vec<OffsetToCommit>> {
-        Ok(admin.backup_offsets(&self.config.application_id)?)
     }
 }

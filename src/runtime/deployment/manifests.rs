@@ -129,25 +129,22 @@ impl ManifestWriter {
     pub(crate) fn new(
         cluster: &Arc<dyn Cluster>,
         config: &Arc<StreamsConfig>,
-        UnrecordedManifest {
-            manifest,
-            has_run_before,
-        }: &UnrecordedManifest,
+        unrecorded: &UnrecordedManifest,
         nonce: i64,
     ) -> Self {
-        let value = manifest.encode();
+        let value = unrecorded.manifest.encode();
         let hash: [u8; 32] = Sha256::digest(&value).into();
         let hash = u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default());
         Self {
             cluster: cluster.clone(),
             config: config.clone(),
-            key: format!("{}-{hash:016x}-{nonce}", manifest.generation),
+            key: format!("{}-{hash:016x}-{nonce}", unrecorded.manifest.generation),
             value,
             producer: None,
             is_sent: false,
             began: None,
             obstacle: "no acknowledgement".to_owned(),
-            is_optional: *has_run_before,
+            is_optional: unrecorded.has_run_before,
             is_overdue: false,
             is_written: false,
         }
@@ -202,11 +199,8 @@ impl ManifestWriter {
             Some(producer) => producer,
             none => {
                 create(admin, topic, &self.config)?;
-                let config = ProducerConfig {
-                    client_id: format!("{}-start", self.config.application_id),
-                    transactional_id: None,
-                    transaction_timeout: self.config.transaction_timeout,
-                };
+                let client_id = format!("{}-start", self.config.application_id);
+                let config = ProducerConfig::new(&client_id, None, self.config.transaction_timeout);
                 none.insert(self.cluster.producer(&config, Arc::new(ThreadWaker::default()))?)
             }
         };

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
-    hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
 };
 
@@ -26,6 +25,7 @@ use crate::{
         topology::manifest::{self, Change, Changelog, Manifest, Retired, Risk, Store, Verdict, compare},
     },
     error::{Error, ErrorKind},
+    runtime::hash,
     state::StoreKind,
     task::{
         CommittedMetadata, Pending, held_records,
@@ -391,29 +391,21 @@ impl Review {
         name: &str,
         risk: Risk,
     ) -> Attempt<Option<String>> {
-        if risk == Risk::UnreadRecords {
-            return Ok(describe_count(
-                self.unread_records(admin, &[name.to_owned()])?,
-                "or more records",
-            ));
-        }
-        if risk == Risk::RecordsInFlight {
-            if self.members(admin)? > 0 {
-                return Ok(Some("the other version is running".to_owned()));
+        match risk {
+            Risk::UnreadRecords => {
+                let unread = self.unread_records(admin, &[name.to_owned()])?;
+                Ok(describe_count(unread, "or more records"))
             }
-            let topics = Vec::from_iter(self.old.repartition_topics.iter().cloned());
-            return Ok(describe_count(
-                self.unread_records(admin, &topics)?,
-                "or more records are unprocessed",
-            ));
+            Risk::RecordsInFlight if self.members(admin)? > 0 => Ok(Some("the other version is running".to_owned())),
+            Risk::RecordsInFlight => {
+                let topics = Vec::from_iter(self.old.repartition_topics.iter().cloned());
+                let unread = self.unread_records(admin, &topics)?;
+                Ok(describe_count(unread, "or more records are unprocessed"))
+            }
+            Risk::ProcessedInput | Risk::LoadedHistory => self.describe_history_conflict(admin, name, risk),
+            Risk::UnstoredRows => self.describe_unstored_rows(admin, name),
+            _ => self.describe_rows_at_risk(admin, name, risk),
         }
-        if matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory) {
-            return self.describe_history_conflict(admin, name, risk);
-        }
-        if risk == Risk::UnstoredRows {
-            return self.describe_unstored_rows(admin, name);
-        }
-        self.describe_rows_at_risk(admin, name, risk)
     }
 
     fn describe_rows_at_risk(
@@ -664,12 +656,6 @@ fn offsets_of_topics<'a>(
     topics: &'a BTreeSet<String>,
 ) -> impl Iterator<Item = &'a OffsetToCommit> {
     (offsets.iter()).filter(|offset| topics.is_empty() || topics.contains(&*offset.partition.topic))
-}
-
-fn hash(value: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
 }
 
 pub(super) fn format_list<'a>(sentences: impl ExactSizeIterator<Item = &'a String>) -> String {

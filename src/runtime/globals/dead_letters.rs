@@ -88,14 +88,11 @@ impl DeadLetters {
 
 pub(super) fn connect(
     factory: &GlobalThreadFactory,
-    transactional_id: Option<String>,
+    transactional_id: Option<&str>,
 ) -> Result<(Rc<Output>, TaskCollector)> {
     let (b, is_transactional) = (&factory.blueprint, transactional_id.is_some());
-    let config = ProducerConfig {
-        client_id: format!("{}-producer", factory.client_id),
-        transactional_id,
-        transaction_timeout: b.config.transaction_timeout,
-    };
+    let client_id = format!("{}-producer", factory.client_id);
+    let config = ProducerConfig::new(&client_id, transactional_id, b.config.transaction_timeout);
     let (cluster, waker, stop) = (b.cluster.clone(), factory.waker.clone(), b.stop.clone());
     let producer = Box::new(move || cluster.producer(&config, Arc::clone(&waker)));
     let wait = Box::new(move || {

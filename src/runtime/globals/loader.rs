@@ -40,6 +40,12 @@ struct Input {
 }
 
 impl Input {
+    /// Adds the task and this partition to an error.
+    fn locate(&self, error: Error) -> Error {
+        let TopicPartition { topic, partition } = &self.partition;
+        error.task(TASK).at(topic.clone(), *partition)
+    }
+
     fn stored_id(&self, state: &GlobalState) -> Result<Option<i64>> {
         state
             .position(self.store, &self.partition.topic, TOPIC_ID_PARTITION)
@@ -85,11 +91,9 @@ impl Input {
     fn diverged(&self, state: &GlobalState, reason: &str) -> Result<()> {
         self.store_id(state, DIVERGED)?;
         let message = format!("the next record of a global topic does not exist any more ({reason})");
-        Err(Error::new(ErrorKind::Retry, message)
-            .advised("start the application again, which refills the global store")
-            .task(TASK)
-            .at(self.partition.topic.clone(), self.partition.partition)
-            .offset(self.position))
+        let error = Error::new(ErrorKind::Retry, message)
+            .advised("start the application again, which refills the global store");
+        Err(self.locate(error).offset(self.position))
     }
 }
 
@@ -102,7 +106,6 @@ pub(super) struct GlobalStoreLoader {
     graph: TaskGraph,
     state: GlobalState,
     inputs: Vec<Input>,
-    task: Arc<str>,
     /// Whether the last round reached the end of a partition.
     has_seen_end: bool,
     dead_letters: Rc<DeadLetters>,
@@ -192,7 +195,6 @@ impl GlobalStoreLoader {
             graph,
             state,
             inputs,
-            task: TASK.into(),
             has_seen_end: false,
             dead_letters,
             needs_commit: false,
@@ -205,14 +207,9 @@ impl GlobalStoreLoader {
     /// Starts reading newly added partitions from the beginning.
     pub(super) fn take_new_partitions(&mut self, clients: &mut Clients) -> Result<()> {
         let mut known: BTreeMap<Arc<str>, (SourceIndex, StoreIndex, i32)> = BTreeMap::new();
-        for Input {
-            partition,
-            source,
-            store,
-            ..
-        } in &self.inputs
-        {
-            let entry = known.entry(partition.topic.clone()).or_insert((*source, *store, 0));
+        for input in &self.inputs {
+            let (partition, first) = (&input.partition, (input.source, input.store, 0));
+            let entry = known.entry(partition.topic.clone()).or_insert(first);
             entry.2 = entry.2.max(partition.partition + 1);
         }
         let names: Vec<String> = known.keys().map(|name| name.to_string()).collect();
@@ -292,7 +289,7 @@ impl GlobalStoreLoader {
     pub(super) fn process_round(&mut self, clients: &mut Clients, now: Now, b: &Blueprint) -> Result<bool> {
         self.graph
             .advance_wall_clock(now.wall_ms)
-            .map_err(|e| processing_error(*e, &self.task))?;
+            .map_err(|e| processing_error(*e))?;
         let mut moved = false;
         self.has_seen_end = false;
         let readable = if self.needs_commit { 0 } else { self.inputs.len() };
@@ -302,16 +299,14 @@ impl GlobalStoreLoader {
         if let Err(e) = clients.consumer.serve()
             && e.class == ErrorClass::Fatal
         {
-            return Err(Error::from(e).task(self.task.clone()));
+            return Err(Error::from(e).task(TASK));
         }
         let whole = self.has_seen_end && self.inputs.iter().all(|i| i.at_end);
         let noted = whole && self.state.state().is_whole_at_ms(now.wall_ms);
         self.needs_commit |= moved || noted;
         if self.needs_commit && self.dead_letters.poll_flush(now.elapsed) {
             self.needs_commit = false;
-            self.graph
-                .flush_caches()
-                .map_err(|e| processing_error(*e, &self.task))?;
+            self.graph.flush_caches().map_err(|e| processing_error(*e))?;
             self.state.commit().map_err(|e| store_error(e, "written"))?;
         }
         let dropped = self.graph.dropped_by_reason();
@@ -337,7 +332,7 @@ impl GlobalStoreLoader {
             Ok(Fetched::Records(records)) => {
                 input.at_end = false;
                 self.records += records.len() as u64;
-                process(&self.graph, input, records.as_ref(), &self.task)?;
+                process(&self.graph, input, records.as_ref())?;
             }
             // Control records may follow the last data record.
             Ok(Fetched::End { position }) => {
@@ -356,14 +351,10 @@ impl GlobalStoreLoader {
                 if input.stored_id(&self.state)?.is_none() {
                     input.store_id(&self.state, DIVERGED)?;
                 }
-                let place = (input.partition.topic.clone(), input.partition.partition);
                 let missing = Error::new(ErrorKind::MissingSourceTopic, "a global topic is missing");
-                return Err(missing.task(self.task.clone()).at(place.0, place.1).caused_by(e));
+                return Err(input.locate(missing).caused_by(e));
             }
-            Err(e) => {
-                let place = (input.partition.topic.clone(), input.partition.partition);
-                return Err(Error::from(e).task(self.task.clone()).at(place.0, place.1));
-            }
+            Err(e) => return Err(input.locate(e.into())),
         }
         if input.position == before {
             return Ok(false);
@@ -383,10 +374,7 @@ impl GlobalStoreLoader {
             format!("loading a global topic has made no progress for {timeout:?}"),
         );
         match waiting {
-            Some(i) => error
-                .task(self.task.clone())
-                .at(i.partition.topic.clone(), i.partition.partition)
-                .offset(i.position),
+            Some(input) => input.locate(error).offset(input.position),
             None => error,
         }
     }
@@ -403,7 +391,7 @@ impl GlobalStoreLoader {
 }
 
 /// Passes the records through the operators. The handlers have already seen any error that is returned.
-fn process(graph: &TaskGraph, input: &mut Input, records: &dyn RecordBatch, task: &Arc<str>) -> Result<()> {
+fn process(graph: &TaskGraph, input: &mut Input, records: &dyn RecordBatch) -> Result<()> {
     graph.set_partition(input.partition.partition);
     for index in 0..records.len() {
         let record = records.get(index);
@@ -419,7 +407,7 @@ fn process(graph: &TaskGraph, input: &mut Input, records: &dyn RecordBatch, task
                 input.partition_time = input.partition_time.max(timestamp);
                 input.position = offset + 1;
             }
-            Err(e) => return Err(at_record(*e, &input.partition, offset, task)),
+            Err(e) => return Err(at_record(*e, &input.partition, offset, &Arc::from(TASK))),
         }
     }
     Ok(())
@@ -507,9 +495,9 @@ fn store_error(error: StateError, what: &str) -> Error {
         .caused_by(error)
 }
 
-fn processing_error(error: crate::dsl::engine::ProcessError, task: &Arc<str>) -> Error {
+fn processing_error(error: crate::dsl::engine::ProcessError) -> Error {
     Error::new(ErrorKind::Processing, error.message.clone())
         .operator(error.node.clone())
-        .task(task.clone())
+        .task(TASK)
         .caused_by(error)
 }

@@ -127,7 +127,7 @@ impl ExactlyOnceWriter {
         let attempt = match &mut self.attempt {
             Some(attempt) => attempt,
             none => {
-                let (output, collector) = connect(factory, Some(id.clone()))?;
+                let (output, collector) = connect(factory, Some(&id))?;
                 none.insert(Attempt {
                     output,
                     collector,

@@ -111,7 +111,7 @@ impl Batches {
             None => self.is_exhausted = true,
             Some(None) => return Ok(false),
             Some(Some(record)) => {
-                self.bytes += size(&record);
+                self.bytes += record.payload_bytes();
                 self.batch.push_back(record);
             }
         }
@@ -134,7 +134,7 @@ impl Batches {
             }
             match self.batch.pop_front() {
                 Some(record) => {
-                    self.bytes -= size(&record);
+                    self.bytes -= record.payload_bytes();
                     self.done.add(&record);
                 }
                 None if self.read_row()? => {}
@@ -149,8 +149,4 @@ impl Batches {
         self.batch.clear();
         (self.done, self.bytes) = (position, 0);
     }
-}
-
-fn size(record: &SourceRecord) -> usize {
-    [&record.key, &record.value].into_iter().flatten().map(Vec::len).sum()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::checks::{gap_error, history_covers_deleted};
 use crate::{
-    cluster::{Isolation, TopicPartition},
+    cluster::TopicPartition,
     dsl::engine::{OffsetReset, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     runtime::{
@@ -53,9 +53,7 @@ impl HistoryInputs {
     }
 
     fn bounds(&mut self, parts: &mut UpdaterParts, partition: &TopicPartition) -> Result<i64> {
-        let one = std::slice::from_ref(partition);
-        let bounds = parts.admin.offsets(one, Isolation::ReadUncommitted, REQUEST_TIMEOUT);
-        let (first, end) = bounds.map_err(retry_if_transient)?.first().copied().unwrap_or_default();
+        let (first, end) = parts.bounds_of(partition)?;
         self.ends.insert(partition.clone(), end);
         Ok(first)
     }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     clock::Now,
-    cluster::{Cluster, Isolation},
+    cluster::{Cluster, Isolation, NoopWaker},
     config::StreamsConfig,
     dsl::{engine::Topology, topology::HistoryPlan},
     error::{Error, ErrorKind, Result},
@@ -129,8 +129,8 @@ impl Loader {
         match &mut self.stage {
             Stage::Watch => return self.watch(admin, now),
             Stage::Claim(writer) => writer.claim(&*self.cluster, admin.topics, &mut self.positions)?,
-            Stage::CommitPosition(writer, position) => writer.commit(&no_records, &position.encode())?,
-            Stage::Commit(writer, end) => writer.commit(batch, &end.encode())?,
+            Stage::CommitPosition(writer, position) => writer.commit(&no_records, &position.encode(), &[])?,
+            Stage::Commit(writer, end) => writer.commit(batch, &end.encode(), &[])?,
             Stage::Read(..) | Stage::Done => {}
         }
         self.stage = match std::mem::replace(&mut self.stage, Stage::Watch) {
@@ -169,7 +169,8 @@ impl Loader {
     }
 
     fn claim(&self) -> Attempt<Stage> {
-        SourceWriter::new(&*self.cluster, &self.config, &self.source, &self.topic).map(Stage::Claim)
+        let waker = Arc::new(NoopWaker);
+        SourceWriter::new(&*self.cluster, &self.config, &self.source, &self.topic, waker).map(Stage::Claim)
     }
 
     fn watch(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Attempt {

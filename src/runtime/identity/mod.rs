@@ -8,14 +8,14 @@ use std::{collections::BTreeMap, time::Duration};
 use super::{
     REQUEST_TIMEOUT,
     lookups::Lookups,
-    updater::{OpenRequest, UpdaterParts, retry_if_transient},
+    updater::{OpenRequest, UpdaterParts, restore_error, retry_if_transient},
 };
 use crate::{
     cluster::{Admin, ClusterError, Isolation, OffsetToCommit, TopicId, TopicPartition},
     dsl::engine::{Subtopology, TopicRef, Topology},
-    error::{Error, ErrorKind, Result},
+    error::Result,
     restore::Changelog,
-    state::{StateError, TaskDatabase},
+    state::TaskDatabase,
     task::{CommittedInput, Lineage, LogId, LogPosition, Origin, SourceLog, TaskLogs, order::has_checkpoint},
 };
 
@@ -246,8 +246,4 @@ fn ordered_ends(
 /// Returns the changelogs that are not source topics.
 fn own_changelogs(changelogs: &[Changelog]) -> impl Iterator<Item = &Changelog> {
     changelogs.iter().filter(|changelog| changelog.limit.is_none())
-}
-
-fn restore_error(error: StateError) -> Error {
-    Error::new(ErrorKind::State, "the state cannot be restored").caused_by(error)
 }

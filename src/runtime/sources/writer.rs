@@ -11,10 +11,7 @@ use crate::{
     config::StreamsConfig,
     dsl::{engine::mutants::is_injected, prelude::Headers, topology::HistoryPlan},
     error::{Error, ErrorKind},
-    runtime::{
-        deployment::{Attempt, Failure},
-        wake::ThreadWaker,
-    },
+    runtime::deployment::{Attempt, Failure},
 };
 
 /// A serialized record for the topic of a source.
@@ -28,6 +25,22 @@ pub(crate) struct SourceRecord {
 }
 
 impl SourceRecord {
+    /// Creates a record without headers.
+    pub(in crate::runtime) fn new(partition: i32, key: Vec<u8>, value: Option<Vec<u8>>, timestamp: i64) -> Self {
+        Self {
+            partition,
+            key: Some(key),
+            value,
+            timestamp,
+            headers: Vec::new(),
+        }
+    }
+
+    /// Returns the size of the key and the value.
+    pub(in crate::runtime) fn payload_bytes(&self) -> usize {
+        self.key.iter().chain(&self.value).map(Vec::len).sum()
+    }
+
     pub(in crate::runtime) fn send(&self, producer: &mut dyn Producer, topic: TopicHandle) -> cluster::Result<Sent> {
         let headers = Headers::new();
         for (name, value) in &self.headers {
@@ -59,17 +72,8 @@ pub(in crate::runtime) struct SourceWriter {
 }
 
 impl SourceWriter {
+    /// The producer calls `waker` when it has a result.
     pub(in crate::runtime) fn new(
-        cluster: &dyn Cluster,
-        config: &StreamsConfig,
-        source: &str,
-        topic: &str,
-    ) -> Attempt<Self> {
-        Self::with_waker(cluster, config, source, topic, Arc::new(ThreadWaker::default()))
-    }
-
-    /// Like `new`, for a caller that sleeps until the producer has a result.
-    pub(in crate::runtime) fn with_waker(
         cluster: &dyn Cluster,
         config: &StreamsConfig,
         source: &str,
@@ -82,11 +86,8 @@ impl SourceWriter {
         if is_injected("SourceNotFenced") {
             id = format!("{}-@{}", config.application_id, uuid::Uuid::new_v4());
         }
-        let settings = ProducerConfig {
-            client_id: format!("{}-source-{source}", config.application_id),
-            transactional_id: Some(id),
-            transaction_timeout: config.transaction_timeout,
-        };
+        let client_id = format!("{}-source-{source}", config.application_id);
+        let settings = ProducerConfig::new(&client_id, Some(&id), config.transaction_timeout);
         Ok(Self {
             application_id: config.application_id.clone(),
             source: source.to_owned(),
@@ -140,12 +141,8 @@ impl SourceWriter {
     }
 
     /// Commits records together with the position after them. Each poll must have the same arguments.
-    pub(in crate::runtime) fn commit(&mut self, batch: &VecDeque<SourceRecord>, position: &[u8]) -> Attempt {
-        self.commit_with(batch, position, &[])
-    }
-
-    /// Like `commit`, with offsets for the application's group, which must have no members.
-    pub(in crate::runtime) fn commit_with(
+    /// Any `offsets` are committed for the application's group, which must then have no members.
+    pub(in crate::runtime) fn commit(
         &mut self,
         batch: &VecDeque<SourceRecord>,
         position: &[u8],

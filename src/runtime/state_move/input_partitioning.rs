@@ -3,11 +3,10 @@
 //! Releases that did not check stored keys partitioned a repartition topic by the key bytes of the input. A
 //! sub-topology that depends on that partitioning keeps it, and its tasks record the decision in their offsets.
 
-use super::{MoveRequest, REQUEST_TIMEOUT, reader::Offsets, survey::PlacementSurvey};
+use super::{MoveRequest, reader::Offsets, survey::PlacementSurvey};
 use crate::{
     dsl::engine::Subtopology,
     error::{Error, ErrorKind, Result},
-    runtime::updater::retry_if_transient,
     task::{MovePhase, has_checked_keys, is_partitioned_by_input, predates_key_checks},
 };
 
@@ -28,11 +27,7 @@ impl MoveRequest<'_> {
         }
         // The wrong partitioning would lose join results, so start-up fails if this check cannot complete.
         let was_required = std::mem::replace(&mut self.is_required, true);
-        let partitions = self
-            .reader
-            .admin
-            .partitions(&candidates, REQUEST_TIMEOUT)
-            .map_err(retry_if_transient)?;
+        let partitions = self.reader.partitions(&candidates)?;
         let committed = match partitions.is_empty() {
             true => Offsets::new(),
             false => self.reader.committed(partitions, false)?,
@@ -68,11 +63,7 @@ impl MoveRequest<'_> {
         }
         let inputs = holders.iter().flat_map(|holder| &holder.sources);
         let inputs: Vec<String> = inputs.map(|topic| topic.full_name(id)).collect();
-        let partitions = self
-            .reader
-            .admin
-            .partitions(&inputs, REQUEST_TIMEOUT)
-            .map_err(retry_if_transient)?;
+        let partitions = self.reader.partitions(&inputs)?;
         let committed = self.reader.committed(partitions, false)?;
         if committed.values().any(|offset| has_checked_keys(&offset.metadata)) {
             let message = format!(

@@ -15,12 +15,12 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 use reader::{Offsets, Reader};
 use survey::PlacementSurvey;
 
-use super::{REQUEST_TIMEOUT, startup::Startup, updater::retry_if_transient};
+use super::{REQUEST_TIMEOUT, startup::Startup, topology::internal_names, updater::retry_if_transient};
 use crate::{
     cluster::{Admin, Cluster, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition},
     config::StreamsConfig,
     dsl::{
-        engine::{Subtopology, TopicRef, Topology},
+        engine::{Subtopology, Topology},
         topology::StoreKeys,
     },
     error::{Error, ErrorKind, Result},
@@ -108,7 +108,7 @@ impl MoveRequest<'_> {
             }
             if let Some(mut committed) = self.examine(subtopology)? {
                 seen.append(&mut committed);
-                topics.extend(repartition_inputs(subtopology, &self.reader.config.application_id));
+                topics.extend(internal_names(&subtopology.sources, &self.reader.config.application_id));
             }
         }
         if topics.is_empty() {
@@ -133,16 +133,12 @@ impl MoveRequest<'_> {
 
     /// Returns the committed offsets of the sub-topology's repartition inputs if its rows must move.
     fn examine(&mut self, subtopology: &Subtopology) -> Result<Option<Offsets>> {
-        let inputs = repartition_inputs(subtopology, &self.reader.config.application_id);
+        let inputs: Vec<String> = internal_names(&subtopology.sources, &self.reader.config.application_id).collect();
         let (stores, unlogged) = self.routed_stores(subtopology);
         if stores.is_empty() {
             return Ok(None);
         }
-        let partitions = self
-            .reader
-            .admin
-            .partitions(&inputs, REQUEST_TIMEOUT)
-            .map_err(retry_if_transient)?;
+        let partitions = self.reader.partitions(&inputs)?;
         let Some(count) = partitions.iter().map(|p| p.partition + 1).max().filter(|n| *n > 1) else {
             return Ok(None);
         };
@@ -205,11 +201,8 @@ impl MoveRequest<'_> {
         let request = |(partition, range): (&TopicPartition, &Range<i64>)| {
             let committed = seen.get(partition);
             let metadata = committed.map_or("", |offset| &offset.metadata);
-            OffsetToCommit {
-                partition: partition.clone(),
-                offset: committed.map_or(range.start, |offset| offset.offset),
-                metadata: MovePhase::request(metadata, range.end),
-            }
+            let offset = committed.map_or(range.start, |offset| offset.offset);
+            OffsetToCommit::new(partition.clone(), offset, MovePhase::request(metadata, range.end))
         };
         let offsets: Vec<_> = bounds.iter().map(request).collect();
         let group = &self.reader.config.application_id;
@@ -235,12 +228,4 @@ impl MoveRequest<'_> {
         );
         Err(Error::new(ErrorKind::Retry, message))
     }
-}
-
-fn repartition_inputs(subtopology: &Subtopology, application_id: &str) -> Vec<String> {
-    let internal = subtopology
-        .sources
-        .iter()
-        .filter(|t| matches!(t, TopicRef::Internal(_)));
-    internal.map(|t| t.full_name(application_id)).collect()
 }

@@ -40,16 +40,18 @@ impl Reader<'_> {
         format!("{}-start", self.config.application_id)
     }
 
+    pub(super) fn partitions(&mut self, topics: &[String]) -> Result<Vec<TopicPartition>> {
+        let partitions = self.admin.partitions(topics, REQUEST_TIMEOUT);
+        partitions.map_err(retry_if_transient)
+    }
+
     /// Returns the start and end offsets of all partitions of those topics that exist.
     pub(super) fn bounds(
         &mut self,
         topics: &[String],
         isolation: Isolation,
     ) -> Result<BTreeMap<TopicPartition, Range<i64>>> {
-        let partitions = self
-            .admin
-            .partitions(topics, REQUEST_TIMEOUT)
-            .map_err(retry_if_transient)?;
+        let partitions = self.partitions(topics)?;
         if partitions.is_empty() {
             return Ok(BTreeMap::new());
         }

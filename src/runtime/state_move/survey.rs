@@ -10,10 +10,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use super::{
-    reader::{Offsets, Reader},
-    repartition_inputs,
-};
+use super::reader::{Offsets, Reader};
 use crate::{
     cluster::TopicPartition,
     dsl::{
@@ -22,6 +19,7 @@ use crate::{
     },
     error::Result,
     restore::{Finding, PlacementScan},
+    runtime::topology::{external_names, internal_names},
     task::{has_checked_keys, partition_of},
 };
 
@@ -91,7 +89,7 @@ impl<'a> PlacementSurvey<'a> {
         committed: &'a Offsets,
         reader: &mut Reader<'_>,
     ) -> Result<Self> {
-        let mut topics = repartition_inputs(subtopology, &reader.config.application_id);
+        let mut topics: Vec<String> = internal_names(&subtopology.sources, &reader.config.application_id).collect();
         topics.extend(stores.iter().map(|(_, changelog)| changelog.clone()));
         let bounds = reader.bounds(&topics, reader.config.isolation())?;
         Ok(Self {
@@ -153,14 +151,9 @@ impl<'a> PlacementSurvey<'a> {
         }
         // There are no rows to examine, so sample the keys of the joined source topics, or else of the upstream ones.
         let id = &reader.config.application_id;
-        let joined = self
-            .subtopology
-            .sources
-            .iter()
-            .filter(|t| matches!(t, TopicRef::External(_)));
-        let mut sources: Vec<String> = joined.map(|topic| topic.full_name(id)).collect();
+        let mut sources: Vec<String> = external_names(&self.subtopology.sources).collect();
         if sources.is_empty() {
-            sources = self.upstream_topics(id);
+            sources = self.upstream_topics();
         }
         let routes = self.topology.input_routes(self.subtopology, id);
         let routes: Vec<_> = routes.iter().filter(|(input, _)| topics.contains(input)).collect();
@@ -240,10 +233,7 @@ impl<'a> PlacementSurvey<'a> {
         let Some(suspect_rows) = findings.suspect_rows.get(&route.topic) else {
             return Ok(false);
         };
-        let bounds = reader.bounds(
-            &self.upstream_topics(&reader.config.application_id),
-            reader.config.isolation(),
-        )?;
+        let bounds = reader.bounds(&self.upstream_topics(), reader.config.isolation())?;
         let committed = reader.committed(bounds.keys().cloned().collect(), false)?;
         let processed = |(partition, range): (TopicPartition, Range<i64>)| {
             let end = committed.get(&partition)?.offset.min(range.end);
@@ -263,7 +253,7 @@ impl<'a> PlacementSurvey<'a> {
     }
 
     /// Returns the source topics whose records can reach the sub-topology.
-    fn upstream_topics(&self, application_id: &str) -> Vec<String> {
+    fn upstream_topics(&self) -> Vec<String> {
         let (mut topics, mut next): (Vec<&TopicRef>, _) = (self.subtopology.sources.iter().collect(), 0);
         while let Some(topic) = topics.get(next).copied() {
             let writers = self.topology.subtopologies().iter().filter(|s| s.sinks.contains(topic));
@@ -274,10 +264,7 @@ impl<'a> PlacementSurvey<'a> {
             }
             next += 1;
         }
-        let external = topics
-            .into_iter()
-            .filter(|topic| matches!(topic, TopicRef::External(_)));
-        external.map(|topic| topic.full_name(application_id)).collect()
+        external_names(topics).collect()
     }
 }
 

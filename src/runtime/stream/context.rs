@@ -2,17 +2,16 @@
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
-use super::stop_flags::{StopFlags, UncaughtAction};
+use super::stop_flags::StopFlags;
 use crate::{
     cluster::Waker,
     config::StreamsConfig,
     dsl::engine::{CompleteUntil, Topology, calls::CallRuntime},
-    error::Error,
     hosting::views::Views,
     metrics::counters::Metrics,
     runtime::{
-        coarse_clock::CoarseClock, connect::Connectors, link::MemberLink, source_counts::SourceCounts,
-        state_machine::StateMachine, updater::UpdaterHandle,
+        assembly::ErrorHandler, coarse_clock::CoarseClock, connect::Connectors, link::MemberLink,
+        source_counts::SourceCounts, state_machine::StateMachine, updater::UpdaterHandle,
     },
     state::{GlobalReader, StateEngine},
     task::Output,
@@ -23,10 +22,8 @@ pub(super) const BATCH_RECORDS: usize = 1000;
 pub(super) const BACKOFF: Duration = Duration::from_millis(100);
 
 /// The resources that a thread shares with the rest of the instance.
-#[derive(Clone)]
 pub(crate) struct ThreadContext {
     pub(crate) index: usize,
-    pub(crate) process_id: String,
     pub(crate) config: Arc<StreamsConfig>,
     pub(crate) topology: Topology,
     pub(crate) compact_offsets: bool,
@@ -42,7 +39,7 @@ pub(crate) struct ThreadContext {
     pub(crate) globals: Option<GlobalReader>,
     pub(crate) complete_until: CompleteUntil,
     pub(crate) waker: Arc<dyn Waker>,
-    pub(crate) on_error: Arc<dyn Fn(&Error) -> UncaughtAction + Send + Sync>,
+    pub(crate) on_error: ErrorHandler,
     pub(crate) sources: Arc<SourceCounts>,
 }
 

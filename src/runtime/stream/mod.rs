@@ -17,7 +17,6 @@ pub(crate) use context::ThreadContext;
 use context::ThreadHandles;
 use executor::{Interleaving, LONGEST_ROUND, RoundOutcome, TaskExecutor};
 use shutdown::Shutdown;
-pub(crate) use shutdown::ThreadExit;
 pub(crate) use stop_flags::StopFlags;
 pub use stop_flags::UncaughtAction;
 pub(crate) use tasks::task_build_error;
@@ -108,8 +107,9 @@ impl StreamThread {
         }
     }
 
-    pub(crate) fn take_exit(&mut self) -> Option<ThreadExit> {
-        self.shutdown.take_exit()
+    /// Returns the error that has stopped the thread, if any, and the action that the error handler chose.
+    pub(crate) fn take_failure(&mut self) -> Option<(Error, UncaughtAction)> {
+        self.shutdown.take_failure()
     }
 
     fn try_step(&mut self, now: Now) -> Result<Next> {
@@ -230,20 +230,12 @@ impl StreamThread {
     }
 
     fn commit_parts(&mut self) -> (&mut Committer, Participants<'_>) {
-        let Self {
-            tasks,
-            executor,
-            recorder,
-            ..
-        } = self;
-        (
-            &mut self.committer,
-            Participants {
-                tasks,
-                executor,
-                recorder,
-            },
-        )
+        let parts = Participants {
+            tasks: &mut self.tasks,
+            executor: &mut self.executor,
+            recorder: &mut self.recorder,
+        };
+        (&mut self.committer, parts)
     }
 
     fn begin_commit(&mut self, purpose: CommitPurpose, now: Now) -> Result<()> {
@@ -289,7 +281,7 @@ impl StreamThread {
                 }
                 ToThread::Left => {
                     self.tasks.close_all(false);
-                    self.shutdown.finish(None);
+                    self.shutdown.finish();
                     return Ok(true);
                 }
             }
@@ -306,7 +298,7 @@ impl StreamThread {
         }
         if remains_in_group {
             self.tasks.close_all(true);
-            self.shutdown.finish(None);
+            self.shutdown.finish();
             return Ok(Next::Stopped);
         }
         Ok(Next::WaitUntil(now.elapsed + self.cx.config.poll_interval))
@@ -417,16 +409,12 @@ fn is_corruption(error: &Error) -> bool {
 }
 
 fn state_failed(error: &Error) -> ClusterError {
-    ClusterError {
-        class: ErrorClass::Corrupted,
-        code: 0,
-        // The storage error is the most useful part of the log entry.
-        message: match error.state_error() {
-            Some(cause) => format!("{error}: {cause}"),
-            None => error.to_string(),
-        },
-        partition: None,
-    }
+    // The storage error is the most useful part of the log entry.
+    let message = match error.state_error() {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
+    };
+    ClusterError::new(ErrorClass::Corrupted, 0, message)
 }
 
 fn tasks_lost_error() -> ClusterError {

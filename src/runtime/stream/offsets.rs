@@ -12,44 +12,42 @@ use crate::{
 /// Buffers each response until its requester takes it.
 pub(super) struct OffsetClient {
     group: Box<dyn GroupClient>,
-    responses: FxHashMap<RequestId, Result<GroupResponse, ClusterError>>,
-    waiting: Vec<RequestId>,
+    /// The requests whose response has not been taken yet, each with its response once that has arrived.
+    requests: FxHashMap<RequestId, Option<Result<GroupResponse, ClusterError>>>,
 }
 
 impl OffsetClient {
     pub(super) fn new(group: Box<dyn GroupClient>) -> Self {
         Self {
             group,
-            responses: FxHashMap::default(),
-            waiting: Vec::new(),
+            requests: FxHashMap::default(),
         }
     }
 
     pub(super) fn send(&mut self, request: GroupRequest) -> RequestId {
         let id = self.group.send(request);
-        self.waiting.push(id);
+        self.requests.insert(id, None);
         id
     }
 
     pub(super) fn cancel(&mut self, id: RequestId) {
-        self.responses.remove(&id);
-        self.waiting.retain(|w| *w != id);
+        self.requests.remove(&id);
     }
 
     pub(super) fn collect_responses(&mut self) {
-        if self.waiting.is_empty() {
+        if self.requests.is_empty() {
             return;
         }
         while let Some((id, response)) = self.group.poll() {
-            if self.waiting.contains(&id) {
-                self.responses.insert(id, response);
+            if let Some(slot) = self.requests.get_mut(&id) {
+                *slot = Some(response);
             }
         }
     }
 
     pub(super) fn response(&mut self, id: RequestId) -> Option<Result<GroupResponse, ClusterError>> {
-        let response = self.responses.remove(&id)?;
-        self.waiting.retain(|w| *w != id);
+        let response = self.requests.get_mut(&id)?.take()?;
+        self.requests.remove(&id);
         Some(response)
     }
 }

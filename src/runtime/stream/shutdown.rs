@@ -21,12 +21,6 @@ use crate::{
     task::Output,
 };
 
-/// The result of a thread that has stopped.
-#[derive(Debug)]
-pub(crate) struct ThreadExit {
-    pub(crate) failure: Option<(Error, UncaughtAction)>,
-}
-
 /// A thread that is shutting down after an error.
 struct Failing {
     error: Error,
@@ -49,7 +43,7 @@ pub(super) struct Shutdown {
     /// When the shutdown began.
     leaving: Option<Duration>,
     failing: Option<Failing>,
-    ended: Option<ThreadExit>,
+    has_ended: bool,
 }
 
 impl Shutdown {
@@ -60,7 +54,7 @@ impl Shutdown {
             link,
             leaving: None,
             failing: None,
-            ended: None,
+            has_ended: false,
         }
     }
 
@@ -73,11 +67,11 @@ impl Shutdown {
     }
 
     pub(super) fn has_ended(&self) -> bool {
-        self.ended.is_some()
+        self.has_ended
     }
 
-    pub(super) fn take_exit(&mut self) -> Option<ThreadExit> {
-        self.ended.take()
+    pub(super) fn take_failure(&mut self) -> Option<(Error, UncaughtAction)> {
+        self.failing.take().map(|failing| (failing.error, failing.action))
     }
 
     /// Starts or continues the shutdown. Returns whether the time for a graceful stop has run out.
@@ -127,20 +121,15 @@ impl Shutdown {
         }
         let settled = !self.output.in_transaction() || !matches!(self.output.poll_abort(), Ok(Step::Pending));
         if (failing.has_left_group && settled) || now.elapsed >= failing.deadline || self.cx.stop.is_kill_requested() {
-            let failure = (failing.error.clone(), failing.action);
-            self.finish(Some(failure));
+            self.finish();
             return Next::Stopped;
         }
         Next::WaitUntil((now.elapsed + Duration::from_millis(20)).min(failing.deadline))
     }
 
-    pub(super) fn finish(&mut self, failure: Option<(Error, UncaughtAction)>) {
+    pub(super) fn finish(&mut self) {
         fail_point("close.left");
-        self.report_dead();
-        self.ended = Some(ThreadExit { failure });
-    }
-
-    fn report_dead(&mut self) {
+        self.has_ended = true;
         let replaced = matches!(&self.failing, Some(f) if f.action == UncaughtAction::ReplaceThread);
         let state = if replaced {
             ThreadState::Starting
@@ -157,7 +146,7 @@ impl Shutdown {
             "stopped without a last commit"
         );
         tasks.close_all(false);
-        self.finish(None);
+        self.finish();
         Next::Stopped
     }
 }

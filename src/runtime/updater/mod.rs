@@ -9,19 +9,21 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
-        mpsc::{Receiver, Sender, TryRecvError},
+        mpsc::{Receiver, Sender, TryRecvError, channel},
     },
     time::Duration,
 };
 
 use super::{
     Next, REQUEST_TIMEOUT,
+    assembly::Blueprint,
     globals::Globals,
     horizon::{HorizonTracker, SharedHorizon},
     identity::CheckedLogs,
     lookups::Lookups,
     patterns::Patterns,
     positions::Positions,
+    restore_consumer::restore_consumer,
     source_tables::{SourceTable, in_source},
     standby::Standbys,
     standby_offsets::StandbyOffsets,
@@ -103,16 +105,6 @@ pub(crate) struct UpdaterHandle {
 }
 
 impl UpdaterHandle {
-    pub(crate) fn new(sender: Sender<Command>, waker: Arc<dyn Waker>, processed: Arc<PurgeableOffsets>) -> Self {
-        Self {
-            sender,
-            waker,
-            processed,
-            tickets: Arc::default(),
-            horizon: Arc::default(),
-        }
-    }
-
     /// Returns a ticket that is unique within the process.
     pub(crate) fn next_ticket(&self) -> u64 {
         let ticket = self.tickets.fetch_add(1, Relaxed);
@@ -145,7 +137,6 @@ pub(crate) struct UpdaterParts {
     pub(crate) commands: Receiver<Command>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) state: Arc<StateMachine>,
-    pub(crate) batch_records: usize,
     pub(crate) upkeep: Upkeep,
     pub(crate) horizon: Option<HorizonTracker>,
     /// The hash of the cluster ID, once it is known.
@@ -188,15 +179,49 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl StateUpdater {
-    /// `cleanup_delay` is how long the state of unassigned tasks is kept.
-    pub(crate) fn new(parts: UpdaterParts, cleanup_delay: Duration) -> Self {
-        Self {
-            cleaner: StateCleaner::new(cleanup_delay),
+    pub(super) fn new(
+        b: &Blueprint,
+        client_id: &str,
+        waker: Arc<dyn Waker>,
+        positions: Option<Arc<Positions>>,
+        globals: Arc<Globals>,
+    ) -> Result<(Self, UpdaterHandle)> {
+        let ((sender, commands), id) = (channel(), &b.config.application_id);
+        let handle = UpdaterHandle {
+            sender,
+            waker: waker.clone(),
+            tickets: Arc::default(),
+            processed: Arc::new(PurgeableOffsets::of(&b.topology, id)),
+            horizon: Arc::default(),
+        };
+        let parts = UpdaterParts {
+            horizon: HorizonTracker::new(b, client_id, handle.horizon.clone(), waker.clone())?,
+            application_id: id.clone(),
+            topology: b.topology.clone(),
+            config: b.config.clone(),
+            globals,
+            standby_offsets: StandbyOffsets::new(b.cluster.clone(), client_id, id.clone(), waker.clone()),
+            engine: b.engine.clone(),
+            consumer: restore_consumer(b, client_id, &waker)?,
+            admin: b.cluster.admin(&format!("{client_id}-admin"))?,
+            commands,
+            metrics: b.metrics.clone(),
+            state: b.state.clone(),
+            upkeep: Upkeep::new(b, handle.processed.clone()),
+            cluster_hash: None,
+            tombstone_retention: TombstoneRetention::default(),
+            positions,
+            patterns: b.patterns.clone(),
+            views: b.views.clone(),
+        };
+        let updater = Self {
+            cleaner: StateCleaner::new(b.config.state_cleanup_delay),
             parts,
             tasks: Vec::new(),
             standbys: Standbys::default(),
             has_opened_task: false,
-        }
+        };
+        Ok((updater, handle))
     }
 
     pub(crate) fn step(&mut self, now: Now) -> Next {
@@ -285,7 +310,7 @@ impl StateUpdater {
                 let span = prepared.span.clone();
                 let _within = span.enter();
                 let before = task.restored();
-                let progress = task.step(self.parts.consumer.as_mut(), self.parts.batch_records);
+                let progress = task.step(self.parts.consumer.as_mut(), self.parts.config.restore_batch_records);
                 add(&self.parts.metrics.records_restored, task.restored() - before);
                 let stores = &self.parts.metrics.registry.stores;
                 stores.update(&task, self.parts.consumer.as_ref(), now.elapsed);
@@ -421,18 +446,6 @@ impl UpdaterParts {
             .collect())
     }
 
-    pub(super) fn wipe_outdated(
-        &mut self,
-        name: &str,
-        database: &mut TaskDatabase,
-        changelogs: &[Changelog],
-        now_ms: i64,
-    ) -> Result<()> {
-        let admin = self.admin.as_mut();
-        self.tombstone_retention
-            .wipe_outdated(name, database, changelogs, admin, now_ms)
-    }
-
     /// Publishes the partition counts of a sub-topology's inputs for queries.
     pub(super) fn publish_partition_counts(&mut self, subtopology: &Subtopology) -> Result<()> {
         let named = subtopology.sources.iter().filter(|topic| !topic.is_pattern());
@@ -458,6 +471,10 @@ pub(super) fn retry_if_transient(error: ClusterError) -> Error {
     } else {
         error.into()
     }
+}
+
+pub(super) fn restore_error(error: StateError) -> Error {
+    Error::new(ErrorKind::State, "the state cannot be restored").caused_by(error)
 }
 
 fn store_specs(subtopology: &Subtopology) -> Vec<StoreSpec> {

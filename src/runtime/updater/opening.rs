@@ -3,8 +3,8 @@
 use std::{thread, time::Duration};
 
 use super::{
-    BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_TIMEOUT, Stage, StateUpdater, respond, retry_if_transient,
-    store_specs,
+    BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_TIMEOUT, Stage, StateUpdater, respond, restore_error,
+    retry_if_transient, store_specs,
 };
 use crate::{
     clock::{Now, before},
@@ -294,8 +294,7 @@ fn extend_retentions(
             .iter()
             .find(|c| results.are_deleted && Some(c.store) == store)
         {
-            let failed = |e| Error::new(ErrorKind::State, "the state cannot be restored").caused_by(e);
-            database.wipe(changelog.store).map_err(failed)?;
+            database.wipe(changelog.store).map_err(restore_error)?;
             is_wiped = true;
         }
     }

@@ -1,6 +1,6 @@
 //! Writes the new changelogs and offsets. Each transaction includes the progress, so any instance can resume.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -8,10 +8,10 @@ use super::{
     RESTART_ADVICE, StateMove,
     plan::Plan,
     poll_to_completion, rejection,
-    rows::{Store, payload_bytes, read, record_without_headers},
+    rows::{Store, read},
 };
 use crate::{
-    cluster::{Isolation, OffsetToCommit},
+    cluster::{Isolation, NoopWaker, OffsetToCommit},
     runtime::{
         deployment::Attempt,
         sources::{PositionReader, SourceRecord, SourceWriter, pending},
@@ -108,7 +108,7 @@ impl Writer {
     pub(super) fn claim(mover: &mut StateMove<'_>, plan: &Plan, topic: &str) -> Attempt<Self> {
         let reader = &mut mover.reader;
         let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
-        let mut writer = SourceWriter::new(reader.cluster, reader.config, SOURCE, topic)?;
+        let mut writer = SourceWriter::new(reader.cluster, reader.config, SOURCE, topic, Arc::new(NoopWaker))?;
         poll_to_completion(reader.startup, reader.config, || {
             writer.claim(reader.cluster, reader.admin, &mut positions)
         })?;
@@ -142,7 +142,7 @@ impl Writer {
         }
         let position = serde_json::to_vec(&self.progress).unwrap_or_default();
         poll_to_completion(reader.startup, reader.config, || {
-            self.writer.commit_with(&self.batch, &position, offsets)
+            self.writer.commit(&self.batch, &position, offsets)
         })?;
         self.batch.clear();
         self.bytes = 0;
@@ -155,7 +155,7 @@ impl Writer {
         if let (Some(key), Some(_)) = (&mut record.key, &record.value) {
             ChangelogFormat(&store.plan.spec.kind).renumber(key, *written);
         }
-        self.bytes += payload_bytes(&record);
+        self.bytes += record.payload_bytes();
         self.batch.push_back(record);
     }
 
@@ -182,7 +182,7 @@ impl Writer {
             // prevents that.
             let now = reader.startup.clock.now().wall_ms;
             let guards =
-                (0..store.plan.growth.new).map(|n| record_without_headers(n, retention_tombstone_key(now), None, now));
+                (0..store.plan.growth.new).map(|n| SourceRecord::new(n, retention_tombstone_key(now), None, now));
             self.batch.extend(guards);
         }
         let start = |n: usize| if n == first { offset } else { 0 };

@@ -1,11 +1,9 @@
 //! A checksum of the rows that a changelog restores. Compaction does not change it.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-
 use rustc_hash::FxHashMap;
 
 use crate::{
-    runtime::sources::SourceRecord,
+    runtime::{hash, sources::SourceRecord},
     state::{ChangelogFormat, StoreKind},
 };
 
@@ -26,12 +24,6 @@ pub(super) struct Digest<'a> {
     pub(super) scope: DigestScope,
     /// The hash of the content and the window time, by the hash of partition and key.
     rows: FxHashMap<u64, (u64, Option<i64>)>,
-}
-
-fn hash(value: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
 }
 
 impl<'a> Digest<'a> {

@@ -156,6 +156,10 @@ impl StateMove<'_> {
         }
     }
 
+    fn bounds(&mut self, topics: &[String], isolation: Isolation) -> Attempt<BTreeMap<TopicPartition, Range<i64>>> {
+        self.reader.bounds(topics, isolation).map_err(failure)
+    }
+
     fn members(&mut self, group: &str) -> Attempt<usize> {
         Ok(self
             .groups
@@ -177,29 +181,17 @@ impl StateMove<'_> {
             ));
         }
         let internal = Vec::from_iter(self.topology.manifest_of(from).internal_topics().into_iter().cloned());
-        let mut bounds = self
-            .reader
-            .bounds(&internal, Isolation::ReadCommitted)
-            .map_err(failure)?;
+        let mut bounds = self.bounds(&internal, Isolation::ReadCommitted)?;
         if let Some(missing) = internal.iter().find(|topic| count_in(&bounds, topic) == 0) {
             return Err(rejection(format!("{missing} does not exist"), SAME_VERSION_ADVICE));
         }
-        if bounds
-            != self
-                .reader
-                .bounds(&internal, Isolation::ReadUncommitted)
-                .map_err(failure)?
-        {
+        if bounds != self.bounds(&internal, Isolation::ReadUncommitted)? {
             let error = Error::new(ErrorKind::Retry, format!("{from} has an open transaction"));
             self.fail_unless_dry_run(Failure::Retriable(error))?;
         }
         let parts = || description.subtopologies.iter();
         let sources: Vec<String> = parts().flat_map(|part| part.source_topics.clone()).collect();
-        bounds.extend(
-            self.reader
-                .bounds(&sources, Isolation::ReadUncommitted)
-                .map_err(failure)?,
-        );
+        bounds.extend(self.bounds(&sources, Isolation::ReadUncommitted)?);
         let declared = parts().flat_map(|part| &part.repartition_source_topics);
         let mut new_counts: BTreeMap<_, _> = declared.map(|topic| (topic.name.clone(), topic.partitions)).collect();
         new_counts.extend(sources.iter().map(|topic| (topic.clone(), count_in(&bounds, topic))));
@@ -284,10 +276,7 @@ impl StateMove<'_> {
         let id = &self.reader.config.application_id;
         progress.map_or(Ok(()), |progress| progress.check(plan))?;
         let names: Vec<String> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
-        let bounds = self
-            .reader
-            .bounds(&names, Isolation::ReadUncommitted)
-            .map_err(failure)?;
+        let bounds = self.bounds(&names, Isolation::ReadUncommitted)?;
         let differs = |topic: &&TopicInfo| ![0, topic.partitions].contains(&count_in(&bounds, &topic.name));
         if let Some(TopicInfo { name, partitions, .. }) = plan.topics.iter().find(differs) {
             return Err(rejection(

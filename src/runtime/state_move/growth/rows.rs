@@ -224,7 +224,7 @@ impl Store {
         let (mut records, mut bytes) = (vec![0; growth.new as usize], 0);
         let mut add = |copy: &SourceRecord| {
             records[copy.partition as usize] += 1;
-            bytes += payload_bytes(copy);
+            bytes += copy.payload_bytes();
             digest.add(copy);
             digest.limit();
         };
@@ -258,7 +258,7 @@ impl Store {
         let derived: DerivedRows = self.plan.rows.derived().map_err(|obstacle| self.reject(obstacle))?;
         let derived = derived
             .into_iter()
-            .map(|((to, key), value)| record_without_headers(to, key, Some(value), wall_ms));
+            .map(|((to, key), value)| SourceRecord::new(to, key, Some(value), wall_ms));
         self.derived = derived.inspect(add).collect();
         match kind {
             StoreKind::Lru { max_entries, .. } if records.iter().any(|rows| *rows > max_entries) => {
@@ -307,24 +307,4 @@ impl Store {
         }
         Ok(())
     }
-}
-
-pub(super) fn record_without_headers(
-    partition: i32,
-    key: Vec<u8>,
-    value: Option<Vec<u8>>,
-    timestamp: i64,
-) -> SourceRecord {
-    let (key, headers) = (Some(key), Vec::new());
-    SourceRecord {
-        partition,
-        key,
-        value,
-        timestamp,
-        headers,
-    }
-}
-
-pub(super) fn payload_bytes(record: &SourceRecord) -> usize {
-    record.key.iter().chain(&record.value).map(Vec::len).sum()
 }

@@ -3,12 +3,7 @@
 mod idle_commit;
 mod overlap;
 
-use std::{
-    hash::{DefaultHasher, Hash, Hasher},
-    rc::Rc,
-    sync::atomic::Ordering::SeqCst,
-    time::Duration,
-};
+use std::{rc::Rc, sync::atomic::Ordering::SeqCst, time::Duration};
 
 pub(super) use overlap::Recovery;
 
@@ -25,7 +20,7 @@ use crate::{
     failpoint::fail_point,
     metrics::{counters::add, thread::MetricsRecorder},
     mutants::{Mutant, is_injected},
-    runtime::{Next, link::MemberLink},
+    runtime::{Next, hash, link::MemberLink},
     task::Output,
 };
 
@@ -187,26 +182,21 @@ impl Committer {
     }
 
     pub(super) fn begin(&mut self, purpose: CommitPurpose, parts: Participants<'_>, now: Now) -> Result<()> {
-        let Participants {
-            tasks,
-            executor,
-            recorder,
-        } = parts;
         // Set the purpose first: if a flush fails, the tasks must still be revoked after the abort.
         self.purpose = purpose;
-        tasks.clear_commit_request();
+        parts.tasks.clear_commit_request();
         self.idle_commit.commit_begins(now.elapsed);
-        let span = recorder.commit_begins(self.cx.index, now);
+        let span = parts.recorder.commit_begins(self.cx.index, now);
         let _within = span.enter();
         let signed = self.cx.config.exactly_once();
         self.served_commit_requests = self.cx.stop.commit_request_count();
         let mut offsets = Vec::new();
         let Runnable {
             mut slots, consumer, ..
-        } = tasks.runnable();
+        } = parts.tasks.runnable();
         for task in slots.running() {
             if task.is_dirty() {
-                executor.flush_caches(task)?;
+                parts.executor.flush_caches(task)?;
                 fail_point("commit.caches_flushed");
             }
             if signed {
@@ -273,13 +263,9 @@ impl Committer {
     }
 
     fn handle_outcome(&mut self, outcome: Outcome, parts: Participants<'_>, now: Now) -> Result<()> {
-        let Participants {
-            tasks,
-            executor,
-            recorder,
-        } = parts;
+        let tasks = &mut *parts.tasks;
         self.next_commit = now.elapsed + self.cx.config.effective_commit_interval();
-        recorder.commit_span = tracing::Span::none();
+        parts.recorder.commit_span = tracing::Span::none();
         let long_work = self.describe_long_step(tasks);
         match outcome {
             Outcome::Ready => {}
@@ -289,7 +275,7 @@ impl Committer {
                 self.idle_commit.committed(now.elapsed);
                 self.cx.state.mark_progress(self.cx.index, now.elapsed);
                 add(&self.cx.metrics.commits, 1);
-                recorder.record_commit(tasks.running(), now);
+                parts.recorder.record_commit(tasks.running(), now);
                 for task in tasks.running_mut() {
                     let positions = self.output.take_positions(task.id());
                     // A successful commit proves ownership, so this state is the latest.
@@ -312,15 +298,7 @@ impl Committer {
                     // Commit again before revoking, or the next owner would repeat the output of the rows that were
                     // just deleted.
                     let purpose = std::mem::replace(&mut self.purpose, CommitPurpose::Regular);
-                    return self.begin(
-                        purpose,
-                        Participants {
-                            tasks,
-                            executor,
-                            recorder,
-                        },
-                        now,
-                    );
+                    return self.begin(purpose, parts, now);
                 }
             }
             Outcome::Aborted(mut e) | Outcome::Migrated(mut e) => {
@@ -328,13 +306,13 @@ impl Committer {
                     e.message = format!("{}; {work}", e.message);
                     tracing::warn!(thread = self.cx.index, error = %e, "uncommitted work was aborted and is repeated");
                 }
-                executor.aborted();
+                parts.executor.aborted();
                 self.restart_tasks(tasks, e, now)?;
             }
             Outcome::Failed(e) => return Err(e.into()),
         }
         if let CommitPurpose::Revoke(lists) = std::mem::replace(&mut self.purpose, CommitPurpose::Regular) {
-            tasks.revoke(&lists, recorder);
+            tasks.revoke(&lists, parts.recorder);
         }
         Ok(())
     }
@@ -396,7 +374,5 @@ impl Committer {
 
 /// Returns a pseudo-random start for this thread's commit signatures, so that they differ from those of other threads.
 fn first_signature(cx: &ThreadContext, now: Now) -> i64 {
-    let mut hasher = DefaultHasher::new();
-    (&*cx.process_id, cx.index, now.wall_ms, now.elapsed).hash(&mut hasher);
-    hasher.finish().cast_signed()
+    hash((cx.engine.process_id(), cx.index, now.wall_ms, now.elapsed)).cast_signed()
 }

@@ -14,6 +14,7 @@ use crate::{
     runtime::{
         identity::has_state,
         stream::context::{BACKOFF, ThreadContext},
+        topology::find_subtopology,
     },
     task::{LogId, Resume, Task},
 };
@@ -53,12 +54,10 @@ pub(super) fn fetch(
         let checked = check(task, consumer, cx, (input, &partition), fetched);
         match checked.map_err(|e| e.task(task.name().clone()))? {
             Ok(Fetched::Records(records)) => {
-                if let Some(misplaced) = task.add_records(input, records)? {
-                    let mut all = cx.topology.subtopologies().iter();
-                    let subtopology = all.find(|s| s.id == task.id().subtopology);
-                    subtopology
-                        .into_iter()
-                        .for_each(|s| cx.sources.warn_misplaced(s, misplaced));
+                if let Some(misplaced) = task.add_records(input, records)?
+                    && let Some(subtopology) = find_subtopology(&cx.topology, task.id().subtopology)
+                {
+                    cx.sources.warn_misplaced(subtopology, misplaced);
                 }
                 work.made_progress = true;
             }

@@ -25,6 +25,7 @@ use crate::{
         context::{BACKOFF, BATCH_RECORDS, ThreadContext},
         tasks::{Runnable, TaskManager},
     },
+    runtime::topology::find_subtopology,
     task::{BACKLOG_AFTER, Output, SourceProgress, Task, Timeouts, task_name},
 };
 
@@ -56,11 +57,7 @@ impl Interleaving {
     pub(in crate::runtime::stream) fn new(cx: &ThreadContext, output: &mut Output) -> Self {
         let mut groups = BTreeMap::new();
         for plan in cx.topology.interleaving() {
-            let parts = cx
-                .topology
-                .subtopologies()
-                .iter()
-                .filter(|part| part.id == plan.subtopology);
+            let parts = find_subtopology(&cx.topology, plan.subtopology).into_iter();
             let sources = parts.flat_map(|part| &part.sources).map(|topic| SourceProgress {
                 written: matches!(topic, TopicRef::Internal(_)).then(|| {
                     output

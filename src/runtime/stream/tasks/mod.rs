@@ -36,6 +36,7 @@ use crate::{
     runtime::{
         link::MemberLink,
         spill::Spill,
+        topology::find_subtopology,
         updater::{Command, Opened},
     },
     state::row_cache_bytes,
@@ -338,10 +339,6 @@ impl TaskManager {
     }
 
     fn subtopology(&self, task: TaskId) -> Option<&Subtopology> {
-        self.cx
-            .topology
-            .subtopologies()
-            .iter()
-            .find(|s| s.id == task.subtopology)
+        find_subtopology(&self.cx.topology, task.subtopology)
     }
 }

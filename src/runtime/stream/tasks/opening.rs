@@ -55,12 +55,10 @@ impl TaskManager {
                 partitions.extend(self.link.shared.inputs(*task));
                 continue;
             }
-            partitions.extend(sources.iter().map(|topic| TopicPartition {
-                topic: topic.full_name(&self.cx.config.application_id).into(),
-                partition: task.partition,
-            }));
+            let id = &self.cx.config.application_id;
+            let names = sources.iter().map(|topic| topic.full_name(id));
+            partitions.extend(names.map(|name| TopicPartition::new(name, task.partition)));
             if let Some(part) = self.subtopology(*task) {
-                let id = &self.cx.config.application_id;
                 partitions.extend(history_partitions(&self.cx.topology, id, (part, task.partition)));
             }
         }
