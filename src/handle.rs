@@ -189,7 +189,7 @@ impl StreamsHandle {
     /// Fails if the cluster does not respond, or with `Retry` before start-up.
     pub async fn lag(&self) -> Result<u64> {
         let progress = self.running()?.progress.clone();
-        blocking(move || progress.lag()).await
+        Ok(blocking(move || progress.remaining()).await?.records)
     }
 
     /// Waits until the whole application has processed and committed all input, for example after a backfill or in a

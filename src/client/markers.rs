@@ -39,10 +39,7 @@ impl MarkerReader {
         if unread.iter().any(|(_, range)| range.end - range.start > MAX_MARKERS) {
             return Ok(false);
         }
-        let config = ConsumerConfig {
-            client_id: format!("{application_id}-progress"),
-            isolation: Isolation::ReadUncommitted,
-        };
+        let config = ConsumerConfig::new(format!("{application_id}-progress"), Isolation::ReadUncommitted);
         let consumer = match &mut self.consumer {
             Some(consumer) => consumer,
             none => none.insert(cluster.consumer_of(application_id, &config, self.waker.clone())?),

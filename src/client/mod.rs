@@ -57,15 +57,8 @@ pub trait ClusterExt: Cluster {
         if missing.is_empty() {
             return Ok(());
         }
-        let topics: Vec<TopicInfo> = missing
-            .into_iter()
-            .map(|name| TopicInfo {
-                name,
-                partitions,
-                replication_factor: -1,
-                configs: Vec::new(),
-            })
-            .collect();
+        let info = |name: &String| TopicInfo::new(name, partitions, -1, &[]);
+        let topics: Vec<TopicInfo> = missing.iter().map(info).collect();
         admin.create_topics(&topics, TIMEOUT)?;
         // Brokers learn of a topic shortly after the controller has created it.
         let start = Instant::now();

@@ -129,11 +129,6 @@ impl Progress {
         self.with_clients(|clients| Ok(clients.admin.partition_counts(topics, TIMEOUT)?))
     }
 
-    /// Returns the number of input records whose processing is not committed.
-    pub(crate) fn lag(&self) -> Result<u64> {
-        Ok(self.remaining()?.records)
-    }
-
     pub(crate) fn remaining(&self) -> Result<Remaining> {
         self.with_clients(|clients| self.measure_remaining(clients))
     }
@@ -321,25 +316,16 @@ impl Clients {
         let position = |o: OffsetToCommit| {
             let topic = &o.partition.topic;
             let id = Lineage::of_offset(topic, o.offset, &o.metadata).and_then(|lineage| lineage.position(topic)?.id);
-            let is_recreated = LogId::differ(id, ids.of(topic));
-            (
-                o.partition,
-                if is_recreated {
-                    0
-                } else {
-                    processed_below(o.offset, &o.metadata)
-                },
-            )
+            match LogId::differ(id, ids.of(topic)) {
+                true => (o.partition, 0),
+                false => (o.partition, processed_below(o.offset, &o.metadata)),
+            }
         };
         Ok(offsets.into_iter().map(position).collect())
     }
 
     fn committed(&mut self, partitions: &[TopicPartition]) -> Result<Vec<OffsetToCommit>> {
-        let request = self.group.send(GroupRequest::FetchOffsets {
-            identity: None,
-            partitions: partitions.to_vec(),
-            require_stable: false,
-        });
+        let request = self.group.send(GroupRequest::fetch_offsets(partitions.to_vec()));
         let start = Instant::now();
         while start.elapsed() < TIMEOUT {
             match self.group.poll() {

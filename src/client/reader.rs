@@ -62,14 +62,10 @@ impl<K, V> Reader<K, V> {
         value: SharedSerde<V>,
         start: StartOffset,
     ) -> Result<Self> {
-        let client_id = format!("millstream-reader-{topic}");
         let waker = Arc::new(ThreadWaker::default());
-        let config = ConsumerConfig {
-            client_id: client_id.clone(),
-            isolation: Isolation::ReadCommitted,
-        };
+        let config = ConsumerConfig::new(format!("millstream-reader-{topic}"), Isolation::ReadCommitted);
         let mut consumer = cluster.consumer(&config, waker.clone())?;
-        let mut admin = cluster.admin(&client_id)?;
+        let mut admin = cluster.admin(&config.client_id)?;
         let partitions = admin.partitions(&[topic.to_owned()], TIMEOUT)?;
         if partitions.is_empty() {
             return Err(no_topic(topic));

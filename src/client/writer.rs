@@ -40,23 +40,10 @@ impl<K, V> Writer<K, V> {
         key: SharedSerde<K>,
         value: SharedSerde<V>,
     ) -> Result<Self> {
-        let config = ProducerConfig {
-            client_id: format!("millstream-writer-{topic}"),
-            transactional_id: None,
-            transaction_timeout: Duration::from_secs(10),
-        };
+        let config = ProducerConfig::new(&format!("millstream-writer-{topic}"), None, Duration::from_secs(10));
         let waker = Arc::new(ThreadWaker::default());
         let mut producer = cluster.producer(&config, waker.clone())?;
-        // Start initializing the producer now instead of at the first record.
-        producer.serve()?;
-        let found = producer.topic(topic).and_then(|handle| {
-            let partitions = producer.partition_count(handle)?;
-            Ok((handle, partitions))
-        });
-        let (handle, partitions) = found.map_err(|e| match e.is_unknown_topic() {
-            true => no_topic(topic).caused_by(e),
-            false => e.into(),
-        })?;
+        let (handle, partitions) = open_topic(producer.as_mut(), topic)?;
         Ok(Self {
             producer,
             waker,
@@ -165,6 +152,19 @@ impl<K, V> Drop for Writer<K, V> {
             tracing::error!(topic = &*self.topic, %error, "records may not have been written");
         }
     }
+}
+
+/// Returns the handle and the partition count of a topic.
+pub(super) fn open_topic(producer: &mut dyn Producer, name: &str) -> Result<(TopicHandle, i32)> {
+    // Start initializing the producer now instead of at the first record.
+    producer.serve()?;
+    let found = producer
+        .topic(name)
+        .and_then(|topic| Ok((topic, producer.partition_count(topic)?)));
+    found.map_err(|e| match e.is_unknown_topic() {
+        true => no_topic(name).caused_by(e),
+        false => e.into(),
+    })
 }
 
 /// Serializes a key or value. Returns `None` for null.

@@ -13,8 +13,8 @@ use crate::{
 /// An error response.
 pub(super) struct ErrorResponse(pub(super) StatusCode, pub(super) String);
 
-impl ErrorResponse {
-    pub(super) fn of(error: &Error) -> Self {
+impl From<Error> for ErrorResponse {
+    fn from(error: Error) -> Self {
         let status = match error.kind() {
             ErrorKind::Retry | ErrorKind::Timeout => StatusCode::SERVICE_UNAVAILABLE,
             ErrorKind::NotHere => StatusCode::MISDIRECTED_REQUEST,
@@ -25,12 +25,6 @@ impl ErrorResponse {
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self(status, error.to_string())
-    }
-}
-
-impl From<Error> for ErrorResponse {
-    fn from(error: Error) -> Self {
-        Self::of(&error)
     }
 }
 

@@ -1,5 +1,5 @@
 //! The HTTP server: connections, limits and authentication.
-use std::{convert::Infallible, net::Ipv4Addr, pin::pin, sync::Arc, time::Duration};
+use std::{net::Ipv4Addr, pin::pin, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -234,12 +234,9 @@ async fn require_token(
     State(shared): State<Shared>,
     request: Request,
     next: Next,
-) -> std::result::Result<Response, Infallible> {
-    let token = match shared.handle.running() {
-        Ok(running) => running.queries.token.clone(),
-        // Before start-up, it is unknown whether a token is required.
-        Err(error) => return Ok(ErrorResponse::of(&error).into_response()),
-    };
+) -> std::result::Result<Response, ErrorResponse> {
+    // This fails before start-up, when it is unknown whether a token is required.
+    let token = shared.handle.running()?.queries.token.clone();
     if token.is_none_or(|token| has_token(request.headers(), &token)) {
         return Ok(next.run(request).await);
     }

@@ -56,28 +56,24 @@ impl Metrics {
         }
     }
 
+    fn tasks(&self) -> impl Iterator<Item = TaskSnapshot> {
+        let threads = self.registry.threads().into_iter();
+        threads.flat_map(|(_, thread)| thread.tasks.into_values())
+    }
+
     pub(crate) fn blocked_tasks(&self) -> Vec<super::BlockedTask> {
-        let tasks = self
-            .registry
-            .threads()
-            .into_iter()
-            .flat_map(|(_, thread)| thread.tasks.into_values());
-        tasks.filter_map(|task| task.blocked).collect()
+        self.tasks().filter_map(|task| task.blocked).collect()
     }
 
     /// Returns the longest current pause of a task for its database.
     pub(crate) fn longest_pause(&self) -> std::time::Duration {
-        let threads = self.registry.threads().into_iter();
-        let tasks = threads.flat_map(|(_, thread)| thread.tasks.into_values());
-        tasks.map(|task| task.paused_for).max().unwrap_or_default()
+        self.tasks().map(|task| task.paused_for).max().unwrap_or_default()
     }
 
     pub(crate) fn unreadable(&self) -> Vec<UnreadablePartition> {
         self.registry.read_failures.unreadable(Instant::now())
     }
-}
 
-impl Metrics {
     /// Returns the restoration progress and the size of each store.
     fn stores(&self) -> Vec<StoreReport> {
         let mut reports = self.registry.stores.reports();

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::{
     lookup::KeyQuery,
-    result::{QueryResult, RowDecoder, unreadable},
+    result::{Found, QueryResult, unreadable},
     scan::{Order, Range, Scan},
     source::Source,
 };
@@ -110,19 +110,12 @@ impl<K, V> Local<K, V> {
         self
     }
 
-    pub(super) fn key(&self, key: &K) -> std::result::Result<QueryKey, SerdeError> {
-        self.source.in_application(|| self.format.key(key))
+    pub(super) fn key(&self, key: &K) -> Result<QueryKey> {
+        let key = self.source.in_application(|| self.format.key(key));
+        key.map_err(|error| invalid_key(&self.source.store, &error))
     }
 
-    fn decoder(&self) -> RowDecoder<'_, K, V> {
-        RowDecoder {
-            store: &self.source.store,
-            format: &self.format,
-        }
-    }
-
-    fn find(&self, key: std::result::Result<QueryKey, SerdeError>, query: KeyQuery) -> Result<super::result::Found> {
-        let key = key.map_err(|error| invalid_key(&self.source.store, &error))?;
+    fn find(&self, key: QueryKey, query: KeyQuery) -> Result<Found> {
         self.source
             .find_here(self.format.partition_bytes(&key.bytes), &key, query)
     }
@@ -136,7 +129,7 @@ impl<K, V> Local<K, V> {
     /// `NotHere`: another instance may have the key. `Retry`: a task is moving or being restored. `Processing`: the
     /// search found different rows in two partitions. `State`: the disk cannot be read.
     pub fn get(&self, key: &K) -> Result<QueryResult<Option<V>>> {
-        self.decoder().value_only(self.find(self.key(key), KeyQuery::Latest)?)
+        self.decode_value(self.find(self.key(key)?, KeyQuery::Latest)?)
     }
 
     /// Returns the latest value of a key with its timestamp, which is -1 in stores that keep none.
@@ -144,8 +137,7 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// Same as [`get`](Self::get).
     pub fn get_with_timestamp(&self, key: &K) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
-        self.decoder()
-            .with_timestamp(self.find(self.key(key), KeyQuery::Latest)?)
+        self.decode_timestamped(self.find(self.key(key)?, KeyQuery::Latest)?)
     }
 
     /// Returns a key's rolling features, or its value in a versioned table, as of a time in milliseconds since the epoch.
@@ -153,8 +145,8 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// Same as [`get`](Self::get), and `Topology` if the table is not versioned.
     pub fn get_as_of(&self, key: &K, time_ms: i64) -> Result<QueryResult<Option<VersionedRecord<V>>>> {
-        let found = self.find(self.key(key), KeyQuery::AsOf(time_ms))?;
-        self.decoder().version(found)
+        let found = self.find(self.key(key)?, KeyQuery::AsOf(time_ms))?;
+        self.decode_version(found)
     }
 
     /// Returns a key's versions in a versioned table within an inclusive time range, oldest first.
@@ -162,8 +154,8 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// Same as [`get_as_of`](Self::get_as_of).
     pub fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<QueryResult<Vec<VersionedRecord<V>>>> {
-        let found = self.find(self.key(key), KeyQuery::History(from_ms, to_ms))?;
-        self.decoder().versions(found)
+        let found = self.find(self.key(key)?, KeyQuery::History(from_ms, to_ms))?;
+        self.decode_versions(found)
     }
 
     /// Scans all local rows, partition by partition, in key byte order. Rows are read in pages, so a slow reader blocks
@@ -202,11 +194,7 @@ impl<K, V> Local<K, V> {
     }
 
     fn bounds(&self, lo: Option<&K>, hi: Option<&K>) -> Result<Range> {
-        let bytes = |key: Option<&K>| {
-            let key = key.map(|key| self.key(key)).transpose();
-            let key = key.map_err(|error| invalid_key(&self.source.store, &error))?;
-            Ok::<_, Error>(key.map(|key| key.bytes))
-        };
+        let bytes = |key: Option<&K>| key.map(|key| self.key(key).map(|key| key.bytes)).transpose();
         Ok(Range::Between(bytes(lo)?, bytes(hi)?))
     }
 
@@ -224,8 +212,9 @@ impl<K, V> Local<K, V> {
 }
 
 impl<K: 'static, V> Local<Windowed<K>, V> {
-    pub(super) fn key_of_windows(&self, key: &K) -> std::result::Result<QueryKey, SerdeError> {
-        self.source.in_application(|| self.format.key_of_windows(key))
+    pub(super) fn key_of_windows(&self, key: &K) -> Result<QueryKey> {
+        let key = self.source.in_application(|| self.format.key_of_windows(key));
+        key.map_err(|error| invalid_key(&self.source.store, &error))
     }
 
     /// Returns a key's windows that start in an inclusive time range, or its sessions that overlap it, oldest first.
@@ -234,12 +223,12 @@ impl<K: 'static, V> Local<Windowed<K>, V> {
     /// # Errors
     /// Same as [`get`](Self::get).
     pub fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<QueryResult<Vec<(Window, V)>>> {
-        let found = self.find(self.key_of_windows(key), KeyQuery::Windows(from_ms, to_ms))?;
-        self.decoder().windows(found)
+        let found = self.find(self.key_of_windows(key)?, KeyQuery::Windows(from_ms, to_ms))?;
+        self.decode_windows(found)
     }
 }
 
-pub(super) fn invalid_key(store: &str, error: &SerdeError) -> Error {
+fn invalid_key(store: &str, error: &SerdeError) -> Error {
     let what = format!("invalid key for store `{store}`: {error}");
     Error::new(ErrorKind::Processing, what).advised("use a key that the store's serde can serialize")
 }

@@ -2,7 +2,7 @@
 use std::any::Any;
 
 use super::{
-    local::{Local, invalid_key},
+    local::Local,
     lookup::KeyQuery,
     result::{Found, QueryResult, unreadable},
     source::Source,
@@ -34,7 +34,7 @@ impl<K> Local<K, Features> {
     /// Returns the bytes that select the first partition, and the key of the query.
     pub(super) fn preview_request(&self, key: &K, record: &dyn Any) -> Result<(Vec<u8>, QueryKey)> {
         let source = &self.source;
-        let key = self.key(key).map_err(|error| invalid_key(&source.store, &error))?;
+        let key = self.key(key)?;
         let assembler = source.queries.topology.assembler(&source.store);
         let bytes = source.in_application(|| {
             assembler

@@ -5,16 +5,15 @@ use futures::{StreamExt, stream};
 
 use super::{
     deferred::{Deferred, Setting},
-    local::{Local, invalid_key},
+    local::Local,
     lookup::KeyQuery,
-    result::{Found, QueryResult, RowDecoder},
+    result::{Found, QueryResult},
     search::Search,
     source::{Source, StoreLocation},
 };
 use crate::{
     dsl::{
         operators::Features,
-        serde::SerdeError,
         store::{QueryKey, ValueAndTimestamp, VersionedRecord},
         window::{Window, Windowed},
     },
@@ -105,20 +104,10 @@ impl<K, V> Remote<K, V> {
         self
     }
 
-    fn decoder(&self) -> Result<RowDecoder<'_, K, V>> {
-        let local = self.local.get()?;
-        Ok(RowDecoder {
-            store: &local.source.store,
-            format: &local.format,
-        })
-    }
-
-    async fn find(&self, key: std::result::Result<QueryKey, SerdeError>, query: KeyQuery) -> Result<Found> {
-        let source = &self.local.get()?.source;
-        let key = key.map_err(|error| invalid_key(&source.store, &error))?;
-        let deadline = Instant::now() + self.timeout;
-        let partition_bytes = self.local.get()?.format.partition_bytes(&key.bytes);
-        source.find_anywhere(partition_bytes, &key, query, deadline).await
+    async fn find(&self, key: QueryKey, query: KeyQuery) -> Result<Found> {
+        let (local, deadline) = (self.local.get()?, Instant::now() + self.timeout);
+        let partition_bytes = local.format.partition_bytes(&key.bytes);
+        local.source.find_anywhere(partition_bytes, &key, query, deadline).await
     }
 
     /// Returns the latest value of a key, or of a key and window in a windowed table.
@@ -126,8 +115,8 @@ impl<K, V> Remote<K, V> {
     /// # Errors
     /// `Retry`, with the reason, if no instance responded in time; `State` if the host cannot read its disk.
     pub async fn get(&self, key: &K) -> Result<QueryResult<Option<V>>> {
-        self.decoder()?
-            .value_only(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
+        let local = self.local.get()?;
+        local.decode_value(self.find(local.key(key)?, KeyQuery::Latest).await?)
     }
 
     /// Like [`get`](Self::get), with the timestamp of the value, which is -1 in stores that keep none.
@@ -135,8 +124,8 @@ impl<K, V> Remote<K, V> {
     /// # Errors
     /// Same as [`get`](Self::get).
     pub async fn get_with_timestamp(&self, key: &K) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
-        self.decoder()?
-            .with_timestamp(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
+        let local = self.local.get()?;
+        local.decode_timestamped(self.find(local.key(key)?, KeyQuery::Latest).await?)
     }
 
     /// Returns a key's value in a versioned table as of a timestamp, in milliseconds since the epoch.
@@ -144,8 +133,8 @@ impl<K, V> Remote<K, V> {
     /// # Errors
     /// Same as [`get`](Self::get), and `Topology` if the table is not versioned.
     pub async fn get_as_of(&self, key: &K, time_ms: i64) -> Result<QueryResult<Option<VersionedRecord<V>>>> {
-        let found = self.find(self.local.get()?.key(key), KeyQuery::AsOf(time_ms)).await?;
-        self.decoder()?.version(found)
+        let local = self.local.get()?;
+        local.decode_version(self.find(local.key(key)?, KeyQuery::AsOf(time_ms)).await?)
     }
 
     /// Returns a key's versions in a versioned table within an inclusive time range, oldest first.
@@ -153,9 +142,8 @@ impl<K, V> Remote<K, V> {
     /// # Errors
     /// Same as [`get_as_of`](Self::get_as_of).
     pub async fn history(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<QueryResult<Vec<VersionedRecord<V>>>> {
-        let query = KeyQuery::History(from_ms, to_ms);
-        let found = self.find(self.local.get()?.key(key), query).await?;
-        self.decoder()?.versions(found)
+        let local = self.local.get()?;
+        local.decode_versions(self.find(local.key(key)?, KeyQuery::History(from_ms, to_ms)).await?)
     }
 }
 
@@ -165,9 +153,8 @@ impl<K: 'static, V> Remote<Windowed<K>, V> {
     /// # Errors
     /// Same as [`get`](Self::get).
     pub async fn fetch(&self, key: &K, from_ms: i64, to_ms: i64) -> Result<QueryResult<Vec<(Window, V)>>> {
-        let query = KeyQuery::Windows(from_ms, to_ms);
-        let found = self.find(self.local.get()?.key_of_windows(key), query).await?;
-        self.decoder()?.windows(found)
+        let (local, query) = (self.local.get()?, KeyQuery::Windows(from_ms, to_ms));
+        local.decode_windows(self.find(local.key_of_windows(key)?, query).await?)
     }
 }
 

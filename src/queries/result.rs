@@ -2,12 +2,12 @@
 use std::{ops::Deref, time::Duration};
 
 use crate::{
-    dsl::store::{RowFormat, ValueAndTimestamp, VersionedRecord},
+    dsl::store::{ValueAndTimestamp, VersionedRecord},
     dsl::window::Window,
     error::{Error, ErrorKind, Result},
 };
 
-use super::lookup::FoundRow;
+use super::{Local, lookup::FoundRow};
 
 /// How up to date a query result is, relative to the committed state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,52 +49,51 @@ pub(super) fn unreadable(store: &str, error: &crate::dsl::serde::SerdeError) -> 
 }
 
 /// Deserializes rows into the result type of each kind of query.
-pub(super) struct RowDecoder<'a, K, V> {
-    pub(super) store: &'a str,
-    pub(super) format: &'a RowFormat<K, V>,
-}
-
-impl<K, V> RowDecoder<'_, K, V> {
-    fn value(&self, row: &FoundRow) -> Result<V> {
+impl<K, V> Local<K, V> {
+    fn decode(&self, row: &FoundRow) -> Result<V> {
         let value = self.format.read_value(&row.value);
-        value.map_err(|error| unreadable(self.store, &error))
+        value.map_err(|error| unreadable(&self.source.store, &error))
     }
 
-    fn each<T>(&self, (rows, freshness): Found, shape: impl Fn(V, &FoundRow) -> T) -> Result<QueryResult<Vec<T>>> {
-        let rows = rows.iter().map(|row| Ok(shape(self.value(row)?, row)));
+    fn decode_all<T>(
+        &self,
+        (rows, freshness): Found,
+        shape: impl Fn(V, &FoundRow) -> T,
+    ) -> Result<QueryResult<Vec<T>>> {
+        let rows = rows.iter().map(|row| Ok(shape(self.decode(row)?, row)));
         let value = rows.collect::<Result<_>>()?;
         Ok(QueryResult { value, freshness })
     }
 
-    fn one<T>(&self, found: Found, shape: impl Fn(V, &FoundRow) -> T) -> Result<QueryResult<Option<T>>> {
-        let QueryResult { mut value, freshness } = self.each(found, shape)?;
+    fn decode_one<T>(&self, found: Found, shape: impl Fn(V, &FoundRow) -> T) -> Result<QueryResult<Option<T>>> {
+        let QueryResult { mut value, freshness } = self.decode_all(found, shape)?;
         Ok(QueryResult {
             value: value.pop(),
             freshness,
         })
     }
 
-    pub(super) fn value_only(&self, found: Found) -> Result<QueryResult<Option<V>>> {
-        self.one(found, |value, _| value)
+    pub(super) fn decode_value(&self, found: Found) -> Result<QueryResult<Option<V>>> {
+        self.decode_one(found, |value, _| value)
     }
 
-    pub(super) fn with_timestamp(&self, found: Found) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
-        self.one(found, |value, row| ValueAndTimestamp {
+    pub(super) fn decode_timestamped(&self, found: Found) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
+        self.decode_one(found, |value, row| ValueAndTimestamp {
             value,
             timestamp: row.from_ms,
         })
     }
 
-    pub(super) fn version(&self, found: Found) -> Result<QueryResult<Option<VersionedRecord<V>>>> {
-        self.one(found, version)
+    pub(super) fn decode_version(&self, found: Found) -> Result<QueryResult<Option<VersionedRecord<V>>>> {
+        self.decode_one(found, version)
     }
 
-    pub(super) fn versions(&self, found: Found) -> Result<QueryResult<Vec<VersionedRecord<V>>>> {
-        self.each(found, version)
+    pub(super) fn decode_versions(&self, found: Found) -> Result<QueryResult<Vec<VersionedRecord<V>>>> {
+        self.decode_all(found, version)
     }
 
-    pub(super) fn windows(&self, found: Found) -> Result<QueryResult<Vec<(Window, V)>>> {
-        self.each(found, |value, row| {
+    pub(super) fn decode_windows(&self, found: Found) -> Result<QueryResult<Vec<(Window, V)>>> {
+        self.decode_all(found, |value, row| {
             let end = row.to_ms.unwrap_or(row.from_ms);
             let start = row.from_ms;
             (Window { start, end }, value)

@@ -133,12 +133,9 @@ fn request(
     query: KeyQuery,
 ) -> std::result::Result<Request<Full<Bytes>>, hyper::http::Error> {
     let (host, port) = call.address;
-    let host = match host.contains(':') && !host.starts_with('[') {
-        true => format!("[{host}]"),
-        false => host.clone(),
-    };
     let mut uri = format!(
-        "http://{host}:{port}{PATH}{}?partition={}&copies={}&{}",
+        "http://{}{PATH}{}?partition={}&copies={}&{}",
+        authority(host, *port),
         escaped(call.store),
         call.partition,
         call.allows_standbys,
@@ -152,6 +149,14 @@ fn request(
         request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
     }
     request.body(Full::new(Bytes::copy_from_slice(&key.bytes)))
+}
+
+/// Formats an advertised address as it appears in a URL.
+pub(crate) fn authority(host: &str, port: u16) -> String {
+    match host.contains(':') && !host.starts_with('[') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }
 }
 
 /// Percent-encodes a store name for use in a path.

@@ -37,10 +37,7 @@ impl<'a> Globals<'a> {
             return Ok(None);
         }
         let state = GlobalState::open(&resources.engine, &specs).map_err(state_failed)?;
-        let id = TaskId {
-            subtopology: 0,
-            partition: 0,
-        };
+        let id = TaskId::new(0, 0);
         let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, &[]));
         let environment = resources.environment((TASK.into(), -1), collector.clone(), state.state().clone(), wall_ms);
         let graph = plan.topology.build_global(environment);

@@ -10,7 +10,7 @@ use super::{
     pending::{Message, Pending},
 };
 use crate::{
-    client::{POLL_INTERVAL, TIMEOUT, no_topic},
+    client::{POLL_INTERVAL, TIMEOUT, no_topic, writer::open_topic},
     cluster::{
         Cluster, Consumer, ConsumerConfig, ErrorClass, Fetched, Headers, Isolation, Producer, ProducerConfig,
         ProducerRecord, RecordPrint, Result as Polled, Sent, StartOffset, Step, TopicHandle, TopicPartition,
@@ -46,20 +46,9 @@ struct Sender {
 
 impl Sender {
     fn open(cluster: &dyn Cluster, name: &str, pending: &Pending) -> Result<Self> {
-        let config = ProducerConfig {
-            client_id: format!("millstream-requester-{name}"),
-            transactional_id: None,
-            transaction_timeout: TIMEOUT,
-        };
+        let config = ProducerConfig::new(&format!("millstream-requester-{name}"), None, TIMEOUT);
         let mut producer = cluster.producer(&config, pending.waker.clone())?;
-        producer.serve()?;
-        let found = producer
-            .topic(name)
-            .and_then(|topic| Ok((topic, producer.partition_count(topic)?)));
-        let (topic, partitions) = found.map_err(|e| match e.is_unknown_topic() {
-            true => no_topic(name).caused_by(e),
-            false => e.into(),
-        })?;
+        let (topic, partitions) = open_topic(producer.as_mut(), name)?;
         pending.request_partitions.raise(partitions);
         Ok(Self {
             producer,
@@ -173,10 +162,7 @@ struct Listener {
 
 impl Listener {
     fn open(cluster: &dyn Cluster, name: &str, pending: &Pending) -> Result<Self> {
-        let config = ConsumerConfig {
-            client_id: format!("millstream-requester-{name}"),
-            isolation: Isolation::ReadCommitted,
-        };
+        let config = ConsumerConfig::new(format!("millstream-requester-{name}"), Isolation::ReadCommitted);
         let mut consumer = cluster.consumer(&config, pending.waker.clone())?;
         let (mut admin, topic) = (cluster.admin(&config.client_id)?, [name.to_owned()]);
         let partitions = admin.partitions(&topic, TIMEOUT)?;

@@ -114,6 +114,7 @@ impl Table {
     }
 }
 
+#[derive(Default)]
 pub(super) struct Pending {
     /// A random client ID. A correlation ID is this ID followed by the attempt number.
     client: [u8; 16],
@@ -128,11 +129,7 @@ impl Pending {
     pub(super) fn new() -> Self {
         Self {
             client: uuid::Uuid::new_v4().into_bytes(),
-            table: Mutex::default(),
-            waker: Arc::default(),
-            request_partitions: PartitionCount::default(),
-            reply_partitions: PartitionCount::default(),
-            is_closed: AtomicBool::new(false),
+            ..Self::default()
         }
     }
 

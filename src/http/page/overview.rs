@@ -23,7 +23,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::status::{self, authority};
+use super::status;
 use crate::{
     client::Progress,
     http::{
@@ -31,7 +31,7 @@ use crate::{
         reply::{ErrorResponse, json_text},
         service::Shared,
     },
-    queries::Queries,
+    queries::{Queries, rpc::authority},
 };
 
 /// The timeout for each instance and for the brokers, which are queried concurrently.

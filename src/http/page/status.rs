@@ -12,18 +12,11 @@ use crate::{
         service::Shared,
     },
     metrics::{ConnectorReport, PartitionReport, StoreReport, TaskReport, UnreadablePartition},
+    queries::rpc::authority,
 };
 
 pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
     Ok(json_text(json::text(&of(&shared.handle)?)?))
-}
-
-/// Formats an advertised address as it appears in a URL.
-pub(super) fn authority(host: &str, port: u16) -> String {
-    match host.contains(':') && !host.starts_with('[') {
-        true => format!("[{host}]:{port}"),
-        false => format!("{host}:{port}"),
-    }
 }
 
 pub(super) fn of(handle: &StreamsHandle) -> Result<Value, ErrorResponse> {

@@ -128,13 +128,8 @@ pub(super) fn stores<'a>(families: &mut Vec<MetricFamily>, report: &'a MetricsRe
         ),
     ];
     let labelled = |store: &'a StoreReport| {
-        let StoreReport {
-            task,
-            store: name,
-            is_copy,
-            ..
-        } = store;
-        let role = if *is_copy { "standby" } else { "active" };
+        let (task, name) = (&store.task, &store.store);
+        let role = if store.is_copy { "standby" } else { "active" };
         let labels = vec![("task", task.clone()), ("store", name.clone()), ("role", role.into())];
         (labels, store)
     };

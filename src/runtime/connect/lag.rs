@@ -15,6 +15,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// allowed if the lag has not changed for this long.
 const ORDERED_STALL: Duration = Duration::from_secs(3);
 
+#[derive(Default)]
 pub(super) struct LagLimit {
     topic: String,
     max: u64,
@@ -31,11 +32,7 @@ impl LagLimit {
         Self {
             topic: topic.to_owned(),
             max,
-            partitions: Vec::new(),
-            request: None,
-            check_at: Duration::ZERO,
-            lag: None,
-            allows_one_read: false,
+            ..Self::default()
         }
     }
 

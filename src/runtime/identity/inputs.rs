@@ -179,10 +179,9 @@ impl TaskLogMetadata<'_> {
                     .push(LogPosition::new(&input.partition.topic, log.id, offset));
             }
         }
-        let commit = |(partition, offset): (TopicPartition, i64)| OffsetToCommit {
-            metadata: lineage.added_to("", &partition.topic),
-            partition,
-            offset,
+        let commit = |(partition, offset): (TopicPartition, i64)| {
+            let metadata = lineage.added_to("", &partition.topic);
+            OffsetToCommit::new(partition, offset, metadata)
         };
         start_offsets.into_iter().map(commit).collect()
     }
