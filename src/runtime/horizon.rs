@@ -217,15 +217,10 @@ impl HorizonTracker {
         }
     }
 
-    /// Returns whether the warm start is incomplete, in which case the tracker must run even without tasks.
-    pub(super) fn awaits_history(&self) -> bool {
-        self.state.awaits_history()
-    }
-
     /// Detects the end of the warm start. It waits for all tasks of the application, because a query may need any of
     /// them.
     fn follow_warm_start(&self, committed: &[OffsetToCommit]) {
-        if !self.awaits_history() {
+        if !self.state.awaits_history() {
             return;
         }
         let done = committed

@@ -44,13 +44,16 @@ impl ThreadControls {
         }
     }
 
+    /// Stops the threads immediately, without a commit.
+    pub(crate) fn kill(&self) {
+        self.stop.request_kill();
+        self.wake();
+    }
+
     #[cfg(feature = "rocksdb")]
     fn kill_at_exit(&self) -> Arc<super::exit::Kill> {
         let controls = self.clone();
-        super::exit::guard(move || {
-            controls.stop.request_kill();
-            controls.wake();
-        })
+        super::exit::guard(move || controls.kill())
     }
 
     /// Requests a change in the number of stream threads.
@@ -173,11 +176,6 @@ impl Instance {
         self.controls.wake();
     }
 
-    pub(crate) fn kill(&self) {
-        self.controls.stop.request_kill();
-        self.controls.wake();
-    }
-
     /// Starts a graceful shutdown of a dropped instance, with a time limit.
     ///
     /// Inside a tokio runtime this does not block. The runtime waits when it shuts down, so a program may drop an
@@ -237,7 +235,7 @@ impl Drop for Closing {
     fn drop(&mut self) {
         if !self.0.join_within(Duration::from_secs(10)) {
             tracing::warn!("closing takes too long; forcing the threads to stop");
-            self.0.kill();
+            self.0.controls.kill();
             self.0.join_within(Duration::from_secs(2));
         }
         CLOSING_INSTANCES.fetch_sub(1, SeqCst);

@@ -247,7 +247,7 @@ impl KafkaStreams {
         if in_time {
             return self.state.error().map_or(Ok(()), Err);
         }
-        self.instance.kill();
+        self.instance.controls().kill();
         let forced_stop_timeout = match options.timeout.is_zero() {
             true => Duration::from_secs(5),
             false => forced_stop_timeout.max(Duration::from_millis(200)),

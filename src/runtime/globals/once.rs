@@ -40,8 +40,6 @@ impl DeadLetter {
             let value = record.headers.last(&format!("__streams.errors.{name}"))?.value?;
             String::from_utf8(value.to_vec()).ok()
         };
-        let headers = Headers::new();
-        record.headers.for_each(|name, value| headers.add(name, value));
         Some(Self {
             source: TopicPartition::new(header("topic")?, header("partition")?.parse().ok()?),
             offset: header("offset")?.parse().ok()?,
@@ -49,7 +47,7 @@ impl DeadLetter {
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
             timestamp: record.timestamp,
-            headers,
+            headers: record.headers.clone(),
         })
     }
 

@@ -260,10 +260,9 @@ impl StateUpdater {
         self.clean_up(now);
         let mut next = self.standbys.step(&mut self.parts, now);
         let parts = &mut self.parts;
-        if let Some(horizon) = parts
-            .horizon
-            .as_mut()
-            .filter(|horizon| self.has_opened_task || horizon.awaits_history())
+        // The tracker detects the end of a warm start, so until then it runs even without tasks.
+        if let Some(horizon) = &mut parts.horizon
+            && (self.has_opened_task || parts.state.awaits_history())
         {
             next = earlier_wakeup(next, horizon.step(parts.admin.as_mut(), now));
         }
