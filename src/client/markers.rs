@@ -1,5 +1,5 @@
-//! Distinguishes ordering markers from data records at the end of ordered repartition topics. Markers can arrive
-//! indefinitely and do not count as lag.
+//! Distinguishes ordering markers from data records at the end of ordered repartition topics. A *marker* only reports
+//! how far its writer has come in event time. Markers can arrive indefinitely and do not count as lag.
 
 use std::{
     ops::Range,

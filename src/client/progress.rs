@@ -253,7 +253,7 @@ pub(crate) struct Remaining {
     /// The number of unprocessed records, including those that async operators hold. At least one while the results of
     /// closed windows are being emitted.
     pub(crate) records: u64,
-    /// The first stage that has an open window, or `u32::MAX`.
+    /// The first stage that has an open window, or `u32::MAX`. `streams/finish.rs` defines stages.
     pub(crate) open_stage: u32,
     /// The highest input timestamp, if the topology is ordered.
     pub(crate) seen: Option<i64>,

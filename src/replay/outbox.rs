@@ -1,4 +1,5 @@
-//! Collects the records that a task writes, by topic and partition.
+//! Collects the records that a task writes, by topic and partition. Each record gets the *stamp* (the position in the
+//! order of all input) of the work that caused it. The module `plan` defines lanes.
 use std::{
     cell::{Cell, RefCell},
     sync::Arc,

@@ -1,4 +1,5 @@
-//! Decides which rows may share a round if records return to their task, as in a foreign-key join.
+//! Decides which rows may share a round if records return to their task, as in a foreign-key join. The module `rounds`
+//! defines rounds and lanes.
 //!
 //! Such a task runs its lanes one after another. A row in an earlier lane would overtake the rows that the later lane has
 //! yet to process, and the join would discard their results as outdated.

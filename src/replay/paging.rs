@@ -1,4 +1,5 @@
-//! Chooses the size of the rounds.
+//! Chooses the size of the rounds. A *round* is a run of input rows that is processed completely before the next one
+//! starts.
 //!
 //! Short rounds stay in memory, and each task has its own part of the row cache. Once the rows in use exceed the cache, nearly
 //! every read goes to RocksDB. The rounds then become long and are buffered on disk, and the tasks of a thread use its part of the

@@ -1,5 +1,6 @@
-//! Merges the inputs into rounds, and takes each round through the lanes. A round is a run of consecutive input rows
-//! that is processed completely before the next one starts.
+//! Merges the inputs into rounds, and takes each round through the lanes. A *round* is a run of consecutive input rows
+//! that is processed completely before the next one starts. A *lane* is a set of inputs of one sub-topology that are
+//! processed together. Rows are ordered by their *stamp*, which sorts by event time first.
 //!
 //! Batches are delivered in the order of their tasks, and only between steps, so threads cannot affect a result.
 use std::{sync::Arc, thread::Scope};

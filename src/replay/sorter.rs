@@ -1,4 +1,4 @@
-//! Sorts packed rows by stamp within a memory budget.
+//! Sorts packed rows within a memory budget by their *stamp*, which is a row's position in the order of all input.
 use super::{
     packed::{NewRow, RawRow},
     spool::{MergedRuns, Run, Spool},

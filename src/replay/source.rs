@@ -1,4 +1,5 @@
-//! Turns a typed [`Input`] into the serialized rows of a source topic, partitioned and in stamp order.
+//! Turns a typed [`Input`] into the serialized rows of a source topic, partitioned and in stamp order. A row's *stamp*
+//! is its position in the order of all input, which sorts by event time first.
 use std::{
     rc::Rc,
     sync::{

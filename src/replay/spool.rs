@@ -1,4 +1,5 @@
-//! Sequences of packed rows that move to a temporary file beyond a memory budget, and their merge by stamp.
+//! Sequences of packed rows that move to a temporary file beyond a memory budget, and their merge by stamp. A row's
+//! *stamp* is its position in the order of all input.
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque, binary_heap::PeekMut},

@@ -1,4 +1,5 @@
-//! The tasks of one thread. A task stays on the thread that opened it.
+//! The tasks of one thread. A task stays on the thread that opened it. The module `rounds` defines rounds, lanes and
+//! stamps.
 use std::{rc::Rc, sync::Arc, thread, time::Duration};
 
 use super::{

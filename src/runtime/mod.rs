@@ -55,7 +55,7 @@ pub use state_machine::State;
 /// The default timeout of a blocking admin request.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// Hashes a value. The result can differ between Rust releases, so it must not be part of a stored format.
+/// Hashes a value. The result can differ between Rust releases, so only this process may compare it.
 fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }

@@ -1,4 +1,5 @@
-//! Keeps the records that a thread holds back for ordering: in memory up to a budget, then in a temporary file.
+//! Keeps the records that wait for the other writers of an ordered repartition topic: in memory up to a budget, then in
+//! a temporary file.
 //!
 //! The file is unlinked immediately and never synced. After a crash the records are read from their topic again.
 

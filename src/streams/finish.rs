@@ -1,4 +1,5 @@
-//! Ends a bounded run. Windows close stage by stage, because the results of one stage are input to the next.
+//! Ends a bounded run. Windows close stage by stage, because the results of one stage are input to the next. An
+//! operator's *stage* is the number of topics between it and the application's input.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! The inputs of a warm start. Each is read, serialized and sorted on a thread of its own, as in a replay.
+//! The inputs of a warm start, which supply the records of a source topic from before a cut-over time. Each is read,
+//! serialized and sorted on a thread of its own, as in a replay.
 
 use std::{
     sync::{

@@ -1,4 +1,5 @@
-//! Tracks the committed watermarks of a source's splits, whichever instances run them.
+//! Tracks the committed watermarks of a source's splits, whichever instances run them. A split's *watermark* is the
+//! event time up to which its messages are in the topic. It is part of the split's record in the positions topic.
 //!
 //! A position is committed together with its records, so end offsets that are looked up after reading it include them.
 

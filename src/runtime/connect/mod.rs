@@ -1,4 +1,5 @@
-//! Runs the sources and sinks of an application. Each has a thread that steps its splits or partitions.
+//! Runs the sources and sinks of an application. Each has a thread that steps its sink partitions, or its *splits*: the
+//! parts of a source that can be read independently. An *adapter* is the code that talks to the external system.
 //!
 //! The protocols are polled state machines. Only [`adapter`] is asynchronous, and runs on the application's executor.
 

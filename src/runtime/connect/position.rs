@@ -1,4 +1,4 @@
-//! The position record of a split.
+//! The record in which a split (an independently read part of a source) stores its progress in the positions topic.
 
 use crate::{
     error::{Error, ErrorKind},

@@ -70,8 +70,8 @@ struct ClassicParts {
 }
 
 impl ClassicParts {
-    /// The coordinator selects this protocol only if all members have the same fingerprint. When a static member is replaced by
-    /// another version, the selection changes, and that forces a rebalance.
+    /// Returns a protocol name that includes the fingerprint. The coordinator selects it only if all members have the
+    /// same fingerprint. If another version replaces a static member, the selection changes and forces a rebalance.
     fn preferred_protocol(&self) -> String {
         format!("{PROTOCOL}-{}", self.fingerprint)
     }

@@ -130,8 +130,9 @@ impl Takeover {
             return self.fail(duplicate_name(&self.group_id, &self.name), is_member);
         }
         predecessors.clone_from(&others);
-        // The first join triggers an assignment. It should see as many members as before, so that other instances keep
-        // their tasks, but not a group that was empty, which would wait for the initial rebalance delay.
+        // Before this process has joined, remove only one member. The first join triggers an assignment, and other
+        // instances keep their tasks only if the group then has as many members as before. Do not remove the group's
+        // only member, because an empty group would wait for the initial rebalance delay.
         let count = if self.joined {
             others.len()
         } else {

@@ -1,5 +1,5 @@
-//! Detects at start-up that an added operator cannot be back-filled from its table, using only offsets and changelog
-//! bounds.
+//! Detects at start-up that an added operator cannot be *back-filled*, that is, sent the existing rows of its table.
+//! The check uses only offsets and changelog bounds.
 //!
 //! Tasks detect this too, but only those that have rows. The others would run meanwhile, and their records would
 //! prevent a rollback.

@@ -1,4 +1,5 @@
-//! The topic that holds the manifests of an application.
+//! The topic that holds the manifests of an application. A *manifest* lists what the stored data of one version depends
+//! on.
 //!
 //! A version appends its manifest as the next generation. If two do so concurrently, the first record wins, and the
 //! other version is compared with it. Keys are unique, so compaction cannot change which one is first.

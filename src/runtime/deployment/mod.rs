@@ -1,5 +1,7 @@
 //! Deploys this version of the application at start-up: [`review`]s its changes, recreates the group if necessary, and
 //! records its manifest. Nothing is written before the review has passed.
+//!
+//! A *manifest* lists what the stored data depends on, such as the stores, their settings and the internal topics.
 
 mod backfills;
 mod cluster_admin;
@@ -125,7 +127,8 @@ pub(crate) struct Deployment {
     /// A source topic that is read from its earliest offset.
     source: Option<Arc<str>>,
     began: Option<Duration>,
-    /// When a failure first led back to the inspection. The stages in between succeed, and so reset `began`.
+    /// When a failure first led back to `Stage::Inspect`. The timeout of such a loop counts from here, because each
+    /// stage that succeeds on the way resets `began`.
     repeats_since: Option<Duration>,
     /// Whether the group's configuration has been applied.
     configured: bool,

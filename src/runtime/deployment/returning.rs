@@ -39,7 +39,7 @@ pub(super) fn corrections(
         Vec::from_iter(discarded.iter().map(|(store, _)| *store)),
         BTreeSet::new(),
     );
-    // A join of such an input has missed the updates of the inputs that were still read.
+    // A returning input was not read for a while. If other inputs of its task were, its joins have missed their updates.
     let was_read = |topic: &String| old.stores.values().any(|store| store.task_inputs.contains(topic));
     for (_, store) in added.filter(|(_, store)| is_alone && store.task_inputs.iter().any(was_read)) {
         returning.extend(store.inputs.iter().filter(|topic| !was_read(topic)).map(String::as_str));

@@ -1,4 +1,5 @@
-//! Compares this version's manifest with the stored one, and looks for the data that a rejected change would harm.
+//! Compares this version's manifest with the stored one, and looks for the data that a rejected change would harm. A
+//! *manifest* lists what the stored data depends on, such as the stores, their settings and the internal topics.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -324,7 +325,8 @@ impl Review {
             self.new.internal_topics().is_empty() && self.new.stores.is_empty() && self.new.history.is_empty();
         let may_be_rejected = match &self.stored {
             StoredManifest::Manifest(stored) if stored.agrees_with(&self.new) => return Ok(None),
-            // Otherwise the next instance of this version would wait for this one to leave.
+            // Record a change that rules out a rolling upgrade immediately. Otherwise the next instance of this version
+            // would compare itself with the old manifest, and wait for this instance to leave.
             StoredManifest::Manifest(_) => has_other_topics && self.non_rolling_change.is_none(),
             _ if is_stateless && self.old.stores.is_empty() => return Ok(None),
             StoredManifest::Nothing => self.members(admin)? > 0,

@@ -1,4 +1,5 @@
-//! Checks that a history and its source topic leave no gap, and creates the topics for loading the history.
+//! Checks that a history and its source topic leave no gap, and creates the topics for loading the history. The history
+//! supplies the records from before the *cut-over* time, and the source topic must have all later ones.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,4 +1,6 @@
-//! Adds the history partitions to a task that is being opened, and decides where they and their source partitions begin.
+//! Adds the history partitions to a task that is being opened, and decides where they and their source partitions
+//! begin. A *history partition* holds the records of a source partition from before the *cut-over* time; see the parent
+//! module.
 
 use std::collections::BTreeMap;
 

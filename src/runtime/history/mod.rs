@@ -1,4 +1,6 @@
-//! The warm start: loads the history of source topics at start-up, and gives each task its part of it.
+//! The warm start: loads the history of source topics at start-up, and gives each task its part of it. A topic's
+//! *history* is its records from before a point in event time, the *cut-over*. They are read from files instead of the
+//! topic.
 //!
 //! No instance joins the group before every history is complete. Tasks therefore read topics that never change again, and
 //! find their ends with an offset lookup.

@@ -1,4 +1,7 @@
 //! Decides where the inputs of a task begin. An input without a committed offset is new, was recreated, or has lost its offset.
+//!
+//! The evidence is the task's *lineage* (the topic IDs and positions in its offset metadata and its database), and the
+//! *coverage* (the source partitions of the application that have had a committed offset).
 
 use super::{TaskLogMetadata, own_changelogs};
 use crate::{

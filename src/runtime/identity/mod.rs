@@ -1,4 +1,6 @@
 //! Checks, when a task is opened, that its committed offsets and its local state belong to the brokers' current logs.
+//!
+//! Both carry a *lineage*: the topic IDs and positions of the logs that they refer to.
 
 mod inputs;
 mod stores;

@@ -1,4 +1,7 @@
 //! Compares stores and committed offsets with the current changelogs.
+//!
+//! A *lineage* has the topic IDs and positions that a commit refers to. A *note* is a metadata entry in a task's
+//! database.
 
 use super::{TaskLogMetadata, TopicIds};
 use crate::{
@@ -115,7 +118,8 @@ pub(super) fn wipe_stores_of_other_logs(
         );
         database.wipe(*store)?;
     }
-    // A store without a checkpoint, such as an in-memory one, restarts empty, and so may its changelog.
+    // A store without a checkpoint, such as an in-memory one, restarts empty. Its changelog may have been emptied too,
+    // so the clocks that were saved for the store must not be used.
     for changelog in changelogs {
         if database.offset(changelog.store).is_none() {
             database.forget_clocks(changelog.store)?;

@@ -1,4 +1,5 @@
-//! Decides at start-up whether rows must move between partitions, and requests that in the committed offsets.
+//! Decides at start-up whether rows must move between partitions, and requests that in the committed offsets. Rows must
+//! move if a new key encoding makes their keys hash to other partitions of a repartition topic.
 //!
 //! The request is committed before the first record with the new partitioning, and contains the end offsets of the
 //! repartition topics, so tasks can tell the records before the move from those after it. Brokers accept the commit

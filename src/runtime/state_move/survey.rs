@@ -2,7 +2,8 @@
 //! rows.
 //!
 //! A partition whose task has never checked its keys is read in full. For the others, the last records are enough,
-//! because a new schema changes every key.
+//! because a new schema changes every key. A store has a *route* if a repartition topic sends records to it by the hash
+//! of their keys.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -33,7 +33,7 @@ pub(crate) struct StopFlags {
     paused: AtomicBool,
     /// The requested number of stream threads, or 0 if unchanged. Threads with higher indices stop.
     threads: AtomicUsize,
-    /// The number of stages whose operators close all their windows.
+    /// The number of stages whose operators close all their windows; see `streams/finish.rs`.
     finished_stages: AtomicU32,
 }
 

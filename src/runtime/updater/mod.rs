@@ -315,9 +315,9 @@ impl StateUpdater {
                 stores.update(&task, self.parts.consumer.as_ref(), now.elapsed);
                 let restoring = |task, prepared, next| (Ok(Some(Stage::Restoring(task, prepared))), next);
                 match progress {
-                    // Hold the task until the manifest is recorded. If it committed first and the process died, the
-                    // next version would be compared with the previous one, and could drop the pending work of this
-                    // one.
+                    // Hold the task until this version's manifest is recorded. If the task committed first and the process
+                    // died, the next deployment would be compared with the previous version's manifest, and could drop
+                    // the pending work of this version.
                     Ok(Progress::Done) if self.parts.upkeep.has_unrecorded_manifest() => {
                         let pause = if std::mem::replace(&mut self.has_opened_task, true) {
                             BACKOFF

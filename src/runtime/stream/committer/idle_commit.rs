@@ -48,9 +48,9 @@ impl IdleCommit {
 }
 
 impl Committer {
-    /// Makes the next idle commit wait for the records that the last one wrote to this thread's own inputs. Otherwise
-    /// they would be delayed by a further commit, and the coordinator rejects the next commit anyway until they are
-    /// visible.
+    /// Makes the next idle commit wait for the records that the last commit wrote to this thread's own inputs. Otherwise
+    /// those records would be delayed by a further commit. Little time is lost, because the coordinator rejects the next
+    /// commit anyway until the records are visible.
     pub(super) fn await_repartitioned(&mut self, tasks: &TaskManager) {
         if self.cx.config.commit_when_idle {
             let written = |input: &TopicPartition| {

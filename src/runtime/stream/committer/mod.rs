@@ -169,8 +169,8 @@ impl Committer {
         needed && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
     }
 
-    /// Sends held changelog records while the thread is idle, so that changelogs catch up with the output. A table that
-    /// is restored to a state behind its output would retract old values a second time.
+    /// Under at-least-once, changelog records are held until their output is acknowledged. This sends them while the
+    /// thread is idle, because a table that is restored to a state behind its output would retract old values twice.
     pub(super) fn log_held_changes(&self, tasks: &TaskManager, now: Now) -> Result<()> {
         if self.output.accepts_changes(now.elapsed) {
             tasks.running().try_for_each(|task| task.release_sent_changes())?;
@@ -278,7 +278,7 @@ impl Committer {
                 parts.recorder.record_commit(tasks.running(), now);
                 for task in tasks.running_mut() {
                     let positions = self.output.take_positions(task.id());
-                    // A successful commit proves ownership, so this state is the latest.
+                    // A successful commit proves ownership, so record that the local state is complete as of now.
                     task.graph().state().is_whole_at_ms(now.wall_ms);
                     // An error leaves `purpose` unchanged, so a pending revocation follows the recovery.
                     task.committed(positions)?;

@@ -1,4 +1,5 @@
-//! Processes the tasks that feed a time-dependent reader in timestamp order, so that a backlog reaches it like live input.
+//! Processes tasks in timestamp order if the order of their output affects a downstream operator, such as a window or a
+//! join. A backlog then reaches that operator in the same order as live input would.
 //!
 //! A record waits only for earlier records: those that are buffered, being fetched, or written by this thread and not yet
 //! read back. The earliest buffered record therefore waits for I/O alone, which rules out a deadlock.

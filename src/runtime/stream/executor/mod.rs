@@ -1,4 +1,4 @@
-//! The processing round of a stream thread: fetch, process and punctuate.
+//! The processing *round* of a stream thread, in which each task gets one *turn* to fetch, process and punctuate.
 
 mod cache_budget;
 mod fetch;
@@ -142,7 +142,8 @@ impl TaskExecutor {
                     continue;
                 }
                 let is_interleaved = !preparations.migrates_keys(id) && self.interleaving.includes(id);
-                // A cache merges more updates from one long stretch of a backlog than from short ones of many partitions.
+                // Give a task with a record cache a long turn. On a backlog, the cache then merges more updates than if
+                // many tasks took short turns.
                 let is_long = !is_interleaved && !task.graph().table_caches().is_empty();
                 for _ in 0..if is_long { BATCHES_PER_TURN } else { 1 } {
                     if !is_interleaved {

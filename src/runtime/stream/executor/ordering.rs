@@ -1,4 +1,6 @@
 //! Schedules when the tasks of an ordered topology send markers and publish the times they have seen.
+//!
+//! A *marker* is a record in a repartition topic by which a task promises its readers that it will send nothing older.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Under `commit_when_idle`, briefly delays the tasks of a reply store, so that they store replies in batches.
+//! Under `commit_when_idle`, briefly delays the tasks of a reply store, so that they store replies in batches. A *reply
+//! store* keeps the reply to each request, so that a retry of the request gets the same reply.
 //!
 //! Only retries wait for these tasks, and without the delay each task would add a changelog partition and an offset to
 //! every transaction.

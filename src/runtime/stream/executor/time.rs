@@ -1,4 +1,5 @@
-//! Runs the time hook of a task in each round, and confirms with the brokers that its input is idle.
+//! Runs the time hook of a task in each round, and confirms with the brokers that its input is idle. The *time hook*
+//! advances the clocks of the operators without a record, and emits what is due, such as closed windows.
 
 use std::time::Duration;
 

@@ -20,8 +20,8 @@ use crate::{
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Sample,
-    /// Commits the removal of the marker: a sample cannot recognize an interrupted migration, and without the marker the next
-    /// start looks for misplaced rows.
+    /// Commits the removal of the marker before keys change. Otherwise the next owner would check only a sample, which
+    /// cannot reveal an interrupted migration. Without the marker, the next start also looks for misplaced rows.
     Unmark,
     Check,
     Move,

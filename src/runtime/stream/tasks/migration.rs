@@ -1,4 +1,6 @@
-//! Migrates a task whose state was written under other settings, after any key migration and changelog backfill.
+//! Migrates a task whose state was written under other settings, after any key migration and changelog backfill. The
+//! task may have to *back-fill* a new operator with the rows of its table, emit results that a shorter retention has
+//! expired, or rank its `top_n` lists again.
 //!
 //! A migration needs the task to be opened in a special mode, so the task commits and is reopened before and after it.
 //! The progress is part of the task's commits, so any later owner continues it.

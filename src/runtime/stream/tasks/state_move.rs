@@ -1,4 +1,6 @@
-//! Connects the [`Mover`] of a task to its stream thread, and fetches the offsets that show the progress of other tasks.
+//! Connects the [`Mover`] of a task to its stream thread, and fetches the offsets that show the progress of other
+//! tasks. A mover sends the rows whose keys now hash to another partition to the changelog of that partition, under
+//! *staged* keys that the receiving task then merges into its store.
 
 use std::time::Duration;
 
