@@ -4,10 +4,8 @@ use std::ops::Bound;
 use crate::Result;
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::keys::Suffix;
-use crate::rows::append_only::AppendOnlyRows;
 use crate::rows::row_list::RowList;
-use crate::rows::table::{RowVisitor, ScannedRow, Table, Times};
-use crate::rows::time_ordered::TimeOrderedRows;
+use crate::rows::table::{RowVisitor, ScannedRow, Times};
 
 /// Selects the rows of one record key in one segment of a window or session store.
 pub(crate) struct KeyInSegment<'a> {
@@ -21,7 +19,7 @@ pub(crate) struct KeyInSegment<'a> {
 
 impl KeyInSegment<'_> {
     /// Returns the key prefix of the group's rows.
-    fn row_key(&mut self) -> &[u8] {
+    pub(super) fn row_key(&mut self) -> &[u8] {
         self.buffer.clear();
         self.buffer.extend_from_slice(&self.segment.to_be_bytes());
         self.buffer.extend_from_slice(self.key);
@@ -35,7 +33,7 @@ pub(crate) trait HeldRows {
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64);
     /// Replaces `out` with the row's value and returns its timestamp, which is -1 in stores without timestamps.
     fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>>;
-    /// Returns one page of a range scan over the in-memory rows and the database.
+    /// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
     fn page(
         &mut self,
         database: &dyn Database,
@@ -94,169 +92,4 @@ pub(crate) trait HeldRows {
     fn dirty_bytes(&self) -> usize;
     /// Sets the memory budget for committed rows.
     fn set_clean_budget(&mut self, bytes: usize);
-}
-
-impl HeldRows for Table {
-    fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64) {
-        self.put(key, value, timestamp);
-    }
-    fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
-        self.get(database, key, out)
-    }
-    fn page(
-        &mut self,
-        database: &dyn Database,
-        range: KeyRange<'_>,
-        reverse: bool,
-        max_rows: usize,
-    ) -> Result<Vec<ScannedRow>> {
-        self.page(database, range, reverse, max_rows)
-    }
-    fn rows_of_key(
-        &mut self,
-        database: &dyn Database,
-        mut group: KeyInSegment<'_>,
-        times: &Times,
-        reverse: bool,
-    ) -> Result<Option<Vec<ScannedRow>>> {
-        let end = group.end;
-        self.rows_of_key(database, group.row_key(), times, end, reverse)
-    }
-    fn visit_rows_of_key(
-        &mut self,
-        database: &dyn Database,
-        mut group: KeyInSegment<'_>,
-        times: &Times,
-        reverse: bool,
-        f: RowVisitor<'_>,
-    ) -> Result<bool> {
-        let end = group.end;
-        self.visit_rows_of_key(database, (group.row_key(), end), times, reverse, f)
-    }
-    fn set_unstored_from(&mut self, segment: i64) {
-        self.set_unstored_from(Some(segment.to_be_bytes()));
-    }
-    fn has_time_index(&self) -> bool {
-        true
-    }
-    fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
-        Table::write(self, batch, expired);
-    }
-    fn committed(&mut self, expired: Option<&[u8]>) {
-        self.committed(expired);
-    }
-    fn reset(&mut self) {
-        self.reset();
-    }
-    fn is_dirty(&self) -> bool {
-        self.is_dirty()
-    }
-    /// Includes the updates in the record cache.
-    fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes() + self.pending_bytes()
-    }
-    fn set_clean_budget(&mut self, bytes: usize) {
-        self.set_clean_budget(bytes);
-    }
-}
-
-impl HeldRows for AppendOnlyRows {
-    /// Append-only rows are never deleted individually.
-    fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
-        if let Some(value) = value {
-            self.put(key, value);
-        }
-    }
-    fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
-        AppendOnlyRows::get(self, database, key, out).map(|found| found.then_some(-1))
-    }
-    fn page(
-        &mut self,
-        database: &dyn Database,
-        range: KeyRange<'_>,
-        reverse: bool,
-        max_rows: usize,
-    ) -> Result<Vec<ScannedRow>> {
-        self.page(database, range, reverse, max_rows)
-    }
-    fn rows_of_key(
-        &mut self,
-        database: &dyn Database,
-        group: KeyInSegment<'_>,
-        times: &Times,
-        reverse: bool,
-    ) -> Result<Option<Vec<ScannedRow>>> {
-        self.rows_of_key(database, (group.segment, group.key), times, reverse)
-    }
-    fn visit_rows_of_key(
-        &mut self,
-        database: &dyn Database,
-        group: KeyInSegment<'_>,
-        times: &Times,
-        reverse: bool,
-        f: RowVisitor<'_>,
-    ) -> Result<bool> {
-        self.visit_rows_of_key(database, (group.segment, group.key), times, reverse, f)
-    }
-    fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
-        self.write(batch, expired);
-    }
-    fn committed(&mut self, _: Option<&[u8]>) {
-        self.committed();
-    }
-    fn reset(&mut self) {
-        self.reset();
-    }
-    fn is_dirty(&self) -> bool {
-        self.is_dirty()
-    }
-    fn uncounted_rows(&self) -> u64 {
-        self.uncounted_rows()
-    }
-    fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes()
-    }
-    fn set_clean_budget(&mut self, bytes: usize) {
-        self.set_clean_budget(bytes);
-    }
-}
-
-/// Time-ordered stores have no retention period, so `expired` is ignored.
-impl HeldRows for TimeOrderedRows {
-    fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
-        self.put(key, value);
-    }
-    fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
-        self.get(database, key, out).map(|found| found.then_some(-1))
-    }
-    fn page(
-        &mut self,
-        database: &dyn Database,
-        range: KeyRange<'_>,
-        reverse: bool,
-        max_rows: usize,
-    ) -> Result<Vec<ScannedRow>> {
-        self.page(database, range, reverse, max_rows)
-    }
-    fn list(&mut self, database: &dyn Database, lo: &[u8], max_rows: usize, list: &mut RowList) -> Result<()> {
-        self.list(database, lo, max_rows, list)
-    }
-    fn write(&mut self, batch: &mut dyn BatchWriter, _: Option<&[u8]>) {
-        TimeOrderedRows::write(self, batch);
-    }
-    fn committed(&mut self, _: Option<&[u8]>) {
-        self.committed();
-    }
-    fn reset(&mut self) {
-        self.reset();
-    }
-    fn is_dirty(&self) -> bool {
-        self.is_dirty()
-    }
-    fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes()
-    }
-    fn set_clean_budget(&mut self, bytes: usize) {
-        self.set_clean_budget(bytes);
-    }
 }

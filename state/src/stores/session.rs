@@ -2,6 +2,7 @@
 use std::rc::Rc;
 
 use crate::format::{PREFIX_BYTES, suffix_bytes};
+use crate::rows::held::HeldRows;
 use crate::rows::segments::Segments;
 use crate::rows::table::ScannedRow;
 use crate::rows::window_list::WindowList;

@@ -10,6 +10,7 @@ use crate::database::{BatchWriter, Checkpoint, Database, MakeReader, write_row};
 use crate::format::is_append_only;
 use crate::instance::engine::{StateEngine, TaskLock};
 use crate::rows::append_only::{self, unpacked};
+use crate::rows::held::HeldRows;
 use crate::rows::row_headers::keep_headers;
 use crate::rows::segments::Segments;
 use crate::rows::table::Table;

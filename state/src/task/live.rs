@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::database::{Checkpoint, MakeReader};
+use crate::rows::held::HeldRows;
 use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::stores::rewind::rewind;

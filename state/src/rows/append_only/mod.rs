@@ -26,11 +26,13 @@ use self::evicted::EvictedRows;
 use self::log::Row;
 use self::run::Run;
 use self::time_and_sequence::{SUFFIX_BYTES, TimeAndSequence};
-use crate::database::{Database, RawRow};
+use crate::database::{BatchWriter, Database, KeyRange, RawRow};
 use crate::format::PREFIX_BYTES;
 use crate::format::keys::split;
 use crate::format::small_bytes::{Key, Value};
+use crate::rows::held::{HeldRows, KeyInSegment};
 use crate::rows::segments::Segments;
+use crate::rows::table::{RowVisitor, ScannedRow, Times};
 use crate::{Result, StoreSpec};
 
 /// The number of runs that fit into memory.
@@ -194,34 +196,6 @@ impl AppendOnlyRows {
         }
         self.runs.last_mut()
     }
-
-    /// Discards uncommitted writes and cached rows.
-    pub(crate) fn reset(&mut self) {
-        self.runs.clear();
-        self.evicted = EvictedRows::new(self.committed.chunks().span_ms());
-        self.is_open = false;
-        self.ordered = None;
-        self.dirty_bytes = 0;
-    }
-
-    /// Returns the number of committed rows that the database does not count.
-    pub(crate) fn uncounted_rows(&self) -> u64 {
-        self.runs.iter().map(Run::uncounted_rows).sum()
-    }
-
-    pub(crate) fn is_dirty(&self) -> bool {
-        self.runs.iter().any(Run::is_dirty)
-    }
-
-    /// Sets the memory budget for committed rows.
-    pub(crate) fn set_clean_budget(&mut self, bytes: usize) {
-        self.clean_budget_bytes = bytes;
-    }
-
-    /// Returns the memory used by uncommitted rows, including the cost of committing them.
-    pub(crate) fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes
-    }
 }
 
 /// Evicts the oldest logged runs until the rest fit into the budget.
@@ -255,6 +229,82 @@ pub(crate) fn unpacked(spec: &StoreSpec, rows: Vec<RawRow>) -> Result<Vec<RawRow
     }
     unpacked.sort_unstable();
     Ok(unpacked)
+}
+
+impl HeldRows for AppendOnlyRows {
+    /// Append-only rows are never deleted individually.
+    fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
+        if let Some(value) = value {
+            self.put(key, value);
+        }
+    }
+
+    fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
+        AppendOnlyRows::get(self, database, key, out).map(|found| found.then_some(-1))
+    }
+
+    fn page(
+        &mut self,
+        database: &dyn Database,
+        range: KeyRange<'_>,
+        reverse: bool,
+        max_rows: usize,
+    ) -> Result<Vec<ScannedRow>> {
+        self.page(database, range, reverse, max_rows)
+    }
+
+    fn rows_of_key(
+        &mut self,
+        database: &dyn Database,
+        group: KeyInSegment<'_>,
+        times: &Times,
+        reverse: bool,
+    ) -> Result<Option<Vec<ScannedRow>>> {
+        self.rows_of_key(database, (group.segment, group.key), times, reverse)
+    }
+
+    fn visit_rows_of_key(
+        &mut self,
+        database: &dyn Database,
+        group: KeyInSegment<'_>,
+        times: &Times,
+        reverse: bool,
+        f: RowVisitor<'_>,
+    ) -> Result<bool> {
+        self.visit_rows_of_key(database, (group.segment, group.key), times, reverse, f)
+    }
+
+    fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
+        self.write(batch, expired);
+    }
+
+    fn committed(&mut self, _: Option<&[u8]>) {
+        self.committed();
+    }
+
+    fn reset(&mut self) {
+        self.runs.clear();
+        self.evicted = EvictedRows::new(self.committed.chunks().span_ms());
+        self.is_open = false;
+        self.ordered = None;
+        self.dirty_bytes = 0;
+    }
+
+    fn is_dirty(&self) -> bool {
+        self.runs.iter().any(Run::is_dirty)
+    }
+
+    fn uncounted_rows(&self) -> u64 {
+        self.runs.iter().map(Run::uncounted_rows).sum()
+    }
+
+    fn dirty_bytes(&self) -> usize {
+        self.dirty_bytes
+    }
+
+    fn set_clean_budget(&mut self, bytes: usize) {
+        self.clean_budget_bytes = bytes;
+    }
 }
 
 #[cfg(test)]

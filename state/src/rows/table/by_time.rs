@@ -12,6 +12,7 @@ use super::{ScannedRow, Table};
 use crate::Result;
 use crate::database::Database;
 use crate::format::small_bytes::Key;
+use crate::rows::held::HeldRows;
 
 const SEGMENT_BYTES: usize = 8;
 const TIME_BYTES: usize = 8;

@@ -25,6 +25,7 @@ use self::waiting::{OldValue, PendingUpdates, UPDATE_BYTES};
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::row_time;
 use crate::format::small_bytes::{Key, Value};
+use crate::rows::held::{HeldRows, KeyInSegment};
 use crate::rows::merge::{DatabasePage, Sources, in_direction, page};
 use crate::{Result, UpdateContext};
 
@@ -108,14 +109,6 @@ impl Table {
         let rows = self.overlay.announce_keys(hashes);
         let sequences = rows.filter_map(|slot| pending.sequence(slot.pending_position()?));
         std::hint::black_box(sequences.fold(0, u64::wrapping_add));
-    }
-
-    /// Replaces `out` with the row's value and returns its timestamp, which is -1 in stores without timestamps.
-    pub(crate) fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
-        match self.get_cached(key, out) {
-            Ok(found) => Ok(found),
-            Err(hash) => self.fetch(database, (key, hash), out),
-        }
     }
 
     /// Like [`get`](Self::get) if the row or its absence is cached. Otherwise returns the hash for
@@ -209,19 +202,6 @@ impl Table {
         let timestamp = row.first_chunk::<8>().map_or(-1, |time| i64::from_be_bytes(*time));
         row.drain(..row.len().min(8));
         timestamp
-    }
-
-    pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64) {
-        let hints = self.groups.hints(key);
-        let position = match self.overlay.look_up_with_hint(hints.position, key) {
-            Ok(position) => position,
-            // The previous value does not matter, because it is overwritten immediately.
-            Err(hash) => self.insert_clean((key, hash), None, hints.is_complete),
-        };
-        self.write_row(position, value, timestamp);
-        if value.is_none() {
-            self.cancel_unstored_write(position);
-        }
     }
 
     /// Like `put`, for a row that will not be read soon. The next commit evicts it.
@@ -477,41 +457,6 @@ impl Table {
         self.copy(update.row, value)
     }
 
-    /// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
-    pub(crate) fn page(
-        &mut self,
-        database: &dyn Database,
-        range: KeyRange<'_>,
-        reverse: bool,
-        max_rows: usize,
-    ) -> Result<Vec<ScannedRow>> {
-        if self.ordered.is_none() {
-            let row = |position: &usize| {
-                let (key, slot) = self.overlay.slot(*position)?;
-                slot.is_dirty().then(|| (key.into(), *position))
-            };
-            self.ordered = Some(self.dirty.iter().filter_map(row).collect());
-        }
-        let this = &*self;
-        let empty = Ordered::new();
-        let ordered = this.ordered.as_ref().unwrap_or(&empty);
-        let sources = Sources {
-            database: |range: KeyRange<'_>| {
-                let mut rows = database.page(this.family, range, reverse, max_rows)?;
-                this.lingering.join(&mut rows, range, reverse, max_rows);
-                Ok(DatabasePage::of(rows, max_rows))
-            },
-            newer: |range: KeyRange<'_>| in_direction(ordered, range, reverse),
-            found: |position: &usize| {
-                this.overlay
-                    .found(*position)
-                    .or_else(|| this.found_lingering(*position))
-            },
-            decode: |key: &[u8], row: &[u8]| this.decode(key, row),
-        };
-        page(range, reverse, max_rows, &sources)
-    }
-
     /// Returns a row that is deleted from the store but still in the record cache.
     fn found_lingering(&self, position: usize) -> Option<ScannedRow> {
         let key = self.overlay.key(position);
@@ -532,64 +477,6 @@ impl Table {
         match row.split_first_chunk::<8>() {
             Some((time, value)) if self.timestamped => (value, i64::from_be_bytes(*time)),
             _ => (row, -1),
-        }
-    }
-
-    /// Writes the dirty rows, except those below `expired`, in key order if the database prefers it. They stay dirty
-    /// until `committed`.
-    pub(crate) fn write(&self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
-        let overlay = &self.overlay;
-        let end = expired.unwrap_or_default();
-        let is_written = |position: &usize| {
-            let row = overlay.slot(*position);
-            row.is_some_and(|(key, slot)| slot.is_dirty() && key >= end)
-        };
-        let mut written: Vec<usize> = self.dirty.iter().copied().filter(is_written).collect();
-        if batch.prefers_sorted_rows() {
-            overlay.sort(&mut written);
-        }
-        for position in written {
-            let Some((key, slot)) = overlay.slot(position) else {
-                continue;
-            };
-            match slot.value() {
-                Some(value) if self.timestamped => batch.put(self.family, key, &slot.timestamp.to_be_bytes(), value),
-                Some(value) => batch.put(self.family, key, &[], value),
-                None if slot.unstored => {}
-                None => batch.delete(self.family, key),
-            }
-        }
-    }
-
-    /// Called after the database has applied the dirty rows. Drops the rows below `expired`.
-    pub(crate) fn committed(&mut self, expired: Option<&[u8]>) {
-        let drops_deleted = self.drops_deleted_rows();
-        for position in self.dirty.drain(..) {
-            let Some((key, slot)) = self.overlay.slot_mut(position) else {
-                continue;
-            };
-            let gone = slot.value.is_none();
-            let leaves = slot.change == Change::DirtyThenEvict || gone && drops_deleted && !slot.cached;
-            if slot.is_dirty() {
-                slot.unstored = gone;
-            }
-            slot.change = Change::None;
-            if leaves && slot.pending_position().is_none() {
-                self.bytes = self.bytes.saturating_sub(row_bytes(key, slot.value()));
-                self.overlay.remove(position);
-            }
-        }
-        self.overlay.dirty_list_cleared();
-        self.prefetched.clear();
-        self.dirty_bytes = 0;
-        self.ordered = None;
-        let too_many = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
-        if self.by_time.bytes() > self.clean_budget_bytes {
-            self.by_time.clear();
-        }
-        // Cached updates refer to their rows by position, so the rows must not move.
-        if self.pending.is_empty() && (expired.is_some() || too_many) {
-            self.sweep(expired.unwrap_or_default());
         }
     }
 
@@ -626,8 +513,155 @@ impl Table {
         self.bytes = bytes;
     }
 
-    /// Discards uncommitted writes and cached rows.
-    pub(crate) fn reset(&mut self) {
+    /// Records that the database has no keys from `prefix` onwards. `None` means that it may have any.
+    pub(crate) fn set_unstored_from(&mut self, prefix: Option<[u8; 8]>) {
+        self.groups.set_unstored_from(prefix);
+    }
+}
+
+impl HeldRows for Table {
+    fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64) {
+        let hints = self.groups.hints(key);
+        let position = match self.overlay.look_up_with_hint(hints.position, key) {
+            Ok(position) => position,
+            // The previous value does not matter, because it is overwritten immediately.
+            Err(hash) => self.insert_clean((key, hash), None, hints.is_complete),
+        };
+        self.write_row(position, value, timestamp);
+        if value.is_none() {
+            self.cancel_unstored_write(position);
+        }
+    }
+
+    fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
+        match self.get_cached(key, out) {
+            Ok(found) => Ok(found),
+            Err(hash) => self.fetch(database, (key, hash), out),
+        }
+    }
+
+    fn page(
+        &mut self,
+        database: &dyn Database,
+        range: KeyRange<'_>,
+        reverse: bool,
+        max_rows: usize,
+    ) -> Result<Vec<ScannedRow>> {
+        if self.ordered.is_none() {
+            let row = |position: &usize| {
+                let (key, slot) = self.overlay.slot(*position)?;
+                slot.is_dirty().then(|| (key.into(), *position))
+            };
+            self.ordered = Some(self.dirty.iter().filter_map(row).collect());
+        }
+        let this = &*self;
+        let empty = Ordered::new();
+        let ordered = this.ordered.as_ref().unwrap_or(&empty);
+        let sources = Sources {
+            database: |range: KeyRange<'_>| {
+                let mut rows = database.page(this.family, range, reverse, max_rows)?;
+                this.lingering.join(&mut rows, range, reverse, max_rows);
+                Ok(DatabasePage::of(rows, max_rows))
+            },
+            newer: |range: KeyRange<'_>| in_direction(ordered, range, reverse),
+            found: |position: &usize| {
+                this.overlay
+                    .found(*position)
+                    .or_else(|| this.found_lingering(*position))
+            },
+            decode: |key: &[u8], row: &[u8]| this.decode(key, row),
+        };
+        page(range, reverse, max_rows, &sources)
+    }
+
+    fn rows_of_key(
+        &mut self,
+        database: &dyn Database,
+        mut group: KeyInSegment<'_>,
+        times: &Times,
+        reverse: bool,
+    ) -> Result<Option<Vec<ScannedRow>>> {
+        let end = group.end;
+        self.rows_of_key(database, group.row_key(), times, end, reverse)
+    }
+
+    fn visit_rows_of_key(
+        &mut self,
+        database: &dyn Database,
+        mut group: KeyInSegment<'_>,
+        times: &Times,
+        reverse: bool,
+        f: RowVisitor<'_>,
+    ) -> Result<bool> {
+        let end = group.end;
+        self.visit_rows_of_key(database, (group.row_key(), end), times, reverse, f)
+    }
+
+    fn set_unstored_from(&mut self, segment: i64) {
+        self.set_unstored_from(Some(segment.to_be_bytes()));
+    }
+
+    fn has_time_index(&self) -> bool {
+        true
+    }
+
+    /// Skips the rows below `expired`, and writes the others in key order if the database prefers it.
+    fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
+        let overlay = &self.overlay;
+        let end = expired.unwrap_or_default();
+        let is_written = |position: &usize| {
+            let row = overlay.slot(*position);
+            row.is_some_and(|(key, slot)| slot.is_dirty() && key >= end)
+        };
+        let mut written: Vec<usize> = self.dirty.iter().copied().filter(is_written).collect();
+        if batch.prefers_sorted_rows() {
+            overlay.sort(&mut written);
+        }
+        for position in written {
+            let Some((key, slot)) = overlay.slot(position) else {
+                continue;
+            };
+            match slot.value() {
+                Some(value) if self.timestamped => batch.put(self.family, key, &slot.timestamp.to_be_bytes(), value),
+                Some(value) => batch.put(self.family, key, &[], value),
+                None if slot.unstored => {}
+                None => batch.delete(self.family, key),
+            }
+        }
+    }
+
+    fn committed(&mut self, expired: Option<&[u8]>) {
+        let drops_deleted = self.drops_deleted_rows();
+        for position in self.dirty.drain(..) {
+            let Some((key, slot)) = self.overlay.slot_mut(position) else {
+                continue;
+            };
+            let gone = slot.value.is_none();
+            let leaves = slot.change == Change::DirtyThenEvict || gone && drops_deleted && !slot.cached;
+            if slot.is_dirty() {
+                slot.unstored = gone;
+            }
+            slot.change = Change::None;
+            if leaves && slot.pending_position().is_none() {
+                self.bytes = self.bytes.saturating_sub(row_bytes(key, slot.value()));
+                self.overlay.remove(position);
+            }
+        }
+        self.overlay.dirty_list_cleared();
+        self.prefetched.clear();
+        self.dirty_bytes = 0;
+        self.ordered = None;
+        let too_many = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
+        if self.by_time.bytes() > self.clean_budget_bytes {
+            self.by_time.clear();
+        }
+        // Cached updates refer to their rows by position, so the rows must not move.
+        if self.pending.is_empty() && (expired.is_some() || too_many) {
+            self.sweep(expired.unwrap_or_default());
+        }
+    }
+
+    fn reset(&mut self) {
         self.overlay.clear();
         self.prefetched.clear();
         self.pending.clear();
@@ -640,23 +674,17 @@ impl Table {
         self.bytes = 0;
     }
 
-    /// Records that the database has no keys from `prefix` onwards. `None` means that it may have any.
-    pub(crate) fn set_unstored_from(&mut self, prefix: Option<[u8; 8]>) {
-        self.groups.set_unstored_from(prefix);
-    }
-
-    pub(crate) fn is_dirty(&self) -> bool {
+    fn is_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }
 
-    /// Sets the memory budget for committed rows.
-    pub(crate) fn set_clean_budget(&mut self, bytes: usize) {
-        self.clean_budget_bytes = bytes;
+    /// Includes the updates in the record cache.
+    fn dirty_bytes(&self) -> usize {
+        self.dirty_bytes + self.pending_bytes()
     }
 
-    /// Returns the memory used by uncommitted rows, including the cost of committing them.
-    pub(crate) fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes
+    fn set_clean_budget(&mut self, bytes: usize) {
+        self.clean_budget_bytes = bytes;
     }
 }
 

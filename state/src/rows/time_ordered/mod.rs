@@ -15,6 +15,7 @@ use self::rows::{RowLocation, Rows};
 use self::stored::StoredKeyBound;
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::small_bytes::{Key, Value};
+use crate::rows::held::HeldRows;
 use crate::rows::merge::{DatabasePage, Sources, page};
 use crate::rows::row_list::RowList;
 use crate::rows::table::{ScannedRow, commit_bytes};
@@ -146,8 +147,41 @@ impl TimeOrderedRows {
         }
     }
 
-    /// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
-    pub(crate) fn page(
+    fn mark_clean(&mut self, key: &[u8]) {
+        let Some(at) = self.rows.find(key) else { return };
+        match self.rows.get_mut(at, key) {
+            Some(row) if row.value.is_some() => (row.dirty, row.stored) = (false, true),
+            _ => {
+                self.bytes -= row_bytes(key, None);
+                self.rows.remove(at, key);
+            }
+        }
+    }
+
+    /// Evicts the earliest rows when over budget. They become due together and are then read page by page.
+    fn sweep(&mut self) {
+        // A quarter is left free, so that the next commit need not sweep again.
+        while self.bytes > self.clean_budget_bytes / 4 * 3 {
+            let Some((place, row)) = self.rows.pop_first() else {
+                break;
+            };
+            self.bytes -= row_bytes(place.key(), row.value.as_deref());
+            self.stored.evicted(place);
+        }
+    }
+}
+
+/// Time-ordered stores have no retention period, so `expired` is ignored.
+impl HeldRows for TimeOrderedRows {
+    fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
+        self.put(key, value);
+    }
+
+    fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
+        self.get(database, key, out).map(|found| found.then_some(-1))
+    }
+
+    fn page(
         &mut self,
         database: &dyn Database,
         range: KeyRange<'_>,
@@ -176,14 +210,8 @@ impl TimeOrderedRows {
         page(range, reverse, max_rows, &sources)
     }
 
-    /// Like `page` in ascending order, replacing the list's contents. Does not allocate per row if all are in memory.
-    pub(crate) fn list(
-        &mut self,
-        database: &dyn Database,
-        lo: &[u8],
-        max_rows: usize,
-        list: &mut RowList,
-    ) -> Result<()> {
+    /// Does not allocate per row if all are in memory.
+    fn list(&mut self, database: &dyn Database, lo: &[u8], max_rows: usize, list: &mut RowList) -> Result<()> {
         list.clear();
         self.stored.load(database, self.family)?;
         let range = (Bound::Included(lo), Bound::Unbounded);
@@ -204,8 +232,8 @@ impl TimeOrderedRows {
         Ok(())
     }
 
-    /// Writes the dirty rows in key order. They stay dirty until `committed`.
-    pub(crate) fn write(&self, batch: &mut dyn BatchWriter) {
+    /// Writes the dirty rows in key order.
+    fn write(&mut self, batch: &mut dyn BatchWriter, _: Option<&[u8]>) {
         let write = |(place, row): (&Place, &Row)| match &row.value {
             _ if !row.dirty => {}
             Some(value) => batch.put(self.family, place.key(), &[], value),
@@ -225,19 +253,7 @@ impl TimeOrderedRows {
         rows.for_each(write);
     }
 
-    fn mark_clean(&mut self, key: &[u8]) {
-        let Some(at) = self.rows.find(key) else { return };
-        match self.rows.get_mut(at, key) {
-            Some(row) if row.value.is_some() => (row.dirty, row.stored) = (false, true),
-            _ => {
-                self.bytes -= row_bytes(key, None);
-                self.rows.remove(at, key);
-            }
-        }
-    }
-
-    /// Called after the database has applied the dirty rows.
-    pub(crate) fn committed(&mut self) {
+    fn committed(&mut self, _: Option<&[u8]>) {
         if let Some(changed) = self.changed.replace(Vec::new()) {
             changed.iter().for_each(|place| self.mark_clean(place.key()));
         } else if self.dirty > 0 {
@@ -259,35 +275,20 @@ impl TimeOrderedRows {
         }
     }
 
-    /// Evicts the earliest rows when over budget. They become due together and are then read page by page.
-    fn sweep(&mut self) {
-        // A quarter is left free, so that the next commit need not sweep again.
-        while self.bytes > self.clean_budget_bytes / 4 * 3 {
-            let Some((place, row)) = self.rows.pop_first() else {
-                break;
-            };
-            self.bytes -= row_bytes(place.key(), row.value.as_deref());
-            self.stored.evicted(place);
-        }
-    }
-
-    /// Discards uncommitted writes and cached rows.
-    pub(crate) fn reset(&mut self) {
+    fn reset(&mut self) {
         *self = Self::new(self.family, self.clean_budget_bytes);
     }
 
-    pub(crate) fn is_dirty(&self) -> bool {
+    fn is_dirty(&self) -> bool {
         self.dirty > 0
     }
 
-    /// Sets the memory budget for committed rows.
-    pub(crate) fn set_clean_budget(&mut self, bytes: usize) {
-        self.clean_budget_bytes = bytes;
+    fn dirty_bytes(&self) -> usize {
+        self.dirty_bytes
     }
 
-    /// Returns the memory used by uncommitted rows, including the cost of committing them.
-    pub(crate) fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes
+    fn set_clean_budget(&mut self, bytes: usize) {
+        self.clean_budget_bytes = bytes;
     }
 }
 

@@ -17,11 +17,11 @@ fn key(time: u64) -> Vec<u8> {
 
 fn commit(rows: &mut TimeOrderedRows, database: &mut Counting) {
     let write = &mut |batch: &mut dyn BatchWriter| {
-        rows.write(batch);
+        rows.write(batch, None);
         Ok(())
     };
     database.apply(write).unwrap();
-    rows.committed();
+    rows.committed(None);
 }
 
 #[test]

@@ -20,6 +20,7 @@ pub(crate) use value::{BufferValue, Values, encode};
 
 use crate::format::keys::sortable;
 use crate::format::small_bytes::Key;
+use crate::rows::held::HeldRows;
 use crate::rows::table::ScannedRow;
 use crate::stores::core::Core;
 use crate::stores::key_value::Scan;

@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::ops::Bound;
 use std::rc::Rc;
 
+use crate::rows::held::HeldRows;
 use crate::stores::core::Core;
 use crate::stores::key_value::Scan;
 use crate::{Headers, Result, Row, StoreIndex, StoreKind, UpdateContext};

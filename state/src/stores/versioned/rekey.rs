@@ -4,7 +4,7 @@ use std::rc::Rc;
 use super::{VersionedStore, rows::newest_key};
 use crate::{
     ChangeLogger, ChangelogRecord, Headers, Result,
-    rows::table::Table,
+    rows::{held::HeldRows, table::Table},
     stores::{
         core::Core,
         rekey::{Entry, INTENT},

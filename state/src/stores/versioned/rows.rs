@@ -17,6 +17,7 @@ use super::{Retention, VALID_TO_UNDEFINED, VersionedRow};
 use crate::database::Database;
 use crate::format::keys::{sortable, sorted_time};
 use crate::format::small_bytes::Key;
+use crate::rows::held::HeldRows;
 use crate::rows::table::Table;
 use crate::{Result, StateError};
 
