@@ -10,7 +10,7 @@ use crate::instance::directory::Directory;
 use crate::rows::append_only::unpacked;
 use crate::stores::suppress::value::{BufferValue, encode};
 use crate::stores::versioned::Version;
-use crate::{ChangelogRecord, LoggedHeaders, StateEngine, StoreBackend, StoreIndex, StoreKind, StoreSpec};
+use crate::{ChangelogRecord, StateEngine, StoreBackend, StoreIndex, StoreKind, StoreSpec};
 
 const DUPLICATES: StoreKind = StoreKind::Window {
     timestamped: false,
@@ -21,14 +21,7 @@ const DUPLICATES: StoreKind = StoreKind::Window {
 };
 
 fn spec(kind: StoreKind) -> StoreSpec {
-    StoreSpec {
-        name: "store".into(),
-        kind,
-        backend: StoreBackend::InMemory,
-        caching: false,
-        logging: true,
-        logged_headers: LoggedHeaders::Never,
-    }
+    StoreSpec::logged("store", kind, StoreBackend::InMemory)
 }
 
 /// Restores the bytes as a key and as a value, first into an empty store and then over existing rows.

@@ -108,6 +108,11 @@ pub enum StateError {
 pub type Result<T> = std::result::Result<T, StateError>;
 
 impl StateError {
+    #[cold]
+    pub(crate) fn malformed_row(store: &str) -> Self {
+        Self::MalformedRow { store: store.into() }
+    }
+
     /// Returns whether wiping and restoring the task helps.
     pub fn is_corruption(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::MalformedRow { .. })

@@ -20,6 +20,21 @@ pub struct RecordContext {
     pub source: Option<Rc<SourceRecord>>,
 }
 
+impl RecordContext {
+    /// Creates a context without headers or the raw record.
+    #[inline]
+    pub(crate) fn new(topic: Rc<str>, partition: i32, offset: i64, timestamp: i64) -> Self {
+        Self {
+            topic,
+            partition,
+            offset,
+            timestamp,
+            headers: Headers::new(),
+            source: None,
+        }
+    }
+}
+
 /// A record as it was read from its topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceRecord {

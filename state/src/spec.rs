@@ -112,6 +112,27 @@ pub struct StoreSpec {
 }
 
 impl StoreSpec {
+    /// Returns a store without a record cache or a changelog.
+    pub(crate) fn unlogged(name: impl Into<Arc<str>>, kind: StoreKind, backend: StoreBackend) -> Self {
+        Self {
+            name: name.into(),
+            kind,
+            backend,
+            caching: false,
+            logging: false,
+            logged_headers: LoggedHeaders::Never,
+        }
+    }
+
+    /// Returns a store with a changelog, but without a record cache.
+    #[cfg(test)]
+    pub(crate) fn logged(name: &str, kind: StoreKind, backend: StoreBackend) -> Self {
+        Self {
+            logging: true,
+            ..Self::unlogged(name, kind, backend)
+        }
+    }
+
     /// Returns whether rows are stored on disk if one is available. LRU stores never are.
     pub fn is_on_disk(&self) -> bool {
         self.backend == StoreBackend::Persistent && !matches!(self.kind, StoreKind::Lru { .. })

@@ -293,14 +293,7 @@ mod tests {
         database
             .apply(&mut |batch| {
                 batch.put(0, key, &[], b"v");
-                let offset = Some(offset);
-                batch.set_checkpoint(
-                    0,
-                    Checkpoint {
-                        offset,
-                        max_timestamp_ms: 0,
-                    },
-                );
+                batch.set_checkpoint(0, Checkpoint::at(offset, 0));
                 Ok(())
             })
             .unwrap();

@@ -141,6 +141,16 @@ mod tests {
     use super::*;
     use crate::{LoggedHeaders, StoreBackend};
 
+    fn duplicates(timestamped: bool) -> Layout {
+        Layout::of(&StoreKind::Window {
+            timestamped,
+            window_size_ms: 10,
+            retention_ms: 100,
+            segment_interval_ms: 50,
+            retain_duplicates: true,
+        })
+    }
+
     #[test]
     fn layout_round_trips() {
         for kind in [StoreKind::KeyValue { timestamped: true }, StoreKind::Raw] {
@@ -153,12 +163,8 @@ mod tests {
     fn headers_and_timestamps_change_the_layout() {
         let store = |kind, logged_headers| {
             Layout::of_store(&StoreSpec {
-                name: "store".into(),
-                kind,
-                backend: StoreBackend::Persistent,
-                caching: false,
-                logging: true,
                 logged_headers,
+                ..StoreSpec::logged("store", kind, StoreBackend::Persistent)
             })
         };
         let kind = StoreKind::KeyValue { timestamped: true };
@@ -168,27 +174,12 @@ mod tests {
             store(kind, LoggedHeaders::Kept).differs_from(&plain, true),
             Change::Rows
         );
-        let duplicates = |timestamped| {
-            Layout::of(&StoreKind::Window {
-                timestamped,
-                window_size_ms: 10,
-                retention_ms: 100,
-                segment_interval_ms: 50,
-                retain_duplicates: true,
-            })
-        };
         assert_eq!(duplicates(true).differs_from(&duplicates(false), true), Change::Rows);
     }
 
     #[test]
     fn older_formats_are_accepted_and_newer_ones_rejected() {
-        let present = Layout::of(&StoreKind::Window {
-            timestamped: false,
-            window_size_ms: 10,
-            retention_ms: 100,
-            segment_interval_ms: 50,
-            retain_duplicates: true,
-        });
+        let present = duplicates(false);
         let of_format = |format: u32| {
             let text = present.to_string().replace("format 3", &format!("format {format}"));
             Layout::read(text.as_bytes())

@@ -33,6 +33,16 @@ pub(crate) struct Checkpoint {
     pub(crate) max_timestamp_ms: i64,
 }
 
+impl Checkpoint {
+    /// Returns the checkpoint of a store that is restored up to `next_offset`.
+    pub(crate) fn at(next_offset: i64, max_timestamp_ms: i64) -> Self {
+        Self {
+            offset: Some(next_offset),
+            max_timestamp_ms,
+        }
+    }
+}
+
 /// The default means that there is no checkpoint. It differs from the checkpoint of an unlogged store whose windows all
 /// start at 0.
 impl Default for Checkpoint {

@@ -578,9 +578,7 @@ impl Core {
 
     #[cold]
     pub(crate) fn malformed(&self) -> StateError {
-        StateError::MalformedRow {
-            store: self.spec.name.to_string(),
-        }
+        StateError::malformed_row(&self.spec.name)
     }
 
     pub(crate) fn generation(&self) -> u64 {

@@ -13,7 +13,7 @@ use std::rc::Rc;
 use crate::database::Checkpoint;
 use crate::format::{leading_time, row_time, small_bytes::Key};
 use crate::stores::core::Core;
-use crate::{Headers, KeyValueStore, LoggedHeaders, Result, StateError, StoreKind, StoreSpec};
+use crate::{Headers, KeyValueStore, Result, StateError, StoreKind, StoreSpec};
 
 const PAGE_ENTRIES: usize = 256;
 /// The memory used by an entry in a `BTreeSet` whose nodes are partly full.
@@ -32,14 +32,7 @@ impl StoreSpec {
     #[must_use]
     pub fn time_index(&self) -> Self {
         let purpose = if self.kind.is_timestamped() { "ttl" } else { "timer" };
-        Self {
-            name: format!("{}.{purpose}-index", self.name).into(),
-            kind: StoreKind::Raw,
-            backend: self.backend,
-            caching: false,
-            logging: false,
-            logged_headers: LoggedHeaders::Never,
-        }
+        Self::unlogged(format!("{}.{purpose}-index", self.name), StoreKind::Raw, self.backend)
     }
 }
 

@@ -237,13 +237,7 @@ impl TaskDatabase {
             if let Some(end) = newly_expired(&spec, before, max_timestamp_ms) {
                 batch.delete_below(family, &end);
             }
-            batch.set_checkpoint(
-                family,
-                Checkpoint {
-                    offset: Some(next_offset),
-                    max_timestamp_ms,
-                },
-            );
+            batch.set_checkpoint(family, Checkpoint::at(next_offset, max_timestamp_ms));
             Ok(())
         })
     }
@@ -291,10 +285,7 @@ impl TaskDatabase {
         each_row(spec, records, &mut max_timestamp_ms, &mut |key, prefix, value| {
             load.push(key, prefix, value);
         })?;
-        load.checkpoint = Checkpoint {
-            offset: Some(next_offset),
-            max_timestamp_ms,
-        };
+        load.checkpoint = Checkpoint::at(next_offset, max_timestamp_ms);
         if load.bytes() >= self.persistent.base.load_bytes() {
             self.write_load(store, false)?;
         }
@@ -393,14 +384,7 @@ impl TaskDatabase {
                     batch.delete(family, &eldest);
                 }
             }
-            let offset = Some(next_offset);
-            batch.set_checkpoint(
-                family,
-                Checkpoint {
-                    offset,
-                    max_timestamp_ms,
-                },
-            );
+            batch.set_checkpoint(family, Checkpoint::at(next_offset, max_timestamp_ms));
             Ok(())
         })?;
         recency.committed();
@@ -557,13 +541,7 @@ fn restore_versions(
             batch.delete_below(family, &end);
         }
         table.write(batch, Some(&end));
-        batch.set_checkpoint(
-            family,
-            Checkpoint {
-                offset: Some(next_offset),
-                max_timestamp_ms,
-            },
-        );
+        batch.set_checkpoint(family, Checkpoint::at(next_offset, max_timestamp_ms));
         Ok(())
     })
 }
@@ -574,12 +552,6 @@ fn newly_expired(spec: &StoreSpec, before: i64, max_timestamp_ms: i64) -> Option
     let segments = Segments::of(&spec.kind)?;
     let first = segments.first_live_segment(max_timestamp_ms);
     (first > segments.first_live_segment(before)).then(|| first.to_be_bytes())
-}
-
-fn malformed(spec: &StoreSpec) -> StateError {
-    StateError::MalformedRow {
-        store: spec.name.to_string(),
-    }
 }
 
 /// Receives a row's key, value prefix and value, which is `None` for a deletion.
@@ -597,20 +569,23 @@ fn each_row(
     for record in records {
         match &segments {
             Some(segments) => {
-                let time = segments.time_of(record.key).ok_or_else(|| malformed(spec))?;
+                let time = segments
+                    .time_of(record.key)
+                    .ok_or_else(|| StateError::malformed_row(&spec.name))?;
                 if is_marker(record) {
                     *max_timestamp_ms = time;
                     continue;
                 }
                 if may_be_chunk && !append_only::is_row(record.key) {
-                    return Err(malformed(spec));
+                    return Err(StateError::malformed_row(&spec.name));
                 }
                 *max_timestamp_ms = (*max_timestamp_ms).max(time);
                 row_of(spec, &segments.row_key(record.key, time), record, f);
             }
             None => {
                 if spec.kind == StoreKind::RecordBuffer {
-                    let time = record_buffer::time_of(record.key).ok_or_else(|| malformed(spec))?;
+                    let time =
+                        record_buffer::time_of(record.key).ok_or_else(|| StateError::malformed_row(&spec.name))?;
                     *max_timestamp_ms = (*max_timestamp_ms).max(time);
                 }
                 row_of(spec, record.key, record, f);

@@ -13,8 +13,8 @@ use crate::stores::core::Core;
 use crate::stores::watch::{Published, Shared, Watch};
 use crate::task::committed::SharedDatabase;
 use crate::{
-    ChangeLogger, CommittedView, Headers, KeyValueStore, LoggedHeaders, NoChangelog, RecordContext, Result,
-    StateEngine, StateError, StoreBackend, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState,
+    ChangeLogger, CommittedView, KeyValueStore, NoChangelog, RecordContext, Result, StateEngine, StateError,
+    StoreBackend, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState,
 };
 
 const NAME: &str = crate::instance::directory::GLOBAL;
@@ -72,14 +72,7 @@ impl GlobalState {
     /// # Errors
     /// Fails if the database cannot be opened.
     pub fn open(engine: &StateEngine, stores: &[StoreSpec]) -> Result<Self> {
-        let positions = POSITIONS.map(|(name, backend)| StoreSpec {
-            name: name.into(),
-            kind: StoreKind::Raw,
-            backend,
-            caching: false,
-            logging: false,
-            logged_headers: LoggedHeaders::Never,
-        });
+        let positions = POSITIONS.map(|(name, backend)| StoreSpec::unlogged(name, StoreKind::Raw, backend));
         let unlogged = stores.iter().map(|spec| StoreSpec {
             caching: false,
             logging: false,
@@ -243,12 +236,5 @@ fn position_key(topic: &str, partition: i32) -> Vec<u8> {
 }
 
 fn no_record() -> RecordContext {
-    RecordContext {
-        topic: "".into(),
-        partition: -1,
-        offset: -1,
-        timestamp: -1,
-        headers: Headers::new(),
-        source: None,
-    }
+    RecordContext::new("".into(), -1, -1, -1)
 }

@@ -280,28 +280,10 @@ impl TaskDatabase {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ChangelogRecord, LoggedHeaders, MemoryDisk, RecordContext, StateEngine, StoreBackend, TaskState};
-
-    fn spec(name: &str, kind: StoreKind, backend: StoreBackend) -> StoreSpec {
-        StoreSpec {
-            name: name.into(),
-            kind,
-            backend,
-            caching: false,
-            logging: false,
-            logged_headers: LoggedHeaders::Never,
-        }
-    }
+    use crate::{ChangelogRecord, MemoryDisk, RecordContext, StateEngine, StoreBackend, TaskState};
 
     fn context() -> RecordContext {
-        RecordContext {
-            topic: "t".into(),
-            partition: 0,
-            offset: 0,
-            timestamp: 0,
-            headers: crate::Headers::new(),
-            source: None,
-        }
+        RecordContext::new("t".into(), 0, 0, 0)
     }
 
     fn value_of(view: &CommittedView, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>> {
@@ -324,7 +306,11 @@ mod tests {
     fn readers_see_only_committed_rows_until_close() {
         for engine in engines() {
             for backend in [StoreBackend::Persistent, StoreBackend::InMemory] {
-                let specs = [spec("s", StoreKind::KeyValue { timestamped: false }, backend)];
+                let specs = [StoreSpec::unlogged(
+                    "s",
+                    StoreKind::KeyValue { timestamped: false },
+                    backend,
+                )];
                 let mut database = engine.open_task("0_0", &specs).unwrap();
                 let view = database.view().unwrap();
                 let state = TaskState::new(database, Rc::new(NoChangelog), 0);
@@ -347,7 +333,7 @@ mod tests {
 
     #[test]
     fn scan_continues_across_writes_and_ends_on_close() {
-        let specs = [spec(
+        let specs = [StoreSpec::unlogged(
             "s",
             StoreKind::KeyValue { timestamped: false },
             StoreBackend::InMemory,
@@ -389,9 +375,9 @@ mod tests {
         };
         for engine in engines() {
             let specs = [
-                spec("w", window(false), StoreBackend::Persistent),
-                spec("join", window(true), StoreBackend::Persistent),
-                spec("raw", StoreKind::Raw, StoreBackend::Persistent),
+                StoreSpec::unlogged("w", window(false), StoreBackend::Persistent),
+                StoreSpec::unlogged("join", window(true), StoreBackend::Persistent),
+                StoreSpec::unlogged("raw", StoreKind::Raw, StoreBackend::Persistent),
             ];
             let mut database = engine.open_task("0_0", &specs).unwrap();
             let view = database.view().unwrap();

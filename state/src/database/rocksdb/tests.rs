@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
 use crate::test_random::Rng;
-use crate::{LoggedHeaders, StoreBackend, StoreKind};
+use crate::{StoreBackend, StoreKind};
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -25,14 +25,8 @@ fn specs() -> [StoreSpec; 2] {
         retention_ms: 86_400_000,
         segment_interval_ms: 43_200_000,
     };
-    [("windows", window), ("sessions", session)].map(|(name, kind)| StoreSpec {
-        name: name.into(),
-        kind,
-        backend: StoreBackend::Persistent,
-        caching: false,
-        logging: true,
-        logged_headers: LoggedHeaders::Never,
-    })
+    [("windows", window), ("sessions", session)]
+        .map(|(name, kind)| StoreSpec::logged(name, kind, StoreBackend::Persistent))
 }
 
 impl Rng {
@@ -167,10 +161,7 @@ impl Fixture {
             }
             let rows = &mut changes.iter().map(|(key, value)| (&key[..], value.as_deref()));
             let offset = rows.size_hint().0 as i64;
-            let checkpoint = Checkpoint {
-                offset: Some(offset),
-                max_timestamp_ms: -1,
-            };
+            let checkpoint = Checkpoint::at(offset, -1);
             let database = self.database.as_mut().unwrap();
             database
                 .load(

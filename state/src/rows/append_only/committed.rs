@@ -167,7 +167,6 @@ impl CommittedRows {
     }
 
     fn malformed(&self) -> StateError {
-        let store = self.store.to_string();
-        StateError::MalformedRow { store }
+        StateError::malformed_row(&self.store)
     }
 }

@@ -116,11 +116,9 @@ impl Table {
         for key in keys {
             found.extend(match self.overlay.position(&key) {
                 Some(position) => self.overlay.found(position),
-                None => self.read(database, &key, &mut value)?.map(|timestamp| ScannedRow {
-                    key: key.as_slice().into(),
-                    value: value.as_slice().into(),
-                    timestamp,
-                }),
+                None => self
+                    .read(database, &key, &mut value)?
+                    .map(|timestamp| ScannedRow::new(&key, &value, timestamp)),
             });
         }
         Ok(())

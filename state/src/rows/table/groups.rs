@@ -224,9 +224,7 @@ impl Table {
     ) -> Result<Option<Vec<ScannedRow>>> {
         let mut found = Vec::new();
         let mut add = |key: &[u8], _: Suffix, slot: &Slot| {
-            let value = slot.value().unwrap_or_default().into();
-            let (key, timestamp) = (key.into(), slot.timestamp);
-            found.push(ScannedRow { key, value, timestamp });
+            found.push(ScannedRow::new(key, slot.value().unwrap_or_default(), slot.timestamp));
             true
         };
         let all = self.visit_group(database, (group, end), times, reverse, &mut add)?;

@@ -38,13 +38,17 @@ pub(crate) struct ScannedRow {
 }
 
 impl ScannedRow {
-    /// A row without a timestamp.
-    pub(crate) fn untimed(key: &[u8], value: &[u8]) -> Self {
+    fn new(key: &[u8], value: &[u8], timestamp: i64) -> Self {
         Self {
             key: key.into(),
             value: value.into(),
-            timestamp: -1,
+            timestamp,
         }
+    }
+
+    /// A row without a timestamp.
+    pub(crate) fn untimed(key: &[u8], value: &[u8]) -> Self {
+        Self::new(key, value, -1)
     }
 }
 
@@ -465,11 +469,7 @@ impl Table {
 
     fn decode(&self, key: &[u8], row: &[u8]) -> ScannedRow {
         let (value, timestamp) = self.parts(row);
-        ScannedRow {
-            key: key.into(),
-            value: value.into(),
-            timestamp,
-        }
+        ScannedRow::new(key, value, timestamp)
     }
 
     /// Splits a row in database format into value and timestamp.

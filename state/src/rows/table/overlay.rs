@@ -290,11 +290,7 @@ impl Overlay {
     /// Returns the row as a scan result, or `None` if it is deleted.
     pub(super) fn found(&self, position: usize) -> Option<ScannedRow> {
         let (key, slot) = self.slot(position)?;
-        Some(ScannedRow {
-            key: key.into(),
-            value: slot.value()?.into(),
-            timestamp: slot.timestamp,
-        })
+        Some(ScannedRow::new(key, slot.value()?, slot.timestamp))
     }
 
     /// Puts positions in the order of their keys.

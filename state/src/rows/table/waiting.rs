@@ -2,7 +2,7 @@
 use std::rc::Rc;
 
 use crate::format::small_bytes::Value;
-use crate::{Headers, RecordContext, UpdateContext};
+use crate::{RecordContext, UpdateContext};
 
 /// An update that is being flushed from the record cache.
 pub(crate) struct PendingUpdate {
@@ -161,14 +161,7 @@ impl PendingUpdates {
             Some(whole) => *whole,
             None => {
                 let (topic, partition) = self.partitions.get(newest.partition as usize)?;
-                RecordContext {
-                    topic: Rc::clone(topic),
-                    partition: *partition,
-                    offset: newest.offset,
-                    timestamp: newest.timestamp,
-                    headers: Headers::new(),
-                    source: None,
-                }
+                RecordContext::new(Rc::clone(topic), *partition, newest.offset, newest.timestamp)
             }
         };
         let update = PendingUpdate {
@@ -216,14 +209,7 @@ mod tests {
 
     #[test]
     fn flushed_update_keeps_its_record_context() {
-        let context = |topic: &str, partition, offset| RecordContext {
-            topic: topic.into(),
-            partition,
-            offset,
-            timestamp: 10 * offset,
-            headers: Headers::new(),
-            source: None,
-        };
+        let context = |topic: &str, partition, offset| RecordContext::new(topic.into(), partition, offset, 10 * offset);
         let whole = context("b", 0, 5);
         whole.headers.add("name", None);
         let mut list = PendingUpdates::default();

@@ -29,9 +29,7 @@ pub(crate) fn restore(
         let newest = match record.value {
             None => None,
             Some(value) => {
-                let parsed = BufferValue::parse(value).ok_or_else(|| StateError::MalformedRow {
-                    store: spec.name.to_string(),
-                })?;
+                let parsed = BufferValue::parse(value).ok_or_else(|| StateError::malformed_row(&spec.name))?;
                 Some((value, parsed.time))
             }
         };
@@ -61,13 +59,7 @@ pub(crate) fn restore(
                 }
             }
         }
-        batch.set_checkpoint(
-            family,
-            Checkpoint {
-                offset: Some(next_offset),
-                max_timestamp_ms,
-            },
-        );
+        batch.set_checkpoint(family, Checkpoint::at(next_offset, max_timestamp_ms));
         Ok(())
     })
 }

@@ -3,7 +3,7 @@
 //! `time(8) ++ offset(8) ++ topic ++ partition(4) ++ headers ++ prior ++ old ++ new ++ buffer time(8)`. Strings and
 //! values have a 4-byte length prefix, -1 for null. An old value that equals the prior one is written as just the
 //! length -2.
-use crate::{Headers, RecordContext};
+use crate::RecordContext;
 
 const NULL: i32 = -1;
 const SAME_AS_PRIOR: i32 = -2;
@@ -52,16 +52,9 @@ impl<'a> Origin<'a> {
 
     /// The record's context, with everything copied.
     pub(crate) fn context(&self) -> RecordContext {
-        let headers = Headers::new();
-        self.each_header(|name, value| headers.add(name, value));
-        RecordContext {
-            topic: self.topic.into(),
-            partition: self.partition,
-            offset: self.offset,
-            timestamp: self.timestamp,
-            headers,
-            source: None,
-        }
+        let context = RecordContext::new(self.topic.into(), self.partition, self.offset, self.timestamp);
+        self.each_header(|name, value| context.headers.add(name, value));
+        context
     }
 }
 
@@ -212,17 +205,10 @@ mod tests {
     use super::*;
 
     fn context() -> RecordContext {
-        let headers = Headers::new();
-        headers.add("h", Some(b"1"));
-        headers.add("n", None);
-        RecordContext {
-            topic: "in".into(),
-            partition: 3,
-            offset: 7,
-            timestamp: 5,
-            headers,
-            source: None,
-        }
+        let context = RecordContext::new("in".into(), 3, 7, 5);
+        context.headers.add("h", Some(b"1"));
+        context.headers.add("n", None);
+        context
     }
 
     #[test]

@@ -99,9 +99,7 @@ pub(crate) struct Rows<'a> {
 
 impl Rows<'_> {
     fn decode<'r>(&self, row: &'r [u8]) -> Result<Version<'r>> {
-        Version::decode(row).ok_or_else(|| StateError::MalformedRow {
-            store: self.store.to_owned(),
-        })
+        Version::decode(row).ok_or_else(|| StateError::malformed_row(self.store))
     }
 
     /// Reads the row of the newest version, or of the deletion.

@@ -5,22 +5,16 @@ use std::ops::Bound;
 
 use super::*;
 use crate::{
-    ChangelogRecord, Headers, NoChangelog, RecordContext, StateEngine, StoreBackend, StoreSpec, TaskDatabase, TaskState,
+    ChangelogRecord, NoChangelog, RecordContext, StateEngine, StoreBackend, StoreSpec, TaskDatabase, TaskState,
 };
 
 /// History of 100 ms in segments of 50.
 fn database() -> TaskDatabase {
-    let spec = StoreSpec {
-        logged_headers: crate::LoggedHeaders::Never,
-        name: "v".into(),
-        kind: StoreKind::Versioned {
-            history_retention_ms: 100,
-            segment_interval_ms: 50,
-        },
-        backend: StoreBackend::InMemory,
-        caching: false,
-        logging: true,
+    let kind = StoreKind::Versioned {
+        history_retention_ms: 100,
+        segment_interval_ms: 50,
     };
+    let spec = StoreSpec::logged("v", kind, StoreBackend::InMemory);
     StateEngine::in_memory().open_task("0_0", &[spec]).unwrap()
 }
 
@@ -31,14 +25,7 @@ fn open(database: TaskDatabase) -> (TaskState, Rc<VersionedStore>) {
 }
 
 fn put(store: &VersionedStore, key: &[u8], value: Option<&[u8]>, time: i64) {
-    let context = RecordContext {
-        topic: "in".into(),
-        partition: 0,
-        offset: 0,
-        timestamp: time,
-        headers: Headers::new(),
-        source: None,
-    };
+    let context = RecordContext::new("in".into(), 0, 0, time);
     store.put(key, value, time, &context).unwrap();
 }
 
