@@ -30,6 +30,7 @@ struct Transaction {
 
 /// The limit for the transactions of one thread.
 #[doc(hidden)]
+#[derive(Default)]
 pub struct TransactionLimit {
     timeout: Duration,
     open: Transaction,
@@ -47,11 +48,7 @@ impl TransactionLimit {
     pub fn new(timeout: Duration) -> Self {
         Self {
             timeout,
-            open: Transaction::default(),
-            committing: None,
-            total_sent: 0,
-            recent: VecDeque::new(),
-            limit: None,
+            ..Self::default()
         }
     }
 

@@ -114,6 +114,7 @@ impl Peers<'_> {
 }
 
 /// The progress of a task within its phase, which starts over when the task is reopened.
+#[derive(Default)]
 pub struct Mover {
     stores: Vec<MovingStore>,
     /// The index of the store that is being sent.
@@ -130,10 +131,7 @@ impl Mover {
     pub fn new(stores: Vec<MovingStore>) -> Self {
         Self {
             stores,
-            next: 0,
-            is_deleting: false,
-            aligned_to: None,
-            after_commit: None,
+            ..Self::default()
         }
     }
 

@@ -17,6 +17,7 @@ pub struct StateEngine {
     inner: Arc<Inner>,
 }
 
+#[derive(Default)]
 struct Inner {
     process_id: String,
     directory: Option<Directory>,
@@ -53,28 +54,20 @@ impl StateEngine {
     #[cfg(feature = "rocksdb")]
     pub fn rocksdb(state_dir: &Path, application_id: &str, memory_bytes: usize) -> Result<Self> {
         let directory = Directory::open(state_dir, application_id)?;
-        let process_id = directory.process_id()?;
-        let budget = Some(Budget::new(memory_bytes));
-        Ok(Self {
-            inner: Arc::new(Inner {
-                process_id,
-                directory: Some(directory),
-                disk: None,
-                budget,
-                open: Arc::default(),
-            }),
-        })
+        let inner = Inner {
+            process_id: directory.process_id()?,
+            directory: Some(directory),
+            budget: Some(Budget::new(memory_bytes)),
+            ..Inner::default()
+        };
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Creates a non-persistent engine, for the test driver and for builds without the `rocksdb` feature.
     pub fn in_memory() -> Self {
         let inner = Inner {
             process_id: new_process_id(),
-            directory: None,
-            disk: None,
-            #[cfg(feature = "rocksdb")]
-            budget: None,
-            open: Arc::default(),
+            ..Inner::default()
         };
         Self { inner: Arc::new(inner) }
     }
@@ -83,11 +76,8 @@ impl StateEngine {
     pub fn on_memory_disk(disk: &MemoryDisk) -> Self {
         let inner = Inner {
             process_id: disk.process_id().to_owned(),
-            directory: None,
             disk: Some(disk.clone()),
-            #[cfg(feature = "rocksdb")]
-            budget: None,
-            open: Arc::default(),
+            ..Inner::default()
         };
         Self { inner: Arc::new(inner) }
     }

@@ -220,7 +220,7 @@ impl TaskDatabase {
             return Ok(());
         };
         if let Some(pair) = self.index_pair(family) {
-            let mut rows = Load::new(Checkpoint::default());
+            let mut rows = Load::default();
             each_row(&spec, records, &mut 0, &mut |key, prefix, value| {
                 rows.push(key, prefix, value)
             })?;

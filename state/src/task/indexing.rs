@@ -33,13 +33,12 @@ pub(super) struct Indexing<'a> {
 
 impl<'a> Indexing<'a> {
     pub(super) fn new(database: &'a mut dyn Database, spec: &StoreSpec, (store, index): (usize, usize)) -> Self {
-        let (timestamped, entries) = (spec.kind.is_timestamped(), Load::new(Checkpoint::default()));
         Self {
             database,
             store,
             index,
-            timestamped,
-            entries,
+            timestamped: spec.kind.is_timestamped(),
+            entries: Load::default(),
             entry: Vec::new(),
         }
     }
@@ -100,7 +99,7 @@ impl<'a> Indexing<'a> {
     }
 
     fn write(&mut self, checkpoint: Checkpoint) -> Result<()> {
-        let entries = std::mem::replace(&mut self.entries, Load::new(Checkpoint::default()));
+        let entries = std::mem::take(&mut self.entries);
         let sorted = entries.newest();
         self.database.load(
             self.index,

@@ -16,6 +16,7 @@ const PLACE_BYTES: usize = size_of::<Place>();
 type Place = (u64, usize);
 
 /// The rows of one store in changelog order.
+#[derive(Default)]
 pub(crate) struct Load {
     /// The checkpoint that includes these rows.
     pub(crate) checkpoint: Checkpoint,
@@ -33,10 +34,7 @@ impl Load {
     pub(crate) fn new(checkpoint: Checkpoint) -> Self {
         Self {
             checkpoint,
-            spilled_runs: None,
-            bytes: Vec::new(),
-            rows: 0,
-            common_prefix_bytes: 0,
+            ..Self::default()
         }
     }
 
@@ -180,7 +178,7 @@ mod tests {
     fn newest_row_per_key_is_returned_in_order() {
         for seed in 0..200 {
             let mut number = numbers(seed);
-            let mut load = Load::new(Checkpoint::default());
+            let mut load = Load::default();
             let mut expected: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
             let start = vec![b'k'; number(12) as usize];
             for _ in 0..number(60) {
@@ -205,7 +203,7 @@ mod tests {
 
     #[test]
     fn prefix_precedes_value() {
-        let mut load = Load::new(Checkpoint::default());
+        let mut load = Load::default();
         load.push(b"k", b"time", Some(b"value"));
         load.push(b"gone", b"time", None);
         let newest = load.newest();

@@ -17,6 +17,7 @@ pub(super) enum CommitAction {
     Expire,
 }
 
+#[derive(Default)]
 pub(super) struct Run {
     pub(super) number: u64,
     /// `None` if the rows are only in the log.
@@ -39,13 +40,7 @@ impl Run {
         Self {
             number,
             rows: Some(rows),
-            is_cache_only: false,
-            was_fetched: false,
-            action: CommitAction::Keep,
-            row_count: 0,
-            times: None,
-            piece_count: 0,
-            logged_bytes: 0,
+            ..Self::default()
         }
     }
 

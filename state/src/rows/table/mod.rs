@@ -55,6 +55,7 @@ impl ScannedRow {
 /// Dirty rows in the order of their keys, with their positions.
 type Ordered = BTreeMap<Key, usize>;
 
+#[derive(Default)]
 pub(crate) struct Table {
     family: usize,
     /// Whether rows begin with an 8-byte timestamp.
@@ -85,19 +86,10 @@ impl Table {
         Self {
             family,
             timestamped,
-            overlay: Overlay::default(),
-            dirty: Vec::new(),
-            ordered: None,
-            pending: PendingUpdates::default(),
-            lingering: Lingering::default(),
             groups: Groups::new(suffix_bytes),
-            by_time: ByTime::default(),
-            prefetched: Prefetched::default(),
             keeps_old_values: true,
-            reloaded_rows: 0,
-            dirty_bytes: 0,
-            bytes: 0,
             clean_budget_bytes,
+            ..Self::default()
         }
     }
 

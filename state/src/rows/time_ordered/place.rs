@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use crate::format::small_bytes::Key;
 
 /// A row key that sorts like its bytes.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     start: u128,
     key: Key,
@@ -35,18 +35,6 @@ impl Place {
     /// Compares with a key and its precomputed start.
     pub(super) fn compare(&self, start: u128, key: &[u8]) -> Ordering {
         self.start.cmp(&start).then_with(|| (*self.key).cmp(key))
-    }
-}
-
-impl Ord for Place {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.compare(other.start, &other.key)
-    }
-}
-
-impl PartialOrd for Place {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
     }
 }
 

@@ -8,8 +8,9 @@ use crate::cluster::{
 
 pub(super) type Token = u64;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum State {
+    #[default]
     Empty,
     /// Waiting for joins.
     Preparing,
@@ -31,7 +32,7 @@ struct Member {
     assignment: Vec<u8>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Group {
     state: State,
     generation: i32,
@@ -39,6 +40,7 @@ struct Group {
     members: BTreeMap<String, Member>,
 }
 
+#[derive(Default)]
 pub(super) struct Coordinator {
     group: Group,
     /// The persisted state, which a new coordinator loads.
@@ -64,21 +66,10 @@ pub(super) fn error_of(code: i32) -> ClusterError {
 
 impl Coordinator {
     pub(super) fn new() -> Self {
-        let group = Group {
-            state: State::Empty,
-            generation: 0,
-            leader: String::new(),
-            members: BTreeMap::new(),
-        };
         Self {
-            stored: group.clone(),
-            group,
             until_ms: i64::MAX,
-            loading_until_ms: 0,
-            broker: 0,
-            ids: 0,
             skips_assignment: true,
-            responses: Vec::new(),
+            ..Self::default()
         }
     }
 
