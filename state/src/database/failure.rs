@@ -34,19 +34,16 @@ pub(crate) fn opening(path: &Path, is_io: bool, message: &str) -> StateError {
     } else if text.contains(MISSING) {
         // RocksDB reports a missing file as an I/O error, but it means that the database is corrupt.
         corrupt
-    } else {
-        if text.contains(NO_DESCRIPTORS) {
-            let advice = "each task with persistent stores needs up to 28 file descriptors; raise the hard limit (ulimit -Hn), \
+    } else if text.contains(NO_DESCRIPTORS) {
+        let advice = "each task with persistent stores needs up to 28 file descriptors; raise the hard limit (ulimit -Hn), \
                           or add instances";
-            let source = io::Error::other(format!("{message}; {advice}"));
-            return StateError::Io { path, source };
-        }
-        let full = text.contains(FULL);
-        let source = system(if full {
-            io::ErrorKind::StorageFull
-        } else {
-            io::ErrorKind::Other
-        });
+        let source = io::Error::other(format!("{message}; {advice}"));
+        StateError::Io { path, source }
+    } else if text.contains(FULL) {
+        let source = system(io::ErrorKind::StorageFull);
+        StateError::Io { path, source }
+    } else {
+        let source = system(io::ErrorKind::Other);
         StateError::Io { path, source }
     }
 }

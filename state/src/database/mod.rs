@@ -168,6 +168,11 @@ pub(crate) fn is_valid_range(range: KeyRange<'_>) -> bool {
     }
 }
 
+/// Iterates over `items` from the front or, with `reverse`, from the back.
+pub(crate) fn directed<I: DoubleEndedIterator>(mut items: I, reverse: bool) -> impl Iterator<Item = I::Item> {
+    std::iter::from_fn(move || if reverse { items.next_back() } else { items.next() })
+}
+
 /// Merges newer rows into a page. Both must be sorted in the same direction.
 pub(crate) fn add_newer(page: &mut Vec<RawRow>, newer: impl Iterator<Item = RawRow>, reverse: bool, max_rows: usize) {
     let of_database = page.len();

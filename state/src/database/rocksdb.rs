@@ -204,6 +204,11 @@ impl RocksDatabase {
         added.map_err(|error| self.error(&error))
     }
 
+    fn property(&self, family: usize, name: &str) -> Result<u64> {
+        let value = self.database.property_int_value_cf(self.family(family)?, name);
+        Ok(value.map_err(|error| self.error(&error))?.unwrap_or(0))
+    }
+
     fn is_empty(&self, family: usize) -> Result<bool> {
         Ok(self
             .page(family, (Bound::Unbounded, Bound::Unbounded), false, 1)?
@@ -382,17 +387,11 @@ impl Database for RocksDatabase {
     }
 
     fn approximate_count(&self, family: usize) -> Result<u64> {
-        let count = self
-            .database
-            .property_int_value_cf(self.family(family)?, "rocksdb.estimate-num-keys");
-        Ok(count.map_err(|error| self.error(&error))?.unwrap_or(0))
+        self.property(family, "rocksdb.estimate-num-keys")
     }
 
     fn disk_bytes(&self, family: usize) -> Result<u64> {
-        let bytes = self
-            .database
-            .property_int_value_cf(self.family(family)?, "rocksdb.live-sst-files-size");
-        Ok(bytes.map_err(|error| self.error(&error))?.unwrap_or(0))
+        self.property(family, "rocksdb.live-sst-files-size")
     }
 
     fn is_behind(&self) -> bool {

@@ -2,7 +2,7 @@
 //! them yet.
 use std::ops::Bound;
 
-use super::{BatchWriter, Checkpoint, Database, KeyRange, RawRow, is_valid_range, write_row};
+use super::{BatchWriter, Checkpoint, Database, KeyRange, RawRow, directed, is_valid_range, write_row};
 use crate::Result;
 
 /// A database and the batch that its next [`apply`](Database::apply) writes.
@@ -174,8 +174,7 @@ impl StagedCommit {
             Bound::Unbounded => None,
         };
         let within = count(range.0, false).unwrap_or(0)..count(range.1, true).unwrap_or(family.rows.len());
-        let mut staged = family.rows.get(within).unwrap_or_default().iter();
-        let mut staged = std::iter::from_fn(|| if reverse { staged.next_back() } else { staged.next() }).peekable();
+        let mut staged = directed(family.rows.get(within).unwrap_or_default().iter(), reverse).peekable();
         let mut rest = (range.0.map(Box::<[u8]>::from), range.1.map(Box::<[u8]>::from));
         if matches!(range.0, Bound::Included(lo) | Bound::Excluded(lo) if *lo < *family.deleted_below)
             || (range.0 == Bound::Unbounded && !family.deleted_below.is_empty())

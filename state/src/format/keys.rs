@@ -67,7 +67,7 @@ impl Suffix {
 }
 
 /// Reads up to eight bytes as a left-aligned big-endian number.
-fn left_aligned(bytes: &[u8]) -> u64 {
+pub(crate) fn left_aligned(bytes: &[u8]) -> u64 {
     if let Some(all) = bytes.first_chunk::<8>() {
         return u64::from_be_bytes(*all);
     }
@@ -77,6 +77,16 @@ fn left_aligned(bytes: &[u8]) -> u64 {
     let mut filled = [0; 8];
     filled.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
     u64::from_be_bytes(filled)
+}
+
+/// Like `left_aligned`, for up to 16 bytes.
+pub(crate) fn leading_bytes(key: &[u8]) -> u128 {
+    if let Some(start) = key.first_chunk::<16>() {
+        return u128::from_be_bytes(*start);
+    }
+    let mut start = [0; 16];
+    start.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
+    u128::from_be_bytes(start)
 }
 
 /// Splits a row key into group and suffix. Returns `None` if the key is too short or the suffix too long.
@@ -131,10 +141,8 @@ pub(crate) fn sort_by_keys<'k, P: Copy>(positions: &mut [P], key: impl Fn(P) -> 
     };
     let shared = positions.iter().fold(first.len(), common);
     let start = |position: &P| {
-        let mut start = [0; 16];
-        let key = key(*position).get(shared..).unwrap_or_default();
-        start.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
-        (u128::from_be_bytes(start), *position)
+        let rest = key(*position).get(shared..).unwrap_or_default();
+        (leading_bytes(rest), *position)
     };
     let mut order: Vec<(u128, P)> = positions.iter().map(start).collect();
     order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| key(a.1).cmp(key(b.1))));

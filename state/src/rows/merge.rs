@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::Result;
-use crate::database::{KeyRange, RawRow, is_valid_range};
+use crate::database::{KeyRange, RawRow, directed, is_valid_range};
 use crate::format::small_bytes::Key;
 use crate::rows::table::ScannedRow;
 
@@ -42,11 +42,7 @@ pub(crate) fn in_direction<'m, R>(
     range: KeyRange<'_>,
     reverse: bool,
 ) -> impl Iterator<Item = (&'m [u8], &'m R)> + use<'m, R> {
-    let mut rows = rows.range::<[u8], KeyRange<'_>>(range);
-    std::iter::from_fn(move || {
-        let (key, row) = if reverse { rows.next_back()? } else { rows.next()? };
-        Some((&**key, row))
-    })
+    directed(rows.range::<[u8], KeyRange<'_>>(range), reverse).map(|(key, row)| (&**key, row))
 }
 
 /// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.

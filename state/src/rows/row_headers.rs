@@ -7,7 +7,8 @@ use crate::Headers;
 
 const NULL: u32 = u32::MAX;
 
-fn put_part(out: &mut Vec<u8>, part: Option<&[u8]>) {
+/// Appends a length (4 bytes, -1 for null) and that many bytes.
+pub(crate) fn put_part(out: &mut Vec<u8>, part: Option<&[u8]>) {
     // The broker would have rejected a record with 4 GiB of headers.
     let length = part.map_or(NULL, |part| u32::try_from(part.len()).unwrap_or(NULL));
     out.extend_from_slice(&length.to_be_bytes());
@@ -26,7 +27,8 @@ pub fn keep_headers(headers: &Headers, value: &mut Vec<u8>) {
     value.splice(..0, front);
 }
 
-fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+/// Reads what `put_part` has written. Returns `None` if the input is too short, and `Some(None)` for null.
+pub(crate) fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let (length, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
     let length = u32::from_be_bytes(*length);

@@ -6,12 +6,9 @@ use std::ops::Bound;
 use crate::format::PREFIX_BYTES;
 use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
-use crate::rows::table::ScannedRow;
+use crate::rows::table::{RowVisitor, ScannedRow};
 use crate::stores::core::{CacheFlushTarget, Core, FlushTo, Refresh};
 use crate::{RecordContext, Result, StoreBackend};
-
-/// Receives a row's two times, value and timestamp. Returns `false` to stop.
-pub(crate) type TimesVisitor<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
 
 /// The widest segment range that `visit_rows` visits in a cached store. A cached row can be any number of segments
 /// ahead, and only a scan skips the empty ones in between.
@@ -53,7 +50,7 @@ impl Segments {
         key: &[u8],
         (from, to): (i64, i64),
         reverse: bool,
-        f: TimesVisitor<'_>,
+        f: RowVisitor<'_>,
     ) -> Result<bool> {
         // The callback cannot receive headers.
         if core.spec.keeps_headers() {

@@ -1,4 +1,5 @@
 //! The session store.
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use crate::format::{PREFIX_BYTES, suffix_bytes};
@@ -132,19 +133,10 @@ impl SessionStore {
     }
 
     fn rows(&self, keys: Keys, ends: (i64, i64), shown_from: i64, latest_start: i64, reverse: bool) -> SessionRows {
-        let (earliest_end, latest_end) = (ends.0.max(0), ends.1);
-        let scans = SegmentScans::new(
-            Rc::clone(&self.core),
-            self.segments,
-            keys,
-            (earliest_end, latest_end),
-            shown_from,
-            reverse,
-        );
+        let ends = (ends.0.max(0), ends.1);
         SessionRows {
-            scans,
-            earliest_end,
-            latest_end,
+            scans: SegmentScans::new(&self.core, self.segments, keys, ends, shown_from, reverse),
+            ends: ends.0..=ends.1,
             latest_start,
             sorted: None,
         }
@@ -259,8 +251,7 @@ impl SessionStore {
 /// Sessions of a range read.
 pub struct SessionRows {
     scans: SegmentScans,
-    earliest_end: i64,
-    latest_end: i64,
+    ends: RangeInclusive<i64>,
     latest_start: i64,
     /// All rows, if the result order differs from the scan order.
     sorted: Option<std::vec::IntoIter<Result<SessionRow>>>,
@@ -285,7 +276,7 @@ impl SessionRows {
                 Ok(row) => row,
                 Err(error) => return Some(Err(error)),
             };
-            if end >= self.earliest_end && end <= self.latest_end && start <= self.latest_start {
+            if self.ends.contains(&end) && start <= self.latest_start {
                 let row = self.scans.core.value_and_headers(found.value);
                 return Some(row.map(|(value, headers)| SessionRow {
                     key,

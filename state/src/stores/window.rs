@@ -11,7 +11,7 @@ use crate::rows::table::ScannedRow;
 use crate::rows::window_list::WindowList;
 use crate::stores::core::{CachedUpdate, Core};
 use crate::stores::key_value::Scan;
-use crate::{Headers, Result, StoreBackend, StoreKind, UpdateContext};
+use crate::{Headers, Rekeying, Result, StoreBackend, StoreKind, UpdateContext};
 
 /// Defines the methods that window and session stores have in common, for a type with the fields `core` and `segments`.
 /// They are released as inherent methods of both types, so a trait cannot provide them.
@@ -121,13 +121,7 @@ pub enum RowOrder {
 
 impl WindowStore {
     pub(crate) fn new(core: Rc<Core>, segments: Segments) -> Self {
-        let retain_duplicates = matches!(
-            core.spec.kind,
-            StoreKind::Window {
-                retain_duplicates: true,
-                ..
-            }
-        );
+        let retain_duplicates = Rekeying::has_duplicates(&core.spec.kind);
         Self {
             core,
             segments,
@@ -423,14 +417,7 @@ impl WindowStore {
         };
         let by_key = keys.single().is_some() || !by_start;
         let readable = self.segments.readable_from(self.core.max_timestamp_ms());
-        let scans = SegmentScans::new(
-            Rc::clone(&self.core),
-            self.segments,
-            keys,
-            (from, to),
-            readable,
-            reverse,
-        );
+        let scans = SegmentScans::new(&self.core, self.segments, keys, (from, to), readable, reverse);
         let rows = WindowRows {
             scans,
             from,
@@ -497,14 +484,14 @@ pub(crate) struct SegmentScans {
 
 impl SegmentScans {
     pub(crate) fn new(
-        core: Rc<Core>,
+        core: &Rc<Core>,
         segments: Segments,
         keys: Keys,
         (from, to): (i64, i64),
         readable_from: i64,
         reverse: bool,
     ) -> Self {
-        let ids = segments.ids_to_scan(&core, from, to, readable_from);
+        let ids = segments.ids_to_scan(core, from, to, readable_from);
         // Expired rows are visible only through the record cache.
         let times = if core.is_cached() {
             (from, to)
@@ -513,7 +500,7 @@ impl SegmentScans {
         };
         Self {
             suffix_bytes: suffix_bytes(&core.spec.kind),
-            core,
+            core: Rc::clone(core),
             segments,
             ids,
             keys,

@@ -3,6 +3,7 @@
 use std::mem::size_of;
 
 use crate::database::{Checkpoint, RowSink};
+use crate::format::keys::left_aligned;
 use crate::task::runs::Runs;
 
 /// The size of a row's header, which holds the lengths of its key and value.
@@ -92,7 +93,8 @@ impl Load {
         let mut places: Vec<Place> = Vec::with_capacity(self.rows);
         let mut at = 0;
         while let Some((key, value)) = self.lengths(at) {
-            places.push((head(self.key(at), self.common_prefix_bytes), at));
+            let rest = self.key(at).get(self.common_prefix_bytes..).unwrap_or_default();
+            places.push((left_aligned(rest), at));
             at += HEAD_BYTES + key + value.unwrap_or(0);
         }
         places.sort_unstable_by(|(a, first), (b, second)| {
@@ -149,17 +151,6 @@ impl NewestRows<'_> {
 
 fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
-}
-
-/// Returns eight bytes of a key, starting at `from`, as a number that sorts like the key.
-fn head(key: &[u8], from: usize) -> u64 {
-    let rest = key.get(from..).unwrap_or_default();
-    if let Some(head) = rest.first_chunk() {
-        return u64::from_be_bytes(*head);
-    }
-    let mut head = [0; 8];
-    head.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
-    u64::from_be_bytes(head)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use rustc_hash::FxHasher;
 
 use super::grouped::Grouped;
-use crate::database::{Checkpoint, KeyRange, RawRow};
+use crate::database::{Checkpoint, KeyRange, RawRow, directed};
 use crate::format::small_bytes::{Key, Value};
 
 pub(super) const SHARDS: usize = 64;
@@ -149,11 +149,7 @@ impl Family {
         });
         let keys = order.range::<[u8], (Bound<&[u8]>, Bound<&[u8]>)>(range);
         let row = |key: &Key| Some((Box::from(&**key), Box::from(self.get(key)?)));
-        if reverse {
-            keys.rev().take(max_rows).filter_map(row).collect()
-        } else {
-            keys.take(max_rows).filter_map(row).collect()
-        }
+        directed(keys, reverse).take(max_rows).filter_map(row).collect()
     }
 
     /// Returns the first rows of a range whose keys consist of `group` and a suffix of `suffix_bytes`.

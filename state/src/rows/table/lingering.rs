@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::database::{KeyRange, RawRow, add_newer};
+use crate::database::{KeyRange, RawRow, add_newer, directed};
 
 use super::overlay::row_bytes;
 
@@ -69,11 +69,7 @@ impl Lingering {
         }
         let rows = self.rows.range::<[u8], (Bound<&[u8]>, Bound<&[u8]>)>(range);
         let owned = |(key, row): (&_, &_)| (Box::clone(key), Box::clone(row));
-        if reverse {
-            add_newer(page, rows.rev().map(owned), reverse, max_rows);
-        } else {
-            add_newer(page, rows.map(owned), reverse, max_rows);
-        }
+        add_newer(page, directed(rows, reverse).map(owned), reverse, max_rows);
     }
 
     /// Returns the distinct eight-byte prefixes of the keys, in order.

@@ -1,6 +1,7 @@
 //! A row key that is usually compared as a single integer.
 use std::cmp::Ordering;
 
+use crate::format::keys::leading_bytes;
 use crate::format::small_bytes::Key;
 
 /// A row key that sorts like its bytes.
@@ -8,16 +9,6 @@ use crate::format::small_bytes::Key;
 pub(super) struct Place {
     start: u128,
     key: Key,
-}
-
-/// The first bytes of a key, zero-padded.
-pub(super) fn leading_bytes(key: &[u8]) -> u128 {
-    if let Some(start) = key.first_chunk::<16>() {
-        return u128::from_be_bytes(*start);
-    }
-    let mut start = [0; 16];
-    start.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
-    u128::from_be_bytes(start)
 }
 
 impl Place {

@@ -2,12 +2,12 @@
 //! kept in a queue, the others in a tree.
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
-use std::iter::Peekable;
 use std::ops::Bound;
 
 use super::Row;
-use super::place::{Place, leading_bytes};
-use crate::database::KeyRange;
+use super::place::Place;
+use crate::database::{KeyRange, directed};
+use crate::format::keys::leading_bytes;
 
 /// The location of a row, valid until the next removal.
 #[derive(Clone, Copy)]
@@ -155,23 +155,24 @@ impl Rows {
             is_before(range.1, false, self.in_order.len()),
         );
         let rows = self.in_order.range(first..end.max(first));
-        let mut in_order = rows.filter_map(|(place, row)| Some((place, row.as_ref()?)));
-        let mut out_of_order = self
+        let in_order = rows.filter_map(|(place, row)| Some((place, row.as_ref()?)));
+        let out_of_order = self
             .out_of_order
             .range((range.0.map(Place::of), range.1.map(Place::of)));
-        Merged {
-            in_order: std::iter::from_fn(move || if reverse { in_order.next_back() } else { in_order.next() })
-                .peekable(),
-            out_of_order: std::iter::from_fn(move || {
-                if reverse {
-                    out_of_order.next_back()
-                } else {
-                    out_of_order.next()
-                }
-            })
-            .peekable(),
-            reverse,
-        }
+        let mut in_order = directed(in_order, reverse).peekable();
+        let mut out_of_order = directed(out_of_order, reverse).peekable();
+        std::iter::from_fn(move || {
+            let take_out_of_order = match (out_of_order.peek(), in_order.peek()) {
+                (None, _) => false,
+                (Some(_), None) => true,
+                (Some((out_of_order, _)), Some((place, _))) => (out_of_order < place) != reverse,
+            };
+            if take_out_of_order {
+                out_of_order.next()
+            } else {
+                in_order.next()
+            }
+        })
     }
 
     /// Counts the queued rows before a key, optionally including it.
@@ -183,34 +184,6 @@ impl Rows {
             Ordering::Greater => false,
         };
         self.in_order.partition_point(is_before)
-    }
-}
-
-/// Merges two iterators that are sorted in the same direction.
-struct Merged<A: Iterator, B: Iterator> {
-    in_order: Peekable<A>,
-    out_of_order: Peekable<B>,
-    reverse: bool,
-}
-
-impl<'m, A, B> Iterator for Merged<A, B>
-where
-    A: Iterator<Item = (&'m Place, &'m Row)>,
-    B: Iterator<Item = (&'m Place, &'m Row)>,
-{
-    type Item = (&'m Place, &'m Row);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let take_out_of_order = match (self.out_of_order.peek(), self.in_order.peek()) {
-            (None, _) => false,
-            (Some(_), None) => true,
-            (Some((out_of_order, _)), Some((place, _))) => (out_of_order < place) != self.reverse,
-        };
-        if take_out_of_order {
-            self.out_of_order.next()
-        } else {
-            self.in_order.next()
-        }
     }
 }
 
@@ -226,13 +199,19 @@ mod tests {
         }
     }
 
+    fn key(n: u32) -> [u8; 4] {
+        n.to_be_bytes()
+    }
+
+    fn thousand_rows() -> Rows {
+        let mut rows = Rows::default();
+        (0..1_000).for_each(|n| rows.insert(Place::of(&key(n)), row()));
+        rows
+    }
+
     #[test]
     fn memory_is_released_after_low_usage_between_commits() {
-        let mut rows = Rows::default();
-        let key = |n: u32| n.to_be_bytes();
-        for n in 0..1_000 {
-            rows.insert(Place::of(&key(n)), row());
-        }
+        let mut rows = thousand_rows();
         for n in 0..1_000 {
             let at = rows.find(&key(n)).unwrap();
             rows.remove(at, &key(n));
@@ -248,11 +227,7 @@ mod tests {
 
     #[test]
     fn removed_entries_never_outnumber_live_ones() {
-        let mut rows = Rows::default();
-        let key = |n: u32| n.to_be_bytes();
-        for n in 0..1_000 {
-            rows.insert(Place::of(&key(n)), row());
-        }
+        let mut rows = thousand_rows();
         // Remove all rows but the first.
         for n in 1..1_000 {
             let at = rows.find(&key(n)).unwrap();

@@ -126,8 +126,6 @@ pub struct SuppressBuffer {
 
 impl SuppressBuffer {
     pub(crate) fn new(core: Rc<Core>) -> Self {
-        let format = Headers::new();
-        format.add(FORMAT.0, Some(FORMAT.1));
         Self {
             core,
             counted: Cell::new(None),
@@ -137,7 +135,7 @@ impl SuppressBuffer {
             unlogged: RefCell::default(),
             sources: RefCell::default(),
             buffers: RefCell::default(),
-            format,
+            format: rekey::headers(),
         }
     }
 

@@ -4,9 +4,9 @@
 //! values have a 4-byte length prefix, -1 for null. An old value that equals the prior one is written as just the
 //! length -2.
 use crate::RecordContext;
+use crate::rows::row_headers::{put_part, take_part};
 
-const NULL: i32 = -1;
-const SAME_AS_PRIOR: i32 = -2;
+const SAME_AS_PRIOR: [u8; 4] = (-2_i32).to_be_bytes();
 /// The size of the fixed fields: timestamp (8), buffer time (8), offset (8) and partition (4).
 const FIXED_BYTES: usize = 28;
 
@@ -24,7 +24,7 @@ pub(crate) struct Origin<'a> {
 impl<'a> Origin<'a> {
     fn parse(rest: &mut &'a [u8]) -> Option<Self> {
         let (timestamp, offset) = (long(rest)?, long(rest)?);
-        let topic = text(sized(rest)??)?;
+        let topic = text(take_part(rest)??)?;
         let (partition, count) = (int(rest)?, int(rest)?);
         let mut origin = Self {
             timestamp,
@@ -44,8 +44,8 @@ impl<'a> Origin<'a> {
     fn each_header(&self, mut f: impl FnMut(&'a str, Option<&'a [u8]>)) -> Option<&'a [u8]> {
         let (count, mut rest) = self.headers;
         for _ in 0..count {
-            let name = text(sized(&mut rest)??)?;
-            f(name, sized(&mut rest)?);
+            let name = text(take_part(&mut rest)??)?;
+            f(name, take_part(&mut rest)?);
         }
         Some(rest)
     }
@@ -103,12 +103,15 @@ impl<'a> BufferValue<'a> {
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let mut rest = bytes;
         let origin = Origin::parse(&mut rest)?;
-        let prior = sized(&mut rest)?;
-        let old = match int(&mut rest)? {
-            SAME_AS_PRIOR => prior,
-            length => part(&mut rest, length)?,
+        let prior = take_part(&mut rest)?;
+        let old = match rest.strip_prefix(&SAME_AS_PRIOR) {
+            Some(after) => {
+                rest = after;
+                prior
+            }
+            None => take_part(&mut rest)?,
         };
-        let new = sized(&mut rest)?;
+        let new = take_part(&mut rest)?;
         let time = long(&mut rest)?;
         rest.is_empty().then_some(Self {
             origin,
@@ -129,34 +132,22 @@ impl<'a> BufferValue<'a> {
 pub(crate) fn encode(context: &RecordContext, values: Values<'_>, time: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&context.timestamp.to_be_bytes());
     out.extend_from_slice(&context.offset.to_be_bytes());
-    put_sized(Some(context.topic.as_bytes()), out);
+    put_part(out, Some(context.topic.as_bytes()));
     out.extend_from_slice(&context.partition.to_be_bytes());
-    out.extend_from_slice(&length_of(context.headers.len()).to_be_bytes());
+    let count = i32::try_from(context.headers.len()).unwrap_or(i32::MAX);
+    out.extend_from_slice(&count.to_be_bytes());
     context.headers.for_each(|key, value| {
-        put_sized(Some(key.as_bytes()), out);
-        put_sized(value, out);
+        put_part(out, Some(key.as_bytes()));
+        put_part(out, value);
     });
-    put_sized(values.prior, out);
+    put_part(out, values.prior);
     if values.old.is_some() && values.distinct_old().is_none() {
-        out.extend_from_slice(&SAME_AS_PRIOR.to_be_bytes());
+        out.extend_from_slice(&SAME_AS_PRIOR);
     } else {
-        put_sized(values.old, out);
+        put_part(out, values.old);
     }
-    put_sized(values.new, out);
+    put_part(out, values.new);
     out.extend_from_slice(&time.to_be_bytes());
-}
-
-fn length_of(length: usize) -> i32 {
-    i32::try_from(length).unwrap_or(i32::MAX)
-}
-fn put_sized(value: Option<&[u8]>, out: &mut Vec<u8>) {
-    match value {
-        None => out.extend_from_slice(&NULL.to_be_bytes()),
-        Some(value) => {
-            out.extend_from_slice(&length_of(value.len()).to_be_bytes());
-            out.extend_from_slice(value);
-        }
-    }
 }
 
 fn long(rest: &mut &[u8]) -> Option<i64> {
@@ -168,23 +159,6 @@ fn int(rest: &mut &[u8]) -> Option<i32> {
     let (bytes, after) = rest.split_first_chunk::<4>()?;
     *rest = after;
     Some(i32::from_be_bytes(*bytes))
-}
-/// Returns `None` if the input is too short, and `Some(None)` for null.
-fn sized<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
-    let length = int(rest)?;
-    part(rest, length)
-}
-#[expect(
-    clippy::option_option,
-    reason = "null is a value of the format, and so is being too short"
-)]
-fn part<'a>(rest: &mut &'a [u8], length: i32) -> Option<Option<&'a [u8]>> {
-    if length == NULL {
-        return Some(None);
-    }
-    let (value, after) = rest.split_at_checked(usize::try_from(length).ok()?)?;
-    *rest = after;
-    Some(Some(value))
 }
 fn text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok()
