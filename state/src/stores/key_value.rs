@@ -102,11 +102,7 @@ impl KeyValueStore {
         if self.core.needs_admission(key, value, context) {
             self.core.admit(key, value, logged_at(), context.headers())?;
         }
-        let row_timestamp = if self.core.spec.kind.is_timestamped() {
-            timestamp
-        } else {
-            -1
-        };
+        let row_timestamp = if self.timestamped { timestamp } else { -1 };
         if self.core.is_cached() {
             return self.core.put_cached(key, value, row_timestamp, context);
         }
@@ -287,9 +283,7 @@ impl Scan {
             done: false,
         }
     }
-}
 
-impl Scan {
     /// Wraps rows that have already been read.
     pub(crate) fn of(core: Rc<Core>, rows: Vec<ScannedRow>) -> Self {
         Self {

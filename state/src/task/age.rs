@@ -9,27 +9,6 @@ const METADATA_KEY: &str = "whole-at-ms";
 /// The time is rewritten when it has changed by this much.
 const WRITE_INTERVAL_MS: u64 = 60_000;
 
-/// The time that was last written.
-pub(crate) struct LastCompleteTime(std::cell::Cell<Option<i64>>);
-
-impl LastCompleteTime {
-    pub(crate) fn new(known: Option<i64>) -> Self {
-        Self(std::cell::Cell::new(known))
-    }
-
-    pub(crate) fn get(&self) -> Option<i64> {
-        self.0.get()
-    }
-
-    fn needs_write(&self, at_ms: i64) -> bool {
-        let changed = has_moved(self.0.get(), at_ms);
-        if changed {
-            self.0.set(Some(at_ms));
-        }
-        changed
-    }
-}
-
 /// Returns whether the time has changed by at least `WRITE_INTERVAL_MS`, in either direction, because a clock can be
 /// set back.
 fn has_moved(before_ms: Option<i64>, at_ms: i64) -> bool {
@@ -66,8 +45,9 @@ impl TaskDatabase {
 impl TaskState {
     /// Marks the next commit's state as complete. Returns whether the time is written with it (about once a minute).
     pub fn is_whole_at_ms(&self, at_ms: i64) -> bool {
-        let changed = self.last_complete_time().needs_write(at_ms);
+        let changed = has_moved(self.last_complete_time().get(), at_ms);
         if changed {
+            self.last_complete_time().set(Some(at_ms));
             self.note(METADATA_KEY, &at_ms.to_be_bytes());
         }
         changed

@@ -63,7 +63,9 @@ impl StateEngine {
         };
         let directory = self.task_dir(task).filter(|_| self.keeps(specs));
         directory.iter().for_each(|directory| Runs::remove_all(directory));
-        let mut database = TaskDatabase::new(specs, persistent, lock).with_directory(directory, last_written_ms);
+        let mut database = TaskDatabase::from_parts(specs, persistent, Box::new(SharedMemory::of(specs)), Some(lock));
+        database.directory = directory;
+        database.last_written_ms = last_written_ms;
         for pair in indexed(specs) {
             database.indexing(pair).repair()?;
         }
@@ -72,11 +74,6 @@ impl StateEngine {
 }
 
 impl TaskDatabase {
-    pub(crate) fn new(specs: &[StoreSpec], persistent: Box<dyn Database>, lock: TaskLock) -> Self {
-        let memory = Box::new(SharedMemory::of(specs));
-        Self::from_parts(specs, persistent, memory, Some(lock))
-    }
-
     /// Creates a task database from its persistent and in-memory parts. `lock` is `None` for a reader.
     pub(crate) fn from_parts(
         specs: &[StoreSpec],
@@ -97,13 +94,6 @@ impl TaskDatabase {
             last_written_ms: None,
             _lock: lock,
         }
-    }
-
-    /// Sets the directory, and its modification time from before opening.
-    pub(crate) fn with_directory(mut self, directory: Option<PathBuf>, last_written_ms: Option<i64>) -> Self {
-        self.directory = directory;
-        self.last_written_ms = last_written_ms;
-        self
     }
 
     /// Returns the task's directory, if its rows are on disk.
@@ -138,7 +128,7 @@ impl TaskDatabase {
         Some(StoreIndex(index))
     }
 
-    fn is_in_memory(&self, store: StoreIndex) -> bool {
+    pub(crate) fn is_in_memory(&self, store: StoreIndex) -> bool {
         self.specs.get(store.0 as usize).is_some_and(|spec| !spec.is_on_disk())
     }
 
@@ -502,10 +492,6 @@ impl TaskDatabase {
 
     pub(crate) fn staged_bytes(&self) -> usize {
         self.persistent.bytes() + self.memory.bytes()
-    }
-
-    pub(crate) fn is_store_in_memory(&self, store: StoreIndex) -> bool {
-        self.is_in_memory(store)
     }
 }
 

@@ -1,4 +1,5 @@
 //! The live state of one task, on its stream thread.
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,7 +10,6 @@ use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::stores::rewind::rewind;
 use crate::stores::time_index::{NOT_STORED, TimeIndex, indexed};
-use crate::task::age::LastCompleteTime;
 use crate::task::committed::SharedDatabase;
 use crate::task::global::GlobalReader;
 use crate::task::indexing::index_checkpoint;
@@ -71,7 +71,8 @@ struct Inner {
     globals: Option<Rc<SharedDatabase>>,
     global_cores: Vec<Rc<Core>>,
     notes: PendingNotes,
-    last_complete_time: LastCompleteTime,
+    /// The time, as last written, at which the state was complete. See `age.rs`.
+    last_complete_time: Cell<Option<i64>>,
 }
 
 /// A task's memory budgets and its access to global stores.
@@ -108,7 +109,7 @@ impl TaskState {
     /// Like [`new`](Self::new), with more options.
     pub fn with(database: TaskDatabase, logger: Rc<dyn ChangeLogger>, options: TaskOptions<'_>) -> Self {
         let specs = database.specs().to_vec();
-        let last_complete_time = LastCompleteTime::new(database.whole_at_ms().unwrap_or_default());
+        let last_complete_time = Cell::new(database.whole_at_ms().unwrap_or_default());
         let indexed = indexed(&specs);
         let own = specs.len() - indexed.len();
         let stores = (own + options.globals.map_or(0, GlobalReader::len)).max(1);
@@ -168,7 +169,7 @@ impl TaskState {
         &self.inner.notes
     }
 
-    pub(crate) fn last_complete_time(&self) -> &LastCompleteTime {
+    pub(crate) fn last_complete_time(&self) -> &Cell<Option<i64>> {
         &self.inner.last_complete_time
     }
 
@@ -195,7 +196,7 @@ impl TaskState {
     /// Clears a store and its checkpoint.
     pub(crate) fn wipe(&self, store: StoreIndex) -> Result<()> {
         self.inner.database.with_mut(|database| database.wipe(store))?;
-        if let Some(core) = self.inner.cores.get(store.0 as usize) {
+        if let Some(core) = self.core(store) {
             core.discard();
         }
         Ok(())
@@ -331,14 +332,9 @@ impl TaskState {
                 let stores = cores.iter().zip(&checkpoints);
                 for (core, of_store) in stores.filter(|(_, of_store)| of_store.in_memory == memory) {
                     core.write(batch);
-                    let max_timestamp_ms = core.max_timestamp_ms();
-                    batch.set_checkpoint(
-                        core.index.0 as usize,
-                        Checkpoint {
-                            max_timestamp_ms,
-                            ..of_store.checkpoint
-                        },
-                    );
+                    let mut checkpoint = of_store.checkpoint;
+                    checkpoint.max_timestamp_ms = core.max_timestamp_ms();
+                    batch.set_checkpoint(core.index.0 as usize, checkpoint);
                 }
                 if !memory {
                     notes.write(batch);
@@ -368,7 +364,7 @@ impl TaskState {
                 let mut checkpoint = database.of(core.index).checkpoint(core.index.0 as usize);
                 let known = offsets.iter().find(|(index, _)| *index == core.index);
                 checkpoint.offset = known.map(|(_, offset)| *offset).or(checkpoint.offset);
-                let in_memory = database.is_store_in_memory(core.index);
+                let in_memory = database.is_in_memory(core.index);
                 StoreCheckpoint { in_memory, checkpoint }
             };
             Ok(self.inner.cores.iter().map(of_store).collect())
@@ -439,14 +435,8 @@ impl TaskState {
     /// Returns the size of the uncommitted writes, including overhead.
     pub fn uncommitted_bytes(&self) -> usize {
         let overlay: usize = self.inner.cores.iter().map(|core| core.uncommitted_bytes()).sum();
-        overlay
-            + self
-                .inner
-                .database
-                .inner
-                .borrow()
-                .as_ref()
-                .map_or(0, TaskDatabase::staged_bytes)
+        let database = self.inner.database.inner.borrow();
+        overlay + database.as_ref().map_or(0, TaskDatabase::staged_bytes)
     }
 
     /// Returns whether a record cache is over its budget: flush the caches soon.
@@ -457,23 +447,19 @@ impl TaskState {
     /// Returns the number of updates in the record cache of a store.
     #[doc(hidden)]
     pub fn cached_updates(&self, store: StoreIndex) -> usize {
-        let core = self.inner.cores.get(store.0 as usize);
-        core.map_or(0, |core| core.table.borrow().pending_count())
+        self.core(store).map_or(0, |core| core.table.borrow().pending_count())
     }
 
     /// Returns the budget of a store's record cache.
     #[doc(hidden)]
     pub fn cache_bytes(&self, store: StoreIndex) -> usize {
-        self.inner
-            .cores
-            .get(store.0 as usize)
-            .map_or(0, |core| core.cache_bytes())
+        self.core(store).map_or(0, |core| core.cache_bytes())
     }
 
     /// Limits the next flush of a store's record cache to its least recently updated rows.
     #[doc(hidden)]
     pub fn limit_next_flush(&self, store: StoreIndex, updates: usize) {
-        if let Some(core) = self.inner.cores.get(store.0 as usize) {
+        if let Some(core) = self.core(store) {
             core.flush_limit.set(Some(updates));
         }
     }

@@ -4,7 +4,7 @@
 //! - [`load`]: rows that are being restored, before they are written.
 //! - [`view`]: the committed rows, for other threads.
 //! - [`global`]: the stores that are fully replicated to every instance.
-pub(crate) mod age;
+mod age;
 mod clock_record;
 pub(crate) mod committed;
 pub(crate) mod global;

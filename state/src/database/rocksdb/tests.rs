@@ -1,5 +1,4 @@
 //! Compares window and session reads with a sorted map, with and without prefix filters.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;

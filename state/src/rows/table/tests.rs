@@ -1,5 +1,4 @@
 //! Tests of the overlay's cost in database reads and copied rows.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::*;
 use std::ops::Bound;

@@ -1,5 +1,4 @@
 //! Compares time-ordered rows with a map, and checks the database reads and writes.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 

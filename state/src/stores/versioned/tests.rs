@@ -1,5 +1,4 @@
 //! Tests of expiry in versioned stores.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::ops::Bound;
 
