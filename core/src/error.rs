@@ -251,9 +251,7 @@ impl Error {
         self.source = Some(Arc::new(source));
         self
     }
-}
 
-impl Error {
     /// Returns the first state error in the chain of causes.
     #[doc(hidden)]
     pub fn state_error(&self) -> Option<&StateError> {

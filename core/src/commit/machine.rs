@@ -237,18 +237,13 @@ impl CommitMachine {
             };
         }
         match recovery {
-            Recovery::Retry => {
-                if let State::AwaitOffsets(..) = self.state {
-                    self.state = State::SendOffsets;
+            Recovery::Retry | Recovery::Renew => {
+                match self.state {
+                    _ if recovery == Recovery::Renew => self.state = State::Renew,
+                    State::AwaitOffsets(..) => self.state = State::SendOffsets,
+                    State::AwaitReadBack(_) => self.state = State::SendReadBack,
+                    _ => {}
                 }
-                if let State::AwaitReadBack(_) = self.state {
-                    self.state = State::SendReadBack;
-                }
-                self.retry_at = Some(now + self.settings.backoff);
-                return Some(CommitStep::Pending { wake_at: self.retry_at });
-            }
-            Recovery::Renew => {
-                self.state = State::Renew;
                 self.retry_at = Some(now + self.settings.backoff);
                 return Some(CommitStep::Pending { wake_at: self.retry_at });
             }
@@ -346,10 +341,7 @@ impl CommitMachine {
                 return Progress::Error(FailedStep::Transaction, e);
             }
             fail_point("commit.begun");
-            match io.identity() {
-                Some(identity) => self.identity = Some(identity),
-                None => return Progress::Error(FailedStep::Transaction, not_a_member()),
-            }
+            self.identity = io.identity();
         }
         let Some(identity) = &self.identity else {
             return Progress::Error(FailedStep::Transaction, not_a_member());
@@ -409,12 +401,9 @@ impl CommitMachine {
     fn await_read_back(&mut self, io: &mut dyn CommitIo, id: RequestId) -> Progress {
         match io.answer(id) {
             None => Progress::Wait,
-            Some(Ok(GroupResponse::FetchOffsets(committed))) => {
-                if self.attempt.matches_committed(&committed) {
-                    self.pending_outcome = PendingOutcome::Ready;
-                    return Progress::Finish(Outcome::Committed);
-                }
-                Progress::Finish(self.take_outcome())
+            Some(Ok(GroupResponse::FetchOffsets(committed))) if self.attempt.matches_committed(&committed) => {
+                self.pending_outcome = PendingOutcome::Ready;
+                Progress::Finish(Outcome::Committed)
             }
             Some(Ok(_)) => Progress::Finish(self.take_outcome()),
             Some(Err(e)) => Progress::Error(FailedStep::ReadBack, e),

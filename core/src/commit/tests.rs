@@ -28,7 +28,6 @@ fn error(class: ErrorClass, code: i32) -> ClusterError {
 #[derive(Default)]
 struct Script {
     calls: Vec<String>,
-    renew: VecDeque<Reply<()>>,
     init: VecDeque<Reply<Step<()>>>,
     begin: VecDeque<Reply<()>>,
     flush: VecDeque<Reply<Step<()>>>,
@@ -72,7 +71,7 @@ fn done() -> Reply<Step<()>> {
 impl CommitIo for Script {
     fn renew_producer(&mut self) -> Reply<()> {
         self.calls.push("renew".into());
-        self.renew.pop_front().unwrap_or(Ok(()))
+        Ok(())
     }
     fn poll_init_transactions(&mut self) -> Reply<Step<()>> {
         self.calls.push("init".into());

@@ -7,9 +7,8 @@ use std::{collections::VecDeque, rc::Rc};
 
 use crate::{
     cluster::RecordBatch,
-    dsl::engine::repeats,
     dsl::{
-        engine::{RawRecord, Topology},
+        engine::{RawRecord, Topology, repeats},
         serde::SerdeError,
         topology::StoreKeys,
     },

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use super::{ChangelogBounds, Lost, Replay, StorePlan, keys::with_current_keys};
 use crate::{
     cluster::{Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TopicPartition},
-    dsl::engine::repeats,
-    dsl::topology::StoreKeys,
+    dsl::{engine::repeats, topology::StoreKeys},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     mutants::{Mutant, is_injected},

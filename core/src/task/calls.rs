@@ -8,10 +8,10 @@ use super::{
 };
 use crate::{
     cluster::OffsetToCommit,
-    dsl::engine::repeats,
     dsl::engine::{
         TaskGraph,
         calls::{CallRuntime, Notify},
+        repeats,
     },
     error::Result,
 };

@@ -179,16 +179,10 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &OperatorV
     let may_be_stale = inputs.iter().any(is_committed_without_clocks);
     graph.restore_clocks(committed.clocks.stream_time, &source_times, &|id, estimate| {
         let clock = match logged.get(&hash32(id.as_bytes())) {
-            Some(&logged) => later_clock(
-                committed.clocks.get(
-                    id,
-                    SavedClock {
-                        next: estimate.next,
-                        ..logged
-                    },
-                ),
-                logged,
-            ),
+            Some(&logged) => {
+                let next = estimate.next;
+                later_clock(committed.clocks.get(id, SavedClock { next, ..logged }), logged)
+            }
             None => committed.clocks.get(id, estimate),
         };
         if may_be_stale {
@@ -202,7 +196,7 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &OperatorV
 /// Returns whether the offset was committed by a program that processes records without saving clocks. Kafka Streams
 /// even recommits the stale clocks that it has read.
 fn is_committed_without_clocks(input: &Input) -> bool {
-    let (metadata, offset) = (input.metadata(), input.committed.as_ref().map(|(offset, _)| *offset));
+    let (metadata, offset) = (input.metadata(), input.committed_offset());
     let is_ours = metadata.lineage.is_some() || metadata.lineages().any(|(_, own)| Some(own.offset) == offset);
     metadata.partition_time.is_some() && !is_ours
 }

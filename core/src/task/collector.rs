@@ -18,8 +18,7 @@ use super::{
 };
 use crate::{
     cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId, TopicPartition},
-    dsl::engine::repeats,
-    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Topology},
+    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Topology, repeats},
     state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
 };
 

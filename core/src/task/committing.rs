@@ -85,10 +85,10 @@ impl Task {
         }
         for (store, topic) in &self.source_changelogs {
             let input = self.inputs.iter().find(|input| input.partition.topic == *topic);
-            if let Some((offset, _)) = input.and_then(|input| input.committed.as_ref()) {
+            if let Some(offset) = input.and_then(Input::committed_offset) {
                 // A store whose changelog was backfilled keeps source offsets until the task is opened again.
                 positions.retain(|(logged, _)| logged != store);
-                positions.push((*store, *offset));
+                positions.push((*store, offset));
             }
         }
         if snapshot.was_dirty || snapshot.sources.is_some() || !positions.is_empty() {

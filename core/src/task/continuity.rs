@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use super::{Lineage, LogId, LogPosition, Task, input::Input};
 use crate::{
     cluster::{Consumer, TopicPartition},
-    dsl::engine::OffsetReset,
-    dsl::engine::repeats,
+    dsl::engine::{OffsetReset, repeats},
     error::{Error, ErrorKind, Result},
 };
 

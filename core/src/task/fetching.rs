@@ -47,10 +47,9 @@ impl Task {
 
     /// Returns the offsets that the group coordinator has accepted.
     pub fn committed_offsets(&self) -> impl Iterator<Item = (&TopicPartition, i64)> {
-        let committed = |i: &'_ Input| i.committed.as_ref().map(|(offset, _)| *offset);
         self.inputs
             .iter()
-            .filter_map(move |i| Some((&i.partition, committed(i)?)))
+            .filter_map(|i| Some((&i.partition, i.committed_offset()?)))
     }
 
     /// Returns the offset from which to fetch an input.

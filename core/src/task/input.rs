@@ -150,6 +150,10 @@ impl Input {
         OffsetMetadata::decode(self.committed.as_ref().map_or("", |(_, text)| text))
     }
 
+    pub(super) fn committed_offset(&self) -> Option<i64> {
+        self.committed.as_ref().map(|(offset, _)| *offset)
+    }
+
     pub(super) fn buffered(&self) -> usize {
         self.buffered
     }
@@ -166,7 +170,7 @@ impl Input {
             partition: &self.partition,
             processed: self.processed(),
             position: self.position.or(head.as_ref().map(|record| record.offset)),
-            committed: self.committed.as_ref().map(|(offset, _)| *offset),
+            committed: self.committed_offset(),
             next_ms: self
                 .head_timestamp
                 .or(head.map(|record| record.timestamp))
@@ -270,7 +274,7 @@ impl Input {
 
     /// Returns whether the offset has moved or must be recommitted. Brokers reject offsets of a nonexistent topic.
     pub(super) fn needs_commit(&self) -> bool {
-        let has_moved = self.position != self.committed.as_ref().map(|(offset, _)| *offset);
+        let has_moved = self.position != self.committed_offset();
         self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none() && !self.awaits_topic_id()))
     }
 

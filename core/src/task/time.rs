@@ -9,8 +9,7 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
-    dsl::engine::repeats,
-    dsl::engine::{SourceIndex, TopicRef},
+    dsl::engine::{SourceIndex, TopicRef, repeats},
     error::{Error, ErrorKind, Result},
 };
 

@@ -1,8 +1,6 @@
 //! Big-endian encoding of integers, and of length-prefixed strings and lists.
-use super::PayloadError;
+use super::{PayloadError, Result};
 use crate::cluster::TaskId;
-
-type Result<T> = std::result::Result<T, PayloadError>;
 
 /// A cursor over a payload.
 pub(super) struct Reader<'a> {

@@ -12,10 +12,8 @@ use kafka_protocol::{
     protocol::{Encodable, StrBytes},
 };
 
-use super::{PayloadError, Subscription, bytes::Reader};
+use super::{PayloadError, Result, Subscription, bytes::Reader};
 use crate::cluster::TopicPartition;
-
-type Result<T> = std::result::Result<T, PayloadError>;
 
 /// The latest version, which is used for encoding.
 const VERSION: i16 = 3;

@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    Instructions, PayloadError, VERSION,
+    Instructions, PayloadError, Result, VERSION,
     bytes::{Reader, Writer},
     envelope,
 };
@@ -10,8 +10,6 @@ use crate::cluster::{QueryEndpoint, TaskId, TopicPartition};
 
 /// The prefix of Millstream's extension to the format.
 const STATUS_PREFIX: [u8; 4] = *b"mill";
-
-type Result<T> = std::result::Result<T, PayloadError>;
 
 /// The rebalance time that means that none is scheduled.
 const NEVER: i64 = i64::MAX;

@@ -11,6 +11,8 @@ mod tests;
 
 use crate::cluster::{QueryEndpoint, TaskId, TopicPartition};
 
+type Result<T> = std::result::Result<T, PayloadError>;
+
 /// The only supported version of the Kafka Streams protocol.
 const VERSION: i32 = 11;
 

@@ -1,11 +1,9 @@
 //! Encodes and decodes the `SubscriptionInfo` that a member sends to the leader.
 use super::{
-    Instructions, PayloadError, Position, Subscription, VERSION,
+    Instructions, PayloadError, Position, Result, Subscription, VERSION,
     bytes::{Reader, Writer},
     envelope,
 };
-
-type Result<T> = std::result::Result<T, PayloadError>;
 
 const RUNNING: i64 = -2;
 const UNKNOWN: i64 = -3;

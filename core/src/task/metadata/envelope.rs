@@ -135,12 +135,8 @@ fn parse(bytes: &[u8]) -> Option<CommittedMetadata> {
             let count = i32::from_be_bytes(take(&mut rest)?);
             for _ in 0..count {
                 let length = usize::try_from(i32::from_be_bytes(take(&mut rest)?)).ok()?;
-                let (key, tail) = rest.split_at_checked(length)?;
-                rest = tail;
-                processors.push((
-                    String::from_utf8(key.to_vec()).ok()?,
-                    i64::from_be_bytes(take(&mut rest)?),
-                ));
+                let key = String::from_utf8(rest.split_off(..length)?.to_vec()).ok()?;
+                processors.push((key, i64::from_be_bytes(take(&mut rest)?)));
             }
         }
         _ => return None,

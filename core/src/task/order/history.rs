@@ -125,7 +125,7 @@ impl Task {
         warm_start.waiting.retain(|&((live, live_end), history)| {
             if let Some((n, end)) = history {
                 let input = &self.inputs[n];
-                if input.committed.as_ref().is_none_or(|(offset, _)| *offset < end) {
+                if input.committed_offset() < Some(end) {
                     self.logs.wants_commit |= input.position >= Some(end);
                     return true;
                 }

@@ -42,11 +42,8 @@ impl CheckpointSearch {
         let headers = Headers::new();
         for record in (0..records.len()).map(|n| records.get(n)) {
             self.read = record.offset + 1;
-            if record
-                .value
-                .and_then(Stamped::read)
-                .is_some_and(|stamped| stamped.writer == READER_WRITER_ID)
-            {
+            let stamped = record.value.and_then(Stamped::read);
+            if stamped.is_some_and(|stamped| stamped.writer == READER_WRITER_ID) {
                 record.headers.read_into(&headers);
                 headers.for_each(|name, value| {
                     let value = value.filter(|_| name == HEADER);
@@ -57,10 +54,8 @@ impl CheckpointSearch {
     }
 
     fn parse(&self, mut bytes: &[u8]) -> Option<Checkpoint> {
-        let (cluster, read) = (
-            u32::from_be_bytes(take(&mut bytes)?),
-            i64::from_be_bytes(take(&mut bytes)?),
-        );
+        let cluster = u32::from_be_bytes(take(&mut bytes)?);
+        let read = i64::from_be_bytes(take(&mut bytes)?);
         Checkpoint::from_bytes(bytes, read).filter(|_| cluster == self.cluster && read <= self.read)
     }
 

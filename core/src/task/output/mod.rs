@@ -155,15 +155,9 @@ impl Output {
     #[cold]
     fn resolve_uncached(&self, cache: &Cell<Option<ResolvedTopic>>, name: &str) -> Result<ResolvedTopic> {
         let (producer_generation, counts_version) = (self.producer_generation.get(), self.counts.counts_version());
-        if let Some(resolved) = cache.get().filter(|r| r.producer_generation == producer_generation) {
-            return Ok(self.refresh_partition_count(
-                cache,
-                name,
-                ResolvedTopic {
-                    counts_version,
-                    ..resolved
-                },
-            ));
+        if let Some(mut resolved) = cache.get().filter(|r| r.producer_generation == producer_generation) {
+            resolved.counts_version = counts_version;
+            return Ok(self.refresh_partition_count(cache, name, resolved));
         }
         let found = self.with_producer(|p| {
             let handle = p.topic(name)?;
@@ -266,10 +260,14 @@ impl Output {
         }
     }
 
+    fn poll_producer_flush(&self) -> Result<Step<()>> {
+        self.track_error(self.with_producer(|p| p.poll_flush()))
+    }
+
     /// Waits until all records are acknowledged.
     fn await_acknowledgements(&self) -> Result<()> {
         for _ in 0..MAX_ACK_WAITS {
-            if let Step::Done(()) = self.track_error(self.with_producer(|p| p.poll_flush()))? {
+            if let Step::Done(()) = self.poll_producer_flush()? {
                 return Ok(());
             }
             self.wait()?;
@@ -387,12 +385,7 @@ impl Output {
 
     /// Sends the released changelog records of the next rank, if all earlier records are acknowledged.
     pub fn send_released(&self) -> Result<()> {
-        if !self.released_changes.borrow().is_empty()
-            && matches!(
-                self.track_error(self.with_producer(|p| p.poll_flush()))?,
-                Step::Done(())
-            )
-        {
+        if !self.released_changes.borrow().is_empty() && matches!(self.poll_producer_flush()?, Step::Done(())) {
             super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))?;
         }
         Ok(())
@@ -414,7 +407,7 @@ impl Output {
         if let Some(error) = self.error() {
             return Err(error);
         }
-        let step = self.track_error(self.with_producer(|p| p.poll_flush()))?;
+        let step = self.poll_producer_flush()?;
         if matches!(step, Step::Done(())) && !self.exactly_once {
             if super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))? {
                 return self.poll_flush();
