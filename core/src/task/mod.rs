@@ -37,6 +37,8 @@ mod size_limits;
 mod succession;
 mod table_marker;
 mod task_impl;
+#[cfg(test)]
+mod test_batch;
 mod time;
 mod timers;
 

@@ -116,32 +116,16 @@ impl Placement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dsl::engine::{RawHeaders, RawRecord};
+    use crate::task::test_batch::{TestBatch, TestRecord};
 
-    struct Keys(Vec<String>);
-    impl RecordBatch for Keys {
-        fn len(&self) -> usize {
-            self.0.len()
-        }
-        fn get(&self, index: usize) -> RawRecord<'_> {
-            RawRecord {
-                topic: None,
-                key: self.0.get(index).map(String::as_bytes),
-                value: None,
-                timestamp: 0,
-                offset: 0,
-                headers: RawHeaders::None,
-            }
-        }
-    }
-
-    fn keys(is_in: impl Fn(i32) -> bool) -> Keys {
-        let all = (0..1_000).map(|n| format!("key {n}"));
-        Keys(
-            all.filter(|key| is_in(partition_of(key.as_bytes(), 4)))
-                .take(60)
-                .collect(),
-        )
+    fn keys(is_in: impl Fn(i32) -> bool) -> TestBatch {
+        let all = (0..1_000).map(|n| format!("key {n}").into_bytes());
+        let record = |key| TestRecord {
+            key: Some(key),
+            ..TestRecord::default()
+        };
+        let keys = all.filter(|key| is_in(partition_of(key, 4)));
+        TestBatch(keys.take(60).map(record).collect())
     }
 
     #[test]

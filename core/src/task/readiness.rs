@@ -44,25 +44,13 @@ pub(super) fn readiness(inputs: &mut [Input], max_idle: Option<Duration>, now: D
 mod tests {
     use super::*;
     use crate::{
-        cluster::{RecordBatch, TopicPartition},
-        dsl::engine::{OffsetReset, RawHeaders, RawRecord, SourceIndex},
+        cluster::TopicPartition,
+        dsl::engine::{OffsetReset, SourceIndex},
+        task::test_batch::{TestBatch, TestRecord},
     };
 
-    struct One;
-    impl RecordBatch for One {
-        fn len(&self) -> usize {
-            1
-        }
-        fn get(&self, _: usize) -> RawRecord<'_> {
-            RawRecord {
-                topic: None,
-                key: None,
-                value: None,
-                timestamp: 0,
-                offset: 0,
-                headers: RawHeaders::None,
-            }
-        }
+    fn one_record() -> Box<TestBatch> {
+        Box::new(TestBatch(vec![TestRecord::default()]))
     }
 
     fn inputs() -> [Input; 2] {
@@ -86,7 +74,7 @@ mod tests {
     #[test]
     fn an_empty_partition_with_unknown_lag_is_waited_for() {
         let mut i = inputs();
-        i[0].add(Box::new(One));
+        i[0].add(one_record());
         assert_eq!(readiness(&mut i, Some(Duration::ZERO), MS), Readiness::NotReady);
         assert_eq!(
             readiness(&mut i, None, MS),
@@ -100,7 +88,7 @@ mod tests {
     #[test]
     fn an_empty_partition_without_lag_is_waited_for_as_long_as_allowed() {
         let mut i = inputs();
-        i[0].add(Box::new(One));
+        i[0].add(one_record());
         i[1].reached_end(0);
         assert_eq!(readiness(&mut i, Some(5 * MS), MS), Readiness::At(6 * MS));
         assert_eq!(
@@ -109,14 +97,14 @@ mod tests {
             "the wait does not restart"
         );
         assert_eq!(readiness(&mut i, Some(5 * MS), 6 * MS), Readiness::Ready);
-        i[1].add(Box::new(One));
+        i[1].add(one_record());
         assert_eq!(readiness(&mut i, Some(5 * MS), 7 * MS), Readiness::Ready);
     }
 
     #[test]
     fn empty_partitions_are_waited_for_one_after_the_other() {
         let mut i = named(["a", "b", "c"]);
-        i[0].add(Box::new(One));
+        i[0].add(one_record());
         i[1].reached_end(0);
         i[2].reached_end(0);
         let mut at = |ms: u32| readiness(&mut i, Some(5 * MS), ms * MS);
@@ -137,7 +125,7 @@ mod tests {
         ] {
             assert_eq!(readiness(&mut i, Some(5 * MS), ms * MS), expected);
         }
-        i[0].add(Box::new(One));
+        i[0].add(one_record());
         assert_eq!(readiness(&mut i, Some(5 * MS), 50 * MS), Readiness::Ready);
         i[0].clear_buffer();
         i[0].reached_end(1);

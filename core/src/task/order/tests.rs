@@ -8,10 +8,7 @@ use super::{
     Checkpoint, ChunkStore, Merge, Stamp, StoredChunk,
     stamp::{Content, Stamped, WriterId},
 };
-use crate::{
-    cluster::RecordBatch,
-    dsl::engine::{RawHeaders, RawRecord},
-};
+use crate::task::test_batch::{TestBatch, TestRecord};
 
 const WRITERS: u16 = 3;
 
@@ -26,25 +23,6 @@ impl ChunkStore for InMemory {
 impl StoredChunk for Vec<u8> {
     fn load(self: Box<Self>) -> io::Result<Vec<u8>> {
         Ok(*self)
-    }
-}
-
-struct One<'a>(usize, &'a [u8]);
-
-impl RecordBatch for One<'_> {
-    fn len(&self) -> usize {
-        1
-    }
-
-    fn get(&self, _: usize) -> RawRecord<'_> {
-        RawRecord {
-            topic: None,
-            key: None,
-            value: Some(self.1),
-            timestamp: 0,
-            offset: self.0 as i64,
-            headers: RawHeaders::None,
-        }
     }
 }
 
@@ -77,7 +55,12 @@ fn merged(records: &[(u16, i64)], steps: &[u8], slack: i64) -> Vec<usize> {
                 Checkpoint::from_bytes(&merge.checkpoint().to_bytes(), merge.checkpoint().read).unwrap(),
             );
         } else if *step < 13 && next < log.len() {
-            merge.add(&One(next, &log[next])).unwrap();
+            let record = TestRecord {
+                key: None,
+                value: Some(log[next].clone()),
+                offset: next as i64,
+            };
+            merge.add(&TestBatch(vec![record])).unwrap();
             next += 1;
         } else if merge.peek().is_some_and(passes) {
             let held = merge.head().unwrap();
