@@ -36,7 +36,7 @@ pub(crate) fn opening(path: &Path, is_io: bool, message: &str) -> StateError {
         corrupt
     } else if text.contains(NO_DESCRIPTORS) {
         let advice = "each task with persistent stores needs up to 28 file descriptors; raise the hard limit (ulimit -Hn), \
-                          or add instances";
+                      or add instances";
         let source = io::Error::other(format!("{message}; {advice}"));
         StateError::Io { path, source }
     } else if text.contains(FULL) {

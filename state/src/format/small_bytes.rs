@@ -30,9 +30,7 @@ impl<const N: usize> Packed<N> {
         }
         Self::Heap([first, second].concat().into())
     }
-}
 
-impl<const N: usize> Packed<N> {
     /// Returns the heap bytes needed for this length.
     pub(crate) fn heap_bytes(length: usize) -> usize {
         if length <= N { 0 } else { length }

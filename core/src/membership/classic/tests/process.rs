@@ -42,16 +42,19 @@ pub(super) struct Actor {
     pub(super) log: Vec<(i64, ClassicAction)>,
 }
 
+pub(super) fn new_member(instance_id: &str) -> ClassicMembership {
+    ClassicMembership::new(ClassicConfig {
+        group_id: "app".into(),
+        instance_id: instance_id.into(),
+        session_timeout_ms: SESSION_MS,
+        beat_interval_ms: BEAT_MS,
+    })
+}
+
 impl Actor {
     pub(super) fn new(instance_id: &str, broker: u32) -> Self {
-        let config = ClassicConfig {
-            group_id: "app".into(),
-            instance_id: instance_id.into(),
-            session_timeout_ms: SESSION_MS,
-            beat_interval_ms: BEAT_MS,
-        };
         Self {
-            machine: ClassicMembership::new(config),
+            machine: new_member(instance_id),
             instance_id: instance_id.into(),
             owns: BTreeMap::new(),
             holds_commits: false,

@@ -2,6 +2,7 @@
 use super::{
     coordinator::error_of,
     leader::lists,
+    process::new_member,
     show::show,
     world::{BEAT_MS, SESSION_MS},
 };
@@ -10,7 +11,7 @@ use crate::{
         ClusterError, ErrorClass, Result,
         classic::{JoinedGroup, JoinedMember},
     },
-    membership::classic::{Assigned, ClassicConfig, ClassicMembership, Response},
+    membership::classic::{Assigned, ClassicMembership, Response},
 };
 
 struct Script {
@@ -21,14 +22,8 @@ struct Script {
 
 impl Script {
     fn new() -> Self {
-        let config = ClassicConfig {
-            group_id: "app".into(),
-            instance_id: "a".into(),
-            session_timeout_ms: SESSION_MS,
-            beat_interval_ms: BEAT_MS,
-        };
         let mut script = Self {
-            member: ClassicMembership::new(config),
+            member: new_member("a"),
             now_ms: 0,
             log: Vec::new(),
         };
