@@ -101,10 +101,10 @@ impl Load {
             let by_key = a.cmp(b).then_with(|| self.key(*first).cmp(self.key(*second)));
             by_key.then(first.cmp(second))
         });
-        places.dedup_by(|later, spilled_runs| {
-            let replaces = later.0 == spilled_runs.0 && self.key(later.1) == self.key(spilled_runs.1);
+        places.dedup_by(|later, earlier| {
+            let replaces = later.0 == earlier.0 && self.key(later.1) == self.key(earlier.1);
             if replaces {
-                spilled_runs.1 = later.1;
+                earlier.1 = later.1;
             }
             replaces
         });
