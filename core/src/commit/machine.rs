@@ -238,10 +238,10 @@ impl CommitMachine {
         }
         match recovery {
             Recovery::Retry | Recovery::Renew => {
-                match self.state {
-                    _ if recovery == Recovery::Renew => self.state = State::Renew,
-                    State::AwaitOffsets(..) => self.state = State::SendOffsets,
-                    State::AwaitReadBack(_) => self.state = State::SendReadBack,
+                match (recovery, &self.state) {
+                    (Recovery::Renew, _) => self.state = State::Renew,
+                    (_, State::AwaitOffsets(..)) => self.state = State::SendOffsets,
+                    (_, State::AwaitReadBack(_)) => self.state = State::SendReadBack,
                     _ => {}
                 }
                 self.retry_at = Some(now + self.settings.backoff);

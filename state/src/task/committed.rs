@@ -551,27 +551,25 @@ fn each_row(
     f: RowVisitor<'_>,
 ) -> Result<()> {
     let segments = Segments::of(&spec.kind);
+    let malformed = || StateError::malformed_row(&spec.name);
     let may_be_chunk = is_append_only(&spec.kind);
     for record in records {
         match &segments {
             Some(segments) => {
-                let time = segments
-                    .time_of(record.key)
-                    .ok_or_else(|| StateError::malformed_row(&spec.name))?;
+                let time = segments.time_of(record.key).ok_or_else(malformed)?;
                 if is_marker(record) {
                     *max_timestamp_ms = time;
                     continue;
                 }
                 if may_be_chunk && !append_only::is_row(record.key) {
-                    return Err(StateError::malformed_row(&spec.name));
+                    return Err(malformed());
                 }
                 *max_timestamp_ms = (*max_timestamp_ms).max(time);
                 row_of(spec, &segments.row_key(record.key, time), record, f);
             }
             None => {
                 if spec.kind == StoreKind::RecordBuffer {
-                    let time =
-                        record_buffer::time_of(record.key).ok_or_else(|| StateError::malformed_row(&spec.name))?;
+                    let time = record_buffer::time_of(record.key).ok_or_else(malformed)?;
                     *max_timestamp_ms = (*max_timestamp_ms).max(time);
                 }
                 row_of(spec, record.key, record, f);

@@ -165,11 +165,8 @@ impl CommittedView {
                 Ok((rows, database.disk_bytes(family)?))
             })?;
             let store = Arc::clone(&spec.name);
-            let rows = rows
-                + self
-                    .uncounted_rows
-                    .get(family)
-                    .map_or(0, |rows| rows.load(Ordering::Relaxed));
+            let uncounted = self.uncounted_rows.get(family);
+            let rows = rows + uncounted.map_or(0, |rows| rows.load(Ordering::Relaxed));
             Ok(StoreSize {
                 store,
                 rows,
@@ -282,6 +279,8 @@ mod tests {
     use super::*;
     use crate::{ChangelogRecord, MemoryDisk, RecordContext, StateEngine, StoreBackend, TaskState};
 
+    const KEY_VALUE: StoreKind = StoreKind::KeyValue { timestamped: false };
+
     fn context() -> RecordContext {
         RecordContext::new("t".into(), 0, 0, 0)
     }
@@ -306,11 +305,7 @@ mod tests {
     fn readers_see_only_committed_rows_until_close() {
         for engine in engines() {
             for backend in [StoreBackend::Persistent, StoreBackend::InMemory] {
-                let specs = [StoreSpec::unlogged(
-                    "s",
-                    StoreKind::KeyValue { timestamped: false },
-                    backend,
-                )];
+                let specs = [StoreSpec::unlogged("s", KEY_VALUE, backend)];
                 let mut database = engine.open_task("0_0", &specs).unwrap();
                 let view = database.view().unwrap();
                 let state = TaskState::new(database, Rc::new(NoChangelog), 0);
@@ -333,11 +328,7 @@ mod tests {
 
     #[test]
     fn scan_continues_across_writes_and_ends_on_close() {
-        let specs = [StoreSpec::unlogged(
-            "s",
-            StoreKind::KeyValue { timestamped: false },
-            StoreBackend::InMemory,
-        )];
+        let specs = [StoreSpec::unlogged("s", KEY_VALUE, StoreBackend::InMemory)];
         let mut database = StateEngine::in_memory().open_task("0_0", &specs).unwrap();
         let keys: Vec<[u8; 2]> = (0..2_000_u16).map(u16::to_be_bytes).collect();
         let record = |key| ChangelogRecord {

@@ -81,15 +81,11 @@ impl CommittedRows {
         max_rows: usize,
     ) -> Result<DatabasePage> {
         let max_rows = max_rows.div_ceil(ROWS_PER_CHUNK);
-        let rows_only = (
-            range.0,
-            if range.1 == Bound::Unbounded {
-                Bound::Excluded(&LOG_PREFIX[..])
-            } else {
-                range.1
-            },
-        );
-        let mut page = database.page(self.family, rows_only, reverse, max_rows)?;
+        let before_log = match range.1 {
+            Bound::Unbounded => Bound::Excluded(&LOG_PREFIX[..]),
+            end => end,
+        };
+        let mut page = database.page(self.family, (range.0, before_log), reverse, max_rows)?;
         let last = page.last().filter(|_| page.len() == max_rows);
         let last_key = last.map(|(key, _)| key.clone());
         let read = match (last_key.as_deref(), reverse) {

@@ -271,7 +271,8 @@ impl HeldRows for AppendOnlyRows {
         reverse: bool,
         f: RowVisitor<'_>,
     ) -> Result<bool> {
-        self.visit_rows_of_key(database, (group.segment, group.key), times, reverse, f)
+        let visit = &mut |suffix: TimeAndSequence, value: &[u8]| f(suffix.times(), value, -1);
+        self.visit(database, (group.segment, group.key), times, reverse, visit)
     }
 
     fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {

@@ -11,7 +11,7 @@ use crate::database::{Database, KeyRange};
 use crate::format::keys::hash_of;
 use crate::format::small_bytes::{Key, Value};
 use crate::rows::merge::{Sources, in_direction, page};
-use crate::rows::table::{RowVisitor, ScannedRow, Times};
+use crate::rows::table::{ScannedRow, Times};
 
 impl AppendOnlyRows {
     /// Fetches from the log the evicted runs that overlap a suffix range.
@@ -81,22 +81,9 @@ impl AppendOnlyRows {
         Ok(all.then_some(found))
     }
 
-    /// Like `rows_of_key`, but passes each row's times and value to `f` while it returns `true`. Returns `false` if the
-    /// caller must scan.
-    pub(crate) fn visit_rows_of_key(
-        &mut self,
-        database: &dyn Database,
-        group: (i64, &[u8]),
-        times: &Times,
-        reverse: bool,
-        f: RowVisitor<'_>,
-    ) -> Result<bool> {
-        self.visit(database, group, times, reverse, &mut |suffix, value| {
-            f(suffix.times(), value, -1)
-        })
-    }
-
-    fn visit(
+    /// Like `rows_of_key`, but passes each row's suffix and value to `f` while it returns `true`. Returns `false` if
+    /// the caller must scan.
+    pub(super) fn visit(
         &mut self,
         database: &dyn Database,
         (segment, key): (i64, &[u8]),
@@ -162,13 +149,8 @@ impl AppendOnlyRows {
         let ordered = if let Some(ordered) = self.ordered.take() {
             ordered
         } else {
-            self.fetch(
-                database,
-                (
-                    TimeAndSequence::default(),
-                    TimeAndSequence::last_at_time(i64::MAX.cast_unsigned()),
-                ),
-            )?;
+            let last = TimeAndSequence::last_at_time(i64::MAX.cast_unsigned());
+            self.fetch(database, (TimeAndSequence::default(), last))?;
             self.by_key()
         };
         let committed = &self.committed;

@@ -53,10 +53,8 @@ impl Fixture {
 
     fn put(&mut self, key: &str, time: i64, number: u32, value: &str) {
         self.max_timestamp_ms = self.max_timestamp_ms.max(time);
-        let row = row_key(
-            &self.segments.row_key(key.as_bytes(), time),
-            TimeAndSequence::of(&end(time, number)),
-        );
+        let suffix = TimeAndSequence::new(time.cast_unsigned(), number);
+        let row = row_key(&self.segments.row_key(key.as_bytes(), time), suffix);
         self.rows.open(&self.database).unwrap();
         self.rows.put(&row, value.as_bytes());
         self.model.insert(row, value.into());
@@ -203,10 +201,6 @@ impl Fixture {
 fn time_of(row: &[u8]) -> i64 {
     row.last_chunk::<SUFFIX_BYTES>()
         .map_or(0, |end| TimeAndSequence::of(end).time_ms())
-}
-
-fn end(time: i64, number: u32) -> Vec<u8> {
-    [&time.to_be_bytes()[..], &number.to_be_bytes()].concat()
 }
 
 /// Keys whose rows interleave, one that looks like a timestamp, and one too long to be stored inline.
