@@ -1,4 +1,5 @@
-//! Balances tasks over processes or threads. A task stays with its owner where the balance allows.
+//! Balances tasks over processes or threads. A task stays with its owner where the balance allows. An *assignee* is
+//! such a process or thread, given by its index.
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -1,4 +1,5 @@
-//! Places standby replicas, and the warm-up replicas that allow a task or a standby to move.
+//! Places standby replicas, and the warm-up replicas that allow a task or a standby to move. The *target assignment* is
+//! the balanced one, which applies once all replicas have caught up.
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},

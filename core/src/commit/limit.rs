@@ -2,8 +2,8 @@
 //!
 //! The producer buffers what the brokers delay, and a commit waits for that buffer. An unlimited transaction would time
 //! out, and so would its retry. After a slow commit, a transaction therefore gets only a share of what was committed
-//! within the last transaction timeout. That covers the bursts that a quota allows. Without throttling, each commit raises
-//! the limit by that share, so it soon has no effect.
+//! within the last transaction timeout. Measuring over that whole period averages out the bursts that a quota allows.
+//! Without throttling, each commit raises the limit by that share, so the limit soon has no effect.
 
 use std::{collections::VecDeque, time::Duration};
 

@@ -16,9 +16,9 @@ use crate::{
 /// The result of a commit.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// The results are final. Apply the overlays.
+    /// The results are final. Write the uncommitted store changes to the database.
     Committed,
-    /// Nothing took effect. Discard the overlays and rewind to the committed offsets. A new producer is ready.
+    /// Nothing took effect. Discard the store changes and rewind to the committed offsets. A new producer is ready.
     Aborted(ClusterError),
     /// Another member owns the tasks. Drop them and rejoin. A new producer is ready.
     Migrated(ClusterError),

@@ -2,7 +2,7 @@
 //!
 //! Under at-least-once, it waits for all records to be acknowledged, then commits the offsets under the member's
 //! identity. Under exactly-once, it adds the offsets to the transaction and commits that. In both cases the caller then
-//! applies the overlays.
+//! writes each store's overlay, which holds its uncommitted writes, to the database.
 //!
 //! Invariants:
 //! - **A transactional producer is reused only after success or a retriable error.** Otherwise a new one with the same

@@ -21,7 +21,7 @@ use crate::{
 pub(super) const PAGE_KEYS: usize = 256;
 /// The number of keys per store that are rechecked as a sample once a full check has passed.
 const SAMPLE_KEYS: usize = 16;
-/// The name of the database note that lists the stores whose local rows have all been checked.
+/// The name of the metadata entry in the task database that lists the stores whose local rows have all been checked.
 const CHECKED_STORES_KEY: &str = "keys-checked";
 /// A tombstone whose key contains these bytes is an internal marker, not the deletion of a row.
 const MARKER_INFIX: &[u8] = b"millstream-";

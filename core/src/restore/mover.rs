@@ -1,4 +1,5 @@
-//! Takes one task through a move of rows between the partitions of its changelogs.
+//! Takes one task through a move of rows between the partitions of its changelogs. Rows must move when a new key
+//! encoding sends their keys to other partitions.
 //!
 //! Each task moves its own rows with its own producer, so a move is fenced like processing and needs no further ACL. Tasks
 //! wait for each other by reading the [phases](MovePhase) in their committed offsets. Every step can be repeated after a crash.
@@ -161,8 +162,8 @@ impl Mover {
         }
         match phase {
             MovePhase::Align | MovePhase::Aligned if peers.have_reached(MovePhase::Align) => self.align(task, &peers),
-            // Wait for all tasks. Otherwise one that is reopened would initialize its processors with staged rows in
-            // its stores.
+            // Wait for all tasks. Otherwise a task that is reopened could restore rows that others have already sent,
+            // and would initialize its processors while these rows still have temporary keys.
             MovePhase::Send if peers.have_reached(MovePhase::Send) => self.send(task),
             MovePhase::Sent if peers.have_reached(MovePhase::Sent) => {
                 task.keys_checked = false;

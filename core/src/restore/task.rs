@@ -55,7 +55,8 @@ struct StoreProgress {
     replay: Option<Replay>,
     /// Converts the keys of an append-only store.
     keys: Option<StoreKeys>,
-    /// Whether the store has rows with duplicate keys from before this restoration, which a reload marker discards.
+    /// Whether the store retains duplicates and was not wiped for this restoration. It must then be wiped if the
+    /// changelog has a reload marker, which is written when rows move between partitions.
     reloads: bool,
     /// The log start offset.
     first: i64,

@@ -1,8 +1,9 @@
-//! Saves and restores the clocks and emit positions of a task's operators.
+//! Saves and restores the clocks and emit positions of a task's operators. A *clock* is the event time that an operator
+//! has reached, and its *emit position* is the point up to which it has emitted final results.
 //!
-//! They are kept twice. The offset metadata is exact for its offsets, and Kafka Streams and earlier releases read it. The
-//! copy in each store's changelog survives when offsets are reset or the inputs change. Neither is ever ahead of the
-//! committed output, so the later of the two is used.
+//! Both are kept twice. The offset metadata is exact for its offsets, and Kafka Streams and earlier releases read it.
+//! The copy in each store's changelog survives when offsets are reset or the inputs change. Neither copy is ever ahead
+//! of the committed output, so the later of the two is used.
 
 use std::collections::BTreeMap;
 
@@ -69,9 +70,9 @@ impl ClockLog {
     }
 }
 
-/// Returns the clocks of a store, except the one for timers and TTL. Those delete the rows that they have handled, so
-/// they repeat nothing without a clock. A clock ahead of replayed input would fire timers before the records that
-/// cancel them.
+/// Returns the clocks of a store, except the one for timers and TTL. Timers and TTL delete the rows that they have
+/// handled, so they repeat nothing even if their clock is lost. A clock ahead of replayed input would fire timers
+/// before the records that cancel them.
 fn clocks_of<'a>(graph: &'a TaskGraph, store: &'a LoggedStore) -> impl Iterator<Item = (&'a str, SavedClock)> {
     let is_own = |id: &str| {
         id.rsplit_once('/')

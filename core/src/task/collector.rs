@@ -201,7 +201,8 @@ impl Collector for TaskCollector {
 }
 
 impl TaskCollector {
-    /// Tracks writes to repartition topics for interleaving, and guards changelogs against retention.
+    /// Tracks writes to repartition topics (`interleave.rs`), guards changelogs against retention (`retention.rs`), and
+    /// under at-least-once makes ranked changelogs wait for the output (`held_changes.rs`).
     pub fn for_backlogs(mut self, topology: &Topology) -> Self {
         for sink in &mut self.sinks {
             sink.written = self.output.written.get(&*sink.name).cloned();

@@ -32,11 +32,11 @@ impl Task {
         }
     }
 
-    /// Writes the clocks and ordering checkpoints to topics, where they outlive the offset metadata. Returns whether
-    /// anything was written, which then needs a commit.
+    /// Writes the operators' clocks and the checkpoints of ordered inputs to topics, where they outlive the offset
+    /// metadata. Returns whether anything was written, which then needs a commit.
     ///
-    /// Under exactly-once, call it when the caches are flushed, so that it is part of the transaction. Otherwise call it
-    /// after the commit has succeeded, because it must never be ahead of the offsets.
+    /// Under exactly-once, call it when the caches are flushed, so that it is part of the transaction. Otherwise call
+    /// it after the commit has succeeded, because what it writes must never be ahead of the offsets.
     pub fn log_progress(&mut self, in_transaction: bool, wall_ms: i64) -> Result<bool> {
         self.clock_log.may_have_changed |= if in_transaction {
             self.dirty

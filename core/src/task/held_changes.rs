@@ -1,6 +1,7 @@
 //! Holds back changelog records under at-least-once until their effects are acknowledged.
 //!
-//! They are sent after all output is acknowledged, in descending rank. `Topology::changelog_rank` explains the ranks.
+//! Otherwise a crash could restore a store change whose output was lost. The records are sent after all output is
+//! acknowledged, in descending *rank*: from downstream to upstream stores. See `Topology::changelog_rank`.
 use std::{cell::RefCell, sync::Arc};
 
 use rustc_hash::FxHashSet;

@@ -41,7 +41,7 @@ pub struct InputProgress<'a> {
     pub newest_ms: Option<i64>,
 }
 
-/// The interleaving state of one input.
+/// The state of one input while its thread interleaves tasks by timestamp (`interleave.rs`).
 #[derive(Default)]
 pub(super) struct Pacing {
     /// Records with later timestamps have to wait. `None` if the task is not interleaved.
@@ -63,7 +63,7 @@ pub(super) struct Input {
     /// Whether the source subscribes by pattern, in which case records carry their topic name.
     pub(super) by_pattern: bool,
     pub(super) reset: OffsetReset,
-    /// The target timestamp of a reset by duration.
+    /// The offset at which a reset by duration starts, if there is one.
     pub(super) since: Option<i64>,
     batches: VecDeque<Batch>,
     buffered: usize,

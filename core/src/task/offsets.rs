@@ -1,4 +1,5 @@
-//! Chooses the offsets that a task commits, and their metadata.
+//! Chooses the offsets that a task commits, and their metadata. The metadata includes a *lineage*: the topic IDs and
+//! positions that the offset refers to (`lineage.rs`).
 
 use super::{
     Lineage, LogPosition, MovePhase, Task,

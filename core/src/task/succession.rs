@@ -1,4 +1,5 @@
-//! The offset metadata that a task inherits from its predecessors when state moves to more partitions.
+//! The offset metadata that a task inherits from its predecessors when state moves to more partitions. The
+//! *predecessors* are the old tasks whose rows it receives. `clocks.rs` defines clocks and emit positions.
 //!
 //! Each clock takes the highest value, so that no closed window reopens. An emit position takes the lowest, so that no
 //! result is lost, and additional entries (marks) record which rows the other predecessors have already emitted.

@@ -28,7 +28,7 @@ pub struct CommittedInput {
     pub source: SourceIndex,
     pub committed: Option<(i64, String)>,
     pub reset: OffsetReset,
-    /// The target timestamp of a reset by duration. `None` resets to the end.
+    /// The offset at which a reset by duration starts. `None` resets to the end.
     pub since: Option<i64>,
 }
 

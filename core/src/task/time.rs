@@ -24,7 +24,8 @@ const ENDS_VALID_MS: i64 = 30_000;
 pub struct Pending {
     /// Whether results of closed windows are waiting.
     pub is_due: bool,
-    /// The first stage that has an open window, or `u32::MAX`.
+    /// The first stage that has an open window, or `u32::MAX`. An operator's stage is the number of topics between the
+    /// application's input and that operator.
     pub open_stage: u32,
 }
 
@@ -36,7 +37,8 @@ impl Pending {
     }
 }
 
-/// Returns a lower bound for the clock time of the next due work of the task that committed an offset, if it has any.
+/// Returns a lower bound for the event time at which the task that committed an offset next has work without a record,
+/// such as closing a window. Returns `None` if it has no such work.
 pub fn next_due_time(metadata: &str) -> Option<i64> {
     OffsetMetadata::decode(metadata).work.next_due
 }
@@ -71,8 +73,8 @@ impl TaskTime {
         self.rewound.is_some()
     }
 
-    /// Takes idle time from the lanes' promises instead of from end offsets. Promises account for the other partitions
-    /// and for due work.
+    /// In an ordered topology, takes idle time from the promises (`order/mod.rs`) instead of from end offsets. Promises
+    /// account for the other partitions and for work that time triggers.
     pub(super) fn follow_lanes(&mut self) {
         self.external.clear();
     }

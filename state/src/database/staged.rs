@@ -1,5 +1,5 @@
-//! The writes of an in-flight commit. The task reads them as if they were committed; queries and the disk do not see
-//! them yet.
+//! The writes of an in-flight commit, which are called *staged*. The task reads them as if they were committed; queries
+//! and the disk do not see them yet.
 use std::ops::Bound;
 
 use super::{BatchWriter, Checkpoint, Database, KeyRange, RawRow, directed, is_valid_range, write_row};

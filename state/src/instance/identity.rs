@@ -30,7 +30,7 @@ pub(crate) struct Home {
 }
 
 impl Home {
-    /// Treats missing or unparsable metadata as unknown: only a warning depends on it.
+    /// Treats missing or unparsable metadata as unknown, so that the process ID and the state are kept.
     pub(crate) fn read(directory: &Path) -> Self {
         let path = directory.join(FILE);
         let known: Option<Self> = fs::read(&path)

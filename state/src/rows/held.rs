@@ -1,4 +1,5 @@
-//! The interface between a store and its in-memory rows.
+//! The interface between a store and the rows that it holds in memory. A row is *dirty* until it is committed, and
+//! *clean* while it is cached afterwards.
 use std::ops::Bound;
 
 use crate::Result;
@@ -11,14 +12,14 @@ use crate::rows::table::{RowVisitor, ScannedRow, Times};
 pub(crate) struct KeyInSegment<'a> {
     pub(crate) segment: i64,
     pub(crate) key: &'a [u8],
-    /// No row of the group has a higher suffix.
+    /// No such row has a higher suffix.
     pub(crate) end: Suffix,
     /// A buffer for building row keys.
     pub(crate) buffer: &'a mut Vec<u8>,
 }
 
 impl KeyInSegment<'_> {
-    /// Returns the key prefix of the group's rows.
+    /// Returns the key prefix of the selected rows.
     pub(super) fn row_key(&mut self) -> &[u8] {
         self.buffer.clear();
         self.buffer.extend_from_slice(&self.segment.to_be_bytes());
@@ -41,7 +42,7 @@ pub(crate) trait HeldRows {
         reverse: bool,
         max_rows: usize,
     ) -> Result<Vec<ScannedRow>>;
-    /// Returns a group's rows in a time range, or `None` if the caller must scan.
+    /// Returns the selected rows in a time range, or `None` if the caller must scan.
     fn rows_of_key(
         &mut self,
         _: &dyn Database,
@@ -73,7 +74,7 @@ pub(crate) trait HeldRows {
     }
     /// Records that the database has no rows from this segment onwards.
     fn set_unstored_from(&mut self, _segment: i64) {}
-    /// Returns whether the rows are also indexed by time.
+    /// Returns whether the rows of all keys can be read in time order (`table/by_time.rs`).
     fn has_time_index(&self) -> bool {
         false
     }

@@ -9,7 +9,7 @@ const NULL: u32 = u32::MAX;
 
 /// Appends a length (4 bytes, -1 for null) and that many bytes.
 pub(crate) fn put_part(out: &mut Vec<u8>, part: Option<&[u8]>) {
-    // The broker would have rejected a record with 4 GiB of headers.
+    // The broker would have rejected a record of 4 GiB.
     let length = part.map_or(NULL, |part| u32::try_from(part.len()).unwrap_or(NULL));
     out.extend_from_slice(&length.to_be_bytes());
     out.extend_from_slice(part.unwrap_or_default());

@@ -128,13 +128,14 @@ pub(crate) struct Core {
     cache_bytes: Cell<usize>,
     clean_budget_bytes: Cell<usize>,
     logger: Rc<dyn ChangeLogger>,
-    /// Whether the changelog may hold updates that are still in the record cache. It must then get every deletion.
+    /// Whether the changelog may hold updates that are still in the record cache. The changelog must then get every
+    /// deletion.
     logged_ahead: Cell<bool>,
     /// The maximum number of updates in the next flush.
     pub(crate) flush_limit: Cell<Option<usize>>,
     /// A reused buffer for row keys, so that a put allocates only its row. It is taken while in use.
     key_buffer: Cell<Vec<u8>>,
-    /// The number of times that the overlay was discarded, which invalidates anything derived from the rows.
+    /// The number of times that uncommitted writes were discarded, which invalidates anything derived from the rows.
     generation: Cell<u64>,
     /// Notifies a reader of a global store about the global thread's writes.
     watch: Option<Watch>,
@@ -290,7 +291,7 @@ impl Core {
             .map_or(Ok(()), |index| index.update(self, key, value, timestamp))
     }
 
-    /// Returns whether the rows are also indexed by time.
+    /// Returns whether the rows of all keys can be read in time order. This is unrelated to `by_time`.
     pub(crate) fn has_time_index(&self) -> bool {
         rows!(self, |rows| HeldRows::has_time_index(rows))
     }

@@ -31,7 +31,7 @@ pub struct Waited<'a> {
 #[derive(Clone, Copy)]
 struct Earliest {
     time: i64,
-    /// The generation of the overlay for which this is valid.
+    /// The `Core::generation` for which this is valid.
     generation: u64,
 }
 

@@ -18,7 +18,7 @@ use crate::{Headers, KeyValueStore, Result, StateError, StoreKind, StoreSpec};
 const PAGE_ENTRIES: usize = 256;
 /// The memory used by an entry in a `BTreeSet` whose nodes are partly full.
 const ENTRY_BYTES: usize = 64;
-/// The top bit of a time selects one of two independent timelines.
+/// The top bit of a time selects one of two independent timelines. Each timeline has its own earliest row.
 const SECOND_TIMELINE: u64 = 1 << 63;
 /// The checkpoint of an index whose entries are not all stored. It matches no offset, so the index is rebuilt.
 pub(crate) const NOT_STORED: Checkpoint = Checkpoint {

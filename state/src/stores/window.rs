@@ -559,7 +559,8 @@ impl SegmentScans {
     }
 }
 
-/// The larger of Kafka Streams' bound and "the key with any suffix".
+/// Returns the upper bound of a multi-key scan: Kafka Streams' bound `end`, or the key `hi` with the highest possible
+/// suffix if that is larger.
 fn open_end(prefix: &[u8], hi: &[u8], end: Vec<u8>) -> Bound<Rc<[u8]>> {
     let mut plain = [prefix, hi].concat();
     plain.resize(plain.len() + 16, u8::MAX);

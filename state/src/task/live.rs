@@ -1,4 +1,5 @@
-//! The live state of one task, on its stream thread.
+//! The live state of one task, on its stream thread. The *overlay* holds the writes since the last commit, and a *note*
+//! is a named metadata entry that is committed with them (`notes.rs`).
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! Named metadata entries of a task.
+//! Notes: named metadata entries in the database of a task.
 //!
 //! An entry that belongs to a commit is written in its batch, so rows and metadata always agree. Entries survive wiping
 //! a store, but not wiping the task.

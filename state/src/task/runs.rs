@@ -1,4 +1,5 @@
-//! Collects the sorted loads of a store in a scratch file, and merges them.
+//! Collects the sorted loads of a store in a scratch file, and merges them. A *load* is a buffer of restored rows
+//! (`load.rs`); in the file it is called a *run*.
 //!
 //! Each load spans all keys and is as small as its share of the memory. If the database ingested them one by one, compaction
 //! would rewrite every row many times.

@@ -1,4 +1,5 @@
-//! The clocks of a task's operators in offset metadata, where each is identified by a hash of its ID.
+//! The clocks of a task's operators in offset metadata, where each is identified by a hash of its ID. `task/clocks.rs`
+//! defines clocks and emit positions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

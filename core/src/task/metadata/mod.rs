@@ -32,13 +32,14 @@ const MAX_UNKNOWN_BYTES: usize = 1024;
 pub(super) struct OffsetMetadata {
     /// The highest timestamp processed.
     pub(super) partition_time: Option<i64>,
-    /// The lineage, whose first log is this partition. The other logs are stored only as far as there is room.
+    /// The topic IDs and positions that the offset refers to. The first log is this partition. The other logs are
+    /// stored only as far as there is room.
     pub(super) lineage: Option<Lineage>,
     pub(super) table: Option<TableMarker>,
     /// With ordering, the highest time fetched, processed or not. All instances read it to find the horizon, the time
     /// up to which the source partitions are complete.
     pub(super) max_fetched_ms: Option<i64>,
-    /// With ordering, the time of the last stamp of a source partition.
+    /// With ordering, the time in the stamp (`order/stamp.rs`) of the last processed record of a source partition.
     pub(super) last_stamp_ms: Option<i64>,
     pub(super) checkpoint: Option<Checkpoint>,
     /// Repeated on every input of the task, because readers of any release treat an offset without it as unfinished.
@@ -65,7 +66,7 @@ pub(super) struct OffsetMetadata {
 pub(super) struct UnfinishedWork {
     pub(super) held: Option<HeldCount>,
     pub(super) pending: Option<Pending>,
-    /// A lower bound for the clock time of the next due work.
+    /// A lower bound for the event time of the next work that time triggers, such as closing a window.
     pub(super) next_due: Option<i64>,
     /// The value of `rewind_stream_time` that has been applied.
     pub(super) rewound: Option<i64>,
@@ -82,7 +83,8 @@ pub(super) struct HeldCount {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OperatorValues {
     pub(super) clocks: Clocks,
-    /// The values that Kafka Streams also commits, the marks of migrations, and unknown entries.
+    /// The values that Kafka Streams also commits, the marks (named numbers that track migrations), and unknown
+    /// entries.
     pub(super) named: Vec<(String, i64)>,
 }
 

@@ -4,7 +4,8 @@
 //! Hashes have four bytes, and numbers are zigzag varints. A later version may append sections.
 //!
 //! Kafka Streams mixes the values of a task's partitions by taking the highest for each name, and recommits them with
-//! later offsets. The checksum also covers the partition time, so it detects both, and the values are then ignored.
+//! later offsets. Mixed values fail the checksum. So do recommitted ones once the partition time has changed, because
+//! the checksum covers that time too. In both cases the values are ignored.
 
 use super::{OffsetMetadata, take};
 use crate::dsl::fnv::hash32;

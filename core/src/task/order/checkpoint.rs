@@ -1,4 +1,4 @@
-//! The ordering state that is stored in offset metadata.
+//! The state of a merge (`merge.rs`) that is stored in offset metadata. `mod.rs` defines stamps and promises.
 
 use super::stamp::{Stamp, WriterId};
 use crate::task::metadata::{OffsetMetadata, take};
@@ -9,7 +9,7 @@ pub(super) type MergePosition = (Stamp, WriterId, i64);
 /// Describes, in constant size, which records after the committed offset have been processed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::task) struct Checkpoint {
-    /// A record has been processed if it is not after this place and its offset is below `skip_below`.
+    /// A record has been processed if it is not after this position and its offset is below `skip_below`.
     pub(super) released: MergePosition,
     pub(super) skip_below: i64,
     /// The next offset to read.

@@ -1,7 +1,10 @@
 //! A task's part in a warm start: each source partition takes over from its history, and the task passes the cut-over.
 //!
-//! A history partition is one more input of its source's lane, with stamps before the cut-over. The stamps of the source
-//! partition start at the cut-over, so the clock of every task gets there even if no live record follows.
+//! The *history* is input from before the *cut-over*, the event time at which the live topics begin. `mod.rs` defines
+//! lanes, stamps and promises.
+//!
+//! A history partition is one more input of its source's lane, with stamps before the cut-over. The stamps of the
+//! source partition start at the cut-over, so the clock of every task gets there even if no live record follows.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Input handling that is specific to ordered topologies.
+//! Input handling that is specific to ordered topologies. A source partition stamps its records (`source.rs`), and a
+//! repartition topic merges those of its writers (`merge.rs`). `mod.rs` defines stamps and promises.
 
 use std::io;
 

@@ -1,4 +1,5 @@
 //! Chooses the next record of a lane: a group of inputs that wait for each other and are processed in stamp order.
+//! `mod.rs` defines stamps, promises and due work.
 
 use std::{sync::Arc, time::Duration};
 

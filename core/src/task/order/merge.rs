@@ -1,4 +1,5 @@
-//! Merges the writers of one partition of an ordered topic by stamp.
+//! Merges the writers of one partition of an ordered topic by stamp. A record is *held* until the other writers have
+//! promised to send nothing earlier, and is then *released*. `mod.rs` defines stamps, writers and promises.
 //!
 //! The topic itself makes this buffer durable: the committed offset stays at the oldest record that is still needed,
 //! and after a restart the [`Checkpoint`] identifies which of the following records to skip.

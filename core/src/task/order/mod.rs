@@ -1,6 +1,7 @@
 //! Ordered repartition: a task processes its inputs in stamp order and reports its progress to downstream readers.
 //!
 //! - A record's *stamp* is its position in the time order of all input.
+//! - A *writer* is an upstream task that writes to an ordered repartition topic.
 //! - A writer's *promise* is a stamp below which it will send nothing more. A *marker* record carries only a promise.
 //! - A *lane* is a group of inputs that wait for each other.
 //! - *Due work* is work that time triggers, such as emitting the result of a closed window.

@@ -1,4 +1,6 @@
-//! Ordering work between batches: following the horizon, sending markers and reporting what blocks the task.
+//! Ordering work between batches: updating the promises, sending them as markers, and reporting what blocks the task.
+//!
+//! `mod.rs` defines these terms, and the `Horizon`: the time up to which the application's input is complete.
 
 use std::{sync::Arc, time::Duration};
 

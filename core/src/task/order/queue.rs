@@ -1,4 +1,5 @@
-//! A queue of held records. Records are packed into chunks; all but the first and the last chunk may be on disk.
+//! A queue of records that wait in a merge. Records are packed into chunks; all but the first and the last chunk may be
+//! on disk.
 
 use std::{collections::VecDeque, io, rc::Rc};
 

@@ -1,9 +1,10 @@
 //! Recovers the checkpoint of a merge after a tool has replaced the committed offset.
 //!
-//! `kafka-consumer-groups --reset-offsets` discards the metadata, and with it the knowledge of which later records were
-//! processed. A reader that has processed such records therefore also writes its checkpoint to its own partition: in a
-//! header of a marker from a writer that no merge waits for. A mirrored cluster keeps the metadata but has different
-//! offsets, so there the checkpoint is translated instead.
+//! `kafka-consumer-groups --reset-offsets` discards the metadata, and with it the checkpoint, which says which records
+//! after the committed offset were processed. A reader that has processed such records therefore also writes its
+//! checkpoint to its own partition: in a header of a marker (a record without data), under a writer ID that no merge
+//! waits for. A mirrored cluster keeps the metadata but has different offsets, so there the checkpoint is translated
+//! instead.
 
 use std::rc::Rc;
 

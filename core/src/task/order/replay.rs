@@ -1,7 +1,8 @@
-//! Drives the lanes of a task in a replay.
+//! Drives the lanes of a task in a replay, which runs a topology over finite input without a broker. `mod.rs` defines
+//! lanes, stamps, promises and due work.
 //!
-//! A replay proceeds in rounds. A lane runs only when it has received all its records up to the limit of the round, so
-//! that limit takes the place of the writers' promises.
+//! A replay proceeds in *rounds*, each of which covers the input up to a stamp, its *limit*. A lane runs only when it
+//! has received all its records up to the limit of the round, so that limit takes the place of the writers' promises.
 
 use std::{rc::Rc, sync::Arc};
 

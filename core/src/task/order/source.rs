@@ -1,8 +1,9 @@
 //! Stamps the records of a source partition, and determines the partition's promise while no record is buffered.
+//! `mod.rs` defines stamps and promises.
 
 use super::{milestone::Milestone, stamp::Stamp};
 
-/// A timestamp this far ahead of both the clock and its partition does not advance the stamps, because they can never
+/// A timestamp this far ahead of both the clock and its partition does not advance the stamps, because stamps can never
 /// decrease.
 pub(super) const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
 /// The limit for the first timestamp of a partition, which tests often take from another clock.
@@ -31,8 +32,9 @@ pub(in crate::task) struct Source {
     pub(super) implausible: (u64, i64),
 }
 
-/// The state of a scan ahead for timestamps, after which the partition is read again. The horizon follows the times
-/// seen, so without a scan a backlog that waits for an idle input would advance by only one buffer per `max_delay`.
+/// The state of a scan ahead for timestamps, after which the partition is read again. The `Horizon` advances only to
+/// times that some task has fetched. Without a scan, a backlog that waits for an idle input would therefore advance by
+/// only one buffer per `max_delay`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Scan {
     #[default]

@@ -1,4 +1,5 @@
-//! The writing side of ordered topics: adds the current stamp to each record.
+//! The writing side of ordered topics: adds the current stamp to each record. `mod.rs` defines stamps, lanes, promises
+//! and markers.
 
 use std::cell::{Cell, RefCell, RefMut};
 
@@ -55,7 +56,8 @@ impl Stamper {
     }
 
     /// Returns the stamp and the lane for a record that an async operator holds. A new record is stamped no lower than
-    /// the promise. With the stamp of the last input, punctuation output would block the promises of an idle task.
+    /// the promise. If the output of a punctuation kept the old stamp of the last input, an idle task could not raise
+    /// its promise while it holds that output.
     pub(in crate::task) fn save(&self, is_new: bool) -> (u128, usize) {
         let (lane, stamp) = self.current.get();
         let stamp = if is_new { stamp.max(self.promise.get()) } else { stamp };

@@ -69,7 +69,7 @@ pub struct Output {
     counts: Arc<KnownCounts>,
     /// The records not yet read back, by the full name of each repartition topic whose reader waits for them.
     pub written: FxHashMap<String, std::rc::Rc<super::interleave::Written>>,
-    /// The wall clock at the start of the current round.
+    /// The wall clock at the start of the thread's current processing round.
     pub wall_ms: Cell<i64>,
     /// Whether the last records were rejected with `INVALID_TIMESTAMP`.
     invalid_timestamp: Cell<bool>,

@@ -1,4 +1,5 @@
-//! Commits an append-only store and decides which runs stay in memory.
+//! Commits an append-only store and decides which runs stay in memory. A *run* is a group of consecutively written
+//! rows.
 use super::arrivals::Arrivals;
 use super::chunk::Chunk;
 use super::log::Row;

@@ -1,4 +1,5 @@
-//! The log of an append-only store. Each commit writes one *piece* per run, with the new rows in arrival order.
+//! The log of an append-only store. Each commit writes one *piece* per run (`run.rs`), with the new rows in arrival
+//! order.
 //!
 //! Most join rows expire without being read from the database. A piece costs about as much as a single row and is
 //! deleted as a whole. Rows are stored under their own keys (`chunk.rs`) only when too many accumulate or one of them

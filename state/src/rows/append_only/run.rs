@@ -1,4 +1,5 @@
-//! A run: consecutively written rows that are evicted and expired together.
+//! A run: consecutively written rows that are evicted and expired together. Each commit writes the new rows of a run to
+//! the log as one *piece* (`log.rs`).
 use super::arrivals::Arrivals;
 use super::evicted::EvictedRows;
 use super::log::{self, Row};

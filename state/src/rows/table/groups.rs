@@ -1,9 +1,9 @@
 //! Tracks the keys whose windows or sessions are all in memory, so that reading them needs no database scan.
 //!
 //! A row key consists of a *group* (segment and record key) and the times of its window or session. A group is loaded
-//! by its first read and updated by every write. It is complete only from some time onwards: its rows are in the
-//! overlay, so evicting one moves that bound past it. Once any group has been read, unread groups also list their dirty
-//! rows, so that loading one does not require sorting all dirty rows.
+//! by its first read and updated by every write. A group is complete only from some time onwards. Its rows are kept in
+//! the overlay (`overlay.rs`), so evicting a row moves that time past the row. Once any group has been read, unread
+//! groups also list their dirty rows, so that loading one does not require sorting all dirty rows.
 use std::ops::Bound;
 
 use smallvec::{SmallVec, smallvec};

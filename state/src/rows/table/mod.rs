@@ -1,8 +1,11 @@
-//! The rows of one store: an overlay of uncommitted writes on top of the database.
+//! The rows of one store: an *overlay*, which is a hash table of uncommitted (*dirty*) rows, on top of the database.
 //!
 //! Committed rows stay in the overlay as clean rows, within a budget, so that a hot key costs a hash lookup instead of
-//! a database read. Clean rows equal the database's, so scans merge only the dirty rows, which the first scan after a
-//! commit sorts.
+//! a database read. Clean rows equal the database's, so a scan merges only the dirty rows with the database. The first
+//! scan after a commit sorts them.
+//!
+//! The table also holds the record cache: updates that are *pending* have not been logged or forwarded (`waiting.rs`),
+//! and *lingering* rows are visible only through the cache (`lingering.rs`).
 mod by_time;
 mod groups;
 mod lingering;

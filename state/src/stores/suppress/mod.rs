@@ -58,7 +58,7 @@ struct Counted {
     totals: BufferTotals,
     /// A lower bound for the times of the rows, or `i64::MAX` if there are none.
     earliest: i64,
-    /// The generation of the overlay for which this is valid.
+    /// The `Core::generation` for which this is valid.
     generation: u64,
 }
 
@@ -445,7 +445,7 @@ impl SuppressBuffer {
         }
     }
 
-    /// Returns the totals, recounting them if the overlay was discarded.
+    /// Returns the totals, recounting them if uncommitted writes were discarded.
     fn counted(&self) -> Result<Counted> {
         let generation = self.core.generation();
         if let Some(counted) = self.counted.get()

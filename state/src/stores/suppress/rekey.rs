@@ -1,4 +1,5 @@
-//! Moves a buffered update to another key. Restoration parses these rows, so an intent is marked in the topic name.
+//! Moves a buffered update to another key. Restoration parses these rows, so an intent (see `stores/rekey.rs`) cannot
+//! be a suffix of the value. It is a suffix of the topic name in the row instead.
 use super::{BufferValue, FORMAT, Values, encode, index_key, row_key, time_of_index};
 use crate::{
     Headers, Result, StateError,
