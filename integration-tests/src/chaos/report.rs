@@ -24,9 +24,9 @@ pub struct Outcome {
     pub compared: u64,
     /// Descriptions of the violations. Empty if the scenario passed.
     pub violations: Vec<String>,
-    /// The violations that only show that the harness failed or that a fault missed its target.
+    /// The number of harness errors at the start of `violations`, and so the index of the first other violation.
     #[serde(skip)]
-    harness_errors: Vec<String>,
+    leading_harness_errors: usize,
     /// Milliseconds from clearing each fault until all previously acknowledged input had committed output.
     pub recovery_ms: Vec<u64>,
     /// Counts of events that must occur at least once. Zero is a violation.
@@ -53,7 +53,7 @@ impl Outcome {
             full_count: scenario.full_count,
             compared: 0,
             violations: Vec::new(),
-            harness_errors: Vec::new(),
+            leading_harness_errors: 0,
             recovery_ms: Vec::new(),
             sometimes: BTreeMap::new(),
             checked: Vec::new(),
@@ -70,8 +70,9 @@ impl Outcome {
 
     /// Fails the scenario with an error of the harness, which does not count as the detection of a bug.
     pub(super) fn harness_error(&mut self, sentence: impl Into<String>) {
-        let sentence = sentence.into();
-        self.harness_errors.push(sentence.clone());
+        if self.leading_harness_errors == self.violations.len() {
+            self.leading_harness_errors += 1;
+        }
         self.violation(sentence);
     }
 
@@ -88,7 +89,7 @@ impl Outcome {
     /// Returns the first violation that is not a harness error. Only such a violation counts as detecting an injected
     /// bug.
     pub fn detection(&self) -> Option<&String> {
-        self.violations.iter().find(|v| !self.harness_errors.contains(v))
+        self.violations.get(self.leading_harness_errors)
     }
 
     /// Counts an event that must occur at least once in the scenario.
