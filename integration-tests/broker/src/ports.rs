@@ -2,11 +2,14 @@
 //!
 //! The ports are below the ephemeral range. Otherwise an outgoing connection could take the port of a stopped broker
 //! and prevent its restart.
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Child;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+
+use socket2::{Domain, Socket, Type};
 
 use super::error::{HarnessError, Result};
 
@@ -41,7 +44,20 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
 
 /// Returns whether the port is currently unused.
 pub(crate) fn is_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+    probe(port).is_ok()
+}
+
+/// Binds a socket to the port without listening on it. Fails if a server listens there.
+///
+/// If another thread starts a process meanwhile, that process holds a copy of the socket until it calls `exec`. A
+/// listening copy would accept connections after `is_free` has returned, and `wait_until_open` would mistake it for
+/// the server.
+fn probe(port: u16) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    // Servers set this option too. Then neither a connection in TIME_WAIT nor a copy of this socket blocks the port.
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
+    Ok(socket)
 }
 
 /// Waits until a newly started server accepts connections. An early exit is detected only if `server` is given.
@@ -72,6 +88,7 @@ pub(crate) fn wait_until_open(
 mod tests {
     use super::*;
     use std::collections::HashSet;
+    use std::net::TcpListener;
 
     #[test]
     fn ports_are_distinct_and_below_the_ephemeral_range() {
@@ -82,9 +99,7 @@ mod tests {
 
     #[test]
     fn wait_fails_when_the_server_exits() {
-        // A process that another test is starting can briefly keep the listener of `is_free` open.
-        let is_closed = |port: &u16| TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).is_err();
-        let port = free_ports(12).unwrap().into_iter().find(is_closed).unwrap();
+        let port = free_ports(1).unwrap()[0];
         let mut ended = std::process::Command::new("false").spawn().unwrap();
         let why = wait_until_open(port, Some(&mut ended), Duration::from_secs(60)).unwrap_err();
         assert!(why.contains("it ended with"), "{why}");
@@ -92,6 +107,14 @@ mod tests {
         assert!(why.contains("did not answer"), "{why}");
         let _server = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
         wait_until_open(port, None, Duration::from_secs(60)).unwrap();
+    }
+
+    #[test]
+    fn an_open_probe_accepts_no_connection_and_blocks_no_server() {
+        let socket = probe(0).unwrap();
+        let address = socket.local_addr().unwrap().as_socket().unwrap();
+        assert!(TcpStream::connect(address).is_err());
+        TcpListener::bind(address).unwrap();
     }
 
     #[test]
