@@ -2,13 +2,13 @@
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use super::config::ServerConfig;
 use super::error::{Context, HarnessError, Result};
 use super::jars::cache_dir;
 use super::jvm::{Prepared, bootstrap, prepare};
-use super::node::NodeSpec;
 use super::ports::is_free;
 use super::process::{Signal, send_signal};
 
@@ -52,45 +52,34 @@ pub fn start_detached(config: &ServerConfig) -> Result<DetachedCluster> {
     if dir.exists() {
         fs::remove_dir_all(&dir).context(|| format!("removing {}", dir.display()))?;
     }
-    let Prepared {
-        zookeeper,
-        brokers: specs,
-    } = prepare(config, &dir)?;
+    let Prepared { zookeeper, brokers } = prepare(config, &dir)?;
     if let Some(zookeeper) = zookeeper {
-        let mut command = zookeeper.command()?;
-        let child = command
-            .process_group(0)
-            .spawn()
-            .context(|| "starting ZooKeeper".to_owned())?;
-        fs::write(dir.join(ZOOKEEPER), child.id().to_string()).context(|| "writing a pid".to_owned())?;
+        spawn_detached(zookeeper.command()?, "ZooKeeper", &dir.join(ZOOKEEPER))?;
         zookeeper.wait_for_port()?;
     }
-    let mut children = Vec::with_capacity(specs.len());
-    for spec in &specs {
-        let child = spec.spawn_detached()?;
-        fs::write(dir.join(format!("{}.pid", spec.id)), child.id().to_string())
-            .context(|| "writing a pid".to_owned())?;
-        children.push(child);
+    let mut children = Vec::with_capacity(brokers.len());
+    for spec in &brokers {
+        let (name, pid_file) = (format!("broker {}", spec.id), dir.join(format!("{}.pid", spec.id)));
+        children.push(spawn_detached(spec.command()?, &name, &pid_file)?);
     }
-    for (spec, child) in specs.iter().zip(&mut children) {
+    for (spec, child) in brokers.iter().zip(&mut children) {
         spec.wait_for_port(child)?;
     }
-    let bootstrap = bootstrap(&specs);
     Ok(DetachedCluster {
-        bootstrap,
+        bootstrap: bootstrap(&brokers),
         dir,
-        pids: children.iter().map(std::process::Child::id).collect(),
+        pids: children.iter().map(Child::id).collect(),
     })
 }
 
-impl NodeSpec {
-    /// Spawns the process in its own process group, so that Ctrl-C in the terminal does not reach it.
-    fn spawn_detached(&self) -> Result<std::process::Child> {
-        self.command()?
-            .process_group(0)
-            .spawn()
-            .context(|| format!("starting broker {}", self.id))
-    }
+/// Spawns a process in its own process group, so that Ctrl-C in the terminal does not reach it.
+fn spawn_detached(mut command: Command, name: &str, pid_file: &Path) -> Result<Child> {
+    let child = command
+        .process_group(0)
+        .spawn()
+        .context(|| format!("starting {name}"))?;
+    fs::write(pid_file, child.id().to_string()).context(|| "writing a pid".to_owned())?;
+    Ok(child)
 }
 
 /// Stops the brokers of [`start_detached`] and removes their data. Returns how many were running.

@@ -21,14 +21,10 @@ const COMPLETE: &str = "complete";
 pub fn cache_dir() -> Result<PathBuf> {
     let base = match std::env::var_os("XDG_CACHE_HOME").filter(|v| !v.is_empty()) {
         Some(dir) => PathBuf::from(dir),
-        None => match std::env::var_os("HOME") {
-            Some(home) => PathBuf::from(home).join(".cache"),
-            None => {
-                return Err(HarnessError::Missing(
-                    "neither XDG_CACHE_HOME nor HOME is set".to_owned(),
-                ));
-            }
-        },
+        None => {
+            let missing = || HarnessError::Missing("neither XDG_CACHE_HOME nor HOME is set".to_owned());
+            PathBuf::from(std::env::var_os("HOME").ok_or_else(missing)?).join(".cache")
+        }
     };
     Ok(base.join("millstream"))
 }
@@ -94,9 +90,7 @@ pub(crate) fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<Pa
     }
     fs::create_dir_all(&cache).context(|| format!("creating {}", cache.display()))?;
     // Test processes may race here. Each downloads into its own directory, and the first rename wins.
-    let scratch = tempfile::Builder::new()
-        .prefix("kafka-download-")
-        .tempdir_in(&cache)
+    let scratch = tempfile::TempDir::with_prefix_in("kafka-download-", &cache)
         .context(|| format!("creating a directory in {}", cache.display()))?;
     eprintln!("downloading {name} from Maven Central (once)");
     fetch(scratch.path())?;
@@ -145,15 +139,9 @@ fn run(mut maven: Command, dir: &Path) -> Result<()> {
         .output()
         .map_err(|e| HarnessError::Missing(format!("Maven is needed for tests against real Kafka: mvn: {e}")))?;
     if !output.status.success() {
-        let tail: String =
-            String::from_utf8_lossy(&output.stdout)
-                .lines()
-                .rev()
-                .take(20)
-                .fold(String::new(), |mut all, l| {
-                    all.insert_str(0, &format!("{l}\n"));
-                    all
-                });
+        let text = String::from_utf8_lossy(&output.stdout);
+        let skipped = text.lines().count().saturating_sub(20);
+        let tail: String = text.lines().skip(skipped).flat_map(|line| [line, "\n"]).collect();
         return Err(HarnessError::Missing(format!(
             "a download with Maven has failed:\n{tail}"
         )));

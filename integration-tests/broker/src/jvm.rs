@@ -42,7 +42,7 @@ pub(crate) fn prepare(config: &ServerConfig, dir: &Path) -> Result<Prepared> {
         true => Some(ZooKeeperSpec {
             libs: libs.clone(),
             dir: dir.join("zookeeper"),
-            port: free_ports(1)?.into_iter().next().unwrap_or_default(),
+            port: free_ports(1)?[0],
         }),
         false => None,
     };
@@ -79,15 +79,11 @@ fn ports(config: &ServerConfig) -> Result<Vec<NodePorts>> {
             .collect());
     }
     let all = free_ports(2 * config.brokers)?;
-    let pairs = all.chunks_exact(2);
-    Ok(pairs
-        .filter_map(|p| {
-            Some(NodePorts {
-                client: *p.first()?,
-                controller: *p.last()?,
-            })
-        })
-        .collect())
+    let node = |pair: &[u16]| NodePorts {
+        client: pair[0],
+        controller: pair[1],
+    };
+    Ok(all.chunks_exact(2).map(node).collect())
 }
 
 fn jvm_options(config: &ServerConfig) -> Vec<String> {
@@ -113,11 +109,8 @@ fn cluster_id() -> String {
 
 /// Returns the bootstrap servers, as `host:port,...`.
 pub(crate) fn bootstrap(specs: &[NodeSpec]) -> String {
-    specs
-        .iter()
-        .map(|s| format!("127.0.0.1:{}", s.port))
-        .collect::<Vec<_>>()
-        .join(",")
+    let addresses: Vec<String> = specs.iter().map(|s| format!("127.0.0.1:{}", s.port)).collect();
+    addresses.join(",")
 }
 
 /// The brokers of a test, which are stopped on drop. Their logs are kept if the test fails.
@@ -144,10 +137,7 @@ impl JvmCluster {
     }
 
     fn try_start(config: &ServerConfig) -> Result<Self> {
-        let dir = tempfile::Builder::new()
-            .prefix("millstream-kafka-")
-            .tempdir()
-            .context(|| "creating the brokers' directory".to_owned())?;
+        let dir = TempDir::with_prefix("millstream-kafka-").context(|| "creating the brokers' directory".to_owned())?;
         let prepared = match prepare(config, dir.path()) {
             Ok(prepared) => prepared,
             Err(error) => {
@@ -160,18 +150,11 @@ impl JvmCluster {
             nodes: prepared.brokers.into_iter().map(Node::new).collect(),
             dir: Some(dir),
         };
-        let launched = cluster.launch_all();
+        let launched = cluster.start_all();
         if launched.is_err() {
             cluster.keep_logs();
         }
         launched.map(|()| cluster)
-    }
-
-    fn launch_all(&mut self) -> Result<()> {
-        for node in &mut self.nodes {
-            node.launch()?;
-        }
-        self.nodes.iter_mut().try_for_each(Node::wait_ready)
     }
 
     /// Returns the bootstrap servers, as `host:port,...`.
@@ -226,7 +209,10 @@ impl JvmCluster {
 
     /// Starts all stopped brokers together, because a single one has no quorum.
     pub fn start_all(&mut self) -> Result<()> {
-        self.launch_all()
+        for node in &mut self.nodes {
+            node.launch()?;
+        }
+        self.nodes.iter_mut().try_for_each(Node::wait_ready)
     }
 
     /// Shuts a broker down gracefully and waits for it to exit.

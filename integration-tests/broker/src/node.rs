@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::error::{Context, HarnessError, Result};
 use super::ports::wait_until_open;
-use super::process::{Signal, Watchdog, send_signal};
+use super::process::{Signal, send_signal};
+use super::server::Server;
 
 /// Appends to the process's standard output, which goes to the broker's log file.
 const LOG4J2: &str = "\
@@ -143,15 +144,10 @@ fn open_log(path: &Path) -> Result<File> {
         .context(|| format!("opening {}", path.display()))
 }
 
-struct Running {
-    child: Child,
-    _watchdog: Watchdog,
-}
-
 /// A test broker. It stops when this value is dropped or the test process exits.
 pub(crate) struct Node {
     pub(crate) spec: NodeSpec,
-    running: Option<Running>,
+    running: Option<Server>,
 }
 
 impl Node {
@@ -162,13 +158,9 @@ impl Node {
     /// Starts the process without waiting for it. Does nothing if it is running.
     pub(crate) fn launch(&mut self) -> Result<()> {
         if self.running.is_none() {
-            let child = self
-                .spec
-                .command()?
-                .spawn()
-                .context(|| format!("starting broker {}", self.spec.id))?;
-            let _watchdog = Watchdog::watch(child.id()).context(|| "starting the broker's watchdog".to_owned())?;
-            self.running = Some(Running { child, _watchdog });
+            let child = self.spec.command()?.spawn();
+            let child = child.context(|| format!("starting broker {}", self.spec.id))?;
+            self.running = Some(Server::watch(child).context(|| "starting the broker's watchdog".to_owned())?);
         }
         Ok(())
     }
@@ -196,10 +188,7 @@ impl Node {
 
     /// Sends SIGKILL, which also ends a paused broker, and waits for the process to exit.
     pub(crate) fn kill(&mut self) {
-        if let Some(mut running) = self.running.take() {
-            let _ = running.child.kill();
-            let _ = running.child.wait();
-        }
+        self.running = None;
     }
 
     /// Sends SIGTERM and waits for the process to exit. Sends SIGKILL after `limit`.
@@ -210,12 +199,8 @@ impl Node {
         };
         let start = Instant::now();
         while start.elapsed() < limit {
-            if running
-                .child
-                .try_wait()
-                .context(|| "waiting for the broker".to_owned())?
-                .is_some()
-            {
+            let status = running.child.try_wait();
+            if status.context(|| "waiting for the broker".to_owned())?.is_some() {
                 self.running = None;
                 return Ok(());
             }
@@ -226,11 +211,5 @@ impl Node {
             what: format!("broker {} did not stop", self.spec.id),
             seconds: limit.as_secs(),
         })
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
     }
 }

@@ -28,11 +28,8 @@ impl Realm {
     /// # Errors
     /// Fails if MIT Kerberos is missing, or its server does not start.
     pub fn start() -> Result<Self> {
-        let dir = tempfile::Builder::new()
-            .prefix("millstream-realm-")
-            .tempdir()
-            .context(|| "creating the realm's directory".to_owned())?;
-        let port = free_ports(1)?.first().copied().unwrap_or_default();
+        let dir = TempDir::with_prefix("millstream-realm-").context(|| "creating the realm's directory".to_owned())?;
+        let port = free_ports(1)?[0];
         let home = dir.path().display();
         // Disable all DNS lookups.
         let clients = format!(

@@ -23,7 +23,7 @@ impl RegistryServer {
     /// Fails if Java or Maven is missing, or the registry does not start.
     pub fn start() -> Result<Self> {
         let libs = registry_libs()?;
-        let port = free_ports(1)?.first().copied().unwrap_or_default();
+        let port = free_ports(1)?[0];
         let jar = std::fs::read_dir(&libs)
             .context(|| format!("looking into {}", libs.display()))?
             .filter_map(|file| Some(file.ok()?.path()))
