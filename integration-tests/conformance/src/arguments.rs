@@ -60,15 +60,20 @@ impl<'a> Args<'a> {
 
     /// Rejects unknown fields.
     pub(crate) fn only(self, known: &[&str]) -> Result<(), String> {
-        match self
-            .0
-            .as_object()
-            .into_iter()
-            .flatten()
-            .find(|(name, v)| !v.is_null() && !known.contains(&name.as_str()))
-        {
+        let mut fields = self.0.as_object().into_iter().flatten();
+        match fields.find(|(name, v)| !v.is_null() && !known.contains(&name.as_str())) {
             Some((name, _)) => Err(format!("unknown field {name} in {}", self.0)),
             None => Ok(()),
         }
+    }
+
+    /// Like `only`, and also accepts the fields that every step with an input has.
+    pub(crate) fn only_step(self, known: &[&str]) -> Result<(), String> {
+        self.only(&[known, &["id", "op", "from"]].concat())
+    }
+
+    /// Like `only_step`, and also accepts the names of the key and value serdes.
+    pub(crate) fn only_step_with_serdes(self, known: &[&str]) -> Result<(), String> {
+        self.only_step(&[known, &["key_serde", "value_serde"]].concat())
     }
 }

@@ -73,9 +73,7 @@ pub(crate) enum Fold {
 
 impl Fold {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let (name, argument) = text
-            .split_once(':')
-            .map_or((text, ""), |(name, argument)| (name, argument));
+        let (name, argument) = text.split_once(':').unwrap_or((text, ""));
         Ok(match name {
             "concat" => Self::Joined(""),
             "plus" => Self::Joined("+"),

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Parts of the names of join and buffer stores, which results omit.
-const HIDDEN: [&str; 12] = [
+const HIDDEN: [&str; 14] = [
     "JOINTHIS",
     "JOINOTHER",
     "OUTERTHIS",
@@ -28,8 +28,9 @@ const HIDDEN: [&str; 12] = [
     "-subscription-store",
     "FK-JOIN",
     "SUPPRESS",
+    "KSTREAM-JOIN-",
+    "KSTREAM-LEFTJOIN-",
 ];
-const HIDDEN_TOO: [&str; 2] = ["KSTREAM-JOIN-", "KSTREAM-LEFTJOIN-"];
 
 type Rows = Result<Vec<Json>, String>;
 
@@ -42,8 +43,7 @@ fn decoded(serde: &SerdeKind, bytes: &[u8]) -> Result<Json, String> {
 }
 
 /// Formats a row, omitting the timestamp if the store has none.
-fn row(cells: Vec<Json>, timestamped: bool, timestamp: i64) -> Json {
-    let mut cells = cells;
+fn row(mut cells: Vec<Json>, timestamped: bool, timestamp: i64) -> Json {
     if timestamped {
         cells.push(json!(timestamp));
     }
@@ -136,7 +136,7 @@ pub(crate) fn stores(driver: &TopologyTestDriver, topology: &Topology, catalogue
     let mut out = Map::new();
     for definition in topology.all_stores() {
         let name = &*definition.spec.name;
-        if HIDDEN.iter().chain(&HIDDEN_TOO).any(|part| name.contains(part)) {
+        if HIDDEN.iter().any(|part| name.contains(part)) {
             continue;
         }
         let view = view(catalogue, name, &definition.spec.kind);

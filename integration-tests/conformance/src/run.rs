@@ -26,13 +26,8 @@ pub(crate) fn run(case: &Json) -> Result<Json, String> {
         Ok(built) => built,
         Err(BuildFailure::Unsupported(why)) => return Err(why),
         Err(BuildFailure::Rejected { category, message }) => {
-            out.insert(
-                "error".into(),
-                json!({"phase": "build", "category": category, "message": message}),
-            );
-            finish(&mut out, Vec::new(), case, &recorder, &BTreeSet::new());
-            out.insert("dropped".into(), json!([]));
-            return Ok(Json::Object(out));
+            let error = json!({"phase": "build", "category": category, "message": message});
+            return Ok(failed_before_running(out, error, case, &recorder));
         }
     };
     let describe = built.topology.describe();
@@ -51,10 +46,8 @@ pub(crate) fn run(case: &Json) -> Result<Json, String> {
         Ok(driver) => driver,
         Err(Failure::Unsupported(why)) => return Err(why),
         Err(Failure::Driver(error)) => {
-            out.insert("error".into(), json!({"phase": "start", "category": category(&error)}));
-            finish(&mut out, Vec::new(), case, &recorder, &BTreeSet::new());
-            out.insert("dropped".into(), json!([]));
-            return Ok(Json::Object(out));
+            let error = json!({"phase": "start", "category": category(&error)});
+            return Ok(failed_before_running(out, error, case, &recorder));
         }
     };
     let subtopologies = topics::subtopologies(&built.topology, application_id);
@@ -85,6 +78,14 @@ pub(crate) fn run(case: &Json) -> Result<Json, String> {
     }
     out.insert("dropped".into(), json!(run.dropped));
     Ok(Json::Object(out))
+}
+
+/// Completes the result of a case whose topology could not be built or started.
+fn failed_before_running(mut out: Map<String, Json>, error: Json, case: &Json, recorder: &Recorder) -> Json {
+    out.insert("error".into(), error);
+    finish(&mut out, Vec::new(), case, recorder, &BTreeSet::new());
+    out.insert("dropped".into(), json!([]));
+    Json::Object(out)
 }
 
 enum Failure {
@@ -131,8 +132,7 @@ impl Run<'_> {
         self.collect(driver);
         let mut seen = driver.dropped_records();
         self.dropped.extend((0..seen).map(|_| -1));
-        let no_events = Vec::new();
-        let events = self.case["events"].as_array().unwrap_or(&no_events);
+        let events = self.case["events"].as_array().into_iter().flatten();
         for (at, event) in (0_i64..).zip(events) {
             self.recorder.set_at(at);
             let outcome = self.event(driver, event, at);

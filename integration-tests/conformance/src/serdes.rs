@@ -2,8 +2,9 @@
 use crate::value::Dyn;
 
 /// A serde that a case names. Case format, section 1.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum SerdeKind {
+    #[default]
     Text,
     Long,
     Int,

@@ -6,7 +6,7 @@ use millstream_dsl::engine::Topology;
 use crate::{arguments::Args, serdes::SerdeKind};
 
 /// Serdes of one store.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct StoreSerdes {
     pub(crate) key: SerdeKind,
     pub(crate) value: SerdeKind,
@@ -28,26 +28,13 @@ impl StoreSerdes {
 }
 
 /// The stores of a topology by name.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Catalogue {
     named: HashMap<String, StoreSerdes>,
     /// Serdes of stores with generated names, by name prefix and in step order.
     generated: HashMap<String, VecDeque<StoreSerdes>>,
+    /// The string serdes, for stores that no step has described.
     text: StoreSerdes,
-}
-
-impl Default for Catalogue {
-    fn default() -> Self {
-        let text = StoreSerdes {
-            key: SerdeKind::Text,
-            value: SerdeKind::Text,
-        };
-        Self {
-            named: HashMap::new(),
-            generated: HashMap::new(),
-            text,
-        }
-    }
 }
 
 impl Catalogue {

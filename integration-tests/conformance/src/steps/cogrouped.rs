@@ -13,23 +13,13 @@ use super::{
 use crate::{arguments::Args, like::Nullable, value::Dyn};
 
 const AGGREGATE: &str = "COGROUPKSTREAM-AGGREGATE-";
-const KNOWN: [&str; 9] = [
-    "id",
-    "op",
-    "from",
-    "store",
-    "name",
-    "init",
-    "key_serde",
-    "value_serde",
-    "merger",
-];
+const KNOWN: [&str; 4] = ["store", "name", "init", "merger"];
 
 type Made<T> = Result<T, BuildFailure>;
 
 /// Applies `cogroup` to the first stream.
 pub(crate) fn start<K: Key, V: Value>(grouped: &KGroupedStream<K, V>, a: Args<'_>) -> Made<Outcome> {
-    a.only(&["id", "op", "from", "agg"])?;
+    a.only_step(&["agg"])?;
     Ok(Outcome::one(grouped.try_cogroup(aggregator(a)?)))
 }
 
@@ -37,7 +27,7 @@ impl<K: Key> Handle for CogroupedKStream<K, Dyn> {
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Made<Outcome> {
         match a.text_or("op", "") {
             "cogroup" => {
-                a.only(&["id", "op", "from", "agg", "with"])?;
+                a.only_step(&["agg", "with"])?;
                 let other = maker.object(a.need("with")?)?;
                 let other = other.as_any();
                 if let Some(other) = other.downcast_ref::<KGroupedStream<K, Nullable>>() {
@@ -50,7 +40,7 @@ impl<K: Key> Handle for CogroupedKStream<K, Dyn> {
             }
             "windowedBy" => K::cogrouped_windowed_by(self, a),
             "aggregate" => {
-                a.only(&KNOWN)?;
+                a.only_step_with_serdes(&KNOWN)?;
                 let made = maker.store_of::<K, Dyn>(a, AGGREGATE)?;
                 Ok(Outcome::one(self.aggregate_with(initial(a)?, made)))
             }
@@ -64,7 +54,7 @@ impl Handle for TimeWindowedCogroupedKStream<Dyn, Dyn> {
         if a.text("op") != Some("aggregate") {
             return Err(unsupported(a));
         }
-        a.only(&KNOWN)?;
+        a.only_step_with_serdes(&KNOWN)?;
         let made = maker.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
         Ok(Outcome::one(self.aggregate_with(initial(a)?, made)))
     }
@@ -75,7 +65,7 @@ impl Handle for SessionWindowedCogroupedKStream<Dyn, Dyn> {
         if a.text("op") != Some("aggregate") {
             return Err(unsupported(a));
         }
-        a.only(&KNOWN)?;
+        a.only_step_with_serdes(&KNOWN)?;
         let made = maker.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
         Ok(Outcome::one(self.try_aggregate_with(initial(a)?, merger(a)?, made)))
     }

@@ -19,19 +19,7 @@ use crate::{
 
 pub(crate) const AGGREGATE: &str = "KSTREAM-AGGREGATE-";
 pub(crate) const REDUCE: &str = "KSTREAM-REDUCE-";
-const KNOWN: [&str; 11] = [
-    "id",
-    "op",
-    "from",
-    "store",
-    "name",
-    "agg",
-    "init",
-    "key_serde",
-    "value_serde",
-    "emit",
-    "merger",
-];
+const KNOWN: [&str; 6] = ["store", "name", "agg", "init", "emit", "merger"];
 
 /// Converts a dynamic value, mapping null to `None`.
 pub(crate) fn some<T: Like>(value: Dyn) -> Result<Option<T>, FunctionFailed> {
@@ -71,7 +59,7 @@ enum Step<K, V: Value> {
 
 impl<K: Key, V: Value> Step<K, V> {
     fn parse(a: Args<'_>, maker: &mut Maker<'_>) -> Result<Self, BuildFailure> {
-        a.only(&KNOWN)?;
+        a.only_step_with_serdes(&KNOWN)?;
         Ok(match a.text_or("op", "") {
             "count" => Self::Count(maker.count_store(a, AGGREGATE)?),
             "reduce" => Self::Reduce(maker.store_of(a, REDUCE)?, Fold::parse(a.need("agg")?)?),
@@ -121,18 +109,7 @@ impl<V: Value> Handle for SessionWindowedKStream<Dyn, V> {
 
 impl<K: Key, V: Value> Handle for KGroupedTable<K, V> {
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
-        a.only(&[
-            "id",
-            "op",
-            "from",
-            "store",
-            "name",
-            "add",
-            "sub",
-            "init",
-            "key_serde",
-            "value_serde",
-        ])?;
+        a.only_step_with_serdes(&["store", "name", "add", "sub", "init"])?;
         let fold = |field: &str| a.need(field).and_then(Fold::parse);
         match a.text_or("op", "") {
             "count" => {

@@ -56,18 +56,13 @@ fn join_streams<K: Key, V: Value, O: Value>(
     other: &KStream<K, O>,
     a: Args<'_>,
 ) -> Result<Outcome, BuildFailure> {
-    a.only(&[
-        "id",
-        "op",
-        "from",
+    a.only_step_with_serdes(&[
         "joiner",
         "name",
         "window",
         "store_name",
         "kind",
         "logging",
-        "key_serde",
-        "value_serde",
         "other_serde",
     ])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;

@@ -100,18 +100,7 @@ pub(crate) fn grouped<K: Like, V: Like>(a: Args<'_>) -> Result<Grouped<K, V>, Bu
 
 /// Returns the suppression options of a step.
 pub(crate) fn suppressed<K: Key>(a: Args<'_>) -> Result<Suppressed<K>, BuildFailure> {
-    a.only(&[
-        "id",
-        "op",
-        "from",
-        "mode",
-        "wait_ms",
-        "max_records",
-        "max_bytes",
-        "full",
-        "logging",
-        "name",
-    ])?;
+    a.only_step(&["mode", "wait_ms", "max_records", "max_bytes", "full", "logging", "name"])?;
     let strict = match a.text_or("full", "unbounded") {
         "unbounded" => Ok(BufferConfig::unbounded()),
         "shut-down" => Ok(bounded(a, BufferConfig::unbounded())),

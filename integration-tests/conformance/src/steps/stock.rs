@@ -302,13 +302,8 @@ impl<K: Like, V: Like> Stock<K, V> {
     }
 
     fn route(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
-        for (prefix, child) in self
-            .args()
-            .get("routes")
-            .and_then(Json::as_object)
-            .into_iter()
-            .flatten()
-        {
+        let routes = self.args().get("routes").and_then(Json::as_object);
+        for (prefix, child) in routes.into_iter().flatten() {
             if r.value.text().starts_with(prefix.as_str()) {
                 let child = child.as_str().unwrap_or_default();
                 send(ctx, Some(child), (&r.key, &r.value), r.timestamp, r.headers)?;

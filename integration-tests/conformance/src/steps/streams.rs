@@ -34,17 +34,17 @@ impl<K: Key, V: Value> Handle for KStream<K, V> {
             "to" => to(self, a, maker),
             "process" | "processValues" => process(self, a),
             "groupByKey" => {
-                a.only(&["id", "op", "from", "name", "key_serde", "value_serde"])?;
+                a.only_step_with_serdes(&["name"])?;
                 Ok(Outcome::one(self.group_by_key_with(options::grouped::<K, V>(a)?)))
             }
             "groupBy" => {
-                a.only(&["id", "op", "from", "key", "name", "key_serde", "value_serde"])?;
+                a.only_step_with_serdes(&["key", "name"])?;
                 let key = Expr::parse(a.need("key")?)?;
                 let f = move |k: &K, v: &V| key.apply(&k.to_dyn(), &v.to_dyn());
                 Ok(Outcome::one(self.try_group_by_with(f, options::grouped::<Dyn, V>(a)?)))
             }
             "toTable" => {
-                a.only(&["id", "op", "from", "name", "store", "key_serde", "value_serde"])?;
+                a.only_step_with_serdes(&["name", "store"])?;
                 let made = maker.store_of(a, "KSTREAM-TOTABLE-")?;
                 Ok(Outcome::one(V::to_table(self, made)))
             }
@@ -61,7 +61,7 @@ impl<K: Key, V: Value> Handle for KStream<K, V> {
 }
 
 fn filter<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<Outcome, BuildFailure> {
-    a.only(&["id", "op", "from", "pred", "name"])?;
+    a.only_step(&["pred", "name"])?;
     let pred = Expr::parse(a.need("pred")?)?;
     let test = move |k: &K, v: &V| pred.test(&k.to_dyn(), &v.to_dyn());
     Ok(Outcome::one(if a.text("op") == Some("filter") {
@@ -72,7 +72,7 @@ fn filter<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<Outco
 }
 
 fn map<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<Outcome, BuildFailure> {
-    a.only(&["id", "op", "from", "key", "value", "fn", "elements", "name"])?;
+    a.only_step(&["key", "value", "fn", "elements", "name"])?;
     let parse = |field: &str, default: &str| Expr::parse(a.text(field).unwrap_or(default));
     Ok(match a.text_or("op", "") {
         "map" => {
@@ -119,7 +119,7 @@ fn map<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<Outcome,
 }
 
 fn peek<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, maker: &Maker<'_>) -> Result<Outcome, BuildFailure> {
-    a.only(&["id", "op", "from", "name"])?;
+    a.only_step(&["name"])?;
     let (recorder, id) = (maker.recorder.clone(), a.text("id").map(str::to_owned));
     let show = move |k: &K, v: &V| recorder.peek(id.as_deref(), &k.to_dyn(), &v.to_dyn());
     if a.text("op") == Some("foreach") {
@@ -134,7 +134,7 @@ fn split<K: Key, V: Value>(
     a: Args<'_>,
     maker: &mut Maker<'_>,
 ) -> Result<Outcome, BuildFailure> {
-    a.only(&["id", "op", "from", "name", "branches", "default"])?;
+    a.only_step(&["name", "branches", "default"])?;
     let mut branches = stream.split_with(named(a));
     let mut made: Vec<(Option<String>, KStream<K, V>)> = Vec::new();
     for branch in a.get("branches").and_then(|b| b.as_array()).into_iter().flatten() {
@@ -162,7 +162,7 @@ fn split<K: Key, V: Value>(
 }
 
 fn merge<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, maker: &Maker<'_>) -> Result<Outcome, BuildFailure> {
-    a.only(&["id", "op", "from", "name"])?;
+    a.only_step(&["name"])?;
     let mut merged = stream.clone();
     for id in a.list("from").into_iter().skip(1) {
         let other = maker.object(id)?;
@@ -174,7 +174,7 @@ fn merge<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, maker: &Maker<'_
 }
 
 fn repartition<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<Outcome, BuildFailure> {
-    a.only(&["id", "op", "from", "name", "partitions", "key_serde", "value_serde"])?;
+    a.only_step_with_serdes(&["name", "partitions"])?;
     let options = a.text("name").map_or_else(Repartitioned::default, Repartitioned::named);
     let mut options = options.with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?);
     if let Some(partitions) = a.long("partitions") {
@@ -184,16 +184,7 @@ fn repartition<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<
 }
 
 fn to<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, maker: &Maker<'_>) -> Result<Outcome, BuildFailure> {
-    a.only(&[
-        "id",
-        "op",
-        "from",
-        "name",
-        "topic",
-        "topic_fn",
-        "key_serde",
-        "value_serde",
-    ])?;
+    a.only_step_with_serdes(&["name", "topic", "topic_fn"])?;
     if let Some(topic_fn) = a.text("topic_fn") {
         let expr = Arc::new(Expr::parse(topic_fn)?);
         let produced = Produced::options().with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?);

@@ -27,7 +27,7 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
         let given = a.has("store") || a.has("name");
         match a.text_or("op", "") {
             "filter" | "filterNot" => {
-                a.only(&["id", "op", "from", "pred", "name", "store", "key_serde", "value_serde"])?;
+                a.only_step_with_serdes(&["pred", "name", "store"])?;
                 let pred = Expr::parse(a.need("pred")?)?;
                 let wanted = a.text("op") == Some("filter");
                 let test = move |k: &K, v: &V| pred.test(&k.to_dyn(), &v.to_dyn()).map(|yes| yes == wanted);
@@ -35,14 +35,14 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
                 Ok(Outcome::one(self.try_filter_with(test, made)))
             }
             "mapValues" => {
-                a.only(&["id", "op", "from", "fn", "name", "store", "key_serde", "value_serde"])?;
+                a.only_step_with_serdes(&["fn", "name", "store"])?;
                 let expr = Expr::parse(a.need("fn")?)?;
                 let f = move |k: &K, v: &V| some::<Dyn>(expr.apply(&k.to_dyn(), &v.to_dyn())?);
                 let made = given.then(|| maker.store_of(a, "KTABLE-MAPVALUES-")).transpose()?;
                 Ok(Outcome::one(self.try_map_values_with(f, made)))
             }
             "toStream" => {
-                a.only(&["id", "op", "from", "key", "name"])?;
+                a.only_step(&["key", "name"])?;
                 let stream = self.to_stream_with(named(a));
                 let Some(key) = a.text("key") else {
                     return Ok(Outcome::one(stream));
@@ -53,7 +53,7 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
                 Ok(Outcome::one(stream.try_select_key_with(f, Named::generated())))
             }
             "groupBy" => {
-                a.only(&["id", "op", "from", "key", "value", "name", "key_serde", "value_serde"])?;
+                a.only_step_with_serdes(&["key", "value", "name"])?;
                 let (key, value) = (Expr::parse(a.need("key")?)?, Expr::parse(a.text_or("value", "value"))?);
                 let f = move |k: &K, v: &V| {
                     let (k, v) = (k.to_dyn(), v.to_dyn());
@@ -133,7 +133,7 @@ fn join_global_table<K: Key, V: Value>(
     table: &GlobalKTable<Dyn, Dyn>,
     a: Args<'_>,
 ) -> Result<Outcome, BuildFailure> {
-    a.only(&["id", "op", "from", "joiner", "key", "name"])?;
+    a.only_step(&["joiner", "key", "name"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let expr = Expr::parse(a.text_or("key", "key"))?;
     let key = move |k: &K, v: &V| expr.apply(&k.to_dyn(), &v.to_dyn());
@@ -165,17 +165,7 @@ fn join_stream_table<K: Key, V: Value, R: Row>(
     table: &KTable<K, R>,
     a: Args<'_>,
 ) -> Result<Outcome, BuildFailure> {
-    a.only(&[
-        "id",
-        "op",
-        "from",
-        "joiner",
-        "name",
-        "key_serde",
-        "value_serde",
-        "other_serde",
-        "grace_ms",
-    ])?;
+    a.only_step_with_serdes(&["joiner", "name", "other_serde", "grace_ms"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let joined = a.text("name").map_or_else(Joined::new, Joined::named);
     let mut joined = joined.with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?);
@@ -197,17 +187,7 @@ fn join_on<K: Key, V: Row, O: Row>(
     a: Args<'_>,
     maker: &mut Maker<'_>,
 ) -> Result<Outcome, BuildFailure> {
-    a.only(&[
-        "id",
-        "op",
-        "from",
-        "joiner",
-        "foreign_key",
-        "name",
-        "store",
-        "key_serde",
-        "value_serde",
-    ])?;
+    a.only_step_with_serdes(&["joiner", "foreign_key", "name", "store"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let expr = Expr::parse(a.need("foreign_key")?)?;
     let joined = a.text("name").map_or_else(TableJoined::new, TableJoined::named);
@@ -227,16 +207,7 @@ fn join_tables<K: Key, V: Row, O: Row>(
     a: Args<'_>,
     maker: &mut Maker<'_>,
 ) -> Result<Outcome, BuildFailure> {
-    a.only(&[
-        "id",
-        "op",
-        "from",
-        "joiner",
-        "name",
-        "store",
-        "key_serde",
-        "value_serde",
-    ])?;
+    a.only_step_with_serdes(&["joiner", "name", "store"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let given = a.has("store") || a.has("name");
     let made = given

@@ -26,16 +26,7 @@ macro_rules! apply_windows {
 pub(crate) use apply_windows;
 
 pub(crate) fn parse(a: Args<'_>) -> Result<WindowKind, BuildFailure> {
-    a.only(&[
-        "id",
-        "op",
-        "from",
-        "type",
-        "size_ms",
-        "advance_ms",
-        "grace_ms",
-        "start_ms",
-    ])?;
+    a.only_step(&["type", "size_ms", "advance_ms", "grace_ms", "start_ms"])?;
     if a.long_or("grace_ms", 0) < 0 {
         return Err(BuildFailure::Rejected {
             category: "invalid-argument",
