@@ -80,12 +80,7 @@ pub(super) fn admin(cluster: &dyn Cluster) -> Result<Box<dyn Admin>> {
 
 /// Creates topics and waits until they are visible to clients.
 pub(super) fn create(cluster: &dyn Cluster, topics: &[(String, i32)]) -> Result<()> {
-    let info = |(name, partitions): &(String, i32)| TopicInfo {
-        name: name.clone(),
-        partitions: *partitions,
-        replication_factor: -1,
-        configs: Vec::new(),
-    };
+    let info = |(name, partitions): &(String, i32)| TopicInfo::new(name, *partitions, -1, &[]);
     create_with(cluster, &topics.iter().map(info).collect::<Vec<_>>())
 }
 
@@ -110,21 +105,13 @@ pub(super) fn create_with(cluster: &dyn Cluster, topics: &[TopicInfo]) -> Result
 }
 
 pub(super) fn producer(cluster: &dyn Cluster) -> Result<Box<dyn Producer>> {
-    let config = ProducerConfig {
-        client_id: "behaviour".into(),
-        transactional_id: None,
-        transaction_timeout: LIMIT,
-    };
+    let config = ProducerConfig::new("behaviour", None, LIMIT);
     cluster.producer(&config, Arc::new(Wakes::default()))
 }
 
 /// Creates and initialises a transactional producer.
 pub(super) fn transactional(cluster: &dyn Cluster, id: &str, timeout: Duration) -> Result<Box<dyn Producer>> {
-    let config = ProducerConfig {
-        client_id: "behaviour".into(),
-        transactional_id: Some(id.into()),
-        transaction_timeout: timeout,
-    };
+    let config = ProducerConfig::new("behaviour", Some(id), timeout);
     let mut producer = cluster.producer(&config, Arc::new(Wakes::default()))?;
     finish("init_transactions", || producer.poll_init_transactions())?;
     Ok(producer)
@@ -133,15 +120,8 @@ pub(super) fn transactional(cluster: &dyn Cluster, id: &str, timeout: Duration) 
 /// Sends one record; does not wait for it.
 pub(super) fn send(producer: &mut dyn Producer, to: &TopicPartition, key: &str, value: &str) -> Result<()> {
     let topic = producer.topic(&to.topic)?;
-    let record = ProducerRecord {
-        topic,
-        partition: to.partition,
-        key: Some(key.as_bytes()),
-        value: Some(value.as_bytes()),
-        timestamp: Some(1),
-        headers: None,
-    };
-    send_record(producer, &record)
+    let record = ProducerRecord::new(topic, to.partition, Some(key.as_bytes()), Some(value.as_bytes()));
+    send_record(producer, &record.with_timestamp(1))
 }
 
 pub(super) fn send_record(producer: &mut dyn Producer, record: &ProducerRecord<'_>) -> Result<()> {
@@ -173,11 +153,7 @@ pub(super) fn consumer_waking(
     isolation: Isolation,
     waker: Arc<Wakes>,
 ) -> Result<Box<dyn Consumer>> {
-    let config = ConsumerConfig {
-        client_id: "behaviour".into(),
-        isolation,
-    };
-    cluster.consumer(&config, waker)
+    cluster.consumer(&ConsumerConfig::new("behaviour", isolation), waker)
 }
 
 /// An owned copy of a consumed record.

@@ -54,13 +54,8 @@ pub fn a_missing_source_topic_is_a_status_until_it_exists(cluster: &dyn Cluster,
     Ok(())
 }
 
-fn internal(name: String, policy: &str) -> TopicInfo {
-    TopicInfo {
-        name,
-        partitions: 0,
-        replication_factor: -1,
-        configs: vec![("cleanup.policy".into(), policy.into())],
-    }
+fn internal(name: &str, policy: &str) -> TopicInfo {
+    TopicInfo::new(name, 0, -1, &[("cleanup.policy", policy)])
 }
 
 /// A repartition topic has as many partitions as its upstream source topics. A changelog has one per task.
@@ -78,8 +73,8 @@ pub fn internal_topics_are_created_with_derived_partition_counts(cluster: &dyn C
             },
             SubtopologyDescription {
                 id: "1".into(),
-                repartition_source_topics: vec![internal(repartition.clone(), "delete")],
-                state_changelog_topics: vec![internal(changelog.clone(), "compact")],
+                repartition_source_topics: vec![internal(&repartition, "delete")],
+                state_changelog_topics: vec![internal(&changelog, "compact")],
                 ..SubtopologyDescription::default()
             },
         ],
@@ -156,11 +151,7 @@ pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
     let mut first = joined(cluster, names, "a", &old, 1)?;
     let seen = groups.describe(&group, LIMIT)?.ok_or("there is a group")?;
     assert_eq!((seen.members, seen.topology.as_ref()), (1, Some(&old)));
-    let at = |topic: &String| OffsetToCommit {
-        partition: TopicPartition::new(topic.as_str(), 0),
-        offset: 0,
-        metadata: "kept".into(),
-    };
+    let at = |topic: &String| OffsetToCommit::new(TopicPartition::new(topic.as_str(), 0), 0, "kept");
     let offsets: Vec<OffsetToCommit> = topics.iter().map(at).collect();
     let refused = [groups.delete(&group, LIMIT), groups.commit(&group, &offsets, LIMIT)];
     let migrated = |r: &Result<(), ClusterError>| matches!(r, Err(e) if e.class == ErrorClass::Migrated);

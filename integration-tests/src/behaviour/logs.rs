@@ -23,10 +23,7 @@ pub fn a_consumer_knows_the_bounds_and_the_id_of_its_log(cluster: &dyn Cluster, 
     produce(cluster, &partition, &["a", "b", "c"])?;
     let mut admin = admin(cluster)?;
     admin.delete_records(&[(partition.clone(), 1)], LIMIT)?;
-    let config = ConsumerConfig {
-        client_id: "behaviour".into(),
-        isolation: Isolation::ReadCommitted,
-    };
+    let config = ConsumerConfig::new("behaviour", Isolation::ReadCommitted);
     let mut consumer = cluster.consumer_of(&names.group(), &config, Arc::new(Wakes::default()))?;
     consumer.assign(&partition, StartOffset::Earliest)?;
     drain(&mut *consumer, &partition)?;
@@ -109,12 +106,7 @@ pub fn an_unreadable_partition_is_reported(cluster: &dyn Cluster, names: &TestNa
 /// A record above the topic's `max.message.bytes` is rejected immediately, or returned by `take_refused`.
 pub fn a_record_that_the_broker_rejects_is_named(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
-    let topic = TopicInfo {
-        name: names.topic("t"),
-        partitions: 1,
-        replication_factor: -1,
-        configs: vec![("max.message.bytes".into(), "200".into())],
-    };
+    let topic = TopicInfo::new(&names.topic("t"), 1, -1, &[("max.message.bytes", "200")]);
     create_with(cluster, &[topic])?;
     let mut producer = producer(cluster)?;
     let value: String = (0..1_000).map(|n: u32| n.to_string()).collect();
@@ -136,14 +128,7 @@ pub fn a_record_is_measured_before_it_is_sent(cluster: &dyn Cluster, names: &Tes
         .flat_map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes())
         .collect();
     let mut measure = |bytes: usize| {
-        let record = ProducerRecord {
-            topic,
-            partition: 0,
-            key: None,
-            value: incompressible.get(..bytes),
-            timestamp: Some(1),
-            headers: None,
-        };
+        let record = ProducerRecord::new(topic, 0, None, incompressible.get(..bytes)).with_timestamp(1);
         producer.measure(&record, 100).map_err(|error| error.class)
     };
     assert!(matches!(measure(10_000), Ok(Some(_))));

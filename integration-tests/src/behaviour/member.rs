@@ -37,11 +37,7 @@ impl Member {
     ) -> Result<Self> {
         Ok(Member {
             client: cluster.group("behaviour", &names.group(), Arc::new(Wakes::default()))?,
-            identity: GroupIdentity {
-                group_id: names.group(),
-                member_id: name.into(),
-                member_epoch: 0,
-            },
+            identity: GroupIdentity::new(&names.group(), name, 0),
             topology: Arc::new(topology.clone()),
             owned: TaskLists::default(),
             rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
@@ -204,9 +200,5 @@ pub(super) fn topology_reading(topics: &[String]) -> TopologyDescription {
 
 /// Returns the tasks of sub-topology 0 for these partitions.
 pub(super) fn tasks(partitions: impl IntoIterator<Item = i32>) -> Vec<TaskId> {
-    let task = |partition| TaskId {
-        subtopology: 0,
-        partition,
-    };
-    partitions.into_iter().map(task).collect()
+    partitions.into_iter().map(|p| TaskId::new(0, p)).collect()
 }

@@ -16,11 +16,7 @@ use super::{
 };
 
 fn offset(partition: &TopicPartition, offset: i64, metadata: &str) -> OffsetToCommit {
-    OffsetToCommit {
-        partition: partition.clone(),
-        offset,
-        metadata: metadata.into(),
-    }
+    OffsetToCommit::new(partition.clone(), offset, metadata)
 }
 
 fn commit(client: &mut dyn GroupClient, identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> Result<()> {

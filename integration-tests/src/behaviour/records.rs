@@ -55,14 +55,7 @@ pub fn an_offset_is_found_by_its_time(cluster: &dyn Cluster, names: &TestNames) 
     let mut producer = producer(cluster)?;
     let topic = producer.topic(&names.topic("t"))?;
     for time in [1_000, 3_000, 2_000, 4_000] {
-        let record = ProducerRecord {
-            topic,
-            partition: 0,
-            key: None,
-            value: Some(b"v"),
-            timestamp: Some(1_700_000_000_000 + time),
-            headers: None,
-        };
+        let record = ProducerRecord::new(topic, 0, None, Some(b"v")).with_timestamp(1_700_000_000_000 + time);
         send_record(&mut *producer, &record)?;
     }
     flush(&mut *producer)?;
@@ -91,12 +84,8 @@ pub fn timestamps_headers_nulls_and_empty_bytes_are_kept(cluster: &dyn Cluster, 
     ];
     for (key, value, timestamp, with_headers) in cases {
         let record = ProducerRecord {
-            topic,
-            partition: 0,
-            key,
-            value,
-            timestamp: Some(timestamp),
             headers: with_headers.then_some(&headers),
+            ..ProducerRecord::new(topic, 0, key, value).with_timestamp(timestamp)
         };
         send_record(&mut *producer, &record)?;
     }
@@ -133,15 +122,7 @@ pub fn a_record_without_timestamp_gets_the_time_of_sending(cluster: &dyn Cluster
     let mut producer = producer(cluster)?;
     let topic = producer.topic(&names.topic("t"))?;
     let before = now()?;
-    let record = ProducerRecord {
-        topic,
-        partition: 0,
-        key: None,
-        value: Some(b"v"),
-        timestamp: None,
-        headers: None,
-    };
-    send_record(&mut *producer, &record)?;
+    send_record(&mut *producer, &ProducerRecord::new(topic, 0, None, Some(b"v")))?;
     flush(&mut *producer)?;
     let (seen, _) = read_all(cluster, READ, &names.partition("t", 0))?;
     // A monotonic clock may differ from the wall clock by a few milliseconds.

@@ -15,11 +15,7 @@ const COMMITTED: Isolation = Isolation::ReadCommitted;
 
 /// Commits without offsets.
 fn commit(producer: &mut dyn Producer) -> Result<()> {
-    let non_member = GroupIdentity {
-        group_id: "behaviour-no-group".into(),
-        member_id: String::new(),
-        member_epoch: -1,
-    };
+    let non_member = GroupIdentity::non_member("behaviour-no-group");
     finish("commit", || producer.poll_commit(&[], &non_member))
 }
 

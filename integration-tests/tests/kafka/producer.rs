@@ -23,11 +23,7 @@ fn cluster(server: &KafkaServer, properties: &[(&str, &str)]) -> KafkaCluster {
 }
 
 fn producer(cluster: &KafkaCluster, transactional_id: Option<&str>) -> Box<dyn Producer> {
-    let config = ProducerConfig {
-        client_id: "test".into(),
-        transactional_id: transactional_id.map(str::to_owned),
-        transaction_timeout: Duration::from_secs(20),
-    };
+    let config = ProducerConfig::new("test", transactional_id, Duration::from_secs(20));
     let mut producer = cluster.producer(&config, waker()).unwrap();
     if transactional_id.is_some() {
         until_done(|| producer.poll_init_transactions()).unwrap();
@@ -150,14 +146,8 @@ impl<'a> Writer<'a> {
         }
         for number in from..to {
             let text = number.to_string();
-            let record = ProducerRecord {
-                topic,
-                partition: (number % PARTITIONS as u64) as i32,
-                key: None,
-                value: Some(text.as_bytes()),
-                timestamp: Some(1),
-                headers: None,
-            };
+            let partition = (number % PARTITIONS as u64) as i32;
+            let record = ProducerRecord::new(topic, partition, None, Some(text.as_bytes())).with_timestamp(1);
             while let Sent::Full = self.producer.send(&record)? {
                 self.producer.serve()?;
                 std::thread::sleep(Duration::from_millis(1));
@@ -239,14 +229,7 @@ fn added_partitions_are_visible_after_a_metadata_refresh() {
     assert_eq!(producer.partition_count(topic).unwrap(), 1);
     observer.add_partitions("grown", 3).unwrap();
     assert_eq!(producer.partition_count_now(topic).unwrap(), 3);
-    let record = ProducerRecord {
-        topic,
-        partition: 2,
-        key: None,
-        value: Some(b"new"),
-        timestamp: None,
-        headers: None,
-    };
+    let record = ProducerRecord::new(topic, 2, None, Some(b"new"));
     assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
     until_done(|| producer.poll_flush()).unwrap();
     assert_eq!(observer.read_committed("grown").unwrap()[0].partition, 2);
@@ -265,14 +248,7 @@ fn oversized_record_is_reported_and_oversized_batch_is_split() {
     let mut write = |bytes: std::ops::Range<usize>| {
         for length in bytes {
             let value = vec![b'x'; length];
-            let record = ProducerRecord {
-                topic,
-                partition: 0,
-                key: None,
-                value: Some(&value),
-                timestamp: Some(1),
-                headers: None,
-            };
+            let record = ProducerRecord::new(topic, 0, None, Some(&value)).with_timestamp(1);
             assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
         }
         until_done(|| producer.poll_flush())

@@ -52,14 +52,9 @@ fn call(group: &mut impl GroupClient, request: &GroupRequest) -> Result<GroupRes
 }
 
 fn commit(offset: i64) -> GroupRequest {
-    let partition = TopicPartition::new("t", 0);
     GroupRequest::CommitOffsets {
         identity: GroupIdentity::non_member("g"),
-        offsets: vec![OffsetToCommit {
-            partition,
-            offset,
-            metadata: String::new(),
-        }],
+        offsets: vec![OffsetToCommit::new(TopicPartition::new("t", 0), offset, "")],
     }
 }
 
@@ -75,11 +70,7 @@ fn topics_and_offsets_are_managed_over_tls_with_every_mechanism_and_sessions_are
     for (number, mechanism) in (1..).zip(["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"]) {
         let client = client(security.bootstrap(), &security.admin(mechanism)).unwrap();
         let mut admin = client.admin("test");
-        let topic = TopicInfo {
-            name: "t".into(),
-            partitions: 2,
-            ..TopicInfo::default()
-        };
+        let topic = TopicInfo::new("t", 2, 0, &[]);
         admin.create_topics(&[topic], TIMEOUT).unwrap();
         assert_eq!(topics(&client).unwrap(), [("t".to_owned(), 2)], "{mechanism}");
         let mut group = client.group("test", "g", waker());

@@ -110,14 +110,7 @@ pub(crate) fn done<T>(mut step: impl FnMut() -> Step<T>) -> T {
 
 /// Queues a record with a fixed key and timestamp.
 pub(crate) fn send(producer: &mut dyn Producer, topic: TopicHandle, partition: i32, value: &str) {
-    let record = ProducerRecord {
-        topic,
-        partition,
-        key: Some(b"k"),
-        value: Some(value.as_bytes()),
-        timestamp: Some(1_000),
-        headers: None,
-    };
+    let record = ProducerRecord::new(topic, partition, Some(b"k"), Some(value.as_bytes())).with_timestamp(1_000);
     assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use millstream::cluster::memory::MemoryCluster;
 use millstream::cluster::{
-    Cluster, Consumer, ConsumerConfig, Fetched, Isolation, OffsetToCommit, ProducerConfig, ProducerRecord, StartOffset,
-    TopicPartition, Waker,
+    Cluster, Consumer, ConsumerConfig, Fetched, Isolation, NoopWaker, OffsetToCommit, ProducerConfig, ProducerRecord,
+    StartOffset, TopicPartition,
 };
 
 use super::{Check, OUTPUT, SOURCES};
@@ -37,19 +37,10 @@ pub(super) struct Model {
     first_id: u64,
 }
 
-struct NoWaker;
-
-impl Waker for NoWaker {
-    fn wake(&self) {}
-}
-
 impl Model {
     pub(super) fn new(cluster: &MemoryCluster, partitions: i32) -> Check<Self> {
-        let config = ConsumerConfig {
-            client_id: "model".into(),
-            isolation: Isolation::ReadCommitted,
-        };
-        let mut results = cluster.consumer(&config, Arc::new(NoWaker))?;
+        let config = ConsumerConfig::new("model", Isolation::ReadCommitted);
+        let mut results = cluster.consumer(&config, Arc::new(NoopWaker))?;
         results.assign(&partition(OUTPUT, 0), StartOffset::Earliest)?;
         let logs = |topic| (0..partitions).map(move |n| (partition(topic, n), Log::default()));
         Ok(Self {
@@ -74,24 +65,15 @@ impl Model {
     }
 
     pub(super) fn write(&mut self, topic: &str, number: u64) -> Check {
-        let config = ProducerConfig {
-            client_id: "model".into(),
-            transactional_id: None,
-            transaction_timeout: Duration::from_secs(60),
-        };
+        let config = ProducerConfig::new("model", None, Duration::from_secs(60));
         // A new producer has no sequence numbers that a truncation could have invalidated.
-        let mut producer = self.cluster.producer(&config, Arc::new(NoWaker))?;
+        let mut producer = self.cluster.producer(&config, Arc::new(NoopWaker))?;
         let (key, id) = (key(topic, number), self.next_id);
         let to = partition(topic, self.partition_of(number));
         let topic = producer.topic(topic)?;
-        producer.send(&ProducerRecord {
-            topic,
-            partition: to.partition,
-            key: Some(key.as_bytes()),
-            value: Some(id.to_string().as_bytes()),
-            timestamp: None,
-            headers: None,
-        })?;
+        let value = id.to_string();
+        let record = ProducerRecord::new(topic, to.partition, Some(key.as_bytes()), Some(value.as_bytes()));
+        producer.send(&record)?;
         producer.poll_flush()?;
         self.next_id += 1;
         self.logs.entry(to).or_default().records.push((key, id));

@@ -22,17 +22,9 @@ pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
     let mut member = Member::new(kafka, &group).settled(b"all");
     let mut client = kafka.group("some-client", &group, waker()).unwrap();
     let at = |partition| TopicPartition::new(topic.as_str(), partition);
-    let offset = |offset, metadata: &str| OffsetToCommit {
-        partition: at(1),
-        offset,
-        metadata: metadata.into(),
-    };
+    let offset = |offset, metadata: &str| OffsetToCommit::new(at(1), offset, metadata);
     let mut commit = |member_id: &str, generation, offset| {
-        let identity = GroupIdentity {
-            group_id: group.clone(),
-            member_id: member_id.into(),
-            member_epoch: generation,
-        };
+        let identity = GroupIdentity::new(&group, member_id, generation);
         let offsets = vec![offset];
         call(&mut *client, GroupRequest::CommitOffsets { identity, offsets })
     };

@@ -9,21 +9,14 @@ use millstream::cluster::{
 use super::{support::Member, topics};
 use crate::support::{TIMEOUT, done, send, unique, wait_for, waker};
 
-fn producer(kafka: &KafkaCluster, transactional_id: Option<String>) -> Box<dyn Producer> {
-    let config = ProducerConfig {
-        client_id: "some-producer".into(),
-        transactional_id,
-        transaction_timeout: Duration::from_secs(10),
-    };
+fn producer(kafka: &KafkaCluster, transactional_id: Option<&str>) -> Box<dyn Producer> {
+    let config = ProducerConfig::new("some-producer", transactional_id, Duration::from_secs(10));
     kafka.producer(&config, waker()).unwrap()
 }
 
 /// Returns the values of partition 0 that are visible under the isolation level.
 fn read(kafka: &KafkaCluster, topic: &str, isolation: Isolation) -> Vec<String> {
-    let config = ConsumerConfig {
-        client_id: "some-consumer".into(),
-        isolation,
-    };
+    let config = ConsumerConfig::new("some-consumer", isolation);
     let mut consumer: Box<dyn Consumer> = kafka.consumer(&config, waker()).unwrap();
     let partition = TopicPartition::new(topic, 0);
     consumer.assign(&partition, StartOffset::Earliest).unwrap();
@@ -57,20 +50,12 @@ pub(crate) fn records_are_produced_and_consumed(kafka: &KafkaCluster) {
 pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
     let (topic, group) = (topics::create(kafka, 1), unique("exactly-once"));
     let member = Member::new(kafka, &group).settled(b"all");
-    let identity = |member_epoch| GroupIdentity {
-        group_id: group.clone(),
-        member_id: member.identity.member_id.clone(),
-        member_epoch,
-    };
-    let offset = OffsetToCommit {
-        partition: TopicPartition::new(topic.as_str(), 0),
-        offset: 3,
-        metadata: "inside".into(),
-    };
+    let identity = |member_epoch| GroupIdentity::new(&group, &member.identity.member_id, member_epoch);
+    let offset = OffsetToCommit::new(TopicPartition::new(topic.as_str(), 0), 3, "inside");
     let offsets = std::slice::from_ref(&offset);
     let transactional_id = unique("producer");
     let begin = |value| {
-        let mut producer = producer(kafka, Some(transactional_id.clone()));
+        let mut producer = producer(kafka, Some(&transactional_id));
         done(|| producer.poll_init_transactions().unwrap());
         producer.begin_transaction().unwrap();
         let handle = producer.topic(&topic).unwrap();

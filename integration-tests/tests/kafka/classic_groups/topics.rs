@@ -4,12 +4,7 @@ use millstream::cluster::{Cluster, Isolation, TopicInfo, TopicPartition, kafka::
 use crate::support::{TIMEOUT, unique, wait_for};
 
 pub(crate) fn create(kafka: &KafkaCluster, partitions: i32) -> String {
-    let topic = TopicInfo {
-        name: unique("topic"),
-        partitions,
-        configs: vec![("cleanup.policy".into(), "delete".into())],
-        ..TopicInfo::default()
-    };
+    let topic = TopicInfo::new(&unique("topic"), partitions, 0, &[("cleanup.policy", "delete")]);
     let mut admin = kafka.admin("some-admin").unwrap();
     admin.create_topics(std::slice::from_ref(&topic), TIMEOUT).unwrap();
     topic.name

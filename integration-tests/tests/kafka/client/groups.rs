@@ -7,7 +7,7 @@ use std::{
 use millstream::{
     cluster::{
         Cluster, ClusterError, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit,
-        RequestId, Result, SubtopologyDescription, TaskId, TaskLists, TopicPartition, TopologyDescription,
+        RequestId, Result, SubtopologyDescription, TaskId, TaskLists, TopicInfo, TopicPartition, TopologyDescription,
     },
     membership::{Action, MemberConfig, Membership, Timing},
 };
@@ -221,15 +221,9 @@ fn offsets_committed_with_the_current_epoch_can_be_fetched() {
     let mut a = Member::new(&kafka, &group, "a", &topic);
     a.until_settled(&[0, 1]);
     assert_eq!(a.committed(&TopicPartition::new(&*topic, 0)), vec![]);
-    let offset = |partition, offset| OffsetToCommit {
-        partition,
-        offset,
-        metadata: "AQAAAAAAAAAB".into(),
-    };
-    let offsets = vec![
-        offset(TopicPartition::new(&*topic, 1), 7),
-        offset(TopicPartition::new(&*topic, 0), 3),
-    ];
+    let offset =
+        |partition, offset| OffsetToCommit::new(TopicPartition::new(&*topic, partition), offset, "AQAAAAAAAAAB");
+    let offsets = vec![offset(1, 7), offset(0, 3)];
     let request = GroupRequest::CommitOffsets {
         identity: a.identity(),
         offsets: offsets.clone(),
@@ -238,17 +232,11 @@ fn offsets_committed_with_the_current_epoch_can_be_fetched() {
     assert_eq!(a.committed(&TopicPartition::new(&*topic, 1)), vec![offsets[0].clone()]);
 
     for (member, epoch) in [("a", 77), ("stranger", 1)] {
-        let identity = GroupIdentity {
-            group_id: group.clone(),
-            member_id: member.into(),
-            member_epoch: epoch,
+        let request = GroupRequest::CommitOffsets {
+            identity: GroupIdentity::new(&group, member, epoch),
+            offsets: offsets.clone(),
         };
-        let error = a
-            .call(GroupRequest::CommitOffsets {
-                identity,
-                offsets: offsets.clone(),
-            })
-            .unwrap_err();
+        let error = a.call(request).unwrap_err();
         assert_eq!(error.class, ErrorClass::Migrated, "{error}");
         assert!(error.partition.is_some(), "{error}");
     }
@@ -290,12 +278,7 @@ fn internal_topics_are_created_and_a_missing_source_is_a_status() {
     let (source, group) = (unique("later"), unique("group"));
     let mut part = source_part(&source);
     let changelog = format!("{group}-counts-changelog");
-    part.state_changelog_topics = vec![millstream::cluster::TopicInfo {
-        name: changelog.clone(),
-        partitions: 0,
-        replication_factor: -1,
-        configs: vec![("cleanup.policy".into(), "compact".into())],
-    }];
+    part.state_changelog_topics = vec![TopicInfo::new(&changelog, 0, -1, &[("cleanup.policy", "compact")])];
     let mut member = Member::with(
         &kafka,
         &group,
@@ -312,11 +295,7 @@ fn internal_topics_are_created_and_a_missing_source_is_a_status() {
             .iter()
             .any(|status| status.detail.contains(&source))
     });
-    let topic = millstream::cluster::TopicInfo {
-        name: source,
-        partitions: 3,
-        ..Default::default()
-    };
+    let topic = TopicInfo::new(&source, 3, 0, &[]);
     kafka.admin.create_topics(&[topic], TIMEOUT).unwrap();
     member.until_settled(&[0, 1, 2]);
     assert_eq!(

@@ -51,10 +51,7 @@ fn record_round_trips_unchanged() {
     assert_eq!(acknowledged, [(handle, 1, 4)]);
 
     let wakes = waker();
-    let config = ConsumerConfig {
-        client_id: "c".into(),
-        isolation: Isolation::ReadCommitted,
-    };
+    let config = ConsumerConfig::new("c", Isolation::ReadCommitted);
     let mut consumer = kafka.cluster.consumer(&config, wakes.clone()).unwrap();
     let from = TopicPartition::new(&*topic, 1);
     consumer.assign(&from, StartOffset::Earliest).unwrap();
@@ -188,14 +185,7 @@ fn a_record_that_is_too_large_is_reported_with_its_partition() {
     let mut producer = kafka.producer(None);
     let handle = producer.topic(&topic).unwrap();
     let value = vec![0; 2 << 20];
-    let record = ProducerRecord {
-        topic: handle,
-        partition: 0,
-        key: None,
-        value: Some(&value),
-        timestamp: None,
-        headers: None,
-    };
+    let record = ProducerRecord::new(handle, 0, None, Some(&value));
     let error = producer.send(&record).err().expect("refused");
     assert_eq!(
         (error.class, error.partition),

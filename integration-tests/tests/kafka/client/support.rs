@@ -33,29 +33,18 @@ impl Kafka {
     /// Creates a topic and returns its name.
     pub(crate) fn topic(&mut self, name: &str, partitions: i32) -> String {
         let name = unique(name);
-        let topic = TopicInfo {
-            name: name.clone(),
-            partitions,
-            ..TopicInfo::default()
-        };
+        let topic = TopicInfo::new(&name, partitions, 0, &[]);
         self.admin.create_topics(&[topic], TIMEOUT).unwrap();
         name
     }
 
     pub(crate) fn consumer(&self, isolation: Isolation) -> Box<dyn Consumer> {
-        let config = ConsumerConfig {
-            client_id: "test-consumer".into(),
-            isolation,
-        };
+        let config = ConsumerConfig::new("test-consumer", isolation);
         self.cluster.consumer(&config, waker()).unwrap()
     }
 
     pub(crate) fn producer(&self, transactional_id: Option<&str>) -> Box<dyn Producer> {
-        let config = ProducerConfig {
-            client_id: "test-producer".into(),
-            transactional_id: transactional_id.map(str::to_owned),
-            transaction_timeout: Duration::from_secs(10),
-        };
+        let config = ProducerConfig::new("test-producer", transactional_id, Duration::from_secs(10));
         let mut producer = self.cluster.producer(&config, waker()).unwrap();
         if transactional_id.is_some() {
             done(|| producer.poll_init_transactions().unwrap());

@@ -120,19 +120,12 @@ fn client(cluster: &KafkaCluster, kind: &str) -> Box<dyn FnMut()> {
             Box::new(move || drop(group.poll()))
         }
         "consumer" => {
-            let config = ConsumerConfig {
-                client_id: "c".into(),
-                isolation: Isolation::ReadCommitted,
-            };
+            let config = ConsumerConfig::new("c", Isolation::ReadCommitted);
             let mut consumer = cluster.consumer(&config, waker()).unwrap();
             Box::new(move || drop(consumer.serve()))
         }
         _ => {
-            let config = ProducerConfig {
-                client_id: "c".into(),
-                transactional_id: None,
-                transaction_timeout: TIMEOUT,
-            };
+            let config = ProducerConfig::new("c", None, TIMEOUT);
             let mut producer = cluster.producer(&config, waker()).unwrap();
             Box::new(move || drop(producer.serve()))
         }

@@ -10,12 +10,7 @@ use crate::support::{TIMEOUT, done, send, unique};
 fn topics_are_created_counted_purged_and_deleted() {
     let mut kafka = Kafka::start();
     let name = unique("topics");
-    let topic = TopicInfo {
-        name: name.clone(),
-        partitions: 3,
-        replication_factor: -1,
-        configs: vec![("cleanup.policy".into(), "compact,delete".into())],
-    };
+    let topic = TopicInfo::new(&name, 3, -1, &[("cleanup.policy", "compact,delete")]);
     kafka
         .admin
         .create_topics(std::slice::from_ref(&topic), TIMEOUT)
@@ -76,12 +71,7 @@ fn topics_are_created_counted_purged_and_deleted() {
 #[test]
 fn illegal_topic_error_names_the_topic_and_the_reason() {
     let mut kafka = Kafka::start();
-    let topic = TopicInfo {
-        name: unique("bad"),
-        partitions: 1,
-        configs: vec![("no.such.setting".into(), "1".into())],
-        ..TopicInfo::default()
-    };
+    let topic = TopicInfo::new(&unique("bad"), 1, 0, &[("no.such.setting", "1")]);
     let error = kafka
         .admin
         .create_topics(std::slice::from_ref(&topic), TIMEOUT)

@@ -81,19 +81,14 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
     let mut member = Member::new(&kafka, &group, "m", &input);
     member.until_settled(&[0]);
     let identity = member.identity();
-    let offset = |offset| {
-        [OffsetToCommit {
-            partition: TopicPartition::new(&*input, 0),
-            offset,
-            metadata: format!("time {offset}"),
-        }]
-    };
+    let partition = TopicPartition::new(&*input, 0);
+    let offset = |offset: i64| [OffsetToCommit::new(partition.clone(), offset, format!("time {offset}"))];
     let mut producer = kafka.producer(Some(&unique("id")));
     let handle = producer.topic(&output).unwrap();
     producer.begin_transaction().unwrap();
     send(&mut *producer, handle, 0, "x");
     done(|| producer.poll_commit(&offset(5), &identity).unwrap());
-    let stored = member.committed(&TopicPartition::new(&*input, 0));
+    let stored = member.committed(&partition);
     assert_eq!((stored[0].offset, stored[0].metadata.as_str()), (5, "time 5"));
 
     let stale = GroupIdentity {
@@ -119,6 +114,6 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
         assert_eq!(error.class, ErrorClass::Migrated, "{error}");
         done(|| producer.poll_abort().unwrap());
     }
-    assert_eq!(member.committed(&TopicPartition::new(&*input, 0))[0].offset, 5);
+    assert_eq!(member.committed(&partition)[0].offset, 5);
     member.leave();
 }

@@ -19,10 +19,7 @@ fn partitions(topic: &str) -> impl Iterator<Item = TopicPartition> {
 
 /// Returns a consumer of each client, with every partition assigned at `start` and validated against `epoch`.
 pub(crate) fn open(kafka: &Kafka, topic: &str, start: i64, epoch: Option<i32>) -> [Box<dyn Consumer>; 2] {
-    let config = ConsumerConfig {
-        client_id: "reader".into(),
-        isolation: Isolation::ReadCommitted,
-    };
+    let config = ConsumerConfig::new("reader", Isolation::ReadCommitted);
     CLIENTS.map(|client| {
         let cluster = KafkaCluster::connect_with(client, &kafka.proxy.bootstrap(), &[]).unwrap();
         let mut consumer = cluster.consumer(&config, waker()).unwrap();

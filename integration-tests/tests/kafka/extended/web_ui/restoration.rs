@@ -32,22 +32,12 @@ fn topology() -> Topology {
 
 /// Leaves a transaction open in the changelog, so that restoration cannot finish. Returns its producer.
 fn block_changelog(cluster: &MemoryCluster) -> Box<dyn Producer> {
-    let config = ProducerConfig {
-        client_id: "blocker".into(),
-        transactional_id: Some("blocker".into()),
-        transaction_timeout: minutes(10),
-    };
+    let config = ProducerConfig::new("blocker", Some("blocker"), minutes(10));
     let mut producer = cluster.producer(&config, waker()).unwrap();
     done(|| producer.poll_init_transactions().unwrap());
     producer.begin_transaction().unwrap();
-    let record = ProducerRecord {
-        topic: producer.topic("shop-counts-changelog").unwrap(),
-        partition: 0,
-        key: Some(b"absent"),
-        value: None,
-        timestamp: None,
-        headers: None,
-    };
+    let changelog = producer.topic("shop-counts-changelog").unwrap();
+    let record = ProducerRecord::new(changelog, 0, Some(b"absent"), None);
     for _ in 0..25 {
         let _ = producer.send(&record).unwrap();
     }
