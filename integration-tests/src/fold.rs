@@ -5,15 +5,15 @@
 //! protocol step that failed. A run that compared nothing fails.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 /// The values of each key, in offset order.
 pub type PerKey = BTreeMap<String, Vec<i64>>;
 
 /// One difference between the fold and the committed output of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     /// The output ends before the fold does: records were lost.
+    #[error("{key}: lost, {found} of {expected} results committed")]
     Lost {
         /// Key of the sequence.
         key: String,
@@ -23,6 +23,7 @@ pub enum Violation {
         found: usize,
     },
     /// The output is longer than the fold: records were processed twice.
+    #[error("{key}: duplicates, {found} results for {expected}")]
     Surplus {
         /// Key of the sequence.
         key: String,
@@ -32,6 +33,7 @@ pub enum Violation {
         found: usize,
     },
     /// An element differs, because of a duplicate, a gap or a wrong state rollback.
+    #[error("{key}: result {position} is {found}, must be {expected}")]
     Differs {
         /// Key of the sequence.
         key: String,
@@ -43,31 +45,19 @@ pub enum Violation {
         found: i64,
     },
     /// The output has a key that the input never had.
+    #[error("{key}: in the output but never in the input")]
     UnknownKey {
         /// The key.
         key: String,
     },
     /// Nothing was compared.
+    #[error("nothing was compared")]
     NothingCompared,
 }
 
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Lost { key, expected, found } => write!(f, "{key}: lost, {found} of {expected} results committed"),
-            Self::Surplus { key, expected, found } => write!(f, "{key}: duplicates, {found} results for {expected}"),
-            Self::Differs {
-                key,
-                position,
-                expected,
-                found,
-            } => {
-                write!(f, "{key}: result {position} is {found}, must be {expected}")
-            }
-            Self::UnknownKey { key } => write!(f, "{key}: in the output but never in the input"),
-            Self::NothingCompared => f.write_str("nothing was compared"),
-        }
-    }
+/// Decodes a count as `I64Serde` writes it. Returns `None` unless there are exactly eight bytes.
+pub(crate) fn parse_count(bytes: &[u8]) -> Option<i64> {
+    bytes.try_into().ok().map(i64::from_be_bytes)
 }
 
 /// Returns the running counts of each key: 1, 2, 3 and so on, one for each input record.

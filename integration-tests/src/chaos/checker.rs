@@ -15,6 +15,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use super::Attempt;
 use super::feeder::{KEYS, key, key_index};
 use crate::applications::OUTPUT;
+use crate::fold::parse_count;
 use crate::history::{Event, Record, Recorder};
 
 /// One bug often invalidates all later results, so further violations are dropped.
@@ -30,8 +31,15 @@ pub(super) struct Seen {
 }
 
 impl Seen {
+    fn new() -> Self {
+        Self {
+            results: vec![0; KEYS],
+            violations: Vec::new(),
+        }
+    }
+
     fn result(&mut self, name: &str, value: Option<&[u8]>) {
-        let number = value.and_then(|v| Some(i64::from_be_bytes(v.try_into().ok()?)));
+        let number = value.and_then(parse_count);
         let slot = key_index(name).and_then(|i| self.results.get_mut(i));
         let (Some(number), Some(slot)) = (number, slot) else {
             self.violations
@@ -89,10 +97,7 @@ impl OutputChecker {
             list.add_partition_offset(topic, partition, Offset::Offset(0))?;
         }
         consumer.assign(&list)?;
-        let seen = Arc::new(Mutex::new(Seen {
-            results: vec![0; KEYS],
-            violations: Vec::new(),
-        }));
+        let seen = Arc::new(Mutex::new(Seen::new()));
         let stop = Arc::new(AtomicBool::new(false));
         let thread = thread::spawn({
             let (seen, stop) = (Arc::clone(&seen), Arc::clone(&stop));
@@ -125,9 +130,7 @@ impl OutputChecker {
             thread::sleep(Duration::from_millis(10));
         }
     }
-}
 
-impl OutputChecker {
     /// Stops the checker and returns the number of results of each key.
     pub(super) fn finish(&mut self) -> Vec<u64> {
         self.end();
@@ -188,10 +191,7 @@ mod tests {
     use super::*;
 
     fn seen(results: &[(&str, i64)]) -> Seen {
-        let mut seen = Seen {
-            results: vec![0; KEYS],
-            violations: Vec::new(),
-        };
+        let mut seen = Seen::new();
         for (name, value) in results {
             seen.result(name, Some(&value.to_be_bytes()));
         }

@@ -30,6 +30,9 @@ pub use world::World;
 /// start-up and log recovery load them at exactly that time, so the bound is twice that plus 10 s.
 pub const RECOVERY_BOUND: Duration = Duration::from_secs(60);
 
+/// The estimated duration of a scenario's setup and teardown.
+const SECONDS_AROUND: f64 = 15.0;
+
 /// The result of a harness operation. An error means that the fault was not injected or that the harness failed,
 /// unless it is an `ApplicationFailure`.
 pub type Attempt<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -50,8 +53,6 @@ pub struct Scenario {
     pub full_count: u64,
     /// The estimated duration of one injection and its recovery.
     pub seconds_each: f64,
-    /// The estimated duration of setup and teardown.
-    pub seconds_around: f64,
     run: fn(&mut Execution<'_>) -> Attempt,
 }
 
@@ -105,7 +106,7 @@ impl Scenario {
 
     /// Estimates the duration of `count` injections.
     pub fn estimate(&self, count: u64) -> Duration {
-        Duration::from_secs_f64(self.seconds_around + self.seconds_each * count as f64)
+        Duration::from_secs_f64(SECONDS_AROUND + self.seconds_each * count as f64)
     }
 }
 

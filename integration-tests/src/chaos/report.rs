@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::{ApplicationFailure, Attempt, Scenario};
 
 /// The results of one scenario.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Outcome {
     /// The scenario ID.
     pub id: &'static str,
@@ -49,18 +49,8 @@ impl Outcome {
         Self {
             id: scenario.id,
             fault: scenario.fault,
-            injected: 0,
             full_count: scenario.full_count,
-            compared: 0,
-            violations: Vec::new(),
-            leading_harness_errors: 0,
-            recovery_ms: Vec::new(),
-            sometimes: BTreeMap::new(),
-            checked: Vec::new(),
-            variants: BTreeMap::new(),
-            peak_memory_bytes: 0,
-            notes: Vec::new(),
-            took_ms: 0,
+            ..Self::default()
         }
     }
 

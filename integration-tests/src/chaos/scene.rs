@@ -208,10 +208,8 @@ impl Execution<'_> {
     pub(super) fn close(&mut self, mut scene: Scene) -> Attempt {
         // Give every key a record after the last fault, so that its row in the store is read once more.
         std::thread::sleep(Duration::from_millis(500));
-        let sent = match scene.feeder.take() {
-            Some(feeder) => feeder.finish()?,
-            None => return Err("the scene has no feeder any more".into()),
-        };
+        let feeder = scene.feeder.take().ok_or("the scene has no feeder any more")?;
+        let sent = feeder.finish()?;
         if self.results(&scene, &sent)?.is_none() && scene.checker.seen().violations.is_empty() {
             let missing = scene.checker.seen().missing(&sent);
             self.outcome
@@ -295,47 +293,42 @@ impl Scene {
 
     /// Starts an instance on its previous state, if any.
     pub(super) fn start(&mut self, index: usize, environment: &[(&str, &str)]) -> Attempt {
-        let process = self.launch(index, index, environment)?;
-        if self.instances.len() <= index {
-            self.instances.resize_with(index + 1, || None);
-        }
-        if let Some(slot) = self.instances.get_mut(index) {
-            *slot = Some(process);
-        }
-        Ok(())
+        let options = self.app_options(index, environment);
+        self.start_as(index, &options)
     }
 
     /// Starts an instance under a wrapper program, such as a tracer.
     pub(super) fn start_under(&mut self, index: usize, runner: &[String]) -> Attempt {
         let options = AppOptions {
             runner: runner.to_vec(),
-            ..self.app_options(index, index, &[])
+            ..self.app_options(index, &[])
         };
         self.start_as(index, &options)
     }
 
     /// Starts an instance with additional arguments.
     pub(super) fn start_with(&mut self, index: usize, arguments: &[&str]) -> Attempt {
-        let mut options = self.app_options(index, index, &[]);
+        let mut options = self.app_options(index, &[]);
         options.arguments.extend(arguments.iter().map(|a| (*a).to_owned()));
         self.start_as(index, &options)
     }
 
     fn start_as(&mut self, index: usize, options: &AppOptions) -> Attempt {
         let process = AppProcess::start(&self.app, options, &self.log(index))?;
-        if let Some(slot) = self.instances.get_mut(index) {
-            *slot = Some(process);
+        if self.instances.len() <= index {
+            self.instances.resize_with(index + 1, || None);
         }
+        self.instances[index] = Some(process);
         Ok(())
     }
 
-    /// Starts a process that the scene does not manage, on the state directory of instance `state`.
-    pub(super) fn launch(&self, index: usize, state: usize, environment: &[(&str, &str)]) -> Attempt<AppProcess> {
-        let options = self.app_options(index, state, environment);
+    /// Starts a second process on the state directory of an instance. The scene does not manage it.
+    pub(super) fn launch_twin(&self, index: usize) -> Attempt<AppProcess> {
+        let options = self.app_options(index, &[]);
         Ok(AppProcess::start(&self.app, &options, &self.log(index))?)
     }
 
-    fn app_options(&self, index: usize, state: usize, environment: &[(&str, &str)]) -> AppOptions {
+    fn app_options(&self, index: usize, environment: &[(&str, &str)]) -> AppOptions {
         let more = environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
         let mut arguments = vec![
             "--sequenced".to_owned(),
@@ -348,7 +341,7 @@ impl Scene {
         AppOptions {
             access: self.access.clone(),
             application_id: self.id.clone(),
-            state_dir: self.state_dir(state),
+            state_dir: self.state_dir(index),
             exactly_once: true,
             input: format!("{}-in", self.id),
             output: format!("{}-out", self.id),

@@ -7,7 +7,7 @@ use super::feeder::key_index;
 use super::polling::wait_until;
 use super::{Attempt, Outcome};
 use crate::applications::OUTPUT;
-use crate::fold::{PerKey, compare, running_counts};
+use crate::fold::{PerKey, compare, parse_count, running_counts};
 use crate::history::{Event, Record, Recorder};
 use crate::kafka::{ObservedRecord, Observer};
 
@@ -93,10 +93,7 @@ fn is_valid(record: &ObservedRecord) -> bool {
 fn results(records: &[ObservedRecord]) -> PerKey {
     let mut results = PerKey::new();
     for record in records {
-        let value = record
-            .value
-            .as_deref()
-            .and_then(|v| Some(i64::from_be_bytes(v.try_into().ok()?)));
+        let value = record.value.as_deref().and_then(parse_count);
         // A value that is not a number matches no expected count.
         results
             .entry(record.key_text().to_owned())
@@ -122,10 +119,7 @@ fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcom
     for topic in topics {
         let mut last = BTreeMap::new();
         for record in observer.read_committed(&topic)? {
-            let value = record
-                .value
-                .as_deref()
-                .and_then(|v| Some(i64::from_be_bytes(v.try_into().ok()?)));
+            let value = record.value.as_deref().and_then(parse_count);
             last.insert(record.key_text().to_owned(), value);
         }
         let wrong = fold
@@ -177,12 +171,7 @@ fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcom
 pub(super) fn describe_offsets(observer: &Observer, id: &str) -> String {
     let all = observer.topics().unwrap_or_default().into_iter();
     let of_topic = |topic: String| {
-        let ends: Vec<i64> = observer
-            .watermarks(&topic)
-            .unwrap_or_default()
-            .iter()
-            .map(|w| w.1)
-            .collect();
+        let ends = observer.end_offsets(&topic).unwrap_or_default();
         let committed = observer.committed(id, &topic).unwrap_or_default();
         let committed: Vec<_> = committed.iter().map(|c| c.as_ref().map_or(-1, |(o, _)| *o)).collect();
         let open = observer.open_transactions(&topic).unwrap_or_default();

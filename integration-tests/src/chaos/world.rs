@@ -59,13 +59,11 @@ impl World {
             .property("group.min.session.timeout.ms", 1_000)
             // One scenario waits for compaction.
             .property("log.cleaner.backoff.ms", 1_000);
-        let routes: Vec<Route> = ports
-            .chunks_exact(2)
-            .filter_map(|pair| match *pair {
-                [broker, listen] => Some(Route { listen, broker }),
-                _ => None,
-            })
-            .collect();
+        let route = |pair: &[u16]| Route {
+            broker: pair[0],
+            listen: pair[1],
+        };
+        let routes: Vec<Route> = ports.chunks_exact(2).map(route).collect();
         let ports = routes.iter().map(|route| (route.broker, route.listen));
         let security = Security::is_wanted()
             .then(|| Security::behind_proxy(ports.clone()))
@@ -97,7 +95,7 @@ impl World {
             arguments: Vec::new(),
             operators: false,
             recovery_bound: RECOVERY_BOUND,
-            dir: Some(tempfile::Builder::new().prefix("millstream-chaos-").tempdir()?),
+            dir: Some(TempDir::with_prefix("millstream-chaos-")?),
             logs_read: [LogPosition::default(); BROKERS],
             scenes: 0,
             random: seed | 1,

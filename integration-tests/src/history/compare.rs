@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::event::{Bytes, Record};
 use super::report::{Invariant, Report};
 use crate::applications::Shape;
+use crate::fold::parse_count;
 
 type PerKey = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
 
@@ -36,7 +37,7 @@ pub(super) fn output(shape: &Shape, output: &[&Record], report: &mut Report) {
         Shape::CountsAtLeast(expected) => {
             let found = per_key(output);
             for (key, at_least) in expected {
-                let last = values(&found, key).last().and_then(|v| count(v)).unwrap_or(0);
+                let last = values(&found, key).last().and_then(|v| parse_count(v)).unwrap_or(0);
                 if last < *at_least {
                     report.violated(
                         Invariant::NoLoss,
@@ -55,12 +56,8 @@ fn name(key: &[u8]) -> String {
     Bytes::from(key).text()
 }
 
-fn count(value: &[u8]) -> Option<i64> {
-    value.try_into().ok().map(i64::from_be_bytes)
-}
-
 fn shown(value: &[u8]) -> String {
-    count(value).map_or_else(|| name(value), |count| count.to_string())
+    parse_count(value).map_or_else(|| name(value), |count| count.to_string())
 }
 
 fn per_key(output: &[&Record]) -> PerKey {

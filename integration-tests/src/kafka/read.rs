@@ -163,6 +163,11 @@ impl Observer {
         .collect()
     }
 
+    /// Returns the high watermark of each partition.
+    pub fn end_offsets(&self, topic: &str) -> Result<Vec<i64>> {
+        Ok(self.watermarks(topic)?.into_iter().map(|(_, end)| end).collect())
+    }
+
     /// Returns the partitions in which an open transaction blocks `read_committed` consumers.
     pub fn open_transactions(&self, topic: &str) -> Result<Vec<i32>> {
         let visible = self.visit(topic, View::Committed, |_| {})?;

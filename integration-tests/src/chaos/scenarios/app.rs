@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::super::scene::Scene;
 use super::super::{ApplicationFailure, polling::wait_until};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
-use super::{NO_OFFSETS, await_match, mentions, stop};
+use super::{NO_OFFSETS, await_match, mentions, restart, stop};
 use crate::kafka::{ObservedRecord, Signal};
 use crate::proxy::{Action, Rule, Side, api};
 
@@ -16,7 +16,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "`kill -9` of an instance under load, and an immediate restart with its state",
         full_count: 300,
         seconds_each: 6.0,
-        seconds_around: 15.0,
         run: hard_kill,
     },
     Scenario {
@@ -24,7 +23,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "a sequence of membership changes: add, add, kill, add, kill, kill, add, graceful shutdown",
         full_count: 20,
         seconds_each: 30.0,
-        seconds_around: 15.0,
         run: chain,
     },
     Scenario {
@@ -32,7 +30,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "zombie: SIGSTOP for longer than the session and transaction timeouts, then SIGCONT",
         full_count: 30,
         seconds_each: 16.0,
-        seconds_around: 15.0,
         run: zombie,
     },
     Scenario {
@@ -41,7 +38,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 nothing",
         full_count: 30,
         seconds_each: 9.0,
-        seconds_around: 15.0,
         run: graceful_shutdown,
     },
     Scenario {
@@ -49,7 +45,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "rebalance storm: an instance joins and leaves every few seconds; no threads or file descriptors leak",
         full_count: 100,
         seconds_each: 8.0,
-        seconds_around: 15.0,
         run: storm,
     },
     Scenario {
@@ -57,7 +52,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "a second process on the same state directory; a foreign producer takes the transactional id",
         full_count: 20,
         seconds_each: 8.0,
-        seconds_around: 15.0,
         run: duplicate_identity,
     },
 ];
@@ -105,8 +99,7 @@ fn chain(s: &mut Execution<'_>) -> Attempt {
         instances: 1,
         ..long_commit_interval()
     };
-    let mut scene = s.scene(options)?;
-    s.rounds(&mut scene, |s, scene, _| {
+    s.run_standard(options, |s, scene, _| {
         let kill = |s: &mut Execution<'_>, scene: &mut Scene, index: usize| {
             let in_transaction = s.world.proxy.in_transaction(&scene.client(index));
             s.outcome.sometimes("killed inside a transaction", in_transaction);
@@ -115,8 +108,7 @@ fn chain(s: &mut Execution<'_>) -> Attempt {
             Attempt::Ok(())
         };
         let add = |s: &mut Execution<'_>, scene: &mut Scene, index: usize| {
-            scene.start(index, &[])?;
-            scene.wait_until_running(index)?;
+            restart(scene, index)?;
             s.world.random_pause(500, 2_000);
             Attempt::Ok(())
         };
@@ -128,15 +120,13 @@ fn chain(s: &mut Execution<'_>) -> Attempt {
         kill(s, scene, 2)?;
         add(s, scene, 1)?;
         stop(scene, 1)
-    })?;
-    s.close(scene)
+    })
 }
 
 const FROZEN: Duration = Duration::from_secs(10);
 
 fn zombie(s: &mut Execution<'_>) -> Attempt {
-    let mut scene = s.scene(SceneOptions::default())?;
-    s.rounds(&mut scene, |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_500);
         let index = (round % 2) as usize;
         let log = scene.log(index);
@@ -150,8 +140,7 @@ fn zombie(s: &mut Execution<'_>) -> Attempt {
         s.outcome
             .sometimes("the zombie noticed that it was fenced", task_losses(&log) > before);
         Ok(())
-    })?;
-    s.close(scene)
+    })
 }
 
 /// Counts how often an instance has logged the loss of its tasks.
@@ -176,8 +165,7 @@ fn graceful_shutdown(s: &mut Execution<'_>) -> Attempt {
     stop(&mut scene, 1)?;
     stop(&mut scene, 0)?;
     let mut begin = committed(s, &scene)?;
-    scene.start(0, &[])?;
-    scene.wait_until_running(0)?;
+    restart(&mut scene, 0)?;
     s.rounds(&mut scene, |s, scene, _| {
         s.world.random_pause(500, 2_000);
         let before = committed(s, scene)?;
@@ -256,8 +244,7 @@ fn storm(s: &mut Execution<'_>) -> Attempt {
     s.world.random_pause(1_000, 2_000);
     let before = resources(scene.process(0)?.pid())?;
     s.rounds(&mut scene, |s, scene, round| {
-        scene.start(2, &[])?;
-        scene.wait_until_running(2)?;
+        restart(scene, 2)?;
         s.world.random_pause(500, 2_000);
         if round % 3 == 0 { scene.kill(2) } else { stop(scene, 2) }
     })?;
@@ -282,12 +269,11 @@ fn resources(pid: u32) -> Attempt<(usize, usize)> {
 
 fn duplicate_identity(s: &mut Execution<'_>) -> Attempt {
     use rdkafka::producer::Producer;
-    let mut scene = s.scene(SceneOptions::default())?;
-    s.rounds(&mut scene, |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_500);
         if round % 2 == 0 {
             s.outcome.variant("state directory");
-            let mut twin = scene.launch(0, 0, &[])?;
+            let mut twin = scene.launch_twin(0)?;
             if !twin.wait_until_ended(Duration::from_secs(20)) {
                 return Err(ApplicationFailure("two processes run on one state directory".into()).into());
             }
@@ -308,8 +294,7 @@ fn duplicate_identity(s: &mut Execution<'_>) -> Attempt {
         }
         other_producer.init_transactions(Duration::from_secs(20))?;
         Ok(())
-    })?;
-    s.close(scene)
+    })
 }
 
 /// Returns once a transaction has written all its records, while its offset commit is still delayed.

@@ -12,7 +12,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 or clean shutdown)",
         full_count: 60,
         seconds_each: 22.0,
-        seconds_around: 15.0,
         run: leader_stops,
     },
     Scenario {
@@ -20,7 +19,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "the transaction coordinator stops (`kill -9` or clean shutdown)",
         full_count: 30,
         seconds_each: 22.0,
-        seconds_around: 15.0,
         run: transaction_coordinator_stops,
     },
     Scenario {
@@ -28,7 +26,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "the group coordinator stops (`kill -9` or clean shutdown)",
         full_count: 20,
         seconds_each: 22.0,
-        seconds_around: 15.0,
         run: group_coordinator_stops,
     },
     Scenario {
@@ -36,7 +33,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "a leader or coordinator is frozen (SIGSTOP) for 5, 20 or 40 s",
         full_count: 63,
         seconds_each: 30.0,
-        seconds_around: 15.0,
         run: broker_freezes,
     },
     Scenario {
@@ -44,7 +40,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "rolling broker restart, clean (waiting for replicas) or hard (not waiting)",
         full_count: 20,
         seconds_each: 50.0,
-        seconds_around: 15.0,
         run: rolling_restart,
     },
     Scenario {
@@ -52,7 +47,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "all brokers are killed and restarted 20 s later",
         full_count: 10,
         seconds_each: 55.0,
-        seconds_around: 15.0,
         run: all_down,
     },
 ];

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::super::scene::Scene;
 use super::super::{ApplicationFailure, polling::wait_until};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
-use super::{abort_once, restart, stop};
+use super::{abort_once, restart, stop, stop_with_long_timeout};
 use crate::kafka::{NewRecord, ObservedRecord, View};
 use crate::proxy::{Action, Rule, Side, Wall, api};
 
@@ -17,7 +17,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
             truncated by retention, returns OFFSET_OUT_OF_RANGE, or was deleted",
     full_count: 60,
     seconds_each: 16.0,
-    seconds_around: 15.0,
     run: odd_changelogs,
 }];
 
@@ -118,7 +117,7 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     let not_yet = [rolled.as_slice(), &[("min.compaction.lag.ms", "3600000")]].concat();
     s.world.observer.configure_topic(&topic, &not_yet)?;
     // The log cleaner compacts only inactive segments.
-    let then: Vec<i64> = s.world.observer.watermarks(&topic)?.iter().map(|w| w.1).collect();
+    let then = s.world.observer.end_offsets(&topic)?;
     let grown = await_growth(s, &topic, &then)?;
     await_growth(s, &topic, &grown)?;
     kill_both_and_lose_state(scene)?;
@@ -147,10 +146,8 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     stop(scene, 0)?;
     restart(scene, 0)?;
     restart(scene, 1)?;
-    s.world
-        .observer
-        .configure_topic(&topic, &[("cleanup.policy", "compact")])
-        .map_err(Into::into)
+    let compacted = [("cleanup.policy", "compact")];
+    Ok(s.world.observer.configure_topic(&topic, &compacted)?)
 }
 
 /// Enables the log cleaner and waits for it to remove records from a partition that is idle during restoration.
@@ -187,7 +184,7 @@ fn cut_off(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("truncated by retention");
     let topic = scene.topic(s.world, "-changelog")?;
     scene.kill(0)?;
-    let then: Vec<i64> = s.world.observer.watermarks(&topic)?.iter().map(|w| w.1).collect();
+    let then = s.world.observer.end_offsets(&topic)?;
     let grown = await_growth(s, &topic, &then)?;
     await_growth(s, &topic, &grown)?;
     // The broker rejects record deletion on a compact-only topic, so the cleanup policy has to change first.
@@ -224,7 +221,7 @@ fn cut(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
 fn await_growth(s: &Execution<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64>> {
     let mut now = Vec::new();
     let grown = wait_until(LIMIT, || {
-        now = s.world.observer.watermarks(topic)?.iter().map(|w| w.1).collect();
+        now = s.world.observer.end_offsets(topic)?;
         Ok(now.iter().zip(then).all(|(now, then)| *now > then + 200))
     })?;
     if grown {
@@ -252,10 +249,7 @@ fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("deleted");
     let topic = scene.topic(s.world, "-changelog")?;
     for index in 0..2 {
-        let stopped = scene.take(index)?.stop(LIMIT)?;
-        if !stopped {
-            return Err(ApplicationFailure(format!("instance {index} did not stop in order")).into());
-        }
+        stop_with_long_timeout(scene, index)?;
     }
     let copy = s.world.observer.read_committed(&topic)?;
     let ends = s.world.observer.watermarks(&topic)?;

@@ -1,8 +1,7 @@
 //! Error codes in broker responses.
 
-use std::time::Duration;
-
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::{MATCH_LIMIT, await_match};
 use crate::proxy::{Action, Rule, Side, api};
 
 pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
@@ -10,11 +9,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     fault: "a response is rewritten to an error: each listed code, for each API that can return it",
     full_count: 58,
     seconds_each: 6.0,
-    seconds_around: 15.0,
     run: error_codes,
 }];
-
-const MATCH_LIMIT: Duration = Duration::from_secs(20);
 
 /// The expected reaction of the application to an error code.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,6 +21,16 @@ enum Class {
     Fails,
 }
 use Class::{Fails, Recovers};
+
+/// The codes with which the transaction coordinator can reject a request within a transaction.
+const TRANSACTION_COORDINATOR_CODES: &[(i16, Class)] = &[
+    (14, Recovers), // COORDINATOR_LOAD_IN_PROGRESS
+    (16, Recovers), // NOT_COORDINATOR
+    (51, Recovers), // CONCURRENT_TRANSACTIONS
+    (47, Recovers), // INVALID_PRODUCER_EPOCH
+    (48, Recovers), // INVALID_TXN_STATE
+    (90, Recovers), // PRODUCER_FENCED
+];
 
 const CODES: [(i16, &[(i16, Class)]); 11] = [
     (
@@ -61,28 +67,8 @@ const CODES: [(i16, &[(i16, Class)]); 11] = [
             (53, Fails),    // TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         ],
     ),
-    (
-        api::ADD_PARTITIONS_TO_TXN,
-        &[
-            (14, Recovers),
-            (16, Recovers),
-            (51, Recovers),
-            (47, Recovers),
-            (48, Recovers),
-            (90, Recovers),
-        ],
-    ),
-    (
-        api::ADD_OFFSETS_TO_TXN,
-        &[
-            (14, Recovers),
-            (16, Recovers),
-            (51, Recovers),
-            (47, Recovers),
-            (48, Recovers),
-            (90, Recovers),
-        ],
-    ),
+    (api::ADD_PARTITIONS_TO_TXN, TRANSACTION_COORDINATOR_CODES),
+    (api::ADD_OFFSETS_TO_TXN, TRANSACTION_COORDINATOR_CODES),
     (
         api::TXN_OFFSET_COMMIT,
         &[
@@ -94,17 +80,7 @@ const CODES: [(i16, &[(i16, Class)]); 11] = [
             (113, Recovers), // STALE_MEMBER_EPOCH
         ],
     ),
-    (
-        api::END_TXN,
-        &[
-            (14, Recovers),
-            (16, Recovers),
-            (51, Recovers),
-            (47, Recovers),
-            (48, Recovers),
-            (90, Recovers),
-        ],
-    ),
+    (api::END_TXN, TRANSACTION_COORDINATOR_CODES),
     (
         api::OFFSET_FETCH,
         &[(88, Recovers)], // UNSTABLE_OFFSET_COMMIT
@@ -173,9 +149,7 @@ fn error_codes(s: &mut Execution<'_>) -> Attempt {
             scene.kill(0)?;
             scene.start(0, &[])?;
         }
-        if !armed.wait_matched(1, MATCH_LIMIT) {
-            return Err(format!("no response of API {api_key} was seen").into());
-        }
+        await_match(&armed, &format!("no response of API {api_key} was seen"))?;
         if class == Fails {
             let mut process = scene.take(0)?;
             if !process.wait_until_ended(MATCH_LIMIT) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::restart;
 use crate::kafka::Signal;
 
 pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
@@ -10,7 +11,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     fault: "the process dies at a step of the protocol (failpoints)",
     full_count: 240,
     seconds_each: 8.0,
-    seconds_around: 15.0,
     run: crash_points,
 }];
 
@@ -43,8 +43,7 @@ const POINTS: [(&str, u64, Trigger); 12] = [
 const DEATH_LIMIT: Duration = Duration::from_secs(30);
 
 fn crash_points(s: &mut Execution<'_>) -> Attempt {
-    let mut scene = s.scene(SceneOptions::default())?;
-    s.rounds(&mut scene, |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(200, 800);
         let (point, most, trigger) = POINTS[round as usize % POINTS.len()];
         let crossing = 1 + s.world.random(most);
@@ -72,8 +71,7 @@ fn crash_points(s: &mut Execution<'_>) -> Attempt {
         }
         s.outcome.sometimes(point, true);
         drop(scene.take(0)?);
-        scene.start(0, &[])?;
-        scene.wait_until_running(0)?;
+        restart(scene, 0)?;
         if trigger == Trigger::Revoke {
             let stopped = scene.take(2)?.stop(Duration::from_secs(20))?;
             if !stopped {
@@ -82,6 +80,5 @@ fn crash_points(s: &mut Execution<'_>) -> Attempt {
             }
         }
         Ok(())
-    })?;
-    s.close(scene)
+    })
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::super::{ApplicationFailure, scene::Scene};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
-use super::{abort_once, await_match, restart};
+use super::{abort_once, await_match, kill_and_restart, restart};
 use crate::kafka::Signal;
 use crate::proxy::{Action, Rule, Side, api};
 
@@ -17,7 +17,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "the state directory of one task or of the instance is deleted between two runs",
         full_count: 20,
         seconds_each: 6.0,
-        seconds_around: 15.0,
         run: deleted,
     },
     Scenario {
@@ -25,7 +24,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "the state directory is rolled back to an older copy",
         full_count: 30,
         seconds_each: 10.0,
-        seconds_around: 15.0,
         run: rolled_back,
     },
     Scenario {
@@ -33,7 +31,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "a state file (SST, log, MANIFEST, CURRENT, identity) is truncated, deleted or has a bit flipped",
         full_count: 75,
         seconds_each: 7.0,
-        seconds_around: 15.0,
         run: corrupt_state,
     },
     Scenario {
@@ -41,7 +38,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "the write-ahead log, which also holds the checkpoints, is torn at a random byte",
         full_count: 30,
         seconds_each: 6.0,
-        seconds_around: 15.0,
         run: torn,
     },
     Scenario {
@@ -49,7 +45,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "memtables are flushed all the time (1 MiB of memory); a transaction is aborted, then `kill -9`",
         full_count: 50,
         seconds_each: 7.0,
-        seconds_around: 15.0,
         run: flush_then_abort,
     },
     Scenario {
@@ -58,7 +53,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 three batches",
         full_count: 60,
         seconds_each: 8.0,
-        seconds_around: 15.0,
         run: restore_interrupted,
     },
 ];
@@ -159,8 +153,7 @@ fn flush_then_abort(s: &mut Execution<'_>) -> Attempt {
         } else {
             s.outcome.variant("killed before it commits again");
         }
-        scene.kill(index)?;
-        restart(scene, index)
+        kill_and_restart(scene, index)
     })
 }
 

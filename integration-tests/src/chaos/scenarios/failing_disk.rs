@@ -9,14 +9,13 @@ use std::time::{Duration, Instant};
 use super::super::scene::Scene;
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::disk::copy_dir;
-use super::restart;
+use super::{mentions, restart};
 
 pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R32",
     fault: "the disk fails: fsync starts to return EIO (strace), or the disk is full (ENOSPC, a small tmpfs)",
     full_count: 100,
     seconds_each: 14.0,
-    seconds_around: 15.0,
     run: failing_disk,
 }];
 
@@ -122,8 +121,7 @@ fn full(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
 }
 
 fn disk_full_errors(log: &Path) -> usize {
-    let text = fs::read_to_string(log).unwrap_or_default();
-    text.lines().filter(|l| l.contains("No space left")).count()
+    mentions(log, "No space left")
 }
 
 /// A small file system mounted over a directory.

@@ -5,14 +5,13 @@
 //! `state/tests/on_disk/formats.rs` tests that the current format stays readable byte for byte.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use rocksdb::{DB, Options};
 
 use super::super::{ApplicationFailure, scene::Scene};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::disk::task_dirs;
-use super::restart;
+use super::{END_LIMIT, restart, stop_with_long_timeout};
 
 pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R07",
@@ -20,7 +19,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
             store type",
     full_count: 20,
     seconds_each: 16.0,
-    seconds_around: 15.0,
     run: other_versions,
 }];
 
@@ -28,7 +26,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
 const CURRENT_FORMAT: u32 = 1;
 const MARKS: &str = "millstream-marks";
 const LAYOUT: &[u8] = b"\0layout counts";
-const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// The store metadata that another version would have written.
 #[derive(Clone, Copy)]
@@ -48,14 +45,6 @@ fn other_versions(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-fn stop(scene: &mut Scene, index: usize) -> Attempt {
-    if scene.take(index)?.stop(END_LIMIT)? {
-        Ok(())
-    } else {
-        Err(ApplicationFailure(format!("instance {index} did not stop in order")).into())
-    }
-}
-
 /// Restarts the instances one at a time, each with state from another version.
 fn replaced(s: &mut Execution<'_>, scene: &mut Scene, found: StoredFormat) -> Attempt {
     s.outcome.variant(match found {
@@ -64,7 +53,7 @@ fn replaced(s: &mut Execution<'_>, scene: &mut Scene, found: StoredFormat) -> At
     });
     for index in 0..2 {
         s.world.random_pause(300, 1_000);
-        stop(scene, index)?;
+        stop_with_long_timeout(scene, index)?;
         rewrite_all(scene, index, found)?;
         restart(scene, index)?;
     }
@@ -74,9 +63,9 @@ fn replaced(s: &mut Execution<'_>, scene: &mut Scene, found: StoredFormat) -> At
 /// The instance must reject the state. It gets every task, because the other instance is down.
 fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attempt {
     s.outcome.variant("unknown kind");
-    stop(scene, 1 - index)?;
+    stop_with_long_timeout(scene, 1 - index)?;
     s.world.random_pause(1_000, 2_000);
-    stop(scene, index)?;
+    stop_with_long_timeout(scene, index)?;
     let written = rewrite_all(scene, index, StoredFormat::UnknownKind)?;
     scene.start(index, &[])?;
     let mut process = scene.take(index)?;

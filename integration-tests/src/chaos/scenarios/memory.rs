@@ -15,7 +15,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
             to less than the process needs",
     full_count: 20,
     seconds_each: 12.0,
-    seconds_around: 15.0,
     run: limited,
 }];
 

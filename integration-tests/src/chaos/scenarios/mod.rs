@@ -104,12 +104,27 @@ fn restart(scene: &mut Scene, index: usize) -> Attempt {
     Ok(())
 }
 
+/// Kills an instance, restarts it on its state, and waits until it is running.
+fn kill_and_restart(scene: &mut Scene, index: usize) -> Attempt {
+    scene.kill(index)?;
+    restart(scene, index)
+}
+
 /// Shuts an instance down gracefully with SIGTERM.
 fn stop(scene: &mut Scene, index: usize) -> Attempt {
     if scene.take(index)?.stop(Duration::from_secs(10))? {
         Ok(())
     } else {
         Err(ApplicationFailure(format!("instance {index} did not stop in order within 10 s")).into())
+    }
+}
+
+/// Like `stop`, but allows the instance `END_LIMIT` to exit.
+fn stop_with_long_timeout(scene: &mut Scene, index: usize) -> Attempt {
+    if scene.take(index)?.stop(END_LIMIT)? {
+        Ok(())
+    } else {
+        Err(ApplicationFailure(format!("instance {index} did not stop in order")).into())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::super::{ApplicationFailure, Attempt, Execution, Scenario, SceneOptions};
-use super::{abort_once, await_match, used_apis};
+use super::{MATCH_LIMIT, abort_once, await_match, kill_and_restart, used_apis};
 use crate::proxy::{Action, Line, Rule, Side, Wall, api};
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -13,7 +13,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 request is lost until the coordinator aborts the transaction",
         full_count: 100,
         seconds_each: 8.0,
-        seconds_around: 15.0,
         run: end_lost,
     },
     Scenario {
@@ -22,7 +21,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 successfully on a new connection or aborted",
         full_count: 100,
         seconds_each: 12.0,
-        seconds_around: 15.0,
         run: late_commit,
     },
     Scenario {
@@ -31,7 +29,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 TxnOffsetCommit, Produce), with or without a disconnect",
         full_count: 100,
         seconds_each: 10.0,
-        seconds_around: 15.0,
         run: response_lost,
     },
     Scenario {
@@ -39,7 +36,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "connection cut in the middle of a frame, either direction",
         full_count: 100,
         seconds_each: 4.0,
-        seconds_around: 15.0,
         run: cut_inside_a_frame,
     },
     Scenario {
@@ -48,7 +44,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 responses are delayed by 3 s",
         full_count: 60,
         seconds_each: 30.0,
-        seconds_around: 15.0,
         run: slow,
     },
     Scenario {
@@ -56,7 +51,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "network partition: from all brokers, one broker, the transaction coordinator, one-way; 5, 15 or 30 s",
         full_count: 60,
         seconds_each: 25.0,
-        seconds_around: 15.0,
         run: partition,
     },
     Scenario {
@@ -65,12 +59,10 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 transaction; or the response is lost until the producer is replaced",
         full_count: 20,
         seconds_each: 12.0,
-        seconds_around: 15.0,
         run: work_during_a_commit,
     },
 ];
 
-const MATCH_LIMIT: Duration = Duration::from_secs(20);
 /// The time allowed for the client to abandon a commit. Its commit timeout is 30 s.
 const ABANDON_LIMIT: Duration = Duration::from_secs(60);
 
@@ -165,10 +157,7 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
         };
         let refused = code != Some(&[0, 0]);
         s.outcome.sometimes("late commit rejected by the coordinator", refused);
-        scene.kill(0)?;
-        scene.start(0, &[])?;
-        scene.wait_until_running(0)?;
-        Ok(())
+        kill_and_restart(scene, 0)
     })
 }
 
@@ -200,10 +189,7 @@ fn work_during_a_commit(s: &mut Execution<'_>) -> Attempt {
         let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
         let offsets = s.world.proxy.arm(offsets);
         await_match(&offsets, "the next transaction sent no offsets")?;
-        scene.kill(0)?;
-        scene.start(0, &[])?;
-        scene.wait_until_running(0)?;
-        Ok(())
+        kill_and_restart(scene, 0)
     })
 }
 
@@ -236,10 +222,7 @@ fn response_lost(s: &mut Execution<'_>) -> Attempt {
             scene.kill(0)?;
             scene.start(0, &[])?;
         }
-        if !armed.wait_matched(1, MATCH_LIMIT) {
-            return Err(format!("no response of API {api_key} was seen").into());
-        }
-        Ok(())
+        await_match(&armed, &format!("no response of API {api_key} was seen"))
     })
 }
 
@@ -265,10 +248,7 @@ fn cut_inside_a_frame(s: &mut Execution<'_>) -> Attempt {
         let bytes = 1 + s.world.random(12) as usize;
         let rule = Rule::new(api_key, side, Action::CutAfter(bytes)).client(&scene.client(0));
         let armed = s.world.proxy.arm(rule);
-        if !armed.wait_matched(1, MATCH_LIMIT) {
-            return Err(format!("no frame of API {api_key} was seen").into());
-        }
-        Ok(())
+        await_match(&armed, &format!("no frame of API {api_key} was seen"))
     })
 }
 

@@ -2,7 +2,7 @@
 
 use super::super::scene::{PARTITIONS, Scene};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
-use super::{both_fail, restart, stop, used_apis};
+use super::{both_fail, kill_and_restart, restart, stop, used_apis};
 use crate::kafka::NewRecord;
 use crate::proxy::{Action, Rule, Side, api};
 
@@ -12,7 +12,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "functions take 2, 20 or 200 ms per record; then `kill -9` or a graceful shutdown",
         full_count: 30,
         seconds_each: 9.0,
-        seconds_around: 15.0,
         run: slow_functions,
     },
     Scenario {
@@ -20,7 +19,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "partitions are added to the input: all instances stop, and resume after a restart",
         full_count: 5,
         seconds_each: 12.0,
-        seconds_around: 15.0,
         run: partitions_added,
     },
     Scenario {
@@ -28,7 +26,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "processed records of the repartition topic are deleted every half second; `kill -9` meanwhile",
         full_count: 30,
         seconds_each: 6.0,
-        seconds_around: 15.0,
         run: purged,
     },
     Scenario {
@@ -36,7 +33,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "an ACL is revoked temporarily: READ on the group, WRITE on topics, WRITE on the transactional ID",
         full_count: 12,
         seconds_each: 14.0,
-        seconds_around: 15.0,
         run: denied,
     },
 ];
@@ -96,9 +92,7 @@ fn purged(s: &mut Execution<'_>) -> Attempt {
     };
     s.run_standard(options, |s, scene, round| {
         s.world.random_pause(500, 2_500);
-        let index = (round % 2) as usize;
-        scene.kill(index)?;
-        restart(scene, index)?;
+        kill_and_restart(scene, (round % 2) as usize)?;
         let topic = scene.topic(s.world, "-repartition")?;
         let begins = s.world.observer.watermarks(&topic)?;
         s.outcome

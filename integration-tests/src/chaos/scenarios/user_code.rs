@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::super::polling::wait_until;
 use super::super::scene::Scene;
 use super::super::{ApplicationFailure, Attempt, Execution, Scenario, SceneOptions};
-use super::{END_LIMIT, both_fail, mentions};
+use super::{END_LIMIT, both_fail, kill_and_restart, mentions};
 use crate::kafka::NewRecord;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -14,7 +14,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "user code returns an error, panics, or never returns; policies fail, skip, dead letter",
         full_count: 9,
         seconds_each: 14.0,
-        seconds_around: 15.0,
         run: user_code,
     },
     Scenario {
@@ -22,7 +21,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "transactional input with aborted transactions and markers; `kill -9` meanwhile",
         full_count: 20,
         seconds_each: 6.0,
-        seconds_around: 15.0,
         run: transactional_input,
     },
     Scenario {
@@ -31,7 +29,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 negative or far-future timestamps, or with 10,000 headers; policies fail, skip, dead letter",
         full_count: 32,
         seconds_each: 10.0,
-        seconds_around: 15.0,
         run: hostile_records,
     },
 ];
@@ -96,11 +93,7 @@ fn transactional_input(s: &mut Execution<'_>) -> Attempt {
     };
     s.run_standard(options, |s, scene, round| {
         s.world.random_pause(500, 2_000);
-        let index = (round % 2) as usize;
-        scene.kill(index)?;
-        scene.start(index, &[])?;
-        scene.wait_until_running(index)?;
-        Ok(())
+        kill_and_restart(scene, (round % 2) as usize)
     })
 }
 

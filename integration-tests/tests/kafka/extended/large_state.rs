@@ -89,12 +89,7 @@ fn a_million_keys_stay_in_the_budget_and_a_kill_restores_the_tail() {
     wait_until_done(&observer, "eos");
     check_memory(&app, "eos", STATE_MEMORY_BYTES + UNCOMMITTED_BYTES);
     app.kill().unwrap();
-    let changelog: i64 = observer
-        .watermarks("eos-counts-changelog")
-        .unwrap()
-        .iter()
-        .map(|(_, end)| *end)
-        .sum();
+    let changelog: i64 = observer.end_offsets("eos-counts-changelog").unwrap().iter().sum();
     assert!(
         changelog >= RECORDS as i64,
         "the changelog has {changelog} records only"
