@@ -55,8 +55,8 @@ pub enum Violation {
     NothingCompared,
 }
 
-/// Decodes a count as `I64Serde` writes it. Returns `None` unless there are exactly eight bytes.
-pub(crate) fn parse_count(bytes: &[u8]) -> Option<i64> {
+/// Decodes a number as `I64Serde` writes it. Returns `None` unless there are exactly eight bytes.
+pub(crate) fn decode_i64(bytes: &[u8]) -> Option<i64> {
     bytes.try_into().ok().map(i64::from_be_bytes)
 }
 

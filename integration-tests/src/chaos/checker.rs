@@ -15,7 +15,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use super::Attempt;
 use super::feeder::{KEYS, key, key_index};
 use crate::applications::OUTPUT;
-use crate::fold::parse_count;
+use crate::fold::decode_i64;
 use crate::history::{Event, Record, Recorder};
 
 /// One bug often invalidates all later results, so further violations are dropped.
@@ -39,7 +39,7 @@ impl Seen {
     }
 
     fn result(&mut self, name: &str, value: Option<&[u8]>) {
-        let number = value.and_then(parse_count);
+        let number = value.and_then(decode_i64);
         let slot = key_index(name).and_then(|i| self.results.get_mut(i));
         let (Some(number), Some(slot)) = (number, slot) else {
             self.violations

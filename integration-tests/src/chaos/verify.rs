@@ -7,7 +7,7 @@ use super::feeder::key_index;
 use super::polling::wait_until;
 use super::{Attempt, Outcome};
 use crate::applications::OUTPUT;
-use crate::fold::{PerKey, compare, parse_count, running_counts};
+use crate::fold::{PerKey, compare, decode_i64, running_counts};
 use crate::history::{Event, Record, Recorder};
 use crate::kafka::{ObservedRecord, Observer};
 
@@ -93,7 +93,7 @@ fn is_valid(record: &ObservedRecord) -> bool {
 fn results(records: &[ObservedRecord]) -> PerKey {
     let mut results = PerKey::new();
     for record in records {
-        let value = record.value.as_deref().and_then(parse_count);
+        let value = record.value.as_deref().and_then(decode_i64);
         // A value that is not a number matches no expected count.
         results
             .entry(record.key_text().to_owned())
@@ -119,7 +119,7 @@ fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcom
     for topic in topics {
         let mut last = BTreeMap::new();
         for record in observer.read_committed(&topic)? {
-            let value = record.value.as_deref().and_then(parse_count);
+            let value = record.value.as_deref().and_then(decode_i64);
             last.insert(record.key_text().to_owned(), value);
         }
         let wrong = fold

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::event::{Bytes, Record};
 use super::report::{Invariant, Report};
 use crate::applications::Shape;
-use crate::fold::parse_count;
+use crate::fold::decode_i64;
 
 type PerKey = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
 
@@ -37,7 +37,7 @@ pub(super) fn output(shape: &Shape, output: &[&Record], report: &mut Report) {
         Shape::CountsAtLeast(expected) => {
             let found = per_key(output);
             for (key, at_least) in expected {
-                let last = values(&found, key).last().and_then(|v| parse_count(v)).unwrap_or(0);
+                let last = values(&found, key).last().and_then(|v| decode_i64(v)).unwrap_or(0);
                 if last < *at_least {
                     report.violated(
                         Invariant::NoLoss,
@@ -57,7 +57,7 @@ fn name(key: &[u8]) -> String {
 }
 
 fn shown(value: &[u8]) -> String {
-    parse_count(value).map_or_else(|| name(value), |count| count.to_string())
+    decode_i64(value).map_or_else(|| name(value), |count| count.to_string())
 }
 
 fn per_key(output: &[&Record]) -> PerKey {

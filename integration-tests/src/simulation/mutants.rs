@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Instant;
 
 use millstream::dsl::serde::{Serde, SerdeError};
 use millstream::prelude::OptionSerde;
 use millstream::testing::{Faults, Mutant};
 
 use super::combinations::{Combination, Mode};
+use super::mutation::search_and_print;
 use super::scenarios::scenario_with;
 use super::{Scenario, Tally, history, run_seed, scenario};
 use crate::applications::{self, Application, Number};
@@ -62,22 +62,9 @@ impl Serde<Option<i64>> for NullForErrors {
     }
 }
 
-/// The result of the search for one injected bug.
-pub struct Detection {
-    /// The injected bug.
-    pub mutant: Mutant,
-    /// The first seed that detected it, and the violation.
-    pub found: Option<(u64, String)>,
-    /// The number of seeds that were run.
-    pub seeds: u64,
-    /// The duration of the search, in seconds.
-    pub seconds: f64,
-}
-
-/// Injects a bug and runs seeds until one detects it.
-pub fn detect(mutant: Mutant, seeds: &Range<u64>) -> Detection {
-    let start = Instant::now();
-    let found = seeds.clone().find_map(|seed| {
+/// Injects a bug and runs seeds until one detects it. Returns that seed and its violation.
+fn detect(mutant: Mutant, seeds: &Range<u64>) -> Option<(u64, String)> {
+    seeds.clone().find_map(|seed| {
         if Mutant::ORDERING.contains(&mutant) {
             let combination = Combination::of(Mode::Ordered.first_seed() + seed)?;
             let violation = combination
@@ -95,13 +82,7 @@ pub fn detect(mutant: Mutant, seeds: &Range<u64>) -> Detection {
         }
         let violation = run_seed(&mutated, seed, &mut Tally::default()).err()?;
         Some((seed, violation))
-    });
-    Detection {
-        mutant,
-        seeds: found.as_ref().map_or(seeds.end, |(seed, _)| seed + 1) - seeds.start,
-        found,
-        seconds: start.elapsed().as_secs_f64(),
-    }
+    })
 }
 
 /// Injects each bug in turn and prints a table. Returns whether all were detected.
@@ -113,18 +94,7 @@ pub fn detects_all(seeds: &Range<u64>) -> bool {
     );
     let mut all = true;
     for mutant in Mutant::ALL.into_iter().chain(Mutant::ORDERING).chain(Mutant::OVERLAP) {
-        let detection = detect(mutant, seeds);
-        let (found, how) = match &detection.found {
-            Some((_, violation)) => ("yes", violation.as_str()),
-            None => ("NO", ""),
-        };
-        let how: String = how.chars().take(110).collect();
-        let name = format!("{mutant:?}");
-        println!(
-            "{name:<26} {found:<5} {:>6} {:>7.1}  {how}",
-            detection.seeds, detection.seconds
-        );
-        all &= detection.found.is_some();
+        all &= search_and_print(&format!("{mutant:?}"), seeds, || detect(mutant, seeds));
     }
     for mode in Mode::ALL {
         all &= mode.detects_all(seeds);
@@ -164,11 +134,13 @@ fn detects_tampering(tampering: Tampering, seeds: &Range<u64>) -> bool {
         let mut history = valid_history(seed)?;
         tampering.spoil(&mut history).then_some(history)
     });
-    let violated = |history: &History| {
-        let report = check(history);
-        report.violations().iter().any(|v| v.invariant == tampering.violates())
-    };
-    tampered.as_ref().is_some_and(violated)
+    tampered.is_some_and(|history| is_reported(tampering, &history))
+}
+
+/// Returns whether the checkers report the invariant that the tampering violates.
+fn is_reported(tampering: Tampering, history: &History) -> bool {
+    let report = check(history);
+    report.violations().iter().any(|v| v.invariant == tampering.violates())
 }
 
 /// Returns whether an injected duplicate is detected, and is missed if the history is deduplicated first.
@@ -178,13 +150,7 @@ fn deduplication_hides_a_duplicate(seeds: &Range<u64>) -> bool {
     };
     let good = check(&history).violations().is_empty();
     let tampered = Tampering::Duplicate.spoil(&mut history);
-    let sees = |history: &History| {
-        let report = check(history);
-        report
-            .violations()
-            .iter()
-            .any(|v| v.invariant == Tampering::Duplicate.violates())
-    };
+    let sees = |history: &History| is_reported(Tampering::Duplicate, history);
     let mut deduplicated = history.clone();
     let mut found = BTreeSet::new();
     deduplicated.events.retain(|timed| match &timed.event {

@@ -19,20 +19,31 @@ fn detect(mutant: &'static str, mut seeds: Range<u64>, run: RunSeed<'_>) -> Opti
 }
 
 /// Prints a line for each mutant. Returns whether all were detected.
-#[expect(clippy::print_stdout, reason = "the table is the output of a command")]
 pub(super) fn detects_all(mutants: &[&'static str], seeds: &Range<u64>, run: RunSeed<'_>) -> bool {
-    let missed = mutants.iter().filter(|mutant| {
-        let start = Instant::now();
-        let found = detect(mutant, seeds.clone(), run);
-        let (verdict, end, how) = found
-            .as_ref()
-            .map_or(("NO", seeds.end, ""), |(n, how)| ("yes", n + 1, how.as_str()));
-        println!(
-            "{mutant:<26} {verdict:<5} {:>6} {:>7.1}  {how:.110}",
-            end - seeds.start,
-            start.elapsed().as_secs_f64()
-        );
-        found.is_none()
-    });
-    missed.count() == 0
+    let mut all = true;
+    for &mutant in mutants {
+        all &= search_and_print(mutant, seeds, || detect(mutant, seeds.clone(), run));
+    }
+    all
+}
+
+/// Times a search through `seeds` for the first one that detects `mutant`, and prints the result as a row of the table.
+/// Returns whether there is such a seed.
+#[expect(clippy::print_stdout, reason = "the table is the output of a command")]
+pub(super) fn search_and_print(
+    mutant: &str,
+    seeds: &Range<u64>,
+    search: impl FnOnce() -> Option<(u64, String)>,
+) -> bool {
+    let start = Instant::now();
+    let found = search();
+    let (verdict, end, how) = found
+        .as_ref()
+        .map_or(("NO", seeds.end, ""), |(n, how)| ("yes", n + 1, how.as_str()));
+    println!(
+        "{mutant:<26} {verdict:<5} {:>6} {:>7.1}  {how:.110}",
+        end - seeds.start,
+        start.elapsed().as_secs_f64()
+    );
+    found.is_some()
 }

@@ -88,10 +88,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
         _ => 0,
     };
     let config = StreamsConfig::new("app")
-        .processing_guarantee(match exactly_once {
-            true => ProcessingGuarantee::ExactlyOnce,
-            false => ProcessingGuarantee::AtLeastOnce,
-        })
+        .processing_guarantee(guarantee(exactly_once))
         .commit_interval(Duration::from_millis(commit_ms))
         .commit_when_idle(commits_when_idle(seed))
         .rebalance_timeout(REBALANCE_TIMEOUT)
@@ -147,6 +144,13 @@ fn with_admin_changes(simulator: Simulator, application: Application) -> Simulat
     let simulator = simulator.acl_revocations().cut_off_commits();
     let growing = application.growing_topics().iter();
     growing.fold(simulator, |simulator, topic| simulator.growing_topic(*topic))
+}
+
+pub(super) fn guarantee(exactly_once: bool) -> ProcessingGuarantee {
+    match exactly_once {
+        true => ProcessingGuarantee::ExactlyOnce,
+        false => ProcessingGuarantee::AtLeastOnce,
+    }
 }
 
 /// Three seeds in eleven commit when idle. This draws no random number, so the other seeds are unaffected.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 use millstream::testing::{Faults, Run, Simulator};
 
-use super::super::scenarios::{Draw, REBALANCE_TIMEOUT, commits_when_idle, in_group, pick};
+use super::super::scenarios::{Draw, REBALANCE_TIMEOUT, commits_when_idle, guarantee, in_group, pick};
 use super::build::{self, MAX_DELAY_MS};
 use super::compare::compare;
 use super::ingress;
@@ -140,7 +140,7 @@ impl Case<'_> {
         // The faults must outlast the loading of the history and the switch to the live topic.
         let lasting_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };
         let (config, versions) = (in_group(self.config("app", draw), protocol, standbys), self.versions());
-        let config = |version: &Plan| config.clone().processing_guarantee(guarantee(version));
+        let config = |version: &Plan| config.clone().processing_guarantee(guarantee(version.exactly_once));
         let topology = build::topology(&versions[0], origin)?;
         let mut simulator = match plan.earlier_nodes {
             Some(nodes) => Simulator::new(config(plan), build::earlier_topology(plan, nodes, origin)?)
@@ -159,7 +159,7 @@ impl Case<'_> {
             let topology = build::topology(&plan.with_partitions(count), origin)?;
             simulator = simulator.try_deploy(
                 millis(at_ms),
-                (config.processing_guarantee(guarantee(plan)), topology),
+                (config.processing_guarantee(guarantee(plan.exactly_once)), topology),
                 false,
             );
             simulator = (plan.sources()).fold(simulator, |simulator, n| {
@@ -237,13 +237,6 @@ impl Case<'_> {
                 .written_at(written);
         }
         simulator
-    }
-}
-
-fn guarantee(plan: &Plan) -> ProcessingGuarantee {
-    match plan.exactly_once {
-        true => ProcessingGuarantee::ExactlyOnce,
-        false => ProcessingGuarantee::AtLeastOnce,
     }
 }
 

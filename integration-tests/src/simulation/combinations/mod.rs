@@ -27,18 +27,18 @@ use plan::{CLOSING_KEY, Plan, Promise};
 
 /// The start of the seeds of all modes.
 pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
-const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 4;
-/// The upper half of the ordered seeds.
-const REPLAY_SEEDS: Range<u64> = FIRST_SEED + SEEDS_PER_MODE / 2..FIRST_SEED + SEEDS_PER_MODE;
-
-/// The upper half of the back-fill seeds.
-const HISTORY_SEEDS: Range<u64> = FIRST_SEED + 7 * SEEDS_PER_MODE / 2..FIRST_SEED + 4 * SEEDS_PER_MODE;
-
-/// The upper half of the unordered seeds.
-const CHANGE_SEEDS: Range<u64> = FIRST_SEED + 5 * SEEDS_PER_MODE / 2..FIRST_SEED + 3 * SEEDS_PER_MODE;
-
-/// The upper half of the at-least-once seeds.
-const MOVE_SEEDS: Range<u64> = FIRST_SEED + 3 * SEEDS_PER_MODE / 2..FIRST_SEED + 2 * SEEDS_PER_MODE;
+const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 8;
+/// The modes in the order of their seed ranges. Tests name seeds, so this order must not change.
+const MODES_BY_SEED: [Mode; 8] = [
+    Mode::Ordered,
+    Mode::Replay,
+    Mode::AtLeastOnce,
+    Mode::Moves,
+    Mode::Unordered,
+    Mode::Changes,
+    Mode::Backfill,
+    Mode::History,
+];
 
 /// The events that a large batch must contain. They must occur in every mode, which excludes session expiry: without
 /// fencing, no session may expire while its instance runs.
@@ -81,33 +81,14 @@ impl Mode {
 
     /// Returns the mode that a seed belongs to.
     pub fn of(seed: u64) -> Option<Self> {
-        if REPLAY_SEEDS.contains(&seed) {
-            return Some(Self::Replay);
-        }
-        if CHANGE_SEEDS.contains(&seed) {
-            return Some(Self::Changes);
-        }
-        if MOVE_SEEDS.contains(&seed) {
-            return Some(Self::Moves);
-        }
-        if HISTORY_SEEDS.contains(&seed) {
-            return Some(Self::History);
-        }
-        Self::ALL[..4]
-            .get((seed.checked_sub(FIRST_SEED)? / SEEDS_PER_MODE) as usize)
-            .copied()
-            .filter(|mode| *mode != Self::Replay)
+        let index = seed.checked_sub(FIRST_SEED)? / SEEDS_PER_MODE;
+        MODES_BY_SEED.get(index as usize).copied()
     }
 
     /// Returns the first seed of the mode.
     pub fn first_seed(self) -> u64 {
-        match self {
-            Self::Replay => REPLAY_SEEDS.start,
-            Self::History => HISTORY_SEEDS.start,
-            Self::Changes => CHANGE_SEEDS.start,
-            Self::Moves => MOVE_SEEDS.start,
-            _ => FIRST_SEED + self as u64 * SEEDS_PER_MODE,
-        }
+        let earlier = MODES_BY_SEED.iter().take_while(|mode| **mode != self).count();
+        FIRST_SEED + earlier as u64 * SEEDS_PER_MODE
     }
 
     /// Returns the injected bugs that the mode's seeds must detect.
@@ -162,27 +143,27 @@ pub struct Combination {
 impl Combination {
     /// Returns `None` if the seed belongs to no [`Mode`].
     pub fn of(seed: u64) -> Option<Self> {
-        let promise = match Mode::of(seed)? {
-            Mode::Ordered | Mode::History | Mode::Changes | Mode::Moves => Promise::Ordered,
+        let mode = Mode::of(seed)?;
+        let promise = match mode {
+            Mode::Ordered | Mode::Replay | Mode::History | Mode::Changes | Mode::Moves => Promise::Ordered,
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Promise::Convergence,
             Mode::AtLeastOnce => Promise::NoLoss,
             Mode::Unordered => Promise::Unordered,
             Mode::Backfill => Promise::Backfill,
-            Mode::Replay => Promise::Ordered,
         };
         // The first draws of neighbouring seeds are correlated.
         let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
-        let (mut plan, mut results) = match Mode::of(seed)? {
+        let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw),
             Mode::Moves => growth::plan(&mut draw),
             _ => draw::plan(&mut draw, promise),
         };
         // A replay has no caches, and its input is never idle.
-        while REPLAY_SEEDS.contains(&seed) && (plan.caches || plan.closes_when_idle) {
+        while mode == Mode::Replay && (plan.caches || plan.closes_when_idle) {
             (plan, results) = draw::plan(&mut draw, promise);
         }
-        if REPLAY_SEEDS.contains(&seed) {
+        if mode == Mode::Replay {
             plan.output_partitions = plan.partitions;
         }
         Some(Self { seed, plan, results })
@@ -213,7 +194,7 @@ impl Combination {
             .run(adjust, keeps_trace)
         };
         let (mut live, mut backlog) = (run(Arrival::Live)?, run(Arrival::Backlog)?);
-        if REPLAY_SEEDS.contains(seed) {
+        if Mode::of(*seed) == Some(Mode::Replay) {
             [live.1, backlog.1] = replay::compare(plan, [&live.0, &backlog.0], *seed)?;
         }
         if let Some(ingress) = ingress::Ingress::of(*seed, plan) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millstream::prelude::*;
 use millstream::testing::{Run, SeenRecord};
 
-use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, same};
+use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, number, same};
 
 pub(super) const SUITE: Suite = Suite {
     name: "async",
@@ -136,15 +136,9 @@ fn topology(setup: &mut Setup, shape: Shape, order: CallOrder) -> StreamsBuilder
 }
 
 fn row(record: &SeenRecord) -> Row {
-    let number = |bytes: &Option<Vec<u8>>| {
-        bytes
-            .as_deref()
-            .and_then(|b| b.try_into().ok())
-            .map_or(i64::MIN, i64::from_be_bytes)
-    };
     Row {
-        key: number(&record.key),
-        value: number(&record.value),
+        key: number(record.key.as_deref()),
+        value: number(record.value.as_deref()),
         timestamp: record.timestamp,
     }
 }

@@ -13,7 +13,8 @@ use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 
 use super::mutation;
-use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle, in_group, pick};
+use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle, guarantee, in_group, pick};
+use crate::fold::decode_i64;
 
 /// Seeds from this one on are operator simulations. Each suite has a range of its own.
 const FIRST_SEED: u64 = 4 * CLASSIC_SEEDS;
@@ -97,13 +98,8 @@ impl Setup {
     /// Returns a simulator with all faults, and the topics [`INPUT`] and [`OUTPUT`].
     fn simulator(&mut self, builder: &StreamsBuilder) -> Result<Simulator, String> {
         let topology = builder.build().map_err(|error| error.to_string())?;
-        let guarantee = if self.exactly_once {
-            ProcessingGuarantee::ExactlyOnce
-        } else {
-            ProcessingGuarantee::AtLeastOnce
-        };
         let config = StreamsConfig::new("app")
-            .processing_guarantee(guarantee)
+            .processing_guarantee(guarantee(self.exactly_once))
             .commit_interval(millis(self.pick(&[50, 100, 300, 2_000])))
             .commit_when_idle(self.commits_when_idle)
             .rebalance_timeout(REBALANCE_TIMEOUT)
@@ -118,6 +114,11 @@ impl Setup {
             .topic(INPUT, self.partitions)
             .topic(OUTPUT, self.partitions))
     }
+}
+
+/// Decodes a key or value that `I64Serde` has written. Returns `i64::MIN` for null and for other bytes.
+fn number(bytes: Option<&[u8]>) -> i64 {
+    bytes.and_then(decode_i64).unwrap_or(i64::MIN)
 }
 
 /// Returns the number of results, or describes the first difference.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millstream::prelude::*;
 use millstream::testing::{Run, SeenRecord};
 
-use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, same};
+use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, number, same};
 
 pub(super) const SUITE: Suite = Suite {
     name: "timers",
@@ -201,13 +201,8 @@ impl Model {
 }
 
 fn row(record: &SeenRecord) -> Row {
-    let number = |bytes: &Option<Vec<u8>>| {
-        bytes
-            .as_deref()
-            .and_then(|b| b.try_into().ok())
-            .map_or(i64::MIN, i64::from_be_bytes)
-    };
-    (number(&record.key), number(&record.value), record.timestamp)
+    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    (number(key), number(value), record.timestamp)
 }
 
 fn check(run: &Run, shape: Shape, exactly_once: bool) -> Result<u64, String> {
