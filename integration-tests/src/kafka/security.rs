@@ -1,4 +1,4 @@
-//! Certificates, users and ports for a cluster with TLS, SASL and an authorizer.
+//! Certificates, a user and ports for a cluster with TLS, SASL and an authorizer.
 use std::{fs, path::PathBuf, sync::Arc};
 
 use millstream_test_broker::{Context, HarnessError, Listener, Result, ServerConfig, Version, free_ports};
@@ -15,9 +15,7 @@ const SECURED_VARIABLE: &str = "MILLSTREAM_TEST_SECURED";
 
 /// A super user.
 const ADMIN: &str = "admin";
-/// A user that has no permissions until ACLs grant them.
-const GUEST: &str = "guest";
-/// The password of both users, with characters that need escaping. `StorageTool` does not accept commas.
+/// The password of the user, with characters that need escaping. `StorageTool` does not accept commas.
 const PASSWORD: &str = "a=b;c d'e";
 
 /// The kind of certificate that a broker presents.
@@ -70,9 +68,7 @@ impl Security {
 
     /// `ports` has each broker's listening port and advertised port.
     fn of_listeners(protocol: &'static str, ports: impl Iterator<Item = (u16, u16)>) -> Result<Self> {
-        let dir = tempfile::Builder::new()
-            .prefix("millstream-certificates-")
-            .tempdir()
+        let dir = TempDir::with_prefix("millstream-certificates-")
             .context(|| "creating a directory for certificates".to_owned())?;
         let listeners = ports.enumerate().map(|(broker, (port, advertised))| Listener {
             broker,
@@ -145,20 +141,11 @@ impl Security {
 
     /// Returns the super user's client properties. `mechanism` is PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512.
     pub fn admin(&self, mechanism: &str) -> Vec<(String, String)> {
-        self.client(mechanism, ADMIN)
-    }
-
-    /// Returns the client properties of a user without permissions.
-    pub fn guest(&self, mechanism: &str) -> Vec<(String, String)> {
-        self.client(mechanism, GUEST)
-    }
-
-    fn client(&self, mechanism: &str, user: &str) -> Vec<(String, String)> {
         [
             ("security.protocol", "SASL_SSL"),
             ("ssl.ca.location", &self.authority().to_string_lossy()),
             ("sasl.mechanism", mechanism),
-            ("sasl.username", user),
+            ("sasl.username", ADMIN),
             ("sasl.password", PASSWORD),
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
@@ -189,9 +176,11 @@ impl Security {
         for (name, value) in self.broker_properties(config.version) {
             config = config.property(&name, value);
         }
-        self.format_arguments()
-            .into_iter()
-            .fold(config, ServerConfig::format_argument)
+        for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
+            let user = format!("{mechanism}=[name={ADMIN},password={PASSWORD}]");
+            config = config.format_argument("--add-scram".to_owned()).format_argument(user);
+        }
+        config
     }
 
     fn broker_properties(&self, version: Version) -> Vec<(String, String)> {
@@ -205,7 +194,7 @@ impl Security {
         let login = |module: &str, options: &str| {
             format!("org.apache.kafka.common.security.{module}LoginModule required{options};")
         };
-        let users = format!(" user_{ADMIN}=\"{PASSWORD}\" user_{GUEST}=\"{PASSWORD}\"");
+        let users = format!(" user_{ADMIN}=\"{PASSWORD}\"");
         let scram = login("scram.Scram", "");
         [
             ("listener.name.secure.ssl.keystore.type", "PEM"),
@@ -227,14 +216,6 @@ impl Security {
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .into()
-    }
-
-    fn format_arguments(&self) -> Vec<String> {
-        let users = [ADMIN, GUEST];
-        let both = ["SCRAM-SHA-256", "SCRAM-SHA-512"]
-            .map(|mechanism| users.map(|user| format!("{mechanism}=[name={user},password={PASSWORD}]")));
-        let each = both.into_iter().flatten();
-        each.flat_map(|user| ["--add-scram".to_owned(), user]).collect()
     }
 }
 
