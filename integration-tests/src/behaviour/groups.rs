@@ -7,7 +7,7 @@ use millstream::cluster::{
 use super::{
     Outcome, TestNames,
     clients::{LIMIT, admin, create},
-    member::{Member, beat_until, joined, settle, tasks, topology_reading},
+    member::{Member, assert_rejected, beat_until, joined, settle, tasks, topology_reading},
 };
 
 const MISSING_SOURCE_TOPICS: i8 = 1;
@@ -125,10 +125,7 @@ pub fn another_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) ->
     let refused = |second: &mut Member| {
         second.identity.member_epoch = 0;
         let outcome = second.join();
-        assert!(
-            matches!(&outcome, Err(e) if (e.class, e.code) == (ErrorClass::Fatal, 42)),
-            "{outcome:?}"
-        );
+        assert_rejected(&outcome, ErrorClass::Fatal, 42);
     };
     refused(&mut second);
     first.leave()?;
@@ -186,10 +183,7 @@ pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster,
         .for_each(|s| s.source_topics.reverse());
     joined(cluster, names, "a", &sorted, 1)?;
     let outcome = Member::new(cluster, names, "b", &reversed)?.join();
-    assert!(
-        matches!(&outcome, Err(e) if (e.class, e.code) == (ErrorClass::Fatal, 42)),
-        "{outcome:?}"
-    );
+    assert_rejected(&outcome, ErrorClass::Fatal, 42);
     assert!(Member::new(cluster, names, "c", &sorted)?.join().is_ok());
     Ok(())
 }
@@ -224,17 +218,11 @@ pub fn a_join_without_topology_is_rejected(cluster: &dyn Cluster, names: &TestNa
     }
     for request in requests {
         let outcome = member.heartbeat(request);
-        assert!(
-            matches!(&outcome, Err(e) if (e.class, e.code) == (ErrorClass::Fatal, 42)),
-            "{outcome:?}"
-        );
+        assert_rejected(&outcome, ErrorClass::Fatal, 42);
     }
     let mut sourceless = Member::new(cluster, names, "m", &topology_reading(&[]))?;
     let outcome = sourceless.join();
-    assert!(
-        matches!(&outcome, Err(e) if (e.class, e.code) == (ErrorClass::Fatal, 130)),
-        "{outcome:?}"
-    );
+    assert_rejected(&outcome, ErrorClass::Fatal, 130);
     Ok(())
 }
 
@@ -246,9 +234,6 @@ pub fn a_heartbeat_of_an_unknown_member_is_rejected(cluster: &dyn Cluster, names
     let mut unknown_member = Member::new(cluster, names, "b", &topology)?;
     unknown_member.identity.member_epoch = member.identity.member_epoch;
     let outcome = unknown_member.beat();
-    assert!(
-        matches!(&outcome, Err(e) if (e.class, e.code) == (ErrorClass::Migrated, 25)),
-        "{outcome:?}"
-    );
+    assert_rejected(&outcome, ErrorClass::Migrated, 25);
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::{
 };
 
 use millstream::cluster::{
-    Cluster, GroupClient, GroupIdentity, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse,
+    Cluster, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse,
     MemberDescription, Result, SubtopologyDescription, TaskId, TaskLists, TopologyDescription,
 };
 
@@ -132,6 +132,15 @@ impl Member {
         self.identity.member_epoch = -1;
         self.beat_silently()
     }
+}
+
+/// Asserts that the coordinator has rejected a heartbeat with this error class and Kafka error code.
+#[track_caller]
+pub(super) fn assert_rejected(outcome: &Result<HeartbeatResponse>, class: ErrorClass, code: i32) {
+    assert!(
+        matches!(outcome, Err(e) if (e.class, e.code) == (class, code)),
+        "{outcome:?}"
+    );
 }
 
 fn sorted(mut lists: TaskLists) -> TaskLists {

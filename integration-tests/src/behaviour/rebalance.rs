@@ -6,7 +6,7 @@ use millstream::cluster::{Cluster, ClusterError, ErrorClass, TopologyDescription
 use super::{
     Outcome, TestNames,
     clients::{LIMIT, create},
-    member::{Member, beat_until, joined, settle, tasks, topology_reading},
+    member::{Member, assert_rejected, beat_until, joined, settle, tasks, topology_reading},
 };
 
 /// A task is assigned to the second member only after the first has acknowledged its revocation.
@@ -49,10 +49,7 @@ pub fn tasks_of_a_leaving_member_are_reassigned(cluster: &dyn Cluster, names: &T
     assert_eq!(first.leave()?.member_epoch, -1);
     settle(&mut [&mut second], &[4])?;
     let again = first.leave();
-    assert!(
-        matches!(&again, Err(e) if (e.class, e.code) == (ErrorClass::Migrated, 25)),
-        "{again:?}"
-    );
+    assert_rejected(&again, ErrorClass::Migrated, 25);
     Ok(())
 }
 
@@ -80,10 +77,7 @@ pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames)
         "not before the timeout"
     );
     let woken = silent.beat();
-    assert!(
-        matches!(&woken, Err(e) if (e.class, e.code) == (ErrorClass::Migrated, 25)),
-        "{woken:?}"
-    );
+    assert_rejected(&woken, ErrorClass::Migrated, 25);
     silent.join()?;
     settle(&mut [&mut silent, &mut other], &[1, 1])?;
     Ok(())
@@ -99,10 +93,7 @@ pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn C
     for wrong in [epoch + 1, epoch + 100, epoch - 1].into_iter().filter(|e| *e > 0) {
         member.identity.member_epoch = wrong;
         let outcome = member.beat();
-        assert!(
-            matches!(&outcome, Err(e) if (e.class, e.code) == (ErrorClass::Migrated, 110)),
-            "{outcome:?}"
-        );
+        assert_rejected(&outcome, ErrorClass::Migrated, 110);
     }
     let response = member.join()?;
     assert_eq!(member.owned.active, tasks(0..2), "complete lists in the join response");

@@ -32,22 +32,17 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn new(kafka: &Kafka, group: &str, id: &str, source: &str) -> Self {
-        Self::with(
-            kafka,
-            group,
-            id,
-            TopologyDescription {
-                subtopologies: vec![source_part(source)],
-            },
-        )
+        Self::with(kafka, group, id, source_part(source))
     }
 
-    fn with(kafka: &Kafka, group: &str, id: &str, topology: TopologyDescription) -> Self {
+    fn with(kafka: &Kafka, group: &str, id: &str, part: SubtopologyDescription) -> Self {
         let machine = Membership::new(MemberConfig {
             group_id: group.into(),
             member_id: id.into(),
             process_id: format!("process of {id}"),
-            topology: Arc::new(topology),
+            topology: Arc::new(TopologyDescription {
+                subtopologies: vec![part],
+            }),
             rebalance_timeout_ms: 60_000,
             user_endpoint: None,
             client_tags: Vec::new(),
@@ -279,14 +274,7 @@ fn internal_topics_are_created_and_a_missing_source_is_a_status() {
     let mut part = source_part(&source);
     let changelog = format!("{group}-counts-changelog");
     part.state_changelog_topics = vec![TopicInfo::new(&changelog, 0, -1, &[("cleanup.policy", "compact")])];
-    let mut member = Member::with(
-        &kafka,
-        &group,
-        "m",
-        TopologyDescription {
-            subtopologies: vec![part],
-        },
-    );
+    let mut member = Member::with(&kafka, &group, "m", part);
     until("the status is there", || {
         member.turn();
         member

@@ -9,19 +9,15 @@ use crate::support::{TIMEOUT, done, send, unique};
 #[test]
 fn topics_are_created_counted_purged_and_deleted() {
     let mut kafka = Kafka::start();
+    let admin = &mut kafka.admin;
     let name = unique("topics");
     let topic = TopicInfo::new(&name, 3, -1, &[("cleanup.policy", "compact,delete")]);
-    kafka
-        .admin
-        .create_topics(std::slice::from_ref(&topic), TIMEOUT)
-        .unwrap();
-    kafka
-        .admin
+    admin.create_topics(std::slice::from_ref(&topic), TIMEOUT).unwrap();
+    admin
         .create_topics(std::slice::from_ref(&topic), TIMEOUT)
         .expect("creating it again changes nothing");
     let missing = unique("missing");
-    let counts = kafka
-        .admin
+    let counts = admin
         .partition_counts(&[missing.clone(), name.clone()], TIMEOUT)
         .unwrap();
     assert_eq!(counts, [(name.clone(), 3)]);
@@ -31,37 +27,24 @@ fn topics_are_created_counted_purged_and_deleted() {
     assert_eq!(producer.partition_count(handle).unwrap(), 3);
     (0..5).for_each(|i| send(&mut *producer, handle, 1, &i.to_string()));
     done(|| producer.poll_flush().unwrap());
+    let admin = &mut kafka.admin;
     let partitions = [TopicPartition::new(&*name, 0), TopicPartition::new(&*name, 1)];
-    let offsets = kafka
-        .admin
-        .offsets(&partitions, Isolation::ReadUncommitted, TIMEOUT)
-        .unwrap();
+    let offsets = admin.offsets(&partitions, Isolation::ReadUncommitted, TIMEOUT).unwrap();
     assert_eq!(offsets, [(0, 0), (0, 5)]);
-    kafka
-        .admin
-        .delete_records(&[(partitions[1].clone(), 3)], TIMEOUT)
-        .unwrap();
-    let offsets = kafka
-        .admin
-        .offsets(&partitions, Isolation::ReadCommitted, TIMEOUT)
-        .unwrap();
+    admin.delete_records(&[(partitions[1].clone(), 3)], TIMEOUT).unwrap();
+    let offsets = admin.offsets(&partitions, Isolation::ReadCommitted, TIMEOUT).unwrap();
     assert_eq!(offsets, [(0, 0), (3, 5)]);
 
-    kafka
-        .admin
-        .delete_topics(&[name.clone(), missing.clone()], TIMEOUT)
-        .unwrap();
+    admin.delete_topics(&[name.clone(), missing.clone()], TIMEOUT).unwrap();
     let start = Instant::now();
-    while !kafka
-        .admin
+    while !admin
         .partition_counts(std::slice::from_ref(&name), TIMEOUT)
         .unwrap()
         .is_empty()
     {
         assert!(start.elapsed() < TIMEOUT, "the topic does not go away");
     }
-    let error = kafka
-        .admin
+    let error = admin
         .offsets(&[TopicPartition::new(&*missing, 0)], Isolation::ReadCommitted, TIMEOUT)
         .unwrap_err();
     assert_eq!((error.class, error.code), (ErrorClass::Fatal, 3));

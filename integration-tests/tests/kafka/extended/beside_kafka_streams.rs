@@ -3,7 +3,7 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
@@ -16,13 +16,13 @@ use millstream_integration_tests::fold;
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer, ServerConfig, Signal, send_signal};
 use millstream_test_broker::kafka_streams_libs;
 
-use crate::support::{TIMEOUT, committed_counts, counting_app, exactly_once, until};
+use crate::support::{Process, TIMEOUT, committed_counts, counting_app, exactly_once, until};
 
 const PARTITIONS: i32 = 4;
 
 /// An instance of the application on Kafka Streams.
 struct Java {
-    process: Child,
+    process: Process,
     tasks: Arc<AtomicUsize>,
 }
 
@@ -47,19 +47,15 @@ impl Java {
                 said.store(line.parse().unwrap_or(0), SeqCst);
             }
         });
-        Self { process, tasks }
+        Self {
+            process: Process(process),
+            tasks,
+        }
     }
 
     fn stop(mut self) {
-        send_signal(self.process.id(), Signal::Terminate).unwrap();
-        self.process.wait().unwrap();
-    }
-}
-
-impl Drop for Java {
-    fn drop(&mut self) {
-        // The process has already exited unless the scenario failed.
-        self.process.kill().ok();
+        send_signal(self.process.0.id(), Signal::Terminate).unwrap();
+        self.process.0.wait().unwrap();
     }
 }
 

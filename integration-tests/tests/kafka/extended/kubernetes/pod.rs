@@ -4,13 +4,14 @@ use std::{
     io::{Read, Write},
     net::TcpStream,
     path::{Path, PathBuf},
-    process::{Child, Command},
+    process::Command,
     time::{Duration, Instant},
 };
 
 use millstream_integration_tests::kafka::{Signal, free_ports, send_signal};
 
 use super::manifest::{self, MANIFEST, block, duration, value};
+use crate::support::Process;
 
 pub(super) const TOKEN: &str = "test-token";
 
@@ -72,7 +73,7 @@ pub(super) struct Pod {
     dir: PathBuf,
     pub(super) port: u16,
     pub(super) extra_arguments: Vec<String>,
-    child: Option<Child>,
+    child: Option<Process>,
     startup: Probe,
     pub(super) liveness: Probe,
     pub(super) readiness: Probe,
@@ -142,7 +143,7 @@ impl Pod {
             .stderr(log.try_clone().unwrap())
             .stdout(log)
             .spawn();
-        self.child = Some(child.unwrap());
+        self.child = Some(Process(child.unwrap()));
         self.startup = Probe::new("startupProbe", false);
         self.liveness = Probe::new("livenessProbe", true);
         self.readiness = Probe::new("readinessProbe", false);
@@ -154,21 +155,18 @@ impl Pod {
     }
 
     fn terminate(&mut self, grace: Duration) {
-        send_signal(self.child.as_ref().unwrap().id(), Signal::Terminate).unwrap();
+        send_signal(self.child.as_ref().unwrap().0.id(), Signal::Terminate).unwrap();
         (self.kill_at, self.readiness.passes) = (Some(Instant::now() + grace), false);
     }
 
     pub(super) fn kill(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            child.kill().ok();
-            child.wait().ok();
-        }
+        self.child = None;
         self.kill_at = None;
     }
 
     /// Runs the probes that are due. Panics if the process exits unexpectedly or stops being ready.
     pub(super) fn step(&mut self, revision: u32) {
-        let Some(child) = &mut self.child else { return };
+        let Some(Process(child)) = &mut self.child else { return };
         let (exit, name) = (child.try_wait().unwrap(), self.name.clone());
         if let Some(kill_at) = self.kill_at {
             if exit.is_some() || Instant::now() >= kill_at {
