@@ -1,8 +1,8 @@
 //! The expected output of a counting application, regardless of faults.
 //!
-//! The reference fold is computed from the input topic alone and compared with the committed output element by element.
-//! The checker collects every violation, because their pattern (keys, loss or duplication, position) identifies the
-//! protocol step that failed. A run that compared nothing fails.
+//! This *reference fold* is computed from the input topic alone, and compared with the committed output element by
+//! element. The checker collects every violation, because their pattern (keys, loss or duplication, position)
+//! identifies the protocol step that failed. A run that compared nothing fails.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Compares a result with the recording, using one rule per result section (case format, section 7).
+//! Compares a result with the one recorded from Kafka Streams, using one rule per section (`README.md`, section 7).
 use serde_json::Value as Json;
 
 pub(crate) const SECTIONS: [&str; 11] = [

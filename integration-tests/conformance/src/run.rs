@@ -1,4 +1,4 @@
-//! Runs one case through the test driver and returns its result object (case format, sections 6 and 7).
+//! Runs one case through the test driver and returns its result object (`README.md`, sections 6 and 7).
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use millstream_dsl::{

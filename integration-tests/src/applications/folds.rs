@@ -1,4 +1,4 @@
-//! Reference folds, which compute the expected output from the input without using Millstream.
+//! *Reference folds*: plain loops that compute the expected output from the input without using Millstream.
 
 use std::collections::BTreeMap;
 

@@ -167,8 +167,8 @@ fn drain_to(
     }
 }
 
-/// A caller sleeps after an end of partition until it is woken. If a backlog were split at every former end offset, the
-/// caller would never catch up.
+/// Once the consumer reports the end of a partition, its caller sleeps until it is woken. If the consumer reported
+/// every former end offset within a backlog, the caller would sleep at each of them and never catch up.
 pub fn a_backlog_is_not_split_at_former_end_offsets(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     const PIECES: usize = 20;
     create(cluster, &[(names.topic("t"), 2)])?;

@@ -12,7 +12,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 
 use super::Attempt;
 
-/// The number of keys in every scene.
+/// The number of keys in the input.
 pub(super) const KEYS: usize = 48;
 /// Records per round, each with a different key.
 const PER_TURN: usize = 16;

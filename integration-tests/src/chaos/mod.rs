@@ -3,8 +3,8 @@
 //! A [`World`] is three JVM brokers on loopback behind a proxy. A [`Scenario`] repeatedly injects one
 //! kind of fault into a [`Scene`]. A scene consists of application processes that count records through a repartition
 //! topic, a feeder that writes continuously, and a checker that validates committed results during the faults. At the
-//! end, `verify` compares input, results, changelog, offsets and open transactions with the reference fold. A scenario
-//! that injected nothing or compared nothing fails.
+//! end, `verify` compares input, results, changelog, offsets and open transactions with the *reference fold*, which is
+//! the expected result computed from the input alone. A scenario that injected nothing or compared nothing fails.
 
 mod broker_log;
 mod checker;

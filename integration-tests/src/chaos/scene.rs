@@ -1,4 +1,5 @@
-//! An application under faults, with its processes, feeder, output checker and recovery checks.
+//! A *scene* is the application under test in one chaos scenario: its processes, the feeder that writes its input, the
+//! checker that reads its output, and the checks that it recovers from each fault.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

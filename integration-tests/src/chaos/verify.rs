@@ -1,4 +1,5 @@
-//! Final checks of a scene: input, results, changelog, offsets and open transactions against the reference fold.
+//! The checks at the end of a chaos scenario: input, results, changelog, offsets and open transactions. The *fold* is
+//! the expected counts, computed from the input topic alone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -142,7 +143,7 @@ fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcom
 fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt {
     let id = expected.application_id;
     let mut topics = internal(observer, id, "-repartition")?;
-    // An ordered topic receives markers even without input, so its end offset never stops moving.
+    // An ordered repartition topic receives time markers even without input, so its end offset never stops moving.
     topics.retain(|topic| !topic.starts_with(&format!("{id}-ordered-")));
     topics.push(format!("{id}-in"));
     for topic in topics {

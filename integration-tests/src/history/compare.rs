@@ -1,4 +1,4 @@
-//! Compares the committed output with the reference fold.
+//! Compares the committed output with the *reference fold*: the expected output, computed from the input alone.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! End-state checks: offsets, open transactions, stores and changelogs.
+//!
+//! A store's *mark* is its checkpoint, the changelog offset to read next. The *fold* is the expected state, computed
+//! from the input alone.
 
 use std::collections::BTreeMap;
 

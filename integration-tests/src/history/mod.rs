@@ -1,8 +1,8 @@
 //! Run histories and their checkers. Simulations and chaos tests record a history, and the checkers validate it
 //! afterwards, from memory or from a file, without any other input.
 //!
-//! A history file holds one JSON object per line (`event.rs`). The first line names the application. The invariants are
-//! numbered:
+//! A history file holds one JSON object per line (`event.rs`). The first line names the application, which determines
+//! the *reference fold*: the expected output and state, computed from the input alone. The invariants are numbered:
 //!
 //! - I1 no acknowledged record is lost; I2 the committed output equals the reference fold of the input, and records
 //!   that a `read_committed` consumer has seen persist; I10 the output of a key is in input order;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The invariants listed in the module documentation.
+/// The invariants that the `history` module lists. The *fold* is the expected result, computed from the input alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Invariant {
     /// Nothing acknowledged is lost.

@@ -103,7 +103,7 @@ impl Rule {
         self
     }
 
-    /// Excludes the clients of the start-up checks, which read the manifest before anything else.
+    /// Excludes the clients that an instance uses for its checks at start-up. Their IDs end with `-start`.
     #[must_use]
     pub fn after_start_up(mut self) -> Self {
         self.excludes_start_up = true;

@@ -44,7 +44,7 @@ impl Spy {
         self.open.iter().any(|c| c.starts_with(client))
     }
 
-    /// Returns a new ID, so that a wall does not inherit the count of a removed one.
+    /// Returns the ID for a new `Wall` (a network partition). IDs are never reused, so its count starts at zero.
     pub(super) fn add_wall(&mut self) -> u64 {
         let id = self.held_back.len() as u64;
         self.held_back.insert(id, 0);

@@ -1,4 +1,4 @@
-//! Searches for a seed that detects an injected bug of the DSL.
+//! Searches for a seed that detects a *mutant*, which is a bug that has been injected on purpose.
 
 use std::ops::Range;
 use std::time::Instant;

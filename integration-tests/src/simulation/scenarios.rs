@@ -83,7 +83,8 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
     let commit_ms = pick(&mut draw, &[20, 100, 100, 500, 3_000]);
     let records = 50 + draw.below(200);
     let cache_bytes = match application {
-        // A join of two cached tables may keep a row that both sides deleted between two commits, as in Kafka Streams.
+        // Only this application has a record cache. A join of two cached tables may keep a row that both sides deleted
+        // between two commits, as in Kafka Streams.
         Application::CachedCount => 10 << 20,
         _ => 0,
     };

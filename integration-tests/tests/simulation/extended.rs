@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Validates each reference fold against the application's output without faults.
+/// Without faults, each application's output must equal its *reference fold*, the output computed from the input alone.
 #[test]
 fn every_application_matches_its_fold_without_faults() {
     let mut seen = std::collections::BTreeSet::new();

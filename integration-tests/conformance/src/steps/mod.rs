@@ -1,4 +1,5 @@
-//! Builds the topology of a case through the public DSL: case format, sections 3 and 5.
+//! Builds the topology of a case through the public DSL. A case lists *steps*, each of which is one call of the DSL
+//! (`README.md`, sections 3 and 5).
 use std::{any::Any, collections::HashMap, sync::Arc};
 
 use millstream_dsl::{

@@ -80,7 +80,7 @@ impl DynRecord<'_> {
     }
 
     fn forward_unchanged(&self, ctx: &Context<'_>) -> Done {
-        // Forward the same record with different types.
+        // Only the Rust types change, so the forwarded record shares its headers with the original.
         let value = nullable(self.value.clone());
         let same = Record::new(&self.key, &value, self.timestamp, self.headers).sharing_headers();
         Ok(ctx.forward(same)?)

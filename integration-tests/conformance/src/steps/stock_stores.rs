@@ -1,4 +1,4 @@
-//! Writes and formats the rows of stock processor stores that hold more than a value.
+//! Store access for the predefined processors of `stock.rs`, where a row also has a timestamp, a window or headers.
 use millstream_dsl::{
     engine::BoxError,
     store::{

@@ -1,4 +1,4 @@
-//! The stock processors of cases that keep the key.
+//! The fixed-key processors that cases refer to by name, for `processValues` steps.
 use std::sync::Arc;
 
 use millstream_dsl::{

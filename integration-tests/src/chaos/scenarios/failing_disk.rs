@@ -97,7 +97,7 @@ fn full(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     let log = scene.log(0);
     let before = disk_full_errors(&log);
     disk.fill()?;
-    // Preallocated space lasts for a while, but the next start needs new files immediately.
+    // The running instance may not notice, because it has preallocated space. A restart needs new files immediately.
     disk.stay_full(FAULT_DURATION / 2)?;
     if !scene.process(0)?.has_ended() {
         scene.kill(0)?;

@@ -1,4 +1,7 @@
 //! The chaos scenarios, grouped by the component that fails.
+//!
+//! Each scenario starts a `Scene`, which is the application under test with its input and its output checker. It then
+//! injects one fault per *round*, and the number of the round selects the variant of the fault.
 
 mod app;
 mod brokers;

@@ -149,7 +149,8 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
         let reply = held
             .late_response(MATCH_LIMIT)
             .ok_or("the late commit got no response")?;
-        // Correlation ID, throttle time, error code. Longer responses have an empty tagged field list after the ID.
+        // The response has a correlation ID, a throttle time and an error code. In flexible versions, which are longer,
+        // an empty list of tagged fields follows the ID.
         let code = if reply.len() > 10 {
             reply.get(9..11)
         } else {

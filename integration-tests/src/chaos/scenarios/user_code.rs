@@ -166,7 +166,7 @@ fn hostile_records(s: &mut Execution<'_>) -> Attempt {
         }
         Ok(())
     })?;
-    // The producer does not report records that the broker rejected. Those do not count as faults.
+    // The observer's producer does not report records that the broker rejected, so check that all have arrived.
     let input = s.world.observer.read_committed(&scene.topic(s.world, "in")?)?;
     let arrived = input.iter().filter(|r| !r.key_text().starts_with('k')).count();
     if arrived != sent {

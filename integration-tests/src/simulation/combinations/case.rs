@@ -1,4 +1,4 @@
-//! Runs a plan in the simulator, live and as a backlog.
+//! Runs a plan (a topology with its input, see `plan.rs`) in the simulator, with live input or with a backlog.
 
 use std::time::Duration;
 
@@ -16,13 +16,13 @@ use super::plan::{Op, Plan, Promise, source_topic};
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 pub(super) const BACKLOG_ORIGIN_MS: i64 = NOW_MS - HOUR_MS;
-/// Long enough for any due work to pass through all repartition topics.
+/// Long enough for the results of timers and closed windows to pass through all repartition topics.
 const LONG_WAIT: Duration = Duration::from_secs(8);
 
 /// How the input is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Arrival {
-    /// In stamp order while the application runs, some partitions a little later than others.
+    /// While the application runs, in the order in which the model processes it. One partition may be a little late.
     Live,
     /// Before the application starts.
     Backlog,
@@ -73,8 +73,8 @@ impl Case<'_> {
         // A simulation ends without waiting for wall-clock work. A long final wait is expensive, so it is used only to
         // confirm a failure, in a second attempt that is identical to the first up to that wait.
         let wait_ms = pick(&mut draw, &[0, 0, 0, 0, 0, 0, 0, 500]);
-        // A task recomputes its top-N lists on a wall-clock schedule, which repeats those that were unconfirmed at a
-        // move.
+        // A task recomputes its top-N lists on a wall-clock schedule after N has changed, and after the state has moved
+        // while some lists were not yet acknowledged. The simulation has to wait for those lists.
         let may_rank_again = (self.plan.change.is_some() && self.plan.promise == Promise::Backfill)
             || (self.plan.grows_to.is_some() && !self.plan.exactly_once);
         let outcome = attempt(millis(if may_rank_again { 500 } else { wait_ms })).or_else(|(trace, violation)| {

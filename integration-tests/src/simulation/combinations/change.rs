@@ -1,5 +1,7 @@
-//! Deploys a random change while a plan runs. Whether it is accepted or rejected, the results must be those that the model
-//! gives for the version that runs last.
+//! Deploys a random change while a plan (a topology with its input) runs. Whether the change is accepted or rejected,
+//! the results must be those that the model gives for the version that runs last.
+//!
+//! A node's *hold* is how long upstream operators can hold back its input. A longer grace period upstream changes it.
 
 use super::super::scenarios::{Draw, pick};
 use super::compare::modelled;
@@ -123,9 +125,9 @@ fn covers_holds(plan: &Plan, edited: &Plan) -> bool {
     })
 }
 
-/// Returns whether results stay defined while the hold of node `n` changes. Tasks adopt the new hold at different event
-/// times, so a repartition topic can interleave their results differently. Start-up prevents that only if an operator
-/// with a clock follows.
+/// Returns whether results stay defined while node `n` changes how long it holds back results. Tasks adopt the new
+/// duration at different event times, so a repartition topic can interleave their results differently. Start-up
+/// prevents this only if an operator with its own clock, such as a window, follows the repartition topic.
 fn tolerates_transition(plan: &Plan, n: usize) -> bool {
     let (mut downstream, mut repartitioned) = (vec![n], Vec::new());
     for (index, node) in plan.nodes.iter().enumerate() {

@@ -1,4 +1,6 @@
 //! Compares the output topics of a simulation with the model's results, as far as they are defined.
+//!
+//! *Closing records* end the input only to close all windows, and their own results are not compared.
 
 use std::collections::BTreeMap;
 

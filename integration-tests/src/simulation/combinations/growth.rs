@@ -1,4 +1,5 @@
-//! Moves a plan to more partitions while its input arrives. The model ignores the move and keeps the old count.
+//! Moves the state of a plan (a topology with its input) to more partitions while the input arrives. The model ignores
+//! the move and keeps the old count.
 
 use super::super::scenarios::{Draw, pick};
 use super::compare::modelled;
@@ -14,7 +15,7 @@ pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
     loop {
         let mut plan = draw::plan(draw, promise).0.with_partitions(old);
         (plan.earlier_nodes, plan.closes_when_idle, plan.grows_to) = (None, false, Some(6));
-        // The partitions decide the order of ties, and the stamps of records that are out of order.
+        // The processing order of equal or out-of-order timestamps depends on the partitions, so avoid both.
         for n in 1..plan.input.len() {
             plan.input[n].time = plan.input[n].time.max(plan.input[n - 1].time + 1);
         }

@@ -1,4 +1,5 @@
-//! Feeds the streams of a plan through requests, an error handler, a versioned global table or sources.
+//! Feeds the streams of a plan (a topology with its input) through requests, an error handler, a versioned global table
+//! or source connectors.
 //!
 //! The input is distorted in a way that only these features reverse, so the model's results stay the same.
 
@@ -55,7 +56,8 @@ impl Ingress {
             topic = topic.on_error(LogAndContinue).dead_letters(DEAD_LETTERS);
         }
         let stream = if self.retries {
-            // The model takes timestamps as they are, and no jump of the clock may expire an ID.
+            // Keep the records' own timestamps, because the model uses those. The retention is so long that no jump of
+            // the clock expires a request ID.
             let topic = topic.timestamps(TimestampExtractor::<i64, i64>::custom(|record| record.timestamp));
             let requests = builder.requests(topic, Replies::to(REPLIES).retention(days(3_650)));
             requests.reply();

@@ -1,4 +1,8 @@
 //! Runs random combinations of all operators under faults, and compares them with a model of the whole topology.
+//!
+//! From a seed, `draw` generates a *plan*: a topology and its input as plain data. `build` turns the plan into a real
+//! topology, which `case` runs in the simulator. `model` computes the expected results from the same plan, and
+//! `compare` checks the output against them.
 
 mod build;
 mod case;
@@ -40,8 +44,8 @@ const MODES_BY_SEED: [Mode; 8] = [
     Mode::History,
 ];
 
-/// The events that a large batch must contain. They must occur in every mode, which excludes session expiry: without
-/// fencing, no session may expire while its instance runs.
+/// The events that a large batch of any mode must contain. Session expiry is not among them: at-least-once has no
+/// fencing, so in that mode no session may expire while its instance runs.
 pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
 
 /// What is simulated and checked. Each mode has its own range of seeds.
@@ -58,7 +62,7 @@ pub enum Mode {
     /// A warm start at a random time: the results are those of one uninterrupted run.
     History,
     /// Strict order without caches: a replay writes the same rows to each partition as the live run, with any number of
-    /// threads and any round size.
+    /// threads and however many rows it processes at a time.
     Replay,
     /// A random change is deployed: it is rejected before any write, or the results are the model's.
     Changes,
@@ -205,7 +209,8 @@ impl Combination {
                     ..plan.clone()
                 },
                 results,
-                // Live input is ahead of the wall clock, and a source or a join with versions would wait for that.
+                // The timestamps of live input are ahead of the wall clock. A source connector or a join with a
+                // versioned global table would wait until the clock has reached them.
                 arrival: if ingress.rules || ingress.adapters {
                     Arrival::Backlog
                 } else {

@@ -1,11 +1,11 @@
-//! A topology and its input as plain data. Times are milliseconds, relative to the start of the input.
+//! A *plan*: a topology and its input as plain data. Times are milliseconds, relative to the start of the input.
 
 use std::fmt;
 
 use super::functions::{Algebra, Timers};
 
-/// The lowest key of a closing record. If only records advance time, the input ends with such records to close all
-/// windows. Their results are not compared.
+/// The lowest key of a *closing record*. If only records advance time, the input ends with records whose timestamps are
+/// late enough to close all windows. Their own results are not compared.
 pub(super) const CLOSING_KEY: i64 = 99;
 
 /// The application's settings, and the guarantee that they give about its results.
@@ -26,10 +26,13 @@ pub(super) enum Promise {
 /// What is defined about the output of a node, from strongest to weakest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Defined {
+    /// The records of each key, and their order.
     Sequence,
     /// The records, but not their order.
     Records,
+    /// The last value of each key.
     LastValues,
+    /// Only the input IDs that the values contain. Each value is a set of IDs, with one bit for each.
     Ids,
 }
 
@@ -58,7 +61,7 @@ impl Key {
         (self.id * 1_000_000 + self.start) * 1_000_000 + self.end
     }
 
-    /// Returns the ID in a code, whose start may be negative.
+    /// Returns the ID in a result of `code`. The division rounds, because the window's start may be negative.
     pub(super) fn id_of(code: i64) -> i64 {
         (code + 500_000_000_000).div_euclid(1_000_000_000_000)
     }
@@ -145,7 +148,7 @@ pub(super) enum Op {
 }
 
 impl Op {
-    /// Returns how long the operator can hold a result.
+    /// Returns the operator's *span*: the longest time for which it can hold back a result.
     pub(super) fn span(self) -> i64 {
         match self {
             Self::Window(window) if window.emit != Emit::Updates => match window.windows {
@@ -192,7 +195,7 @@ pub(super) struct Node {
     pub(super) shape: Shape,
     pub(super) defined: Defined,
     pub(super) algebra: Algebra,
-    /// The largest sum of spans on a path to the node.
+    /// How long upstream operators can hold back the node's input: the largest sum of spans on a path to the node.
     pub(super) hold: i64,
     /// Whether the DSL assumes that the key has changed.
     pub(super) rekeyed: bool,
@@ -221,7 +224,7 @@ pub(super) struct Plan {
     pub(super) exactly_once: bool,
     pub(super) closes_when_idle: bool,
     pub(super) caches: bool,
-    /// If the last node is a table, no operator follows its `to_stream`.
+    /// Whether a final table is written directly to the output topic, with no operator after its `to_stream`.
     pub(super) table_to_topic: bool,
     pub(super) partitions: i32,
     /// The partition count of the output topics. With one partition per task, each has one writer and a defined order.
@@ -234,7 +237,7 @@ pub(super) struct Plan {
     pub(super) grows_to: Option<i32>,
     /// Further nodes, numbered after `nodes`. Their results are not compared.
     pub(super) branch: Vec<Node>,
-    /// Whether each source stream is followed by a filter that keeps everything.
+    /// Whether each source stream is followed by a filter that keeps everything, which changes the generated names.
     pub(super) shifts_names: bool,
     pub(super) warm_start: Option<super::warm_start::WarmStart>,
     pub(super) ingress: super::ingress::Ingress,

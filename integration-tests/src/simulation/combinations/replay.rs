@@ -1,4 +1,6 @@
-//! Compares replays of a plan with its ordered run in the simulator, and with each other.
+//! Compares replays of a plan (a topology with its input) with its ordered run in the simulator, and with each other.
+//!
+//! A replay runs the topology over finite input without a broker, and processes the rows in batches called *rounds*.
 
 use millstream::replay::{MemoryInput, MemoryOutput, Replay, Row, RowOrder};
 use millstream::testing::Run;

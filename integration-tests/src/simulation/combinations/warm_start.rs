@@ -1,4 +1,5 @@
-//! Gives a plan a warm start at a random time. The model ignores that, and runs all input without interruption.
+//! Gives a plan (a topology with its input) a warm start: input before a random *cut-over* time is loaded as history,
+//! and only the rest is read from the topics. The model ignores this, and runs all input without interruption.
 
 use millstream::prelude::*;
 
@@ -47,8 +48,9 @@ impl WarmStart {
         input.time < self.cut_over && self.sources.contains(&input.source)
     }
 
-    /// Returns when a record with a stamp of this time is written, unless it is live input. The copy of a history record in
-    /// its topic may come after any live record.
+    /// Returns the time at which a record is written to its topic, or `None` for ordinary live input. `stamp` is the
+    /// highest timestamp of the record's partition so far. A record of the history is also written to the topic, and
+    /// that copy may come after any live record.
     pub(super) fn written_ms(&self, (stamp, input): (i64, &Input), draw: &mut Draw, lasting_ms: u64) -> Option<u64> {
         match self.is_history(input) {
             true => Some(draw.below(2) * draw.below(lasting_ms)),

@@ -19,7 +19,7 @@ use super::{
 const NO_WAIT: Duration = Duration::ZERO;
 /// Bounds every wait to about four simulated minutes.
 const MAX_TICKS: u64 = 1_000;
-/// An instance that has not closed after this many ticks is killed.
+/// An instance that has not closed after this many calls of `tick` is killed.
 const GRACE_TICKS: u64 = 40;
 
 /// The person who operates the application, not an operator of the topology.

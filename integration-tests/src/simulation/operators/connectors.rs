@@ -67,7 +67,7 @@ fn windows(setup: &mut Setup) -> Result<Case, String> {
     let counts = counts.map(|window, count| (window.window.start + window.key, count.unwrap_or(0)));
     counts.to(OUTPUT);
     setup.exactly_once = true;
-    // A source that has caught up relies on its clock.
+    // A source that has caught up relies on the wall clock, so the clock must not jump.
     let mut faults = Faults::all();
     faults.clock_jumps = false;
     let mut simulator = setup.simulator(&builder)?.topic(OTHER, setup.partitions).faults(faults);

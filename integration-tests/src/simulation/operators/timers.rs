@@ -120,7 +120,7 @@ fn topology(setup: &mut Setup, shape: Shape) -> StreamsBuilder {
         output.to(OUTPUT);
     } else {
         // A repeated timer may find the state that it has cleared, and emit zero.
-        // A record cache keeps the output until the commit, so that most crashes lose some.
+        // The table's record cache keeps the output until the commit, so that most crashes lose some of the output.
         output
             .filter(|_, value| *value != 0)
             .to_table_with("results")

@@ -1,4 +1,4 @@
-//! Membership and offsets over the wire client.
+//! Tests streams group membership and offset commits with the native group client.
 use std::{
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},

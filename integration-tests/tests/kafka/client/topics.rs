@@ -1,4 +1,4 @@
-//! Topics over the wire client.
+//! Tests topic administration with the native admin client.
 use std::time::{Duration, Instant};
 
 use millstream::cluster::{Cluster, ErrorClass, Isolation, TopicInfo, TopicPartition, rdkafka::KafkaCluster};

@@ -1,4 +1,5 @@
-//! Turns a plan into a topology. `cargo xtask tidy` requires a call to each stateful or timed operator in this directory.
+//! Turns a plan (`plan.rs`) into a topology. `cargo xtask tidy` requires a call to each stateful or timed operator in
+//! this directory.
 
 mod processors;
 mod tables;

@@ -69,10 +69,11 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
     input
 }
 
-/// Returns records that close every window of the input up to `now`.
+/// Returns the *closing records*, whose timestamps are late enough to close every window of the input up to `now`.
 pub(in super::super) fn closing_records(plan: &Plan, now: i64) -> Vec<Input> {
     let mut input = Vec::new();
-    // An operator that holds results keeps the last closing record. The keys differ, so that no cache merges them.
+    // Each operator that holds back results never forwards the last closing record that it gets, so each needs one
+    // more. The keys differ, so that no cache merges the records.
     let holders = plan.nodes.iter().filter(|node| node.op.span() > 0).count() as i64;
     for n in 1..=2 + holders {
         let (value, time) = (

@@ -1,4 +1,4 @@
-//! Generates a random plan from a seed.
+//! Generates a random plan (a topology with its input, see `plan.rs`) from a seed.
 
 mod input;
 mod operators;
@@ -110,8 +110,8 @@ impl<'a> Generator<'a> {
             closes_when_idle: promise == Promise::Ordered && draw.below(6) == 0,
             caches: draw.below(2) == 0,
             table_to_topic: draw.below(4) == 0,
-            // Without ordering, a closing record advances only the time of its own partition.
             output_partitions: 1,
+            // Without ordering, the records that close the last windows advance only the time of their own partition.
             partitions: match ordered || matches!(promise, Promise::Convergence | Promise::Backfill) {
                 true => pick(draw, &[1, 2, 2, 2, 3]),
                 false => 1,

@@ -187,7 +187,7 @@ impl Generator<'_> {
         };
         let stream = self.stream(stream)?;
         let stream = self.partitioned(stream, false)?;
-        // An inner join could drop a closing record.
+        // An inner join could drop one of the records that close the last windows.
         let left = self.plan.promise != Promise::Ordered || !self.one_in(3);
         self.add(Op::Lookup { left, grace }, &[stream, table])
     }

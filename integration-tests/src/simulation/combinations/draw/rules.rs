@@ -1,4 +1,5 @@
-//! Decides what is defined about the output of an operator, given its inputs and the promise.
+//! Decides what is defined about the output of an operator, given its inputs and the plan's `Promise`, which is the
+//! guarantee that the application's settings give.
 
 use super::super::functions::Algebra;
 use super::super::plan::{Calls, Defined, Emit, Join, JoinType, Node, Op, Plan, Promise, Shape, Window, Windows};
@@ -124,8 +125,9 @@ fn is_session(op: Op) -> bool {
     )
 }
 
-/// Returns what is defined about an operator's output without ordering. Operators then follow the time of their own
-/// records, so due work runs at a different moment than in the model. Only order-insensitive operators can follow it.
+/// Returns what is defined about an operator's output without ordering. Each operator then takes its time from its own
+/// records, so timers, closed windows and expiries emit at a different moment than in the model. Only operators that do
+/// not depend on the order of their input may be downstream of such results.
 fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defined, Shape)) -> Option<Defined> {
     let entry = |n: &usize| ancestors(plan, *n).find(|n| plan.nodes[*n].op.repartitions());
     let is_in_sequence = input == Defined::Sequence && inputs.iter().all(|n| entry(n) == entry(&inputs[0]));
@@ -159,7 +161,8 @@ fn keeps_ids(plan: &Plan, op: Op, inputs: &[usize]) -> bool {
         Op::Join(Join {
             join: JoinType::Inner, ..
         }) => plan.ordered && inputs.iter().all(|n| is_stateless(plan, *n)),
-        // A cache or `suppress` may replace a row with its expiry. Without ordering, another input can expire it on arrival.
+        // A cache or `suppress` may forward only the tombstone of an expired row, and never the row. Without ordering,
+        // another input can advance the time so far that a row expires on arrival.
         Op::Aggregate { ttl: Some(_) } => plan.ordered && !plan.caches,
         Op::TimeLimit(_) => plan.nodes.iter().all(|node| node.op.ttl().is_none()),
         Op::TableJoin(join) => join != JoinType::Inner,

@@ -1,4 +1,4 @@
-//! Joins of streams and tables.
+//! The model of joins of streams and tables. `n` is always the index of a node, and side 0 is the left input.
 
 use super::super::functions::foreign_key;
 use super::super::plan::{Join, JoinType, Key, Op, partition};
@@ -30,7 +30,8 @@ impl Model<'_> {
         matches.retain(|other| other.key == record.key && times.contains(&other.time));
         matches.sort_by_key(|other| other.time);
         for other in &matches {
-            // Records of the two sides with one key and due time would have matched each other.
+            // `other` now has a match, so cancel its pending unmatched result. The side need not be compared: records
+            // of both sides with the same key and due time would have matched each other.
             let due_time = other.time + behind + join.grace + 1;
             let queue = &mut self.states[n].due;
             queue.retain(|due, held| (due.time, due.key, held.time) != (due_time, other.key, other.time));

@@ -1,6 +1,10 @@
 //! The definition of an ordered topology's output, as one loop over all partitions. It shares no code with the operators.
 //!
-//! This file has the stamps, the clock and the repartition topics. The others have the operators.
+//! This file has the clock and the repartition topics. The other files have the operators.
+//!
+//! A source record's *stamp* is the highest timestamp of its partition so far, and records are processed in stamp
+//! order. *Due work* is what time triggers: a timer, the result of a closed window, or the expiry of a row. An
+//! operator's time stays behind the clock by its *hold*, which is how long upstream operators can hold back results.
 
 mod joins;
 mod streams;
@@ -96,7 +100,7 @@ struct Model<'a> {
     states: Vec<State>,
     /// The time of the current stamp.
     clock: i64,
-    /// The due work that has the current stamp; `None` for a source record.
+    /// The node and the kind of the due work that is being run; `None` while a source record is processed.
     cause: Option<(usize, Work)>,
     /// The partition of the current task.
     partition: i32,
@@ -218,7 +222,8 @@ impl Model<'_> {
         }
     }
 
-    /// Returns the time of an operator with due work.
+    /// Returns the time of an operator with due work. Work that is due at the same time runs in node order, so an
+    /// operator whose turn has not come yet is one millisecond behind.
     fn time(&self, n: usize, work: Work) -> i64 {
         let has_not_run = self.cause.is_some_and(|cause| cause < (n, work));
         self.clock - self.plan.nodes[n].hold - i64::from(has_not_run)
@@ -242,7 +247,7 @@ impl Model<'_> {
         }
     }
 
-    /// Forwards a record at a time, after those that were held before it.
+    /// Holds a record back until `time`. Records of a key that are due at the same time keep their order.
     fn hold_until(&mut self, n: usize, time: i64, record: Record) {
         let due = self.due(time, Work::Emit, record.key, self.steps as i64);
         self.states[n].due.insert(due, record);

@@ -1,4 +1,4 @@
-//! Stateful operators from a stream to a stream.
+//! The model of stateful operators from a stream to a stream. `n` is always the index of a node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,7 @@ impl Model<'_> {
             *state = result;
         }
         self.forward(n, result);
-        // A result enters its task like an input record.
+        // The result of a call enters its task like an input record, so downstream work that is already due runs now.
         let mut downstream = BTreeSet::from([n]);
         for (later, node) in self.plan.nodes.iter().enumerate().skip(n + 1) {
             if node.inputs.iter().any(|input| downstream.contains(input)) {

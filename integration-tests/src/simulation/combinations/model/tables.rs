@@ -1,4 +1,5 @@
-//! Tables: rows and their TTL, aggregations, top N and `suppress` with a time limit.
+//! The model of tables: rows and their TTL, aggregations, top N and `suppress` with a time limit. `n` is always the
+//! index of a node.
 
 use std::cmp::Reverse;
 
@@ -81,7 +82,8 @@ impl Model<'_> {
         versions.push(version);
     }
 
-    /// Adds a record to an aggregate. One input is reduced, and a cogroup starts at zero.
+    /// Adds a record to an aggregate. With one input the node is a `reduce`, so its first value becomes the aggregate.
+    /// A cogroup starts at zero instead.
     pub(super) fn fold(&self, n: usize, before: Option<Record>, record: Record) -> Record {
         let node = &self.plan.nodes[n];
         let all = before.map(Record::value).or((node.inputs.len() > 1).then_some(0));

@@ -7,7 +7,7 @@ use millstream_test_broker::JvmCluster;
 
 use super::counting::{Counting, PARTITIONS, until_in_sync};
 
-/// Starts two brokers, and the applications with the controller at index `controller_at` of `bootstrap.servers`.
+/// Starts two brokers and the applications. In `bootstrap.servers`, the controller is at index `controller_at`.
 fn start(version: Version, controller_at: usize) -> (JvmCluster, Observer, Counting) {
     let brokers = JvmCluster::start(&ServerConfig::new(2).version(version)).unwrap();
     let bootstrap = brokers.bootstrap();

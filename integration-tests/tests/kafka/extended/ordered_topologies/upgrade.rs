@@ -60,7 +60,7 @@ fn unread_ordered_records(app: &Deployment) -> usize {
                     .as_ref()
                     .map_or(0, |(offset, _)| *offset)
         });
-        // Markers have no key.
+        // Do not count the time markers of an ordered repartition topic, which have no key.
         records.iter().filter(|record| record.key.is_some()).count()
     });
     unread.sum()
