@@ -17,7 +17,7 @@ use std::{
 use millstream::{
     KafkaStreams,
     cluster::{
-        Cluster, GroupIdentity, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition,
+        Cluster, GroupIdentity, GroupRequest, GroupResponse, Isolation, NoopWaker, OffsetToCommit, TopicPartition,
         memory::MemoryCluster,
     },
     dsl::{
@@ -26,7 +26,7 @@ use millstream::{
     },
 };
 use serde_json::{Value, json};
-use support::{NoWaker, RawWriter, TIMEOUT, close, start_app, visit_partition};
+use support::{RawWriter, TIMEOUT, close, cluster_with, start_app, visit_partition};
 
 const APP: &str = "earlier";
 
@@ -103,7 +103,7 @@ fn copy(from: &Path, to: &Path) {
 
 /// Sends a group request and returns its response.
 fn group_request(cluster: &MemoryCluster, request: GroupRequest) -> GroupResponse {
-    let mut group = cluster.group("recording", APP, Arc::new(NoWaker)).unwrap();
+    let mut group = cluster.group("recording", APP, Arc::new(NoopWaker)).unwrap();
     group.send(request);
     group.poll().unwrap().1.unwrap()
 }
@@ -171,10 +171,7 @@ fn replay(topics: &Value) -> MemoryCluster {
 }
 
 async fn write(folder: &Path) {
-    let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
-    for topic in ["words", "counts"] {
-        cluster.create_topic(topic, 1, &[]).unwrap();
-    }
+    let (cluster, dir) = (cluster_with(&["words", "counts"], 1), tempfile::tempdir().unwrap());
     run(
         &cluster,
         dir.path(),

@@ -135,16 +135,12 @@ fn fencing_error_code(kind: RequestKind) -> Option<i32> {
 }
 
 pub(super) fn refused(code: i32) -> ClusterError {
-    ClusterError {
-        class: match code {
-            25 | 47 | 90 | 113 => ErrorClass::Migrated,
-            code if is_denied(code) => ErrorClass::Fatal,
-            _ => ErrorClass::Retry,
-        },
-        code,
-        message: format!("injected: error code {code}"),
-        partition: None,
-    }
+    let class = match code {
+        25 | 47 | 90 | 113 => ErrorClass::Migrated,
+        code if is_denied(code) => ErrorClass::Fatal,
+        _ => ErrorClass::Retry,
+    };
+    ClusterError::new(class, code, format!("injected: error code {code}"))
 }
 
 impl Network for InstanceNetwork {

@@ -8,14 +8,15 @@ use std::{
 use millstream::{
     ErrorKind,
     cluster::{
-        Cluster, GroupIdentity, Producer, ProducerConfig, ProducerRecord, StartOffset, Step, memory::MemoryCluster,
+        Cluster, GroupIdentity, NoopWaker, Producer, ProducerConfig, ProducerRecord, StartOffset, Step,
+        memory::MemoryCluster,
     },
     partition_of,
     prelude::*,
     testing::Simulator,
 };
 
-use crate::support::{NoWaker, TIMEOUT, cached_word_count, caught_up_app, close, cluster_with, start_app};
+use crate::support::{TIMEOUT, cached_word_count, caught_up_app, close, cluster_with, start_app};
 
 fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
     ["a b", "b", "b a"].into_iter().map(|line| ("poem", line))
@@ -126,33 +127,19 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
 
 /// Writes a record in an open transaction, to simulate a topic in which the coordinator has not written the marker yet.
 fn write_in_open_transaction(cluster: &MemoryCluster, topic: &str) -> Box<dyn Producer> {
-    let config = ProducerConfig {
-        client_id: "coordinator".into(),
-        transactional_id: Some(format!("late in {topic}")),
-        transaction_timeout: TIMEOUT,
-    };
-    let mut producer = cluster.producer(&config, Arc::new(NoWaker)).unwrap();
+    let config = ProducerConfig::new("coordinator", Some(&format!("late in {topic}")), TIMEOUT);
+    let mut producer = cluster.producer(&config, Arc::new(NoopWaker)).unwrap();
     assert!(matches!(producer.poll_init_transactions(), Ok(Step::Done(()))));
     let topic = producer.topic(topic).unwrap();
     producer.begin_transaction().unwrap();
-    let record = ProducerRecord {
-        topic,
-        partition: 0,
-        key: Some(b"b"),
-        value: Some(b"b"),
-        timestamp: Some(0),
-        headers: None,
-    };
+    let record = ProducerRecord::new(topic, 0, Some(b"b"), Some(b"b")).with_timestamp(0);
     producer.send(&record).unwrap();
     assert!(matches!(producer.poll_flush(), Ok(Step::Done(()))));
     producer
 }
 
 fn commit_transaction(mut producer: Box<dyn Producer>) {
-    while matches!(
-        producer.poll_commit(&[], &GroupIdentity::non_member("late")).unwrap(),
-        Step::Pending
-    ) {}
+    while let Step::Pending = producer.poll_commit(&[], &GroupIdentity::non_member("late")).unwrap() {}
 }
 
 /// The offsets of a commit can become visible before its results.

@@ -11,14 +11,7 @@ fn new_producer_accepts_any_amount_of_data() {
     let topic = producer.topic("pictures").unwrap();
     let picture = vec![7; 100_000];
     for number in 0..10 {
-        let record = ProducerRecord {
-            topic,
-            partition: 0,
-            key: None,
-            value: Some(&picture),
-            timestamp: None,
-            headers: None,
-        };
+        let record = ProducerRecord::new(topic, 0, None, Some(&picture));
         let sent = producer.send(&record);
         assert!(sent.is_ok(), "picture {number}: {:?}", sent.err());
     }

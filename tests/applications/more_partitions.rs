@@ -24,14 +24,7 @@ fn record_counts(cluster: &MemoryCluster, topic: &str, partitions: i32) -> Vec<i
 fn send(producer: &mut dyn Producer, topic: &str, partition: i32, key: &str, value: &str) {
     let topic = producer.topic(topic).unwrap();
     producer.partition_count_now(topic).unwrap();
-    let record = ProducerRecord {
-        topic,
-        partition,
-        key: Some(key.as_bytes()),
-        value: Some(value.as_bytes()),
-        timestamp: None,
-        headers: None,
-    };
+    let record = ProducerRecord::new(topic, partition, Some(key.as_bytes()), Some(value.as_bytes()));
     producer.send(&record).unwrap();
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 }

@@ -132,12 +132,8 @@ impl Consumer for SpuriousErrorConsumer {
     }
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> ClusterResult<Fetched> {
         if self.read && !self.refused.swap(true, SeqCst) {
-            return Err(ClusterError {
-                class: ErrorClass::Corrupted,
-                code: 1,
-                message: "the offset is out of range".into(),
-                partition: Some(partition.clone()),
-            });
+            let error = ClusterError::new(ErrorClass::Corrupted, 1, "the offset is out of range");
+            return Err(error.at(partition.clone()));
         }
         let fetched = self.inner.fetch(partition, max_records)?;
         self.read |= matches!(fetched, Fetched::Records(_));

@@ -212,16 +212,11 @@ fn send(cluster: &MemoryCluster, topic: &str, records: impl IntoIterator<Item = 
     for (partition, time) in records {
         let bytes = time.to_be_bytes();
         let value = Some(&bytes[..]).filter(|_| time % 2 == 0);
-        producer
-            .send(&ProducerRecord {
-                topic,
-                partition,
-                key: Some(&bytes),
-                value,
-                timestamp: Some(time),
-                headers: Some(&headers),
-            })
-            .unwrap();
+        let record = ProducerRecord {
+            headers: Some(&headers),
+            ..ProducerRecord::new(topic, partition, Some(&bytes), value).with_timestamp(time)
+        };
+        producer.send(&record).unwrap();
     }
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 }

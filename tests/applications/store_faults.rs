@@ -285,12 +285,8 @@ fn the_in_process_producer_counts_headers() {
     let headers = Headers::new();
     headers.add("trace", Some(&vec![0; 2 << 20]));
     let record = ProducerRecord {
-        topic: producer.topic("in").unwrap(),
-        partition: 0,
-        key: None,
-        value: None,
-        timestamp: None,
         headers: Some(&headers),
+        ..ProducerRecord::new(producer.topic("in").unwrap(), 0, None, None)
     };
     assert_eq!(
         producer.send(&record).err().map(|error| error.class),

@@ -200,12 +200,7 @@ struct DisconnectingGroupAdmin(Box<dyn GroupAdmin>, Arc<AtomicU32>);
 
 impl DisconnectingGroupAdmin {
     fn pass(&mut self) -> Checked<&mut dyn GroupAdmin> {
-        let gone = |_| ClusterError {
-            class: ErrorClass::Fatal,
-            code: 0,
-            message: "killed".into(),
-            partition: None,
-        };
+        let gone = |_| ClusterError::new(ErrorClass::Fatal, 0, "killed");
         let left = self.1.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1));
         left.map_err(gone)?;
         Ok(&mut *self.0)

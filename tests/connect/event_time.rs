@@ -1,9 +1,6 @@
 //! A source that is behind holds back event time.
 
-use millstream::{
-    metrics::DropReason,
-    replay::{InputError, Row},
-};
+use millstream::{metrics::DropReason, replay::MemoryInput};
 use tokio::time::sleep;
 
 use super::{fakes::now_ms, *};
@@ -176,23 +173,6 @@ async fn source_does_not_hold_back_topics_that_never_meet_it() {
     until("the window closes", || counted(&site) == 1).await;
 }
 
-struct History(std::vec::IntoIter<Message>);
-
-impl millstream::replay::Input for History {
-    type Key = String;
-    type Value = String;
-
-    fn next_row(&mut self) -> Result<Option<Row<String, String>>, InputError> {
-        let text = |bytes: Option<Vec<u8>>| String::from_utf8(bytes?).ok();
-        let row = |m: Message| Row::new(text(m.key), text(m.value), m.timestamp.unwrap());
-        Ok(self.0.next().map(row))
-    }
-
-    fn position(&self) -> String {
-        "a row of the test".into()
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
     let (site, queue, all) = (site(), Broker::queue(), backlog());
@@ -205,8 +185,10 @@ async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
     let counts = counts.map(|window, count| (window.key.clone(), count.unwrap_or(0)));
     counts.to(Produced::topic("counts").with_history());
     let topology = builder.build().unwrap();
+    let text = |bytes: Option<Vec<u8>>| String::from_utf8(bytes.unwrap()).unwrap();
+    let row = |m: Message| (text(m.key), text(m.value), m.timestamp.unwrap());
     let start = async || {
-        let history = History(Vec::from(&all[..200]).into_iter());
+        let history = MemoryInput::<_, String, String>::new(Vec::from_iter(all[..200].iter().cloned().map(row)));
         let app = site.app("a").history("payments", history);
         let app = app.source("payments", source(&queue));
         start_app(app, &site.cluster, topology.clone()).await

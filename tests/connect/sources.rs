@@ -1,7 +1,7 @@
 //! Deduplication, invalid messages and back-pressure.
 
 use millstream::{
-    cluster::{Cluster, ProducerConfig, Step},
+    cluster::{Cluster, NoopWaker, ProducerConfig, Step},
     partition_of,
 };
 
@@ -43,12 +43,8 @@ async fn fenced_source_acknowledges_nothing_and_claims_its_split_again() {
     let (site, broker) = (Site::new(), Broker::queue());
     let app = site.start(site.app("a").source("in", broker.clone())).await;
     app.until_caught_up(TIMEOUT).await.unwrap();
-    let config = ProducerConfig {
-        client_id: "zombie".into(),
-        transactional_id: Some("app-@in/0-source".into()),
-        transaction_timeout: seconds(10),
-    };
-    let mut zombie = site.cluster.producer(&config, Arc::new(support::NoWaker)).unwrap();
+    let config = ProducerConfig::new("zombie", Some("app-@in/0-source"), seconds(10));
+    let mut zombie = site.cluster.producer(&config, Arc::new(NoopWaker)).unwrap();
     assert!(matches!(zombie.poll_init_transactions().unwrap(), Step::Done(())));
     broker.publish((0..30).map(message));
     app.until_caught_up(TIMEOUT).await.unwrap();

@@ -1,13 +1,10 @@
 //! Migrations from offsets that have only the metadata of Kafka Streams or of earlier versions.
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use millstream::{
-    cluster::{Cluster, GroupIdentity, GroupRequest},
-    prelude::*,
-};
+use millstream::prelude::*;
 
-use crate::{clicks_per_minute, site::*, support::NoWaker};
+use crate::{clicks_per_minute, site::*, support::commit_offsets};
 
 /// Replaces the metadata of all offsets with a partition time and processor values, in the format of Kafka Streams.
 fn commit_only(site: &Site, time: i64, values: &[(&str, i64)]) {
@@ -26,10 +23,7 @@ fn commit_only(site: &Site, time: i64, values: &[(&str, i64)]) {
     offsets
         .iter_mut()
         .for_each(|offset| offset.metadata = STANDARD.encode(&bytes));
-    let identity = GroupIdentity::non_member("shop");
-    let mut group = site.cluster.group("earlier", "shop", Arc::new(NoWaker)).unwrap();
-    group.send(GroupRequest::CommitOffsets { identity, offsets });
-    group.poll().unwrap().1.unwrap();
+    commit_offsets(&site.cluster, "shop", &offsets);
     let committed = site.cluster.committed_offsets("shop");
     assert!(
         committed

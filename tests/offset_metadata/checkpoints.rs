@@ -13,14 +13,7 @@ const START_MS: i64 = 1_700_000_000_000;
 const ORDERED: &str = "shop-ordered-all-repartition";
 
 fn send(producer: &mut dyn Producer, (topic, partition): (&str, i32), key: Option<&[u8]>, value: &[u8], time: i64) {
-    let record = ProducerRecord {
-        topic: producer.topic(topic).unwrap(),
-        partition,
-        key,
-        value: Some(value),
-        timestamp: Some(time),
-        headers: None,
-    };
+    let record = ProducerRecord::new(producer.topic(topic).unwrap(), partition, key, Some(value)).with_timestamp(time);
     assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 }
@@ -59,8 +52,7 @@ async fn start(
 
 /// Like MirrorMaker 2: copies records but no transaction markers, translates the offsets, and keeps their metadata.
 fn mirror(old: &MemoryCluster, partitions: i32) -> MemoryCluster {
-    let new = MemoryCluster::new();
-    new.create_topics(&["in", "out"], partitions).unwrap();
+    let new = cluster_with(&["in", "out"], partitions);
     new.create_topic(ORDERED, 1, &[("retention.ms", "-1")]).unwrap();
     let (mut producer, mut offsets) = (producer(&new), old.committed_offsets("shop"));
     for offset in &mut offsets {
@@ -83,8 +75,7 @@ fn mirror(old: &MemoryCluster, partitions: i32) -> MemoryCluster {
 
 #[tokio::test]
 async fn an_ordered_application_continues_on_a_mirror() {
-    let old = MemoryCluster::new();
-    old.create_topics(&["in", "out"], 1).unwrap();
+    let old = cluster_with(&["in", "out"], 1);
     let (app, _dir) = start(&old, ProcessingGuarantee::ExactlyOnce, millis(200)).await;
     for n in 0..20 {
         write(&old, 0, n..n + 1);

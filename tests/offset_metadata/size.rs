@@ -166,11 +166,7 @@ fn the_in_process_cluster_rejects_what_a_broker_would() {
     let site = Site::new(&["in"], 1000);
     let mut groups = site.cluster.group_admin("operator").unwrap().unwrap();
     let mut commit = |partitions: i32, bytes: usize| {
-        let offset = |partition| OffsetToCommit {
-            partition: TopicPartition::new("in", partition),
-            offset: 0,
-            metadata: "A".repeat(bytes),
-        };
+        let offset = |partition| OffsetToCommit::new(TopicPartition::new("in", partition), 0, "A".repeat(bytes));
         let offsets: Vec<_> = (0..partitions).map(offset).collect();
         groups.commit("shop", &offsets, site.left()).map_err(|error| error.code)
     };

@@ -12,7 +12,7 @@ use millstream::{
     ErrorKind,
     client::{RequestError, Requester},
     cluster::{
-        Cluster, TopicInfo,
+        Cluster,
         memory::{
             RequestKind,
             transport::{Connection, Delivery, Message, Network},
@@ -229,14 +229,8 @@ async fn a_repartition_does_not_let_an_application_continue_with_more_request_pa
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backdated_rule_takes_effect_the_lead_time_after_it_was_written() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-    let limits = TopicInfo {
-        name: "limits".to_owned(),
-        partitions: 1,
-        configs: vec![("message.timestamp.type".to_owned(), "LogAppendTime".to_owned())],
-        ..TopicInfo::default()
-    };
-    let mut admin = cluster.admin("test").unwrap();
-    admin.create_topics(&[limits], seconds(30)).unwrap();
+    let log_append_time = [("message.timestamp.type", "LogAppendTime")];
+    cluster.create_topic("limits", 1, &log_append_time).unwrap();
     let builder = StreamsBuilder::new();
     let limits = builder.versioned_global_table::<String, i64>("limits", seconds(1));
     let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
@@ -257,16 +251,8 @@ async fn a_backdated_rule_takes_effect_the_lead_time_after_it_was_written() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_the_broker_rejects_or_the_topology_drops_fails_immediately() {
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
-    let requests = TopicInfo {
-        name: REQUESTS.to_owned(),
-        partitions: 1,
-        replication_factor: 1,
-        configs: vec![("max.message.bytes".to_owned(), "1000".to_owned())],
-    };
     cluster
-        .admin("test")
-        .unwrap()
-        .create_topics(&[requests], seconds(30))
+        .create_topic(REQUESTS, 1, &[("max.message.bytes", "1000")])
         .unwrap();
     cluster.create_topics(&[REPLIES], 1).unwrap();
     let builder = StreamsBuilder::new();

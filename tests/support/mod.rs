@@ -25,7 +25,7 @@ use std::{
 };
 
 use millstream::cluster::{
-    Cluster, ConsumerConfig, Fetched, Isolation, Producer, ProducerConfig, StartOffset, TopicPartition, Waker,
+    Cluster, ConsumerConfig, Fetched, Isolation, NoopWaker, Producer, ProducerConfig, StartOffset, TopicPartition,
     memory::MemoryCluster,
 };
 use millstream::dsl::{
@@ -157,11 +157,6 @@ pub fn assert_error(error: &Error, kind: ErrorKind, text: &str) {
     );
 }
 
-pub struct NoWaker;
-impl Waker for NoWaker {
-    fn wake(&self) {}
-}
-
 /// Enables the library's log for debugging, for example with `RUST_LOG=millstream=debug`.
 pub fn logging() {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
@@ -174,21 +169,13 @@ pub fn logging() {
 
 pub fn cluster() -> MemoryCluster {
     logging();
-    let cluster = MemoryCluster::new();
-    for topic in ["lines", "counts"] {
-        cluster.create_topic(topic, PARTITIONS, &[]).unwrap();
-    }
-    cluster
+    cluster_with(&["lines", "counts"], PARTITIONS)
 }
 
 /// A producer without transactions.
 pub fn plain_producer(cluster: &dyn Cluster) -> Box<dyn Producer> {
-    let config = ProducerConfig {
-        client_id: "lines".into(),
-        transactional_id: None,
-        transaction_timeout: Duration::from_secs(10),
-    };
-    cluster.producer(&config, Arc::new(NoWaker)).unwrap()
+    let config = ProducerConfig::new("lines", None, Duration::from_secs(10));
+    cluster.producer(&config, Arc::new(NoopWaker)).unwrap()
 }
 
 /// Writes lines, round robin over the partitions.
@@ -254,11 +241,8 @@ pub fn visit_partition(
     isolation: Isolation,
     mut f: impl FnMut(RawRecord<'_>),
 ) {
-    let config = ConsumerConfig {
-        client_id: "check".into(),
-        isolation,
-    };
-    let mut consumer = cluster.consumer(&config, Arc::new(NoWaker)).unwrap();
+    let config = ConsumerConfig::new("check", isolation);
+    let mut consumer = cluster.consumer(&config, Arc::new(NoopWaker)).unwrap();
     consumer.assign(partition, StartOffset::Earliest).unwrap();
     loop {
         match consumer.fetch(partition, 1000).unwrap() {

@@ -1,18 +1,16 @@
 //! Writes serialized records to chosen partitions, with or without a transaction.
 use std::{sync::Arc, time::Duration};
 
-use millstream::cluster::{Cluster, GroupIdentity, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicHandle};
+use millstream::cluster::{
+    Cluster, GroupIdentity, NoopWaker, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicHandle,
+};
 
-use super::{NoWaker, plain_producer};
+use super::plain_producer;
 
 /// Returns an initialised producer, which has fenced any earlier one with this transactional ID.
 pub fn transactional_producer(cluster: &dyn Cluster, id: &str, transaction_timeout: Duration) -> Box<dyn Producer> {
-    let config = ProducerConfig {
-        client_id: "test".into(),
-        transactional_id: Some(id.into()),
-        transaction_timeout,
-    };
-    let mut producer = cluster.producer(&config, Arc::new(NoWaker)).unwrap();
+    let config = ProducerConfig::new("test", Some(id), transaction_timeout);
+    let mut producer = cluster.producer(&config, Arc::new(NoopWaker)).unwrap();
     while let Step::Pending = producer.poll_init_transactions().unwrap() {}
     producer
 }
@@ -40,12 +38,8 @@ impl RawWriter {
 
     pub fn send(&mut self, partition: i32, key: Option<&[u8]>, value: Option<&[u8]>, timestamp: Option<i64>) {
         let record = ProducerRecord {
-            topic: self.topic,
-            partition,
-            key,
-            value,
             timestamp,
-            headers: None,
+            ..ProducerRecord::new(self.topic, partition, key, value)
         };
         while let Sent::Full = self.producer.send(&record).unwrap() {
             self.producer.serve().unwrap();

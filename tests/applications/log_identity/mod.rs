@@ -86,12 +86,7 @@ fn recreate(cluster: &MemoryCluster, topic: &str, partitions: i32) {
 
 /// Commits an offset without metadata, as Kafka's `--reset-offsets` does.
 fn set_offset(cluster: &MemoryCluster, partition: TopicPartition, offset: i64) {
-    let offset = OffsetToCommit {
-        partition,
-        offset,
-        metadata: String::new(),
-    };
-    commit_offsets(cluster, "shop", &[offset]);
+    commit_offsets(cluster, "shop", &[OffsetToCommit::new(partition, offset, "")]);
 }
 
 /// Does what `millstream reset shop --from latest` does.

@@ -25,11 +25,7 @@ const BATCH: usize = 1000;
 /// Follows the commands in [`crate::engine`], and does all its work in `finish`.
 pub(crate) fn serve(job: &Job, commands: &Receiver<String>) -> Result<(), BoxError> {
     let cluster = KafkaCluster::connect_with(job.client.into(), &job.bootstrap, &[])?;
-    let config = ProducerConfig {
-        client_id: job.id.clone(),
-        transactional_id: job.exactly_once.then(|| job.id.clone()),
-        transaction_timeout: TIMEOUT,
-    };
+    let config = ProducerConfig::new(&job.id, job.exactly_once.then_some(job.id.as_str()), TIMEOUT);
     let producer = (job.topology == "relay").then(|| cluster.producer(&config, Arc::new(ThreadWaker::current())));
     let mut producer = producer.transpose()?;
     if let Some(producer) = producer.as_mut().filter(|_| job.exactly_once) {
@@ -129,11 +125,8 @@ fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Resu
             }
         }
         offsets.retain(|offset| offset.partition != *partition);
-        offsets.push(OffsetToCommit {
-            partition: partition.clone(),
-            offset: batch.get(batch.len() - 1).offset + 1,
-            metadata: String::new(),
-        });
+        let next = batch.get(batch.len() - 1).offset + 1;
+        offsets.push(OffsetToCommit::new(partition.clone(), next, ""));
         Ok(producer.serve()?)
     })?;
     if job.exactly_once {
@@ -145,11 +138,7 @@ fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Resu
 
 /// Commits without joining the group, which has no other members.
 fn commit(job: &Job, producer: &mut dyn Producer, offsets: &[OffsetToCommit]) -> Result<(), BoxError> {
-    let group = GroupIdentity {
-        group_id: job.id.clone(),
-        member_id: String::new(),
-        member_epoch: -1,
-    };
+    let group = GroupIdentity::non_member(&job.id);
     until_done(|| producer.poll_commit(offsets, &group))
 }
 
