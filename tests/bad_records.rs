@@ -1,11 +1,6 @@
 //! Invalid records: undeserializable keys and values, nulls, and invalid timestamps. Each either stops the instance
 //! with an error that locates the record, or is skipped if so configured. The surrounding records are never lost.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod support;
 
@@ -17,7 +12,9 @@ use millstream::{
     cluster::{Isolation, memory::MemoryCluster},
     dsl::{engine::Topology, prelude::*},
 };
-use support::{RawWriter, close, cluster, cluster_with, log, run_app, skip_unreadable, start_app, until, visit};
+use support::{
+    RawWriter, close, cluster, cluster_with, exactly_once_app, log, run_app, skip_unreadable, start_app, until, visit,
+};
 
 /// Part of every bad record. It must never appear in logs or errors.
 const CANARY: &[u8] = b"canary-4711";
@@ -80,10 +77,7 @@ fn copying(timestamps: TimestampExtractor<String, i64>) -> Topology {
 }
 
 fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("copy")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .commit_interval(Duration::from_millis(30))
-        .state_dir(dir)
+    exactly_once_app("copy", dir, millis(30))
 }
 
 /// Writes the bad record at offset 1, between two valid ones.

@@ -11,23 +11,16 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError, MemoryInput, MemoryOutput, Replay, Row, RowOrder},
 };
-use support::{PARTITIONS, TIMEOUT, caught_up_app, close, cluster_with, drain, run_app, start_app};
+use support::{
+    PARTITIONS, TIMEOUT, caught_up_app, close, cluster_with, drain, exactly_once_app, run_app, start_app, write_numbers,
+};
 
 fn application(dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("app")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .commit_interval(millis(20))
-        .state_dir(dir.path())
+    exactly_once_app("app", dir.path(), millis(20))
 }
 
 fn an_hour_ago() -> i64 {
     (UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 - 3_600) * 1_000
-}
-
-fn write_at(cluster: &MemoryCluster, topic: &str, (key, value, time): (i64, i64, i64)) {
-    let mut writer = cluster.writer(topic, I64Serde, I64Serde).unwrap();
-    writer.send_at(key, value, time).unwrap();
-    writer.flush().unwrap();
 }
 
 fn read(cluster: &MemoryCluster, topic: &str) -> Vec<(i64, i64)> {
@@ -117,11 +110,8 @@ async fn a_warm_start_with_old_rules_and_a_failing_row_equals_its_replay() {
         (4, 1, cut_over + 499),
         (5, 1, cut_over + 500),
     ];
-    for (topic, rows) in [("rules", &rules[..]), ("payments", &payments[2..])] {
-        for row in rows {
-            write_at(&cluster, topic, *row);
-        }
-    }
+    write_numbers(&cluster, "rules", rules);
+    write_numbers(&cluster, "payments", payments[2..].iter().copied());
     let topology = limits(Some(cut_over));
     let app = application(&dir).history("payments", MemoryInput::new(payments));
     run_app(app, &cluster, topology.clone()).await;

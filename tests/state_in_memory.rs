@@ -15,8 +15,7 @@ async fn restart_restores_counts_and_logs_that_state_is_in_memory() {
     let mut lines = Lines::new(&cluster);
     for run in 1..=2 {
         let app = start_app(app(dir.path()), &cluster, word_count()).await;
-        lines.send("again");
-        lines.flush();
+        lines.send_all(&["again"]);
         let words = BTreeMap::from([("again".to_owned(), run)]);
         assert_exactly_once(&counted(&cluster, &words).await, &words);
         close(app).await;

@@ -135,9 +135,7 @@ fn write_first_rule(cluster: &MemoryCluster) -> i64 {
 }
 
 fn pay_at(cluster: &MemoryCluster, time: i64) {
-    let mut writer = cluster.writer("payments", I64Serde, I64Serde).unwrap();
-    writer.send_at(0, 0, time).unwrap();
-    writer.flush().unwrap();
+    support::write_numbers(cluster, "payments", [(0, 0, time)]);
 }
 
 #[test]

@@ -5,16 +5,16 @@ use std::{path::Path, sync::Arc};
 use millstream::{metrics::CallMetrics, prelude::*};
 use tokio::sync::Semaphore;
 
-use crate::support::{TIMEOUT, close, cluster_with, drain, running_app, set_topic_config, start_app, until};
+use crate::support::{
+    TIMEOUT, close, cluster_with, drain, running_app, set_topic_config, skip_rejected, start_app, until, write_numbers,
+};
 
 type Stream = KStream<i64, i64>;
 
 /// Returns a cluster with input records whose values are 0, 1, 2 and so on, and equal their timestamps.
 fn cluster(partitions: i32, keys: i64, records: i64) -> MemoryCluster {
     let cluster = cluster_with(&["in", "out", "dead"], partitions);
-    let mut writer = cluster.writer("in", I64Serde, I64Serde).unwrap();
-    (0..records).for_each(|n| writer.send_at(n % keys, n, n).unwrap());
-    writer.flush().unwrap();
+    write_numbers(&cluster, "in", (0..records).map(|n| (n % keys, n, n)));
     cluster
 }
 
@@ -160,11 +160,7 @@ impl AsyncProcessor<i64, i64> for Append {
 #[tokio::test]
 async fn state_is_queryable_and_a_rejected_update_leaves_no_trace() {
     let (cluster, dir) = (cluster(1, 1, 0), tempfile::tempdir().unwrap());
-    let handlers = Handlers {
-        production: Arc::new(LogAndContinue),
-        dead_letter_topic: Some("dead".into()),
-        ..Handlers::default()
-    };
+    let handlers = skip_rejected(Some("dead"));
     let topology = topology(EventTime::default(), |s| s.process_async(Append, Async::named("texts")));
     let app = running_app(app(dir.path()).handlers(handlers), &cluster, topology).await;
     set_topic_config(&cluster, "app-texts-changelog", "max.message.bytes", "2000");

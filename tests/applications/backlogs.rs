@@ -2,10 +2,7 @@
 
 use millstream::prelude::*;
 
-use crate::{
-    support,
-    support::{cluster_with, latest, run_app},
-};
+use crate::support::{self, cluster_with, latest, run_app, write_numbers};
 
 const RECORDS: i64 = 3_000;
 const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce];
@@ -17,9 +14,7 @@ fn cluster() -> MemoryCluster {
 
 /// Writes each number `n` with a timestamp of `n` seconds.
 fn write(cluster: &MemoryCluster, topic: &str, numbers: std::ops::Range<i64>, key: fn(i64) -> i64) {
-    let mut writer = cluster.writer(topic, I64Serde, I64Serde).unwrap();
-    numbers.for_each(|n| writer.send_at(key(n), n, n * 1_000).unwrap());
-    writer.flush().unwrap();
+    write_numbers(cluster, topic, numbers.map(|n| (key(n), n, n * 1_000)));
 }
 
 /// Processes the backlog with empty state directories, and returns the sum of the last result of each key.
@@ -92,10 +87,8 @@ async fn a_sub_topology_that_feeds_itself_loses_nothing() {
 async fn tasks_wait_for_one_that_is_still_restoring() {
     let (cluster, guarantee) = (cluster(), ProcessingGuarantee::ExactlyOnce);
     // All of this state belongs to one task.
-    let mut writer = cluster.writer("in", I64Serde, I64Serde).unwrap();
     let keys = (RECORDS..).filter(|key| millstream::partition_of(&key.to_be_bytes(), 6) == 5);
-    keys.take(5_000).for_each(|key| writer.send_at(key, key, 0).unwrap());
-    writer.flush().unwrap();
+    write_numbers(&cluster, "in", keys.take(5_000).map(|key| (key, key, 0)));
     assert_eq!(total(&cluster, &counting(through_a_table), guarantee).await, 5_000);
     write(&cluster, "in", 0..RECORDS, |n| n);
     assert_eq!(

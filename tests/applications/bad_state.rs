@@ -9,8 +9,7 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, TIMEOUT, app, assert_error, assert_exactly_once, close, cluster, counted, running_app, start_app,
-    word_count,
+    self, Lines, TIMEOUT, app, assert_error, close, cluster, corrupt, counted, running_app, start_app, word_count,
 };
 use millstream::{Error, ErrorKind, cluster::memory::MemoryCluster};
 
@@ -158,20 +157,6 @@ fn files(dir: &Path, matching: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     found
 }
 
-/// Inverts all bytes of a file except the first and last few.
-fn corrupt(file: &Path) {
-    let mut bytes = fs::read(file).unwrap();
-    bytes.iter_mut().for_each(|b| *b = !*b);
-    // Write in place, so that a process with the file open sees the change.
-    use std::io::Write;
-    fs::OpenOptions::new()
-        .write(true)
-        .open(file)
-        .unwrap()
-        .write_all(&bytes)
-        .unwrap();
-}
-
 /// Runs an application and closes it, so that its rows are flushed to files.
 async fn leave_state(cluster: &MemoryCluster, dir: &Path, lines: &mut Lines) {
     for _ in 0..2 {
@@ -214,7 +199,7 @@ async fn corruption_at_startup_is_repaired_from_the_changelogs() {
         targets.iter().for_each(|file| corruption(file));
         let app = start_app(app(dir.path()), &cluster, word_count()).await;
         lines.send_many(100);
-        assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+        lines.assert_counted_once(&cluster).await;
         assert!(
             app.metrics().records_restored > 0,
             "{part} was corrupted, but nothing was restored"
@@ -235,7 +220,7 @@ async fn corruption_during_processing_is_repaired_from_the_changelogs() {
     tables.iter().for_each(|file| corrupt(file));
     // No word has been read since start-up, so each first read hits the corrupt file.
     lines.send_many(100);
-    assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     let metrics = app.metrics();
     assert!(metrics.records_restored > 0 && metrics.aborts > 0, "{metrics:?}");
     assert_eq!(metrics.failed_threads, 0, "the thread keeps running");

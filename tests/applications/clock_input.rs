@@ -14,7 +14,7 @@ use crate::{
     shop::app,
     support::{
         run_app,
-        site::{MINUTE, now_ms},
+        site::{MINUTE, now_ms, unwindowed},
         start_app,
     },
     time_warnings::warnings,
@@ -308,10 +308,7 @@ fn idle_time_makes_no_record_late_for_an_operator_without_due_work() {
     let topology = topology(|builder, input| {
         builder.event_time(EventTime::ordered().close_when_idle(seconds(1)));
         let counts = input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count();
-        counts
-            .to_stream()
-            .map(|window, n| (window.key.clone(), n.unwrap_or(0)))
-            .to("out");
+        unwindowed(&counts).to("out");
     });
     let driver = TopologyTestDriver::new(&topology).unwrap();
     let time = driver.wall_clock_ms();

@@ -3,12 +3,14 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use crate::support::{Lines, PARTITIONS, TIMEOUT, close, cluster, records_in, running_app, start_app, until};
+use crate::support::{
+    Lines, PARTITIONS, TIMEOUT, close, cluster, cluster_with_config, records_in, running_app, start_app, until,
+};
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams, KafkaStreamsBuilder,
     cluster::{
         Isolation,
-        memory::{MemoryCluster, MemoryClusterConfig, SystemClock},
+        memory::{MemoryCluster, MemoryClusterConfig},
     },
     dsl::prelude::*,
 };
@@ -54,10 +56,7 @@ async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_
         session_timeout_ms: 1_800_000,
         ..MemoryClusterConfig::default()
     };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
-    for topic in ["lines", "counts"] {
-        cluster.create_topic(topic, PARTITIONS, &[]).unwrap();
-    }
+    let cluster = cluster_with_config(config, &["lines", "counts"], PARTITIONS);
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let first = running_app(app(&dirs[0]), &cluster, copies(|| ())).await;
     let second = running_app(app(&dirs[1]), &cluster, copies(|| ())).await;

@@ -2,16 +2,13 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::SeqCst},
-    },
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
 };
 
 use millstream::{prelude::*, testing::Simulator};
 use serde::{Deserialize, Serialize};
 
-use crate::support::{cluster_with, drain, start_app, until};
+use crate::support::{cluster_with, drain, skip_failed, start_app, until, write_numbers};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct List(Vec<i64>);
@@ -96,11 +93,7 @@ fn expected(kind: Kind, input: &[(i64, i64, i64)]) -> BTreeMap<String, List> {
 
 fn cluster(input: &[(i64, i64, i64)]) -> MemoryCluster {
     let cluster = cluster_with(&["in", "out"], 3);
-    let mut writer = cluster.writer("in", I64Serde, I64Serde).unwrap();
-    for (key, value, timestamp) in input {
-        writer.send_at(*key, *value, *timestamp).unwrap();
-    }
-    writer.flush().unwrap();
+    write_numbers(&cluster, "in", input.iter().copied());
     cluster
 }
 
@@ -121,18 +114,10 @@ async fn run(config: StreamsConfig, cluster: &MemoryCluster, topology: Topology,
 
 #[tokio::test]
 async fn results_do_not_depend_on_the_size_of_the_cache_or_on_skipped_records() {
-    let skipping = Handlers {
-        processing: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    };
     for kind in KINDS {
         for (cache_bytes, poisoned) in [(3_000, false), (30_000, false), (10 << 20, false), (10 << 20, true)] {
             let (input, dir) = (input(600, poisoned), tempfile::tempdir().unwrap());
-            let handlers = if poisoned {
-                skipping.clone()
-            } else {
-                Handlers::default()
-            };
+            let handlers = if poisoned { skip_failed() } else { Handlers::default() };
             let (config, cluster) = (config(&dir).record_cache_bytes(cache_bytes), cluster(&input));
             run(config.handlers(handlers), &cluster, lists(kind), input.len()).await;
             let updates = cluster.read("out", StringSerde, OptionSerde::new(json::<List>()));

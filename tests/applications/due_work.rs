@@ -14,7 +14,7 @@ use millstream::{partition_of, prelude::*};
 
 use crate::support::{
     close, cluster_with,
-    site::{MINUTE, now_ms},
+    site::{MINUTE, now_ms, unwindowed},
     start_app, write_timed,
 };
 
@@ -244,11 +244,7 @@ async fn alerts_on_the_third_payment(live: bool) -> Vec<i64> {
         .group_by_key()
         .windowed_by(TimeWindows::of(minutes(5)))
         .count();
-    counts
-        .to_stream()
-        .map(|w, n| (w.key.clone(), n.unwrap_or(0)))
-        .filter(|_, n| *n == 3)
-        .to("out");
+    unwindowed(&counts).filter(|_, n| *n == 3).to("out");
     let input: Vec<Input> = (0..5).map(|n| ("in", key(0, 0), 1, n * 10_000)).collect();
     if !live {
         return values(replay(builder.build().unwrap(), 1, input).await);
@@ -388,7 +384,7 @@ async fn unpaid_orders_counted(pause: Duration) -> usize {
         .group_by_key()
         .windowed_by(TimeWindows::of(minutes(1)).grace(seconds(90)))
         .count();
-    counts.to_stream().map(|w, n| (w.key.clone(), n.unwrap_or(0))).to("out");
+    unwindowed(&counts).to("out");
     let mut input: Vec<Input> = (0..10).map(|n| ("in", format!("unpaid{n}"), 1, 55_000)).collect();
     input.extend([
         ("in", "paid".to_owned(), 1, 114_000),
@@ -416,11 +412,8 @@ async fn sessions_at_the_gap(partitions: i32) -> Vec<i64> {
         .stream::<String, i64>("in")
         .group_by_key()
         .windowed_by(SessionWindows::of(minutes(5)));
-    let counts = sessions.emit(EmitStrategy::OnWindowClose).count().to_stream();
-    counts
-        .map(|w, n| (w.key.clone(), n.unwrap_or(0)))
-        .filter(|k, _| *k == key(0, 0))
-        .to("out");
+    let counts = sessions.emit(EmitStrategy::OnWindowClose).count();
+    unwindowed(&counts).filter(|k, _| *k == key(0, 0)).to("out");
     let input = vec![
         ("in", key(0, 0), 1, 0),
         ("in", key(1, 0), 1, 5 * MINUTE),

@@ -9,8 +9,7 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, app, assert_exactly_once, close, cluster, counted, ended, running_app, start_app,
-    transactional_producer, word_count,
+    self, Lines, app, close, cluster, counted, error_of, running_app, start_app, transactional_producer, word_count,
 };
 use futures::StreamExt;
 use millstream::{ErrorKind, State, UncaughtAction, cluster::memory::MemoryCluster};
@@ -23,10 +22,8 @@ async fn processing_error_stops_the_instance_and_names_the_record() {
     let changes = app.state_changes();
     let mut lines = Lines::new(&cluster);
     lines.send_many(9);
-    lines.send("poison");
-    lines.flush();
-    ended(&app).await;
-    let error = app.error().unwrap();
+    lines.send_all(&["poison"]);
+    let error = error_of(&app).await;
     assert_eq!(error.kind(), ErrorKind::Processing);
     assert_eq!(error.context().topic.as_deref(), Some("lines"));
     assert_eq!((error.context().partition, error.context().offset), (Some(0), Some(3)));
@@ -59,8 +56,7 @@ async fn replaced_thread_resumes_from_the_last_commit() {
     let app = running_app(starting, &cluster, support::word_count_failing(3)).await;
     lines.send("flaky");
     lines.send_many(30);
-    let values = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&values, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     assert_eq!(failures.load(SeqCst), 3);
     assert_eq!(app.metrics().failed_threads, 3);
     close(app).await;
@@ -74,11 +70,8 @@ async fn one_instance_can_shut_down_the_application() {
     let all = |_: &millstream::Error| UncaughtAction::ShutdownApplication;
     let first = start_app(app(dirs[0].path()).on_uncaught_error(all), &cluster, word_count()).await;
     let second = start_app(app(dirs[1].path()).on_uncaught_error(all), &cluster, word_count()).await;
-    lines.send("poison");
-    lines.flush();
-    ended(&first).await;
-    ended(&second).await;
-    let mut kinds = [first.error().unwrap().kind(), second.error().unwrap().kind()];
+    lines.send_all(&["poison"]);
+    let mut kinds = [error_of(&first).await.kind(), error_of(&second).await.kind()];
     kinds.sort_by_key(|k| *k == ErrorKind::ShutdownRequested);
     assert_eq!(kinds, [ErrorKind::Processing, ErrorKind::ShutdownRequested]);
 }
@@ -110,8 +103,7 @@ async fn instance_recovers_after_its_transactional_id_is_taken_over() {
         let _usurper = transactional_producer(&cluster, &id, Duration::from_secs(10));
         lines.send_many(50);
     }
-    let values = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&values, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     assert!(app.metrics().aborts >= 2, "{:?}", app.metrics());
     close(app).await;
 }
@@ -126,13 +118,11 @@ async fn several_threads_share_the_tasks_of_an_instance() {
         lines.send_many(20);
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    let values = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&values, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     drop(app);
     let app = running_app(self::app(dir.path()).stream_threads(2), &cluster, word_count()).await;
     lines.send_many(20);
-    let values = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&values, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     let restored = app.metrics().records_restored;
     let kept = cfg!(feature = "rocksdb");
     assert_eq!(restored == 0, kept, "dropping the handle closes cleanly: {restored}");

@@ -14,7 +14,7 @@ use tempfile::tempdir;
 
 use crate::{
     shop::app,
-    support::{TIMEOUT, cluster_with_heartbeat, commit_offsets, run_app, start_app, write_timed},
+    support::{TIMEOUT, cluster_with_heartbeat, commit_offsets, run_app, skip_failed, start_app, write_timed},
 };
 
 pub(crate) type Input = KStream<String, i64>;
@@ -244,10 +244,6 @@ async fn a_skipped_record_leaves_the_sessions_that_it_would_have_merged() {
     });
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     write(&cluster, "in", [0, 20, 10, 10].map(|time| ("ann", time)));
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    };
-    run_app(app(&dir).handlers(handlers), &cluster, topology.clone()).await;
+    run_app(app(&dir).handlers(skip_failed()), &cluster, topology.clone()).await;
     assert_eq!(values(&cluster, "ann@0").last(), Some(&3));
 }

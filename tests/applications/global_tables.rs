@@ -6,13 +6,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, PARTITIONS, RawWriter, TIMEOUT, close, running_app, skip_unreadable, start_app, visit};
+use crate::support::{
+    self, PARTITIONS, RawWriter, TIMEOUT, close, cluster_with, delete_records, error_of, running_app, skip_unreadable,
+    start_app, visit,
+};
 use futures::StreamExt as _;
 use millstream::{
-    CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder,
+    CloseOptions, ErrorKind, KafkaStreams, KafkaStreamsBuilder,
     ProcessingGuarantee::{self, AtLeastOnce, ExactlyOnce},
     State,
-    cluster::{Cluster, Isolation, TopicPartition, memory::MemoryCluster},
+    cluster::{Isolation, TopicPartition, memory::MemoryCluster},
     dsl::{engine::Topology, prelude::*},
 };
 
@@ -67,10 +70,7 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         support::logging();
-        let cluster = MemoryCluster::new();
-        for topic in ["visits", "out"] {
-            cluster.create_topic(topic, PARTITIONS, &[]).unwrap();
-        }
+        let cluster = cluster_with(&["visits", "out"], PARTITIONS);
         cluster
             .create_topic("cities", 2, &[("cleanup.policy", "compact")])
             .unwrap();
@@ -80,6 +80,11 @@ impl Fixture {
             cities,
             visits,
         }
+    }
+
+    /// Starts an exactly-once instance.
+    async fn start(&self, dir: &Path, topology: Topology) -> KafkaStreams {
+        start_app(app(ExactlyOnce, dir), &self.cluster, topology).await
     }
 
     /// Sends a city without flushing.
@@ -139,12 +144,6 @@ impl Fixture {
     }
 }
 
-/// Waits for the application to fail and returns its error.
-async fn ended(app: &KafkaStreams) -> Error {
-    support::ended(app).await;
-    app.error().unwrap()
-}
-
 #[tokio::test]
 async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates() {
     for guarantee in GUARANTEES {
@@ -190,15 +189,13 @@ async fn restart_restores_the_tail_on_disk_and_everything_in_memory() {
         for code in 0..100 {
             world.city(&format!("c{code}"), Some("old"));
         }
-        let starting = app(ExactlyOnce, dir.path());
-        let first = start_app(starting, &world.cluster, visits(materialized())).await;
+        let first = world.start(dir.path(), visits(materialized())).await;
         world.visit_until_joined("a", "c7", "old").await;
         assert_eq!(first.metrics().records_restored, 100);
         // Simulate a kill: no flush and no leave request.
         first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
         world.city("c7", Some("new"));
-        let starting = app(ExactlyOnce, dir.path());
-        let second = start_app(starting, &world.cluster, visits(materialized())).await;
+        let second = world.start(dir.path(), visits(materialized())).await;
         let before = world.out()["a"].len();
         world.visit("a", "c7");
         world.visit("a", "c8");
@@ -219,9 +216,7 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
     // Delete records beyond the checkpointed offset.
     world.city("c6", Some("gone"));
     world.city("c8", Some("new"));
-    let partition = TopicPartition::new("cities", 0);
-    let mut admin = world.cluster.admin("test").unwrap();
-    admin.delete_records(&[(partition, 3)], TIMEOUT).unwrap();
+    delete_records(&world.cluster, &[(TopicPartition::new("cities", 0), 3)]);
     let starting = app(AtLeastOnce, dir.path());
     let again = start_app(starting, &world.cluster, visits(names())).await;
     for (visitor, city, name) in [
@@ -241,32 +236,22 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
 async fn corrupt_directory_is_rebuilt() {
     let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
-    let starting = app(ExactlyOnce, dir.path());
-    let started = start_app(starting, &world.cluster, visits(names())).await;
-    close(started).await;
+    close(world.start(dir.path(), visits(names())).await).await;
     std::fs::write(dir.path().join("visits/global/CURRENT"), "garbage").unwrap();
-    let starting = app(ExactlyOnce, dir.path());
-    let app = start_app(starting, &world.cluster, visits(names())).await;
+    let app = world.start(dir.path(), visits(names())).await;
     world.visit("a", "c1");
     assert_eq!(world.seen("a", 1).await, ["Rome"]);
     assert_eq!(app.metrics().records_restored, 1);
     close(app).await;
 }
 
-/// Writes in place, so that a process with the file open sees the change.
 #[cfg(feature = "rocksdb")]
 fn corrupt_tables(dir: &Path) -> usize {
-    use std::io::Write;
     let files = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let tables: Vec<_> = files
         .filter(|file| file.extension().is_some_and(|e| e == "sst"))
         .collect();
-    for table in &tables {
-        let mut bytes = std::fs::read(table).unwrap();
-        bytes.iter_mut().for_each(|b| *b = !*b);
-        let mut file = std::fs::OpenOptions::new().write(true).open(table).unwrap();
-        file.write_all(&bytes).unwrap();
-    }
+    tables.iter().for_each(|table| support::corrupt(table));
     tables.len()
 }
 
@@ -281,7 +266,7 @@ async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_s
     let broken = start().await.unwrap();
     assert!(corrupt_tables(&dir.path().join("visits/global")) > 0);
     world.visit("a", "c1");
-    let error = ended(&broken).await;
+    let error = error_of(&broken).await;
     assert_eq!(error.kind(), ErrorKind::State, "{error}");
     let text = error.to_string();
     for part in [
@@ -306,8 +291,7 @@ async fn instance_can_restart_as_soon_as_the_final_state_is_reported() {
     world.city("c1", Some("Rome"));
     world.visit("a", "c1");
     for _ in 0..20 {
-        let starting = app(ExactlyOnce, dir.path());
-        let app = start_app(starting, &world.cluster, failing()).await;
+        let app = world.start(dir.path(), failing()).await;
         let last = app.state_changes().collect::<Vec<_>>().await;
         assert_eq!(last.last(), Some(&State::Error));
         assert_eq!(app.error().unwrap().kind(), ErrorKind::Processing);
@@ -344,7 +328,7 @@ async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
                 assert!(!before);
                 app.until_running(TIMEOUT).await.unwrap();
                 world.city("c3", Some("canary"));
-                let error = ended(&app).await;
+                let error = error_of(&app).await;
                 assert_eq!(app.state(), State::Error);
                 error
             }
@@ -452,12 +436,11 @@ async fn global_store_is_writable_only_by_its_own_processor() {
     for (code, name) in [("c1", "Rome"), ("c2", "Paris"), ("c1", "Roma aeterna"), ("c2", "P")] {
         world.city(code, Some(name));
     }
-    let starting = app(ExactlyOnce, dir.path());
-    let app = start_app(starting, &world.cluster, city_lister_topology()).await;
+    let app = world.start(dir.path(), city_lister_topology()).await;
     world.visit("a", "all");
     assert_eq!(world.seen("a", 1).await, ["Roma aeterna Paris"]);
     world.visit("a", "write");
-    let text = ended(&app).await.to_string();
+    let text = error_of(&app).await.to_string();
     for part in ["longest", "is global and only read here", "topic visits", "offset 1"] {
         assert!(text.contains(part), "no {part} in {text}");
     }

@@ -1,16 +1,10 @@
 //! The HTTP interface: probes, queries routed between instances, and authorization.
 #![cfg(feature = "http")]
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use millstream::{
-    ErrorKind, KafkaStreams, KafkaStreamsBuilder,
-    cluster::memory::{MemoryClusterConfig, SystemClock},
-    http::HttpService,
-    prelude::*,
+    ErrorKind, KafkaStreams, KafkaStreamsBuilder, cluster::memory::MemoryClusterConfig, http::HttpService, prelude::*,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -19,7 +13,7 @@ use tokio::{
 
 use crate::{
     shop::counting,
-    support::{close, start_app, until},
+    support::{close, cluster_with_config, exactly_once_app, start_app, until, write_numbers},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,6 +38,10 @@ pub(crate) async fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
 /// Serves the HTTP interface of an instance, and waits until the port is open.
 pub(crate) async fn serve(app: &KafkaStreams, port: u16) {
     tokio::spawn(HttpService::new(app.handle()).serve(port));
+    until_listening(port).await;
+}
+
+async fn until_listening(port: u16) {
     let is_open = || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok();
     until("the port is open", is_open).await;
 }
@@ -59,25 +57,11 @@ fn cluster(topics: &[&str], partitions: i32) -> MemoryCluster {
         session_timeout_ms: 1_000,
         ..MemoryClusterConfig::default()
     };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
-    cluster.create_topics(topics, partitions).unwrap();
-    cluster
+    cluster_with_config(config, topics, partitions)
 }
 
 fn app(port: u16, dir: &std::path::Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("asked")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .commit_interval(Duration::from_millis(20))
-        .state_dir(dir)
-        .application_server("127.0.0.1", port)
-}
-
-async fn until_listening(port: u16) {
-    let start = Instant::now();
-    while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
-        assert!(start.elapsed() < TIMEOUT);
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    exactly_once_app("asked", dir, millis(20)).application_server("127.0.0.1", port)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -178,9 +162,7 @@ async fn invalid_requests_get_a_clear_error() {
     drop(tables);
     let (port, hidden, dir) = (free_port(), free_port(), tempfile::tempdir().unwrap());
     let cluster = cluster(&["in"], 1);
-    let mut writer = cluster.writer("in", I64Serde, I64Serde).unwrap();
-    writer.send_at(7, 1, 5_000).unwrap();
-    writer.flush().unwrap();
+    write_numbers(&cluster, "in", [(7, 1, 5_000)]);
     let app = start_app(app(port, dir.path()), &cluster, builder.build().unwrap()).await;
     tokio::spawn(HttpService::new(app.handle()).serve(port));
     tokio::spawn(HttpService::new(app.handle()).hide_state().serve(hidden));
@@ -220,8 +202,7 @@ async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
     let (port, dir) = (free_port(), tempfile::tempdir().unwrap());
     let cluster = cluster(&["in"], 1);
     let app = start_app(app(port, dir.path()), &cluster, topology).await;
-    tokio::spawn(HttpService::new(app.handle()).serve(port));
-    until_listening(port).await;
+    serve(&app, port).await;
     let keys: Vec<String> = (0..20_000).map(|n| format!("{n:0>200}")).collect();
     let records = keys.iter().map(|key| (key.as_str(), 1_i64));
     cluster.write("in", StringSerde, I64Serde, records).unwrap();

@@ -3,18 +3,9 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    self, Lines, PARTITIONS, TIMEOUT, app, close, cluster, committed, counted, start_app, word_count,
+    Lines, PARTITIONS, TIMEOUT, app, bounds, close, cluster, committed, counted, start_app, word_count,
 };
-use millstream::{
-    KafkaStreams,
-    cluster::{Cluster, Isolation, TopicPartition},
-    dsl::prelude::*,
-};
-
-fn partitions(topic: &str) -> Vec<TopicPartition> {
-    let at = |partition| TopicPartition::new(topic, partition);
-    (0..PARTITIONS).map(at).collect()
-}
+use millstream::{KafkaStreams, cluster::Isolation, dsl::prelude::*};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn processed_repartition_records_are_purged() {
@@ -26,12 +17,7 @@ async fn processed_repartition_records_are_purged() {
     lines.send_many(3_000);
     counted(&cluster, &lines.words).await;
 
-    let mut admin = cluster.admin("look").unwrap();
-    let mut kept = |topic| {
-        admin
-            .offsets(&partitions(topic), Isolation::ReadCommitted, TIMEOUT)
-            .unwrap()
-    };
+    let kept = |topic: &str| bounds(&cluster, topic, Isolation::ReadCommitted);
     let start = Instant::now();
     while kept("word-count-words-repartition")
         .iter()
@@ -43,8 +29,7 @@ async fn processed_repartition_records_are_purged() {
     // User topics are never purged.
     assert!(kept("lines").iter().all(|(first, end)| *first == 0 && *end > 0));
     lines.send_many(300);
-    let counts = counted(&cluster, &lines.words).await;
-    support::assert_exactly_once(&counts, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     close(app).await;
 }
 
@@ -103,10 +88,7 @@ async fn a_task_may_have_any_number_of_stores() {
         let app = KafkaStreams::builder("stores").commit_interval(Duration::from_millis(20));
         let app = app.record_cache_bytes(0).state_dir(dir.path());
         let app = start_app(app, &cluster, topology()).await;
-        for _ in 0..PARTITIONS {
-            lines.send("word");
-        }
-        lines.flush();
+        lines.send_all(&["word"; PARTITIONS as usize]);
         let start = Instant::now();
         let seen = || committed(&cluster, "counts").get("word").map_or(0, Vec::len);
         while seen() < round * PARTITIONS as usize {

@@ -1,10 +1,5 @@
 //! Independent tests of applications on the in-memory cluster, compiled as one program.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod asynchronous;
 mod at_least_once;

@@ -1,13 +1,10 @@
 //! Metrics agree with the cluster: lag with the offsets, and restored records with the changelog.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use crate::support::{
     self, Lines, PARTITIONS, TIMEOUT, close, cluster, cluster_with, cluster_with_heartbeat, counted, records_in,
-    running_app, start_app, word_count,
+    running_app, skip_failed, start_app, word_count,
 };
 use millstream::{
     cluster::Isolation,
@@ -169,12 +166,8 @@ async fn dropped_records_have_a_reason() {
         .to_stream()
         .to("out");
     let dir = tempfile::tempdir().unwrap();
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    };
     let starting = KafkaStreams::builder("dropped")
-        .handlers(handlers)
+        .handlers(skip_failed())
         .state_dir(dir.path());
     let app = start_app(starting, &cluster, builder.build().unwrap()).await;
     let mut values = vec![(None, "1"); 3];

@@ -2,9 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{
-    Lines, PARTITIONS, app, assert_exactly_once, close, cluster, counted, delete_topic, ended, running_app, word_count,
-};
+use crate::support::{Lines, PARTITIONS, app, close, cluster, counted, delete_topic, ended, running_app, word_count};
 use millstream::ErrorKind;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -21,8 +19,7 @@ async fn recreated_topic_is_read_again() {
     cluster.create_topic("lines", PARTITIONS, &[]).unwrap();
     // The new topic is shorter than the committed offsets, so the reset policy applies.
     lines.send_many(6);
-    let values = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&values, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     close(app).await;
 }
 

@@ -64,7 +64,6 @@ struct Shop {
 impl Shop {
     fn new() -> Self {
         support::logging();
-        let cluster = MemoryCluster::new();
         let topics = [
             "orders",
             "orders-counts",
@@ -73,9 +72,8 @@ impl Shop {
             "returns",
             "refunds",
         ];
-        cluster.create_topics(&topics, 4).unwrap();
         Self {
-            cluster,
+            cluster: support::cluster_with(&topics, 4),
             rounds: 0,
             dirs: [(); 3].map(|()| tempdir().unwrap()),
         }

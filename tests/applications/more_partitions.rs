@@ -3,21 +3,18 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    self, Lines, PARTITIONS, TIMEOUT, app, assert_exactly_once, close, counted, ended, plain_producer, start_app,
+    self, Lines, PARTITIONS, TIMEOUT, app, bounds, close, cluster_with, counted, error_of, plain_producer, start_app,
     visit, word_count,
 };
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams,
-    cluster::{Cluster, Isolation, Producer, ProducerRecord, Step, TopicPartition, memory::MemoryCluster},
+    cluster::{Isolation, Producer, ProducerRecord, Step, memory::MemoryCluster},
     dsl::prelude::*,
 };
 
 /// Returns the number of records in each partition.
-fn record_counts(cluster: &MemoryCluster, topic: &str, partitions: i32) -> Vec<i64> {
-    let place = |partition| TopicPartition::new(topic, partition);
-    let all: Vec<_> = (0..partitions).map(place).collect();
-    let mut admin = cluster.admin("look").unwrap();
-    let offsets = admin.offsets(&all, Isolation::ReadCommitted, TIMEOUT).unwrap();
+fn record_counts(cluster: &MemoryCluster, topic: &str) -> Vec<i64> {
+    let offsets = bounds(cluster, topic, Isolation::ReadCommitted);
     offsets.into_iter().map(|(_, end)| end).collect()
 }
 
@@ -47,13 +44,13 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
         || (0..100).for_each(|n| send(producer.as_mut(), "parcels", 0, &format!("parcel {n}"), "to Bern"));
     hundred();
     let start = Instant::now();
-    while record_counts(&cluster, "labels", 2).iter().sum::<i64>() < 100 {
+    while record_counts(&cluster, "labels").iter().sum::<i64>() < 100 {
         assert!(start.elapsed() < TIMEOUT);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     cluster.add_partitions("labels", 8).unwrap();
-    while record_counts(&cluster, "labels", 8)[2..].contains(&0) {
-        assert!(start.elapsed() < TIMEOUT, "{:?}", record_counts(&cluster, "labels", 8));
+    while record_counts(&cluster, "labels")[2..].contains(&0) {
+        assert!(start.elapsed() < TIMEOUT, "{:?}", record_counts(&cluster, "labels"));
         hundred();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -62,10 +59,7 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_partitions_of_a_global_topic_are_read() {
-    let cluster = MemoryCluster::new();
-    for topic in ["sales", "prices", "priced"] {
-        cluster.create_topic(topic, 1, &[]).unwrap();
-    }
+    let cluster = cluster_with(&["sales", "prices", "priced"], 1);
     let builder = StreamsBuilder::new();
     let prices = builder.global_table::<String, String>("prices");
     builder
@@ -82,7 +76,7 @@ async fn new_partitions_of_a_global_topic_are_read() {
     let mut producer = plain_producer(&cluster);
     send(producer.as_mut(), "prices", 2, "tea", "three");
     let start = Instant::now();
-    while record_counts(&cluster, "priced", 1) == [0] {
+    while record_counts(&cluster, "priced") == [0] {
         assert!(start.elapsed() < TIMEOUT);
         send(producer.as_mut(), "sales", 0, "tea", "sold");
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -133,8 +127,7 @@ async fn partition_mismatch_between_state_and_input_is_recoverable() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     cluster.add_partitions("clicks", 4).unwrap();
-    ended(&running).await;
-    let error = running.error().unwrap();
+    let error = error_of(&running).await;
     running.close(CloseOptions::default()).await.ok();
     assert_eq!(error.kind(), ErrorKind::PartitionsAdded);
     let text = error.to_string();
@@ -165,8 +158,7 @@ async fn counts_downstream_of_a_repartition_topic_keep_their_partition_count() {
     lines.send_many(30);
     counted(&cluster, &lines.words).await;
     cluster.add_partitions("lines", PARTITIONS + 2).unwrap();
-    ended(&running).await;
-    assert_eq!(running.error().unwrap().kind(), ErrorKind::PartitionsAdded);
+    assert_eq!(error_of(&running).await.kind(), ErrorKind::PartitionsAdded);
     running.close(CloseOptions::default()).await.ok();
 
     // Restart the application, as a process supervisor would.
@@ -174,7 +166,6 @@ async fn counts_downstream_of_a_repartition_topic_keep_their_partition_count() {
     lines.send_many(30);
     send(plain_producer(&cluster).as_mut(), "lines", PARTITIONS + 1, "", "oak");
     *lines.words.entry("oak".into()).or_default() += 1;
-    let counts = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&counts, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     close(running).await;
 }

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use millstream::{ErrorKind, prelude::*};
 
-use crate::support::{self, Lines, assert_exactly_once, close, counted, ended, running_app, until, word_count};
+use crate::support::{self, Lines, close, error_of, running_app, until, word_count};
 
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 
@@ -40,7 +40,7 @@ async fn a_replacement_without_a_disk_takes_over_and_aborts_the_open_transaction
             .unwrap_err();
         let second = start("pod-1", "c", millis(30)).await.unwrap();
         lines.send_many(60);
-        assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+        lines.assert_counted_once(&cluster).await;
         for app in [second, other] {
             close(app).await;
         }
@@ -65,11 +65,10 @@ async fn of_two_live_instances_with_one_name_the_older_stops_and_results_stay_ex
                 older.error().is_some()
             })
             .await;
-            ended(&older).await;
-            let error = older.error().unwrap();
+            let error = error_of(&older).await;
             assert_eq!(error.kind(), ErrorKind::Configuration);
             assert!(error.message().contains("instance_name `pod`"), "{error}");
-            assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+            lines.assert_counted_once(&cluster).await;
             older = newer;
         }
         close(older).await;

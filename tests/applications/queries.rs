@@ -13,7 +13,7 @@ use millstream::{ErrorKind, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, pr
 
 use crate::{
     shop::counting,
-    support::{TIMEOUT, caught_up_app, close, cluster_with_heartbeat, start_app, until, write_timed},
+    support::{TIMEOUT, caught_up_app, close, cluster_with_heartbeat, exactly_once_app, start_app, until, write_timed},
 };
 
 fn cluster(topics: &[&str], partitions: i32) -> MemoryCluster {
@@ -21,10 +21,7 @@ fn cluster(topics: &[&str], partitions: i32) -> MemoryCluster {
 }
 
 fn app(name: &str, dir: &std::path::Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder(name)
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .commit_interval(Duration::from_millis(30))
-        .state_dir(dir)
+    exactly_once_app(name, dir, millis(30))
 }
 
 /// Runs the topology until it has processed all input.

@@ -1,11 +1,8 @@
 //! Records that the client or the broker rejects. The production handler skips them, or the error names their input.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use crate::support::{PARTITIONS, RawWriter, records_in, start_app};
+use crate::support::{PARTITIONS, RawWriter, records_in, skip_rejected, start_app};
 use millstream::{
     CloseOptions, Error, KafkaStreams, ProcessingGuarantee,
     cluster::{Isolation, memory::MemoryCluster},
@@ -62,17 +59,10 @@ async fn print_documents(by: RejectedBy, guarantee: ProcessingGuarantee, handler
 
 const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce];
 
-fn lenient() -> Handlers {
-    Handlers {
-        production: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn record_rejected_by_the_client_can_be_skipped() {
     for guarantee in GUARANTEES {
-        let (written, error) = print_documents(RejectedBy::Client, guarantee, lenient()).await;
+        let (written, error) = print_documents(RejectedBy::Client, guarantee, skip_rejected(None)).await;
         let error = error.map(|e| e.to_string());
         assert_eq!((written, error), (4, None), "{guarantee:?}");
     }
@@ -81,7 +71,7 @@ async fn record_rejected_by_the_client_can_be_skipped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn record_rejected_by_the_broker_can_be_skipped_without_its_batch() {
     for guarantee in GUARANTEES {
-        let (written, error) = print_documents(RejectedBy::Brokers, guarantee, lenient()).await;
+        let (written, error) = print_documents(RejectedBy::Brokers, guarantee, skip_rejected(None)).await;
         assert_eq!(error.map(|e| e.to_string()), None, "{guarantee:?}");
         // Under at-least-once, records written before the rejection may be duplicated.
         let twice = guarantee == ProcessingGuarantee::AtLeastOnce;

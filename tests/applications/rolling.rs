@@ -2,7 +2,9 @@
 
 use millstream::{ErrorKind, prelude::*};
 
-use crate::support::{TIMEOUT, caught_up_app, close, cluster_with, cluster_with_heartbeat, start_app, until};
+use crate::support::{
+    TIMEOUT, caught_up_app, close, cluster_with, cluster_with_heartbeat, exactly_once_app, start_app, until,
+};
 
 const START_MS: i64 = 1_700_000_000_000;
 const CARDS: [&str; 4] = ["a", "ab", "b", "c"];
@@ -42,10 +44,7 @@ fn backlog(payments: i64) -> (MemoryCluster, Topology, Feature<i64>) {
 }
 
 fn app(dir: &tempfile::TempDir) -> millstream::KafkaStreamsBuilder {
-    KafkaStreams::builder("cards")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .commit_interval(millis(30))
-        .state_dir(dir.path())
+    exactly_once_app("cards", dir.path(), millis(30))
 }
 
 fn keys<V>(scan: impl Iterator<Item = Result<(String, V), millstream::Error>>) -> Vec<String> {

@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use millstream::{
-    ErrorKind, TopologyChanges, cluster::Cluster, dsl::topology::TopologyBuilder, prelude::*, testing::Simulator,
-};
+use millstream::{ErrorKind, TopologyChanges, dsl::topology::TopologyBuilder, prelude::*, testing::Simulator};
 use tempfile::{TempDir, tempdir};
 
 use crate::support::{
-    self, TIMEOUT, close, cluster_with_heartbeat, commit_offsets, latest, optimized_builder, set_topic_config,
-    skip_unreadable, start_app, until, write_timed,
+    self, TIMEOUT, close, cluster_with_heartbeat, commit_offsets, delete_records, latest, optimized_builder,
+    set_topic_config, skip_unreadable, start_app, until, write_timed,
 };
 
 const KEYS: i64 = 40;
@@ -191,11 +189,7 @@ fn expire_prices(cluster: &MemoryCluster) {
         .filter(|o| &*o.partition.topic == "prices")
         .map(|o| (o.partition, o.offset))
         .collect();
-    cluster
-        .admin("broker")
-        .unwrap()
-        .delete_records(&below, TIMEOUT)
-        .unwrap();
+    delete_records(cluster, &below);
 }
 
 async fn failure_of(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> millstream::Error {

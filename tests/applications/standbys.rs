@@ -2,19 +2,18 @@
 
 use std::{
     path::Path,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
 use crate::support::{
-    self, Lines, PARTITIONS, TIMEOUT, assert_exactly_once, close, counted, records_in, running_app, start_app, until,
+    self, Lines, PARTITIONS, TIMEOUT, close, cluster_with_config, counted, records_in, running_app, start_app, until,
     word_count,
 };
 use millstream::{
     CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder,
     cluster::{
         Isolation,
-        memory::{MemoryCluster, MemoryClusterConfig, SystemClock},
+        memory::{MemoryCluster, MemoryClusterConfig},
     },
 };
 
@@ -28,11 +27,7 @@ fn cluster(protocol: GroupProtocol) -> MemoryCluster {
         initial_rebalance_delay_ms: if protocol == GroupProtocol::Streams { 5_000 } else { 0 },
         ..MemoryClusterConfig::default()
     };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
-    for topic in ["lines", "counts"] {
-        cluster.create_topic(topic, PARTITIONS, &[]).unwrap();
-    }
-    cluster
+    cluster_with_config(config, &["lines", "counts"], PARTITIONS)
 }
 
 fn app(dir: &Path) -> KafkaStreamsBuilder {
@@ -89,7 +84,7 @@ async fn assert_standby_promotion(protocol: GroupProtocol) {
     // Stop without leaving the group, which notices only after the session timeout.
     first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
     send(&mut lines, 300);
-    assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     let after = second.metrics();
     assert!(after.tasks_restored > before.tasks_restored, "{after:?}");
     let restored = after.records_restored - before.records_restored;
@@ -102,7 +97,7 @@ async fn assert_standby_promotion(protocol: GroupProtocol) {
     // Fail back: the returning instance reuses its local state.
     let third = running_app(app(dirs[0].path()), &cluster, word_count()).await;
     send(&mut lines, 300);
-    assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     close(third).await;
     close(second).await;
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
-use crate::support::{PARTITIONS, RawWriter, TIMEOUT, close, start_app, until, visit};
+use crate::support::{PARTITIONS, RawWriter, TIMEOUT, close, cluster_with, start_app, until, visit};
 use millstream::{
     Error, KafkaStreams, KafkaStreamsBuilder,
     cluster::{Isolation, memory::MemoryCluster},
@@ -20,11 +20,7 @@ fn stateless_topology() -> Topology {
 }
 
 fn words() -> MemoryCluster {
-    let cluster = MemoryCluster::new();
-    for topic in ["words", "loud"] {
-        cluster.create_topic(topic, 2, &[]).unwrap();
-    }
-    cluster
+    cluster_with(&["words", "loud"], 2)
 }
 
 async fn start_stateless(cluster: &MemoryCluster, dir: &Path) -> Result<KafkaStreams, Error> {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{self, Lines, PARTITIONS, TIMEOUT, assert_exactly_once, close, counted, start_app, word_count};
+use crate::support::{self, Lines, PARTITIONS, TIMEOUT, close, start_app, word_count};
 use millstream::prelude::*;
 
 /// Waits until the instance has this many active threads and all tasks are running.
@@ -35,6 +35,6 @@ async fn counts_stay_exact_while_threads_are_added_and_removed() {
         lines.send_many(100);
         until_thread_count(&app, threads).await;
     }
-    assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     close(app).await;
 }

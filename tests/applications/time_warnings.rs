@@ -2,7 +2,7 @@
 
 use millstream::{prelude::*, testing::TopologyTestDriver};
 
-use crate::support::{skip_unreadable, start_app};
+use crate::support::{error_of, site::unwindowed, skip_unreadable, start_app};
 
 const NOW: i64 = 1_800_000_000_000;
 
@@ -32,12 +32,7 @@ fn counting(consumed: Consumed<String, i64>, handlers: Handlers) -> TopologyTest
         .stream(consumed)
         .group_by_key()
         .windowed_by(TimeWindows::of(minutes(1)));
-    let counts = windows
-        .count_with(Materialized::new().operator("per-minute"))
-        .to_stream();
-    counts
-        .map(|window, count| (window.key.clone(), count.unwrap_or(0)))
-        .to("out");
+    unwindowed(&windows.count_with(Materialized::new().operator("per-minute"))).to("out");
     let topology = builder.build().unwrap();
     TopologyTestDriver::builder(&topology)
         .initial_wall_clock_ms(NOW)
@@ -159,9 +154,8 @@ async fn by_default_max_ahead_stops_the_instance_at_the_record() {
         .stream(Consumed::<String, i64>::topic("lines").max_ahead(minutes(5)))
         .to("counts");
     let app = start_app(crate::support::app(dir.path()), &cluster, builder.build().unwrap()).await;
-    crate::support::ended(&app).await;
     assert_mentions(
-        &app.error().unwrap().to_string(),
+        &error_of(&app).await.to_string(),
         &["microseconds", "topic lines", "offset 1", "deserialization handler"],
     );
 }

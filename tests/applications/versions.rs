@@ -10,8 +10,7 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, TIMEOUT, app, assert_exactly_once, close, cluster, commit_offsets, counted, running_app, start_app,
-    until,
+    self, Lines, TIMEOUT, app, close, cluster, commit_offsets, counted, running_app, start_app, until,
 };
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, TopologyChanges,
@@ -83,10 +82,7 @@ fn named(more: Addition) -> Topology {
 /// Runs a version until all lines are counted, then stops it.
 async fn try_run(cluster: &MemoryCluster, dir: &Path, topology: Topology, lines: &mut Lines) -> Result<(), Error> {
     let app = app(dir).start_on(cluster.clone(), topology).await?;
-    for word in ["oak", "elm", "oak", "fir", "oak"] {
-        lines.send(word);
-    }
-    lines.flush();
+    lines.send_all(&["oak", "elm", "oak", "fir", "oak"]);
     counted(cluster, &lines.words).await;
     app.close(CloseOptions::default()).await
 }
@@ -108,7 +104,7 @@ async fn named_operators_keep_their_state_when_others_are_added() {
     ] {
         run(&cluster, dir.path(), named(more), &mut lines).await;
     }
-    assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     assert!(cluster.committed_offsets("word-count-topology-change").is_empty());
 }
 
@@ -129,7 +125,7 @@ async fn version_that_would_lose_state_is_rejected_and_names_it() {
     );
     // The previous version is unaffected, and the new one starts if the loss is accepted.
     run(&cluster, dir.path(), unnamed(false), &mut lines).await;
-    assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     let accepting = app(dir.path()).topology_changes(TopologyChanges::Always);
     let accepting = running_app(accepting, &cluster, unnamed(true)).await;
     close(accepting).await;
@@ -180,11 +176,8 @@ async fn nothing_changes_while_the_previous_version_runs() {
     let error = new.start_on(cluster.clone(), named(Addition::Store)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
     assert!(error.message().contains("still members"), "{error}");
-    for word in ["oak", "elm", "oak"] {
-        lines.send(word);
-    }
-    lines.flush();
-    assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+    lines.send_all(&["oak", "elm", "oak"]);
+    lines.assert_counted_once(&cluster).await;
     close(old).await;
 }
 
@@ -265,7 +258,7 @@ async fn a_deployment_that_is_killed_anywhere_is_finished_by_the_next_start() {
         interrupted += 1;
     }
     assert!(interrupted > 8, "{interrupted}");
-    assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     assert!(cluster.committed_offsets("word-count-topology-change").is_empty());
 }
 
@@ -285,7 +278,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     // First remedy: restore the group's offsets.
     commit_offsets(&cluster, "word-count", &offsets);
     run(&cluster, dir.path(), named(Addition::Nothing), &mut lines).await;
-    assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+    lines.assert_counted_once(&cluster).await;
 
     // Second remedy: delete the application's internal topics and state, and count everything again.
     cluster.delete_group("word-count").unwrap();
@@ -318,8 +311,7 @@ async fn application_that_failed_before_its_first_commit_can_restart() {
     lines.send_many(30);
     let logged = || support::records_in(&cluster, "word-count-counts-changelog", Isolation::ReadUncommitted);
     until("a count is logged", || logged() > 0).await;
-    lines.send("flaky");
-    lines.flush();
+    lines.send_all(&["flaky"]);
     support::ended(&running).await;
     running.close(CloseOptions::default()).await.unwrap_err();
     // A real broker runs this cleanup within ten minutes.

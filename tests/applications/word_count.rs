@@ -7,10 +7,10 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, TIMEOUT, assert_exactly_once, cached_word_count, close, cluster, counted, running_app, start_app,
+    self, Lines, TIMEOUT, cached_word_count, close, cluster, counted, exactly_once_app, running_app, start_app,
     word_count,
 };
-use millstream::{CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, State};
+use millstream::{CloseOptions, GroupProtocol, KafkaStreamsBuilder, ProcessingGuarantee, State};
 
 fn app(guarantee: ProcessingGuarantee, dir: &Path) -> KafkaStreamsBuilder {
     support::app(dir)
@@ -39,22 +39,19 @@ async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) 
         lines.send_many(20);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let values = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&values, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     assert!(first.metrics().commits > 0 && second.metrics().commits > 0);
     assert_eq!(second.state(), State::Running);
 
     close(first).await;
     lines.send_many(100);
-    let values = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&values, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     close(second).await;
 
     // After a clean shutdown, persistent state needs no restoration.
     let third = running_app(app(guarantee, dirs[1].path()), &cluster, word_count()).await;
     lines.send_many(30);
-    let values = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&values, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     assert_eq!(third.metrics().records_restored == 0, cfg!(feature = "rocksdb"));
     assert_eq!(third.metrics().tasks_restored, 6);
     close(third).await;
@@ -89,7 +86,7 @@ async fn application_resumes_after_switching_the_group_protocol() {
         lines.send_many(100);
         let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path()).group_protocol(protocol);
         let app = start_app(starting, &cluster, word_count()).await;
-        assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
+        lines.assert_counted_once(&cluster).await;
         close(app).await;
     }
 }
@@ -126,8 +123,7 @@ async fn counts_stay_exact_after_a_kill_during_a_transaction() {
     }
     let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
     let last = start_app(starting, &cluster, word_count()).await;
-    let values = counted(&cluster, &lines.words).await;
-    assert_exactly_once(&values, &lines.words);
+    lines.assert_counted_once(&cluster).await;
     processed += last.metrics().records_processed;
     let needed = u64::try_from(lines.words.values().sum::<i64>() / 3 * 4).unwrap();
     assert!(
@@ -153,10 +149,7 @@ async fn a_lost_disk_is_restored_from_the_changelog() {
     for _ in 0..3 {
         // Use a new directory each time, so that the state must come from the changelog.
         let dir = tempfile::tempdir().unwrap();
-        let starting = KafkaStreams::builder("word-count")
-            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-            .commit_interval(Duration::from_millis(40))
-            .state_dir(dir.path());
+        let starting = exactly_once_app("word-count", dir.path(), Duration::from_millis(40));
         let app = running_app(starting, &cluster, cached_word_count()).await;
         restored = app.metrics().records_restored;
         for _ in 0..20 {

@@ -3,7 +3,7 @@
 use millstream::{metrics::DropReason, replay::MemoryInput};
 use tokio::time::sleep;
 
-use super::{fakes::now_ms, *};
+use super::{fakes::now_ms, support::site::unwindowed, *};
 
 const PAYMENTS: usize = 360;
 /// Longer than `max_delay` and the idle delay, after which time would advance without the source.
@@ -40,9 +40,7 @@ pub(crate) fn ordered() -> EventTime {
 /// Counts per window and key, with one result each.
 pub(crate) fn count_windows(records: &KStream<String, String>) {
     let windows = records.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
-    let counts = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
-    let counts = counts.map(|window, count| (window.key.clone(), count.unwrap_or(0)));
-    counts.to("counts");
+    unwindowed(&windows.emit(EmitStrategy::OnWindowClose).count()).to("counts");
 }
 
 fn counted(site: &Site) -> usize {
@@ -181,8 +179,7 @@ async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
     let input = Consumed::<String, String>::topic("payments").history_before(all[150].timestamp.unwrap());
     let windows = builder.stream(input).group_by(|_, _| "all".to_owned());
     let counts = windows.windowed_by(TimeWindows::of(minutes(1)));
-    let counts = counts.emit(EmitStrategy::OnWindowClose).count().to_stream();
-    let counts = counts.map(|window, count| (window.key.clone(), count.unwrap_or(0)));
+    let counts = unwindowed(&counts.emit(EmitStrategy::OnWindowClose).count());
     counts.to(Produced::topic("counts").with_history());
     let topology = builder.build().unwrap();
     let text = |bytes: Option<Vec<u8>>| String::from_utf8(bytes.unwrap()).unwrap();

@@ -25,7 +25,10 @@ use millstream::{
     connect::*,
     prelude::*,
 };
-use support::{PARTITIONS, TIMEOUT, assert_error, close, cluster_with_heartbeat, drain, run_app, start_app, until};
+use support::{
+    PARTITIONS, TIMEOUT, assert_error, close, cluster_with_heartbeat, error_of, exactly_once_app, run_app, start_app,
+    until,
+};
 
 fn up_to(end: usize) -> Vec<usize> {
     (0..end).collect()
@@ -71,10 +74,7 @@ impl Site {
     }
 
     fn app(&self, instance: &str) -> KafkaStreamsBuilder {
-        KafkaStreams::builder("app")
-            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-            .commit_interval(millis(20))
-            .state_dir(self.dir.path().join(instance))
+        exactly_once_app("app", &self.dir.path().join(instance), millis(20))
     }
 
     async fn start(&self, app: KafkaStreamsBuilder) -> KafkaStreams {
@@ -83,17 +83,13 @@ impl Site {
 
     /// Runs an instance until it has caught up.
     async fn run(&self, app: KafkaStreamsBuilder) {
-        let app = self.start(app).await;
-        drain(app).await;
+        run_app(app, &self.cluster, copy()).await;
     }
 
     /// Returns the error of the start, or the one that stops the instance.
     async fn failure(&self, app: KafkaStreamsBuilder) -> Error {
         match app.start_on(self.cluster.clone(), copy()).await {
-            Ok(app) => {
-                support::ended(&app).await;
-                app.error().unwrap()
-            }
+            Ok(app) => error_of(&app).await,
             Err(error) => error,
         }
     }

@@ -1,15 +1,15 @@
 //! Offsets, outages and rejected records.
 
-use millstream::cluster::{Cluster, TopicPartition};
+use millstream::cluster::TopicPartition;
 
 use super::*;
 
 fn delete_all(site: &Site, topic: &str) {
-    let mut admin = site.cluster.admin("test").unwrap();
-    let partitions: Vec<TopicPartition> = admin.partitions(&[topic.into()], TIMEOUT).unwrap();
-    let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, TIMEOUT).unwrap();
-    let ends = partitions.into_iter().zip(bounds.into_iter().map(|(_, end)| end));
-    admin.delete_records(&ends.collect::<Vec<_>>(), TIMEOUT).unwrap();
+    let bounds = support::bounds(&site.cluster, topic, Isolation::ReadUncommitted);
+    let ends = (0..)
+        .zip(bounds)
+        .map(|(n, (_, end))| (TopicPartition::new(topic, n), end));
+    support::delete_records(&site.cluster, &ends.collect::<Vec<_>>());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,11 +73,7 @@ async fn rejected_record_goes_to_the_production_handler() {
     let error = site.failure(site.app("a").sink("in", target.clone())).await;
     assert_error(&error, ErrorKind::Production, "rejects a record: not a number");
     assert!(error.context().offset.is_some());
-    let handlers = Handlers {
-        production: Arc::new(LogAndContinue),
-        dead_letter_topic: Some("dead".into()),
-        ..Handlers::default()
-    };
+    let handlers = support::skip_rejected(Some("dead"));
     for _ in 0..2 {
         site.run(site.app("a").handlers(handlers.clone()).sink("in", target.clone()))
             .await;
@@ -122,8 +118,7 @@ async fn sink_holds_two_batches_while_its_target_hangs_and_none_while_it_is_down
         delete_all(&site, "single");
         target.lock().error = None;
         target.lock().hangs = false;
-        support::ended(&app).await;
-        assert_error(&app.error().unwrap(), ErrorKind::OffsetsLost, "deleted before");
+        assert_error(&error_of(&app).await, ErrorKind::OffsetsLost, "deleted before");
         assert!(held.contains(&target.numbers().len()), "{}", target.numbers().len());
     }
 }

@@ -157,12 +157,8 @@ async fn outage_is_named_by_until_caught_up_and_survived() {
     app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(site.numbers("out"), up_to(120));
     broker.lock().error = Some(ConnectError::fatal("the stream was trimmed"));
-    support::ended(&app).await;
-    assert_error(
-        &app.error().unwrap(),
-        ErrorKind::Processing,
-        "split 0: the stream was trimmed",
-    );
+    let error = error_of(&app).await;
+    assert_error(&error, ErrorKind::Processing, "split 0: the stream was trimmed");
 }
 
 #[tokio::test(flavor = "multi_thread")]

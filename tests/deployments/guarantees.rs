@@ -1,14 +1,11 @@
 //! Aborted transactions, and the restoration of stores under at-least-once.
 
-use millstream::{
-    cluster::{Cluster, Isolation, TopicPartition},
-    prelude::*,
-};
+use millstream::{cluster::Isolation, prelude::*};
 use tempfile::tempdir;
 
 use crate::{
     site::*,
-    support::{RawWriter, optimized_builder},
+    support::{RawWriter, bounds, optimized_builder},
 };
 
 #[tokio::test]
@@ -55,9 +52,7 @@ async fn aborted_updates_are_not_restored_under_at_least_once() {
     let app = site.start(app, version(i64::MAX)).await;
     app.until_running(site.left()).await.unwrap();
     site.write("in", [("ann", 1_000_000, t + 1)]);
-    let changelog = [TopicPartition::new("shop-totals-changelog", 0)];
-    let mut admin = site.cluster.admin("test").unwrap();
-    let mut end = |isolation| admin.offsets(&changelog, isolation, seconds(1)).unwrap()[0].1;
+    let end = |isolation| bounds(&site.cluster, "shop-totals-changelog", isolation)[0].1;
     site.until("the update is sent", || {
         end(Isolation::ReadUncommitted) > end(Isolation::ReadCommitted)
     })

@@ -27,17 +27,11 @@ const COUNTERS: [fn(&KStream<String, i64>); 5] = [
     |input| input.group_by_key().count_with("clicks").to_stream().to("out"),
     |input| {
         let windows = input.group_by_key().windowed_by(TimeWindows::of(days(10_000)));
-        let counts = windows.count_with("clicks").to_stream();
-        counts
-            .map(|window, count| (window.key.clone(), count.unwrap_or(0)))
-            .to("out");
+        unwindowed(&windows.count_with("clicks")).to("out");
     },
     |input| {
         let sessions = input.group_by_key().windowed_by(SessionWindows::of(days(1)));
-        let counts = sessions.count_with("clicks").to_stream();
-        counts
-            .map(|window, count| (window.key.clone(), count.unwrap_or(0)))
-            .to("out");
+        unwindowed(&sessions.count_with("clicks")).to("out");
     },
     |input| recent(input, days(1), days(1)),
     |input| {

@@ -119,14 +119,17 @@ async fn an_operator_with_timers_can_be_removed_once_they_have_fired_or_are_canc
     }
 }
 
+/// Adds the async operator `echo`, whose calls never return.
+fn hanging_echo(input: &KStream<String, i64>) {
+    let call = |_: Call<String, i64>| std::future::pending::<Result<i64, BoxError>>();
+    input
+        .map_values_async(call, Async::named("echo").timeout(hours(1)))
+        .to("out");
+}
+
 /// Leaves 5 records in the operator `echo`.
 async fn hang(site: &Site, app: KafkaStreamsBuilder) {
-    let hanging = with(|_, input| {
-        let call = |_: Call<String, i64>| std::future::pending::<Result<i64, BoxError>>();
-        input
-            .map_values_async(call, Async::named("echo").timeout(hours(1)))
-            .to("out");
-    });
+    let hanging = with(|_, input| hanging_echo(input));
     site.write("in", (0..5).map(|n| ("ann", n, ago(HOUR))));
     let app = site.start(app, hanging).await;
     let is_committed = || site.cluster.committed_offsets("shop").iter().any(|o| o.offset == 5);
@@ -256,13 +259,7 @@ async fn a_version_that_a_classic_group_rejects_retires_no_store() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_an_async_operator_does_not_drop_its_held_records() {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));
-    let hanging = topology(|builder| {
-        let call = |_: Call<String, i64>| std::future::pending::<Result<i64, BoxError>>();
-        builder
-            .stream::<String, i64>("in")
-            .map_values_async(call, Async::named("echo").timeout(hours(1)))
-            .to("out");
-    });
+    let hanging = topology(|builder| hanging_echo(&builder.stream("in")));
     site.write("in", (0..50).map(|n| ("ann", n, t + n)));
     let old = site.start(site.app(), hanging).await;
     site.until("the input is committed", || {

@@ -7,7 +7,7 @@ use std::{
 use millstream::{ErrorKind, TopologyChanges, prelude::*};
 use tempfile::tempdir;
 
-use crate::{Mode, site::*, support::close};
+use crate::{Mode, site::*};
 
 type Table = KTable<String, i64>;
 
@@ -366,9 +366,7 @@ async fn an_operator_is_added_after_a_suppress_that_has_emitted_its_updates() {
     site.write("in", [("food/tea", 900, ago(HOUR))]);
     let earlier = || topology(|builder| drop(limited(builder)));
     site.run(earlier()).await.unwrap();
-    let app = site.start(site.app(), earlier()).await;
-    app.finish(site.left()).await.unwrap();
-    close(app).await;
+    site.finish(site.app(), earlier()).await;
     ONCE.run(&site, |builder| ranking(&limited(builder), 10)).await;
     assert_table(&site, &[("food", 1)]);
 }

@@ -1,7 +1,17 @@
 //! Starts and stops application instances. Each function panics if its step fails.
+use std::{path::Path, time::Duration};
+
 use millstream::{cluster::Cluster, prelude::*};
 
 use super::TIMEOUT;
+
+/// Returns a builder for an exactly-once application.
+pub fn exactly_once_app(id: &str, dir: &Path, commit_interval: Duration) -> KafkaStreamsBuilder {
+    KafkaStreams::builder(id)
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .commit_interval(commit_interval)
+        .state_dir(dir)
+}
 
 /// Starts an instance without waiting for its tasks.
 pub async fn start_app(

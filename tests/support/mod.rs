@@ -16,6 +16,7 @@ mod topics;
 
 use std::{
     collections::BTreeMap,
+    io::Write,
     path::Path,
     sync::{
         Arc,
@@ -32,7 +33,7 @@ use millstream::dsl::{
     engine::{RawRecord, Topology},
     prelude::*,
 };
-use millstream::{Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee};
+use millstream::{Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder};
 
 pub use instances::*;
 pub use raw_writer::*;
@@ -118,16 +119,29 @@ pub fn skip_unreadable(dead_letter_topic: Option<&str>) -> Handlers {
     }
 }
 
+/// Returns handlers that skip records whose processing fails.
+pub fn skip_failed() -> Handlers {
+    Handlers {
+        processing: Arc::new(LogAndContinue),
+        ..Handlers::default()
+    }
+}
+
+/// Like `skip_unreadable`, for records that cannot be produced.
+pub fn skip_rejected(dead_letter_topic: Option<&str>) -> Handlers {
+    Handlers {
+        production: Arc::new(LogAndContinue),
+        dead_letter_topic: dead_letter_topic.map(Into::into),
+        ..Handlers::default()
+    }
+}
+
 pub const PARTITIONS: i32 = 3;
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns a builder for an exactly-once word count with a short commit interval.
 pub fn app(dir: &Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("word-count")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .commit_interval(Duration::from_millis(30))
-        .record_cache_bytes(0)
-        .state_dir(dir)
+    exactly_once_app("word-count", dir, millis(30)).record_cache_bytes(0)
 }
 
 /// Polls until the condition holds, and fails after [`TIMEOUT`].
@@ -148,6 +162,12 @@ pub async fn ended(app: &KafkaStreams) {
     }
 }
 
+/// Waits until the application has failed, and returns its error.
+pub async fn error_of(app: &KafkaStreams) -> Error {
+    ended(app).await;
+    app.error().unwrap()
+}
+
 /// Asserts the kind of an error and a part of its text.
 #[track_caller]
 pub fn assert_error(error: &Error, kind: ErrorKind, text: &str) {
@@ -155,6 +175,14 @@ pub fn assert_error(error: &Error, kind: ErrorKind, text: &str) {
         error.kind() == kind && error.to_string().contains(text),
         "expected {kind:?} with {text:?}: {error:?}"
     );
+}
+
+/// Inverts all bytes of a file. It writes in place, so that a process with the file open sees the change.
+pub fn corrupt(file: &Path) {
+    let mut bytes = std::fs::read(file).unwrap();
+    bytes.iter_mut().for_each(|b| *b = !*b);
+    let mut file = std::fs::OpenOptions::new().write(true).open(file).unwrap();
+    file.write_all(&bytes).unwrap();
 }
 
 /// Enables the library's log for debugging, for example with `RUST_LOG=millstream=debug`.
@@ -214,9 +242,20 @@ impl Lines {
         self.flush();
     }
 
+    /// Sends these lines, and waits until they are in the topic.
+    pub fn send_all(&mut self, lines: &[&str]) {
+        lines.iter().for_each(|line| self.send(line));
+        self.flush();
+    }
+
     /// Waits until all sent lines are in the topic.
     pub fn flush(&mut self) {
         self.writer.flush();
+    }
+
+    /// Waits until all sent words are counted, and asserts that each was counted exactly once.
+    pub async fn assert_counted_once(&self, cluster: &dyn Cluster) {
+        assert_exactly_once(&counted(cluster, &self.words).await, &self.words);
     }
 }
 

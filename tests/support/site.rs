@@ -156,6 +156,13 @@ pub fn publish(windows: &KTable<Windowed<String>, i64>, origin: i64) {
         .to("out");
 }
 
+/// Returns the results of windows under their plain keys, with 0 for a deletion.
+pub fn unwindowed(windows: &KTable<Windowed<String>, i64>) -> KStream<String, i64> {
+    windows
+        .to_stream()
+        .map(|window, count| (window.key.clone(), count.unwrap_or(0)))
+}
+
 /// An amount opens a payment and zero confirms it. Emits the amounts that are unconfirmed after 15 minutes.
 pub fn unconfirmed(payments: &KStream<String, i64>) -> KStream<String, i64> {
     payments.process_keyed("unconfirmed", |open: &mut i64, event, out| match event {

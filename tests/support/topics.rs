@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use millstream::{
     cluster::{
-        Cluster, OffsetToCommit,
+        Cluster, Isolation, OffsetToCommit, TopicPartition,
         memory::{MemoryClusterConfig, SystemClock},
     },
     prelude::*,
@@ -23,6 +23,10 @@ pub fn cluster_with_heartbeat(heartbeat_interval_ms: i32, topics: &[&str], parti
         heartbeat_interval_ms,
         ..MemoryClusterConfig::default()
     };
+    cluster_with_config(config, topics, partitions)
+}
+
+pub fn cluster_with_config(config: MemoryClusterConfig, topics: &[&str], partitions: i32) -> MemoryCluster {
     let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
     cluster.create_topics(topics, partitions).unwrap();
     cluster
@@ -39,6 +43,28 @@ pub fn write_timed<K: Into<String>>(
         writer.send_at(key, value, time).unwrap();
     }
     writer.flush().unwrap();
+}
+
+/// Like `write_timed`, with numbers as keys.
+pub fn write_numbers(cluster: &MemoryCluster, topic: &str, records: impl IntoIterator<Item = (i64, i64, i64)>) {
+    let mut writer = cluster.writer(topic, I64Serde, I64Serde).unwrap();
+    for (key, value, time) in records {
+        writer.send_at(key, value, time).unwrap();
+    }
+    writer.flush().unwrap();
+}
+
+/// Returns the start and end offsets of each partition.
+pub fn bounds(cluster: &MemoryCluster, topic: &str, isolation: Isolation) -> Vec<(i64, i64)> {
+    let mut admin = cluster.admin("operator").unwrap();
+    let partitions = admin.partitions(&[topic.to_owned()], TIMEOUT).unwrap();
+    admin.offsets(&partitions, isolation, TIMEOUT).unwrap()
+}
+
+/// Deletes the records below these offsets, as retention does.
+pub fn delete_records(cluster: &MemoryCluster, below: &[(TopicPartition, i64)]) {
+    let mut admin = cluster.admin("operator").unwrap();
+    admin.delete_records(below, TIMEOUT).unwrap();
 }
 
 /// Returns the last value of each key in the topic `out`.

@@ -113,12 +113,8 @@ async fn input_that_panics_is_no_complete_history() {
 }
 
 fn delete_first(site: &Site, records: i64) {
-    let below = [(
-        TopicPartition::new("payments", partition_of(b"card-0", PARTITIONS)),
-        records,
-    )];
-    let mut admin = site.cluster.admin("test").unwrap();
-    admin.delete_records(&below, TIMEOUT).unwrap();
+    let partition = TopicPartition::new("payments", partition_of(b"card-0", PARTITIONS));
+    support::delete_records(&site.cluster, &[(partition, records)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -137,8 +133,7 @@ async fn deleted_records_are_an_error_unless_they_precede_the_cut_over() {
         } else {
             1_800_000 + retention * 3_600_000
         };
-        let setting = [("retention.ms".to_owned(), retention_ms.to_string())];
-        admin.set_topic_configs("payments", &setting, TIMEOUT).unwrap();
+        support::set_topic_config(&site.cluster, "payments", "retention.ms", &retention_ms.to_string());
         site.write("payments", site.payments(-500 - CARDS..-500));
         site.write("payments", site.payments(numbers));
         let partitions = admin.partitions(&["payments".to_owned()], TIMEOUT).unwrap();

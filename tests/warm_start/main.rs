@@ -1,10 +1,5 @@
 //! Warm starts on the in-process cluster: history from an input, then live records from the topic.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod changes;
 mod loading;
@@ -20,8 +15,8 @@ use millstream::{
     replay::{Input, InputError, Row},
 };
 use support::{
-    PARTITIONS, RawWriter, TIMEOUT, assert_error, caught_up_app, close, delete_topic, optimized_builder,
-    skip_unreadable, start_app, write_timed,
+    PARTITIONS, RawWriter, TIMEOUT, assert_error, caught_up_app, close, delete_topic, exactly_once_app,
+    optimized_builder, skip_unreadable, start_app, write_timed,
 };
 
 const HISTORY: &str = "fraud-millstream-history-payments";
@@ -72,11 +67,8 @@ struct Site {
 impl Site {
     fn new() -> Self {
         support::logging();
-        let cluster = MemoryCluster::new();
-        let topics = ["payments", "counts", "alerts"];
-        cluster.create_topics(&topics, PARTITIONS).unwrap();
         Self {
-            cluster,
+            cluster: support::cluster_with(&["payments", "counts", "alerts"], PARTITIONS),
             cut_over: (UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 / 60 - 60) * 60_000,
             dir: tempfile::tempdir().unwrap(),
         }
@@ -114,11 +106,7 @@ impl Site {
     }
 
     fn app(&self, instance: &str) -> KafkaStreamsBuilder {
-        KafkaStreams::builder("fraud")
-            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-            .commit_interval(millis(30))
-            .repartition_purge_interval(millis(100))
-            .state_dir(self.dir.path().join(instance))
+        exactly_once_app("fraud", &self.dir.path().join(instance), millis(30)).repartition_purge_interval(millis(100))
     }
 
     async fn run(&self, app: KafkaStreamsBuilder, topology: Topology) -> KafkaStreams {

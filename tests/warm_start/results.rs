@@ -5,10 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
-use millstream::{
-    cluster::{Cluster, Isolation},
-    testing::TopologyTestDriver,
-};
+use millstream::{cluster::Isolation, testing::TopologyTestDriver};
 
 use super::{support::until, *};
 
@@ -48,10 +45,8 @@ async fn quiet_application_becomes_ready_and_purges_its_history() {
     let app = site.run(app, counting(Some(site.cut_over))).await;
     assert!(app.handle().is_ready() && app.handle().is_serving());
     site.assert_counted(-2..0);
-    let mut admin = site.cluster.admin("test").unwrap();
-    let partitions = admin.partitions(&[HISTORY.to_owned()], TIMEOUT).unwrap();
     until("the history is purged", || {
-        let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, TIMEOUT).unwrap();
+        let bounds = support::bounds(&site.cluster, HISTORY, Isolation::ReadUncommitted);
         bounds.iter().all(|(first, end)| first == end)
     })
     .await;

@@ -45,8 +45,7 @@ async fn run(dir: &TempDir, cluster: &(impl Cluster + Clone + 'static), topology
 }
 
 async fn error_of(app: KafkaStreams) -> Error {
-    support::ended(&app).await;
-    let error = app.error().unwrap();
+    let error = support::error_of(&app).await;
     let _same = app.close(CloseOptions::default()).await;
     error
 }
@@ -56,6 +55,10 @@ async fn failure(dir: &TempDir, cluster: &MemoryCluster, topology: Topology) -> 
         Ok(app) => error_of(app).await,
         Err(error) => error,
     }
+}
+
+async fn assert_offsets_lost(dir: &TempDir, cluster: &MemoryCluster, topology: Topology, text: &str) {
+    assert_error(&failure(dir, cluster, topology).await, ErrorKind::OffsetsLost, text);
 }
 
 fn write<K: Into<String>>(cluster: &MemoryCluster, topic: &str, records: impl IntoIterator<Item = (K, i64)>) {
@@ -72,11 +75,7 @@ fn total(cluster: &MemoryCluster) -> i64 {
 }
 
 fn end(cluster: &MemoryCluster, partition: TopicPartition) -> i64 {
-    let mut admin = cluster.admin("operator").unwrap();
-    admin
-        .offsets(&[partition], Isolation::ReadUncommitted, TIMEOUT)
-        .unwrap()[0]
-        .1
+    support::bounds(cluster, &partition.topic, Isolation::ReadUncommitted)[partition.partition as usize].1
 }
 
 fn recreate(cluster: &MemoryCluster, topic: &str, partitions: i32) {
@@ -93,11 +92,8 @@ fn set_offset(cluster: &MemoryCluster, partition: TopicPartition, offset: i64) {
 fn reset(cluster: &MemoryCluster) {
     cluster.delete_group("shop").unwrap();
     delete_topic(cluster, CHANGELOG);
-    set_offset(
-        cluster,
-        TopicPartition::new("in", 0),
-        end(cluster, TopicPartition::new("in", 0)),
-    );
+    let input = TopicPartition::new("in", 0);
+    set_offset(cluster, input.clone(), end(cluster, input));
 }
 
 /// Sums the values of each key of a stream into the store `sums` and the topic `out`.

@@ -14,19 +14,12 @@ async fn an_expired_offset_stops_until_it_is_set_again() {
     let quiet = || TopicPartition::new("in", 5);
     let offset = end(&cluster, quiet());
     cluster.expire_offsets("shop", &[quiet()]);
-    assert_error(
-        &failure(&dir, &cluster, sums()).await,
-        ErrorKind::OffsetsLost,
-        &match cfg!(feature = "rocksdb") {
-            true => format!("in-5 (last known offset {offset})"),
-            false => "in-5".to_owned(),
-        },
-    );
-    assert_error(
-        &failure(&tempdir().unwrap(), &cluster, sums()).await,
-        ErrorKind::OffsetsLost,
-        "in-5",
-    );
+    let text = match cfg!(feature = "rocksdb") {
+        true => format!("in-5 (last known offset {offset})"),
+        false => "in-5".to_owned(),
+    };
+    assert_offsets_lost(&dir, &cluster, sums(), &text).await;
+    assert_offsets_lost(&tempdir().unwrap(), &cluster, sums(), "in-5").await;
     set_offset(&cluster, quiet(), offset);
     ones(&cluster, "in", 100);
     run(&dir, &cluster, sums()).await;
@@ -43,12 +36,8 @@ async fn an_outdated_directory_reports_only_a_lower_bound_for_an_expired_offset(
     ones(&cluster, "in", 100);
     run(&tempdir().unwrap(), &cluster, sums()).await;
     cluster.expire_offsets("shop", &[TopicPartition::new("in", 5)]);
-    let error = failure(&outdated, &cluster, sums()).await;
-    assert_error(
-        &error,
-        ErrorKind::OffsetsLost,
-        &format!("in-5 (the offset was {offset} or higher"),
-    );
+    let text = format!("in-5 (the offset was {offset} or higher");
+    assert_offsets_lost(&outdated, &cluster, sums(), &text).await;
 }
 
 /// The group was deleted for a new topology, and a member rejoined before the offsets were copied back.
@@ -75,11 +64,7 @@ async fn new_source_is_distinguished_from_an_expired_one_without_local_state() {
     run(&tempdir().unwrap(), &cluster, sums_of_both()).await;
     assert_eq!(total(&cluster), 40);
     cluster.expire_offsets("shop", &[TopicPartition::new("prices", 1)]);
-    assert_error(
-        &failure(&tempdir().unwrap(), &cluster, sums_of_both()).await,
-        ErrorKind::OffsetsLost,
-        "prices-1",
-    );
+    assert_offsets_lost(&tempdir().unwrap(), &cluster, sums_of_both(), "prices-1").await;
 }
 
 #[tokio::test]
@@ -96,11 +81,7 @@ async fn upstream_of_a_store_new_partitions_are_distinguished_from_expired_ones(
             "shop",
             &expired.map(|n| TopicPartition::new("in", n)).collect::<Vec<_>>(),
         );
-        assert_error(
-            &failure(&tempdir().unwrap(), &cluster, topology()).await,
-            ErrorKind::OffsetsLost,
-            "for in-",
-        );
+        assert_offsets_lost(&tempdir().unwrap(), &cluster, topology(), "for in-").await;
     }
     assert_eq!(total(&cluster), 100);
 }

@@ -36,7 +36,7 @@ async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
         ones(&cluster, "in", records);
         if offsets_are_deleted && !cfg!(feature = "rocksdb") {
             // Without a state directory, this is indistinguishable from an expired offset.
-            assert_error(&failure(&dir, &cluster, sums()).await, ErrorKind::OffsetsLost, "in-0");
+            assert_offsets_lost(&dir, &cluster, sums(), "in-0").await;
             set_offset(&cluster, TopicPartition::new("in", 0), 0);
         }
         run(&dir, &cluster, sums()).await;
@@ -79,11 +79,7 @@ async fn an_offset_beyond_the_end_stops_until_another_is_set() {
     run(&dir, &cluster, sums()).await;
     set_offset(&cluster, TopicPartition::new("in", 0), 50);
     ones(&cluster, "in", 2);
-    assert_error(
-        &failure(&dir, &cluster, sums()).await,
-        ErrorKind::OffsetsLost,
-        "ends at offset 12",
-    );
+    assert_offsets_lost(&dir, &cluster, sums(), "ends at offset 12").await;
     set_offset(&cluster, TopicPartition::new("in", 0), 10);
     run(&dir, &cluster, sums()).await;
     assert_eq!(total(&cluster), 12);
@@ -96,15 +92,8 @@ async fn records_deleted_before_they_were_read_are_skipped_only_on_request() {
         ones(&cluster, "in", 10);
         run(&dir, &cluster, sums()).await;
         ones(&cluster, "in", 10);
-        let mut admin = cluster.admin("retention").unwrap();
-        admin
-            .delete_records(&[(TopicPartition::new("in", 0), 14)], TIMEOUT)
-            .unwrap();
-        assert_error(
-            &failure(&dir, &cluster, sums()).await,
-            ErrorKind::OffsetsLost,
-            "offsets 10 to 13",
-        );
+        support::delete_records(&cluster, &[(TopicPartition::new("in", 0), 14)]);
+        assert_offsets_lost(&dir, &cluster, sums(), "offsets 10 to 13").await;
         if by_policy {
             run(&dir, &cluster, sums_from(OffsetReset::Earliest)).await;
         } else {
@@ -131,11 +120,7 @@ async fn a_recreated_repartition_topic_stops_until_the_loss_is_accepted() {
     // The group coordinator may already have recreated the topic.
     let _exists = cluster.create_topic(&topic, 1, &[]);
     assert_error(&error_of(app).await, ErrorKind::OffsetsLost, "repartition topic");
-    assert_error(
-        &failure(&dir, &cluster, topology()).await,
-        ErrorKind::OffsetsLost,
-        "repartition topic",
-    );
+    assert_offsets_lost(&dir, &cluster, topology(), "repartition topic").await;
     set_offset(&cluster, TopicPartition::new(topic, 0), 0);
     ones(&cluster, "in", 25);
     run(&dir, &cluster, topology()).await;
