@@ -26,16 +26,6 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct WakeFlag(AtomicBool);
 
-impl WakeFlag {
-    fn take(&self) -> bool {
-        self.0.swap(false, SeqCst)
-    }
-
-    fn is_set(&self) -> bool {
-        self.0.load(SeqCst)
-    }
-}
-
 impl Waker for WakeFlag {
     fn wake(&self) {
         self.0.store(true, SeqCst);
@@ -90,13 +80,13 @@ impl Actor {
         if self.stopped {
             return u64::MAX;
         }
-        let wanted = if self.flag.is_set() { 0 } else { self.due_us };
+        let wanted = if self.flag.0.load(SeqCst) { 0 } else { self.due_us };
         wanted.max(self.busy_until_us)
     }
 
     /// Steps the state machine and schedules its next step. `started_us` is the origin of the instance's clock.
     pub(super) fn step(&mut self, now: Now, started_us: u64) -> Next {
-        self.flag.take();
+        self.flag.0.store(false, SeqCst);
         let next = match &mut self.machine {
             Machine::Control(machine) => machine.step(now),
             Machine::Updater(machine) => machine.step(now),

@@ -30,7 +30,6 @@ impl Feed {
     pub(super) fn new(
         cluster: &MemoryCluster,
         plan: &Plan,
-        lasting_us: u64,
         aborts_per_mille: u32,
         random: &mut Random,
     ) -> Result<Self> {
@@ -40,7 +39,7 @@ impl Feed {
         let mut aborting = cluster.producer(&config(Some("feed-aborting")), Arc::new(NoopWaker))?;
         let _done: Step<()> = aborting.poll_init_transactions()?;
         let mut input = plan.input.clone();
-        let mut times = send_times(input.len(), lasting_us, random);
+        let mut times = send_times(input.len(), micros(plan.lasting), random);
         times.sort_unstable();
         if plan.sorted {
             input.sort_by_key(|record| record.timestamp);

@@ -67,7 +67,7 @@ pub(super) struct Instance {
     /// Whether the previous incarnation ran with exactly-once.
     was_exactly_once: bool,
     /// Counters of previous incarnations.
-    earlier_counts: Counts,
+    earlier_metrics: Vec<MetricsSnapshot>,
 }
 
 pub(super) enum Lifecycle {
@@ -127,7 +127,14 @@ impl Instance {
             zombie_from_us: u64::MAX,
             skew_ms: 0,
             start_at_us,
-            earlier_counts: Counts::default(),
+            earlier_metrics: Vec::new(),
+        }
+    }
+
+    fn machines(&self) -> Option<&Machines> {
+        match &self.lifecycle {
+            Lifecycle::Up(machines) => Some(machines),
+            _ => None,
         }
     }
 
@@ -140,19 +147,15 @@ impl Instance {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        let Lifecycle::Up(machines) = &self.lifecycle else {
-            return false;
-        };
+        let Some(machines) = self.machines() else { return false };
         let state = &machines.assembly.blueprint.state;
         state.state() == State::Running && !state.awaits_history()
     }
 
     /// Returns whether it has opened the stores of an active task.
     pub(super) fn has_active(&self, task: TaskId) -> bool {
-        let Lifecycle::Up(running) = &self.lifecycle else {
-            return false;
-        };
-        let rows = running.assembly.blueprint.views.of(task);
+        let Some(machines) = self.machines() else { return false };
+        let rows = machines.assembly.blueprint.views.of(task);
         rows.is_some_and(|rows| matches!(rows.role, Role::Active(_)))
     }
 
@@ -367,12 +370,8 @@ impl Instance {
 
     pub(super) fn queries(&self, now_us: u64) -> Option<Arc<Queries>> {
         let wall_ms = local_time(now_us, 0, self.skew_ms).wall_ms;
-        match &self.lifecycle {
-            Lifecycle::Up(machines) => Some(Arc::new(Queries::new(&machines.assembly.blueprint, None, move || {
-                wall_ms
-            }))),
-            _ => None,
-        }
+        let blueprint = &self.machines()?.assembly.blueprint;
+        Some(Arc::new(Queries::new(blueprint, None, move || wall_ms)))
     }
 
     /// Stops the instance without flushing or leaving the group.
@@ -384,9 +383,7 @@ impl Instance {
     }
 
     fn go_down(&mut self) {
-        if let Lifecycle::Up(machines) = &self.lifecycle {
-            self.earlier_counts = self.earlier_counts.plus(machines.assembly.blueprint.metrics.snapshot());
-        }
+        self.earlier_metrics.extend(self.current_metrics());
         self.lifecycle = Lifecycle::Down;
         self.start_at_us = u64::MAX;
     }
@@ -405,20 +402,18 @@ impl Instance {
         }
     }
 
-    /// Counters of all its incarnations.
-    pub(super) fn counts(&self) -> Counts {
-        match &self.lifecycle {
-            Lifecycle::Up(machines) => self.earlier_counts.plus(machines.assembly.blueprint.metrics.snapshot()),
-            _ => self.earlier_counts,
-        }
+    fn current_metrics(&self) -> Option<MetricsSnapshot> {
+        Some(self.machines()?.assembly.blueprint.metrics.snapshot())
+    }
+
+    /// Returns the counters of each of its incarnations.
+    pub(super) fn metrics(&self) -> impl Iterator<Item = MetricsSnapshot> {
+        self.earlier_metrics.iter().copied().chain(self.current_metrics())
     }
 
     pub(super) fn actor_name(&self, number: usize) -> String {
-        match &self.lifecycle {
-            Lifecycle::Up(machines) => machines.actors.get(number).map(|a| a.name.clone()),
-            _ => None,
-        }
-        .unwrap_or_else(|| format!("{}", self.index))
+        let actor = self.machines().and_then(|machines| machines.actors.get(number));
+        actor.map_or_else(|| self.index.to_string(), |actor| actor.name.clone())
     }
 
     /// Stalls the actor with this index until `until_us`.
@@ -491,31 +486,5 @@ impl Machines {
             None => StepOutcome::Stopped,
         };
         (number, ended)
-    }
-}
-
-/// Counters of all incarnations of an instance.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counts {
-    pub(super) processed: u64,
-    pub(super) commits: u64,
-    pub(super) aborts: u64,
-    pub(super) restored: u64,
-    pub(super) dropped: u64,
-    pub(super) takeovers: u64,
-    pub(super) standby_rereads: u64,
-}
-
-impl Counts {
-    fn plus(self, of: MetricsSnapshot) -> Self {
-        Self {
-            processed: self.processed + of.records_processed,
-            commits: self.commits + of.commits,
-            aborts: self.aborts + of.aborts,
-            restored: self.restored + of.records_restored,
-            dropped: self.dropped + of.records_dropped,
-            takeovers: self.takeovers + of.standby_takeovers,
-            standby_rereads: self.standby_rereads + of.standby_misfits,
-        }
     }
 }

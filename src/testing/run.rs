@@ -17,7 +17,7 @@ use super::{
         schedule::{Consequence, FaultKind, inject_fault, kinds},
     },
     feed::Feed,
-    instance::{Counts, EPOCH_MS, Instance, StepOutcome},
+    instance::{EPOCH_MS, Instance, StepOutcome},
     network::refused,
     observation::Observation,
     random::Random,
@@ -30,6 +30,7 @@ use crate::{
         TaskId,
         memory::{ManualClock, MemoryCluster, MemoryClusterConfig, RequestKind},
     },
+    metrics::MetricsSnapshot,
     task::task_name,
 };
 
@@ -86,7 +87,7 @@ impl<'a> Simulation<'a> {
                 .map_err(|e| e.to_string())?;
         }
         let aborts = if plan.is_exactly_once() { 50 } else { 0 };
-        let feed = Feed::new(&cluster, plan, micros(plan.lasting), aborts, &mut random);
+        let feed = Feed::new(&cluster, plan, aborts, &mut random);
         let mut feed = feed.map_err(|e| e.to_string())?;
         let external = plan.adapters.as_ref().map(|a| External::new(plan, a, &cluster, seed));
         feed.external = external.transpose().map_err(|e| e.to_string())?;
@@ -141,12 +142,12 @@ impl<'a> Simulation<'a> {
                 seed: self.seed,
                 records,
                 happened: world.happened.clone(),
-                fingerprint: world.trace.fingerprint(),
-                steps: world.trace.lines(),
+                fingerprint: world.trace.fingerprint,
+                steps: world.trace.lines,
                 virtual_ms: world.now_us / MS,
                 recovery_ms,
                 observed: std::mem::take(&mut world.observed),
-                trace: world.trace.take_text(),
+                trace: world.trace.text.take(),
             }),
             Err(violation) => Err(Failure {
                 seed: self.seed,
@@ -154,7 +155,7 @@ impl<'a> Simulation<'a> {
                 at_ms: world.now_us / MS,
                 happened: world.happened.clone(),
                 observed: std::mem::take(&mut world.observed),
-                trace: world.trace.take_text(),
+                trace: world.trace.text.take(),
             }),
         }
     }
@@ -247,8 +248,7 @@ impl<'a> Simulation<'a> {
                     .checker
                     .partitions(&source.full_name(&self.plan.config.application_id))?
                 {
-                    let (subtopology, partition) = (part.id, input.partition);
-                    let task = TaskId { subtopology, partition };
+                    let task = TaskId::new(part.id, input.partition);
                     if !self.instances.iter().any(|instance| instance.has_active(task)) {
                         return Ok(Some(task));
                     }
@@ -549,19 +549,20 @@ impl<'a> Simulation<'a> {
     /// Adds the totals of the run to its event counts, and checks standby takeovers.
     fn count(&mut self, rows: u64) -> Step {
         let (sessions, transactions) = self.cluster.timed_out();
-        let total = |count: fn(Counts) -> u64| self.instances.iter().map(Instance::counts).map(count).sum::<u64>();
+        let metrics: Vec<MetricsSnapshot> = self.instances.iter().flat_map(Instance::metrics).collect();
+        let total = |count: fn(&MetricsSnapshot) -> u64| metrics.iter().map(count).sum::<u64>();
         let totals = [
             ("session expired", sessions),
             ("transaction timed out", transactions),
             ("row of state compared with its changelog", rows),
-            ("record processed", total(|c| c.processed)),
+            ("record processed", total(|c| c.records_processed)),
             ("commit", total(|c| c.commits)),
             ("abort", total(|c| c.aborts)),
-            ("record restored", total(|c| c.restored)),
-            ("record dropped", total(|c| c.dropped)),
-            ("copy of a task's state taken over", total(|c| c.takeovers)),
+            ("record restored", total(|c| c.records_restored)),
+            ("record dropped", total(|c| c.records_dropped)),
+            ("copy of a task's state taken over", total(|c| c.standby_takeovers)),
         ];
-        let misfits = total(|c| c.standby_rereads);
+        let misfits = total(|c| c.standby_misfits);
         let mut world = lock(&self.world);
         for (what, count) in totals {
             *world.happened.entry(what).or_default() += count;

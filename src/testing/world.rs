@@ -278,9 +278,9 @@ impl World {
 
 /// The ordered events of a run, as text or as a fingerprint.
 pub(super) struct Trace {
-    text: Option<String>,
-    fingerprint: u64,
-    lines: u64,
+    pub(super) text: Option<String>,
+    pub(super) fingerprint: u64,
+    pub(super) lines: u64,
 }
 
 impl Trace {
@@ -305,17 +305,5 @@ impl Trace {
             .chain(actor.bytes())
             .chain(what.bytes());
         self.fingerprint = crate::dsl::fnv::extend(self.fingerprint, bytes);
-    }
-
-    pub(super) fn fingerprint(&self) -> u64 {
-        self.fingerprint
-    }
-
-    pub(super) fn lines(&self) -> u64 {
-        self.lines
-    }
-
-    pub(super) fn take_text(&mut self) -> Option<String> {
-        self.text.take()
     }
 }

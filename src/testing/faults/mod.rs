@@ -73,34 +73,18 @@ impl Faults {
 
     /// Disables all faults. Only scheduling and message delays remain random.
     pub fn none() -> Self {
-        Self {
-            kills: false,
-            power_cuts: false,
-            erased_disks: false,
-            restarts: false,
-            pauses: false,
-            stalls: false,
-            losses: false,
-            cut_offs: false,
-            moves: false,
-            clock_jumps: false,
-            leaps: false,
-            disk_errors: false,
-            flushes: false,
-            damage: false,
-            rollbacks: false,
-            strangers: false,
-            refusals: false,
-            compactions: false,
-        }
+        Self::all().retain(|| false)
     }
 
     /// Selects the kinds for one seed. Each enabled kind has a probability of two thirds.
     pub(super) fn draw(self, random: &mut Random) -> Self {
-        let mut keep = |allowed: bool| {
-            let drawn = random.chance(667);
-            allowed && drawn
-        };
+        self.retain(|| random.chance(667))
+    }
+
+    /// Disables each kind for which `stays` returns false. It is also called for disabled kinds, so that enabling one
+    /// kind does not change the random draws of the others.
+    fn retain(self, mut stays: impl FnMut() -> bool) -> Self {
+        let mut keep = |allowed: bool| stays() && allowed;
         Self {
             kills: keep(self.kills),
             power_cuts: keep(self.power_cuts),

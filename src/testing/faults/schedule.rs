@@ -239,8 +239,7 @@ fn slow_functions(world: &mut World, victim: usize) {
 }
 
 fn skew(random: &mut Random) -> i64 {
-    let by = i64::try_from(random.between(0, 2 * HOUR_MS)).unwrap_or(0);
-    by - i64::try_from(HOUR_MS).unwrap_or(0)
+    random.between(0, 2 * HOUR_MS).cast_signed() - HOUR_MS.cast_signed()
 }
 
 fn kill(world: &mut World, instance: &mut Instance, cluster: &MemoryCluster, how: FaultKind) {
