@@ -288,25 +288,21 @@ const JOINS: [Operator; 11] = [
     })
     .of_two()
     .every_us(1_000),
-    operator("stream-stream outer join", |b, keys| {
-        let both = |v: Option<&String>, row: Option<&String>| joined(v.map_or("", |v| v), row.map_or("", |v| v));
-        input(b)
-            .outer_join_stream(&other(b), both, JoinWindows::of(millis(keys)))
-            .to("out");
-    })
-    .of_two()
-    .every_us(1_000),
-    operator("outer join without partners", |b, keys| {
-        let both = |v: Option<&String>, row: Option<&String>| joined(v.map_or("", |v| v), row.map_or("", |v| v));
-        input(b)
-            .outer_join_stream(&other(b), both, JoinWindows::of(millis(keys)))
-            .to("out");
-    })
-    .every_us(1_000),
+    operator("stream-stream outer join", outer_join)
+        .of_two()
+        .every_us(1_000),
+    operator("outer join without partners", outer_join).every_us(1_000),
     // Each record goes through the join twice, and into two stores.
     operator("self-join", self_join).every_us(1_000),
     operator("self-join, one store", self_join).every_us(1_000).optimized(),
 ];
+
+fn outer_join(builder: &StreamsBuilder, keys: u64) {
+    let both = |v: Option<&String>, row: Option<&String>| joined(v.map_or("", |v| v), row.map_or("", |v| v));
+    input(builder)
+        .outer_join_stream(&other(builder), both, JoinWindows::of(millis(keys)))
+        .to("out");
+}
 
 fn self_join(builder: &StreamsBuilder, keys: u64) {
     let stream = input(builder);

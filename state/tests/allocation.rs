@@ -5,12 +5,11 @@ mod support;
 
 use std::rc::Rc;
 
-use millstream_state::{NoChangelog, StateEngine, StoreSpec, TaskState};
-use support::{context, key_value, sessions, windows};
+use millstream_state::{NoChangelog, StoreSpec, TaskState};
+use support::{context, empty, key_value, sessions, windows};
 
 fn open(spec: StoreSpec) -> TaskState {
-    let database = StateEngine::in_memory().open_task("0_0", &[spec]).unwrap();
-    TaskState::new(database, Rc::new(NoChangelog), 0)
+    TaskState::new(empty(spec), Rc::new(NoChangelog), 0)
 }
 
 /// Counts the allocations of a thousand calls.

@@ -1,12 +1,11 @@
 //! Batched reads, and writes that skip reading the old value, give the same results as single reads.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 
-use millstream_state::{StoreSpec, TaskOptions, TaskState};
+use millstream_state::{TaskOptions, TaskState};
 use proptest::{prelude::*, test_runner::RngSeed};
 
-use crate::support::{Changelog, context, engine, key_value};
+use crate::support::{Changelog, cached_key_value, context, engine};
 
 const KEYS: u8 = 24;
 
@@ -39,10 +38,6 @@ fn value(byte: u8) -> Vec<u8> {
 fn check(steps: &[Step]) {
     let dir = tempfile::tempdir().unwrap();
     let engine = engine(dir.path());
-    let spec = StoreSpec {
-        caching: true,
-        ..key_value()
-    };
     let open = |database| {
         let options = TaskOptions {
             cache_bytes: 1,
@@ -52,7 +47,7 @@ fn check(steps: &[Step]) {
         state.key_value("kv").unwrap().skip_old_values();
         state
     };
-    let mut state = open(engine.open_task("0_0", &[spec]).unwrap());
+    let mut state = open(engine.open_task("0_0", &[cached_key_value()]).unwrap());
     // The expected rows of the store, and the rows that a downstream operator has received from its flushes.
     let (mut rows, mut downstream, mut is_staged) = (BTreeMap::new(), BTreeMap::new(), false);
     for step in steps {

@@ -1,5 +1,4 @@
 //! A disk snapshot or image is recognised as a copy by its host name.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 

@@ -1,5 +1,4 @@
 //! Data and offsets agree after a crash at any moment. Corruption is reported, and wiping recovers from it.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::process::Command;

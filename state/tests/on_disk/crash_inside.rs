@@ -2,7 +2,6 @@
 //!
 //! A second thread of the child process waits until the step has begun, then for a short delay, and aborts the process
 //! if the step is still running.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::path::Path;
 use std::process::Command;

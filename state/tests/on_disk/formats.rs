@@ -5,7 +5,6 @@
 //! expected rows. It is never changed. A version that writes other bytes raises the format in `layout.rs` and adds a
 //! directory:
 //! `MILLSTREAM_WRITE_FORMAT=3 cargo test -p millstream-state --test on_disk`.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,5 +1,4 @@
 //! A changed topology must not misread rows of another layout.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use crate::support::{STORE, context, engine, open_task, spec};
 use millstream_state::{StateEngine, StateError, StoreKind, StoreSpec};

@@ -1,4 +1,5 @@
 //! Tests of persistent state: directories, crashes and formats.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod batched_reads;
 mod copied_disk;

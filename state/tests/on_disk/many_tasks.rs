@@ -1,5 +1,4 @@
 //! All tasks of a process share the write buffers, and memtables are flushed only when large enough.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
 //! Compares a key-value store with a map through writes, commits, discards and reopening.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 

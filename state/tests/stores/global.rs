@@ -1,5 +1,4 @@
 //! Visibility and persistence of global stores.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::rc::Rc;
 

@@ -1,5 +1,4 @@
 //! Reading, logging and restoring rows that keep record headers.
-#![expect(clippy::unwrap_used, reason = "helpers of tests, too, stop at what must not be")]
 
 use std::rc::Rc;
 

@@ -1,10 +1,9 @@
 //! Eviction and restoration of LRU stores.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::rc::Rc;
 
-use crate::support::{Changelog, STORE, context, spec};
-use millstream_state::{KeyValueStore, StateEngine, StoreKind, StoreSpec, TaskDatabase, TaskState};
+use crate::support::{Changelog, STORE, context, empty, spec};
+use millstream_state::{KeyValueStore, StoreKind, StoreSpec, TaskDatabase, TaskState};
 
 fn lru(timestamped: bool, caching: bool) -> StoreSpec {
     let kind = StoreKind::Lru {
@@ -15,10 +14,6 @@ fn lru(timestamped: bool, caching: bool) -> StoreSpec {
         caching,
         ..spec("lru", kind)
     }
-}
-
-fn empty(spec: StoreSpec) -> TaskDatabase {
-    StateEngine::in_memory().open_task("0_0", &[spec]).unwrap()
 }
 
 fn open(spec: StoreSpec, changelog: &Rc<Changelog>) -> TaskState {

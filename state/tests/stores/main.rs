@@ -1,4 +1,5 @@
 //! Tests of the store types and their changelogs.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod global;
 mod kept_headers;

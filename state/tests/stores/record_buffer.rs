@@ -1,13 +1,13 @@
 //! The stream-table join buffer: ordering, late records, commit, abort and restoration.
 use std::rc::Rc;
 
-use crate::support::{Changelog, changelog_record, context, spec};
-use millstream_state::{RecordBuffer, StateEngine, StateError, StoreIndex, StoreKind, TaskState};
+use crate::support::{Changelog, changelog_record, context, empty, spec};
+use millstream_state::{RecordBuffer, StateError, StoreIndex, StoreKind, TaskState};
 
 const GRACE_MS: i64 = 10;
 
-fn open(engine: &StateEngine, changelog: &Rc<Changelog>) -> Result<(TaskState, Rc<RecordBuffer>), StateError> {
-    let database = engine.open_task("0_0", &[spec("buffer", StoreKind::RecordBuffer)])?;
+fn open(changelog: &Rc<Changelog>) -> Result<(TaskState, Rc<RecordBuffer>), StateError> {
+    let database = empty(spec("buffer", StoreKind::RecordBuffer));
     let state = TaskState::new(database, changelog.clone(), 0);
     let buffer = state.record_buffer("buffer").ok_or(StateError::Closed)?;
     Ok((state, buffer))
@@ -33,7 +33,7 @@ fn left(rows: &[(&str, i64)]) -> Vec<(String, i64)> {
 
 #[test]
 fn records_are_released_in_time_order_after_grace() -> Result<(), StateError> {
-    let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
+    let (_state, buffer) = open(&Changelog::new())?;
     for (value, time) in [("b1", 20), ("c", 25), ("a", 19), ("b2", 20)] {
         assert!(put(&buffer, "k", value, time)?);
         assert_eq!(release(&buffer)?, []);
@@ -48,7 +48,7 @@ fn records_are_released_in_time_order_after_grace() -> Result<(), StateError> {
 
 #[test]
 fn record_later_than_grace_is_rejected() -> Result<(), StateError> {
-    let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
+    let (_state, buffer) = open(&Changelog::new())?;
     assert!(put(&buffer, "k", "a", 20)?);
     assert!(!put(&buffer, "k", "late", 9)?);
     assert!(put(&buffer, "k", "just", 10)?);
@@ -58,7 +58,7 @@ fn record_later_than_grace_is_rejected() -> Result<(), StateError> {
 
 #[test]
 fn record_stays_buffered_if_forwarding_fails() -> Result<(), StateError> {
-    let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
+    let (_state, buffer) = open(&Changelog::new())?;
     put(&buffer, "k", "a", 1)?;
     put(&buffer, "k", "b", 11)?;
     let refused = buffer.release(GRACE_MS, |_| Err(StateError::Closed));
@@ -70,7 +70,7 @@ fn record_stays_buffered_if_forwarding_fails() -> Result<(), StateError> {
 #[test]
 fn abort_restores_committed_records_and_time() -> Result<(), StateError> {
     let changelog = Changelog::new();
-    let (state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
+    let (state, buffer) = open(&changelog)?;
     put(&buffer, "k", "a", 1)?;
     state.commit(&[(StoreIndex(0), 1)])?;
     put(&buffer, "k", "b", 100)?;
@@ -85,13 +85,13 @@ fn abort_restores_committed_records_and_time() -> Result<(), StateError> {
 #[test]
 fn restored_buffer_continues_sequence_numbers() -> Result<(), StateError> {
     let changelog = Changelog::new();
-    let (_state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
+    let (_state, buffer) = open(&changelog)?;
     put(&buffer, "k", "a", 1)?;
     put(&buffer, "k", "b", 11)?;
     release(&buffer)?;
     put(&buffer, "k", "c", 11)?;
 
-    let mut database = StateEngine::in_memory().open_task("0_0", &[spec("buffer", StoreKind::RecordBuffer)])?;
+    let mut database = empty(spec("buffer", StoreKind::RecordBuffer));
     changelog.with_records(|records| database.restore(StoreIndex(0), records, 4))?;
     let state = TaskState::new(database, changelog.clone(), 0);
     let restored = state.record_buffer("buffer").ok_or(StateError::Closed)?;
@@ -114,7 +114,7 @@ fn restored_buffer_continues_sequence_numbers() -> Result<(), StateError> {
 
 #[test]
 fn a_row_key_that_is_too_short_is_an_error() -> Result<(), StateError> {
-    let mut database = StateEngine::in_memory().open_task("0_0", &[spec("buffer", StoreKind::RecordBuffer)])?;
+    let mut database = empty(spec("buffer", StoreKind::RecordBuffer));
     let record = changelog_record(b"k", Some(b"v"), 0, 0);
     let result = database.restore(StoreIndex(0), &[record], 1);
     assert!(matches!(result, Err(StateError::MalformedRow { .. })), "{result:?}");

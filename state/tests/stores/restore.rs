@@ -1,18 +1,18 @@
 //! A restored store equals the store that wrote the changelog, and caches log what they forward.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::rc::Rc;
 
-use crate::support::{Changelog, STORE, changelog_record, context, key_value, sessions, spec, windows};
+use crate::support::{
+    Changelog, STORE, cached_key_value, changelog_record, context, empty, key_value, sessions, spec, windows,
+};
 use millstream_state::{MemoryDisk, StateEngine, StoreBackend, StoreKind, StoreSpec, TaskState};
 
 fn open(spec: StoreSpec, changelog: &Rc<Changelog>, cache_bytes: usize) -> TaskState {
-    let database = StateEngine::in_memory().open_task("0_0", &[spec]).unwrap();
-    TaskState::new(database, Rc::clone(changelog) as Rc<_>, cache_bytes)
+    TaskState::new(empty(spec), Rc::clone(changelog) as Rc<_>, cache_bytes)
 }
 
 fn restored(spec: StoreSpec, changelog: &Changelog) -> TaskState {
-    let mut database = StateEngine::in_memory().open_task("0_0", &[spec]).unwrap();
+    let mut database = empty(spec);
     changelog.with_records(|records| database.restore(STORE, records, 77).unwrap());
     assert_eq!(database.offset(STORE), Some(77));
     TaskState::new(database, Changelog::new(), 0)
@@ -236,9 +236,7 @@ fn versions_are_queried_by_time_and_restored() {
 #[test]
 fn cache_forwards_last_update_with_first_old_value() {
     let changelog = Changelog::new();
-    let mut cached = key_value();
-    cached.caching = true;
-    let state = open(cached, &changelog, 1 << 20);
+    let state = open(cached_key_value(), &changelog, 1 << 20);
     let store = state.key_value("kv").unwrap();
     let put = |key: &[u8], value: Option<&[u8]>, time| store.put(key, value, time, &context(time)).unwrap();
     let flushed = || {
@@ -294,9 +292,7 @@ fn an_unlogged_store_whose_windows_start_at_zero_is_found_again() {
 
 #[test]
 fn a_value_that_grows_in_the_cache_fills_it() {
-    let mut cached = key_value();
-    cached.caching = true;
-    let state = open(cached, &Changelog::new(), 4_096);
+    let state = open(cached_key_value(), &Changelog::new(), 4_096);
     let store = state.key_value("kv").unwrap();
     store.put(b"k", Some(b"small"), 1, &context(1)).unwrap();
     assert!(!state.cache_is_full());

@@ -1,11 +1,11 @@
 //! The suppression buffer: ordering, bounds, commit, abort and restoration.
 use std::rc::Rc;
 
-use crate::support::{Changelog, changelog_record, context, spec};
-use millstream_state::{BufferTotals, StateEngine, StateError, StoreIndex, StoreKind, SuppressBuffer, TaskState};
+use crate::support::{Changelog, changelog_record, context, empty, spec};
+use millstream_state::{BufferTotals, StateError, StoreIndex, StoreKind, SuppressBuffer, TaskState};
 
-fn open(engine: &StateEngine, changelog: &Rc<Changelog>) -> Result<(TaskState, Rc<SuppressBuffer>), StateError> {
-    let database = engine.open_task("0_0", &[spec("buffer", StoreKind::Suppress)])?;
+fn open(changelog: &Rc<Changelog>) -> Result<(TaskState, Rc<SuppressBuffer>), StateError> {
+    let database = empty(spec("buffer", StoreKind::Suppress));
     let state = TaskState::new(database, changelog.clone(), 0);
     let buffer = state.suppress("buffer").ok_or(StateError::Closed)?;
     Ok((state, buffer))
@@ -37,7 +37,7 @@ fn left(key: &str, new: Option<&str>, old: Option<&str>, timestamp: i64) -> Left
 
 #[test]
 fn updates_are_evicted_by_first_time_then_key() -> Result<(), StateError> {
-    let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
+    let (_state, buffer) = open(&Changelog::new())?;
     buffer.put(b"b", 20, Some(b"1"), None, &context(1))?;
     buffer.put(b"c", 10, Some(b"2"), None, &context(2))?;
     buffer.put(b"a", 20, Some(b"3"), None, &context(3))?;
@@ -58,7 +58,7 @@ fn updates_are_evicted_by_first_time_then_key() -> Result<(), StateError> {
 
 #[test]
 fn prior_value_is_readable_while_buffered() -> Result<(), StateError> {
-    let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
+    let (_state, buffer) = open(&Changelog::new())?;
     let mut out = Vec::new();
     assert_eq!(buffer.prior(b"a", &mut out)?, None);
     buffer.put(b"a", 1, Some(b"new"), Some(b"first"), &context(1))?;
@@ -74,7 +74,7 @@ fn prior_value_is_readable_while_buffered() -> Result<(), StateError> {
 
 #[test]
 fn update_stays_buffered_if_forwarding_fails() -> Result<(), StateError> {
-    let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
+    let (_state, buffer) = open(&Changelog::new())?;
     buffer.put(b"a", 1, Some(b"v"), None, &context(1))?;
     let refused = buffer.evict_while(|_, _| true, |_| Err(StateError::Closed));
     assert!(matches!(refused, Err(StateError::Closed)));
@@ -86,7 +86,7 @@ fn update_stays_buffered_if_forwarding_fails() -> Result<(), StateError> {
 #[test]
 fn abort_restores_committed_updates() -> Result<(), StateError> {
     let changelog = Changelog::new();
-    let (state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
+    let (state, buffer) = open(&changelog)?;
     buffer.put(b"a", 1, Some(b"v"), None, &context(1))?;
     buffer.put(b"b", 2, Some(b"v"), None, &context(2))?;
     buffer.log_changes()?;
@@ -106,7 +106,7 @@ fn abort_restores_committed_updates() -> Result<(), StateError> {
 #[test]
 fn key_is_logged_once_per_commit_without_timestamp() -> Result<(), StateError> {
     let changelog = Changelog::new();
-    let (_state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
+    let (_state, buffer) = open(&changelog)?;
     buffer.put(b"a", 1, Some(b"1"), None, &context(1))?;
     buffer.put(b"a", 1, Some(b"2"), Some(b"1"), &context(2))?;
     buffer.put(b"b", 0, Some(b"1"), None, &context(3))?;
@@ -126,7 +126,7 @@ fn key_is_logged_once_per_commit_without_timestamp() -> Result<(), StateError> {
 fn single_update_is_logged_like_one_of_many() -> Result<(), StateError> {
     let logged = |alone: bool| {
         let changelog = Changelog::new();
-        let (_state, buffer) = open(&StateEngine::in_memory(), &changelog)?;
+        let (_state, buffer) = open(&changelog)?;
         for (key, value) in [(b"a", b"1"), (b"b", b"2"), (b"a", b"3")] {
             buffer.put_at_time_of_key(key, 5, Some(value), None, &context(1))?;
             if alone {
@@ -156,7 +156,7 @@ fn single_update_is_logged_like_one_of_many() -> Result<(), StateError> {
 
 #[test]
 fn a_window_that_had_another_end_before_a_restart_keeps_its_place() -> Result<(), StateError> {
-    let (_state, buffer) = open(&StateEngine::in_memory(), &Changelog::new())?;
+    let (_state, buffer) = open(&Changelog::new())?;
     buffer.put_at_time_of_key(b"w", 10, Some(b"1"), None, &context(1))?;
     buffer.put_at_time_of_key(b"w", 20, Some(b"2"), Some(b"1"), &context(2))?;
     assert_eq!(buffer.totals()?.records, 1);
@@ -167,8 +167,8 @@ fn a_window_that_had_another_end_before_a_restart_keeps_its_place() -> Result<()
 
 #[test]
 fn buffer_is_restored_from_changelog() -> Result<(), StateError> {
-    let (changelog, engine) = (Changelog::new(), StateEngine::in_memory());
-    let (_state, buffer) = open(&engine, &changelog)?;
+    let changelog = Changelog::new();
+    let (_state, buffer) = open(&changelog)?;
     buffer.put(b"a", 7, Some(b"1"), Some(b"0"), &context(1))?;
     buffer.put(b"b", 3, Some(b"1"), None, &context(2))?;
     buffer.log_changes()?;
@@ -178,7 +178,7 @@ fn buffer_is_restored_from_changelog() -> Result<(), StateError> {
     buffer.log_changes()?;
     let totals = buffer.totals()?;
 
-    let mut database = StateEngine::in_memory().open_task("0_0", &[spec("buffer", StoreKind::Suppress)])?;
+    let mut database = empty(spec("buffer", StoreKind::Suppress));
     // In two batches, so that the second updates the rows of the first.
     changelog.with_records(|records| {
         let (first, second) = records.split_at(3);
@@ -202,7 +202,7 @@ fn buffer_is_restored_from_changelog() -> Result<(), StateError> {
 
 #[test]
 fn unknown_changelog_format_is_rejected() -> Result<(), StateError> {
-    let mut database = StateEngine::in_memory().open_task("0_0", &[spec("buffer", StoreKind::Suppress)])?;
+    let mut database = empty(spec("buffer", StoreKind::Suppress));
     let record = changelog_record(b"a", Some(b"\0\0\0\0\0\0\0\x07value"), 0, 0);
     let result = database.restore(StoreIndex(0), &[record], 1);
     assert!(matches!(result, Err(StateError::MalformedRow { .. })), "{result:?}");

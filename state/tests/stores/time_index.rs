@@ -1,5 +1,4 @@
 //! Compares the time index with a `BTreeMap` through commits, aborts, reopening and restoration.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -7,7 +6,7 @@ use millstream_state::{
     KeyValueStore, MemoryDisk, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskOptions, TaskState,
 };
 
-use crate::support::{Changelog, STORE, context, key_value, random::Rng, spec};
+use crate::support::{Changelog, STORE, cached_key_value, context, key_value, random::Rng, spec};
 
 const INDEX: StoreIndex = StoreIndex(1);
 /// The time of each key. A negative time is on the second timeline.
@@ -112,13 +111,9 @@ fn compare(engine: &StateEngine, spec: &StoreSpec, seed: u64) {
 
 #[test]
 fn rows_are_returned_in_time_order() {
-    let cached = StoreSpec {
-        caching: true,
-        ..key_value()
-    };
     for (seed, spec) in (0..).zip([
         key_value(),
-        cached,
+        cached_key_value(),
         spec("kv", StoreKind::KeyValue { timestamped: false }),
     ]) {
         compare(&StateEngine::on_memory_disk(&MemoryDisk::new("p")), &spec, seed);

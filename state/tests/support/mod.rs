@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 use millstream_state::{
     ChangeLogger, ChangelogRecord, Headers, LoggedHeaders, RecordContext, Result, StateEngine, StoreBackend,
-    StoreIndex, StoreKind, StoreSpec, TaskState,
+    StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState,
 };
 
 /// The first store of a task.
@@ -34,6 +34,13 @@ pub fn spec(name: &str, kind: StoreKind) -> StoreSpec {
 
 pub fn key_value() -> StoreSpec {
     spec("kv", StoreKind::KeyValue { timestamped: true })
+}
+
+pub fn cached_key_value() -> StoreSpec {
+    StoreSpec {
+        caching: true,
+        ..key_value()
+    }
 }
 
 /// Ten-millisecond windows that stay readable for 100 ms, in segments of 50 ms.
@@ -59,6 +66,11 @@ pub fn sessions() -> StoreSpec {
 #[cfg(feature = "rocksdb")]
 pub fn engine(dir: &std::path::Path) -> StateEngine {
     StateEngine::rocksdb(dir, "app", 8 << 20).unwrap()
+}
+
+/// Returns an empty database in memory, with one store.
+pub fn empty(spec: StoreSpec) -> TaskDatabase {
+    StateEngine::in_memory().open_task("0_0", &[spec]).unwrap()
 }
 
 /// Opens task `0_0` with one store and no record cache.
