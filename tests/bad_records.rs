@@ -261,11 +261,9 @@ async fn the_warning_about_an_abort_names_work_that_outlasts_a_transaction() {
 #[tokio::test]
 async fn a_join_of_topics_with_different_key_encodings_is_reported() {
     log::keep();
-    let (cluster, builder, dir) = (
-        MemoryCluster::new(),
-        StreamsBuilder::new(),
-        tempfile::tempdir().unwrap(),
-    );
+    let cluster = MemoryCluster::new();
+    let builder = StreamsBuilder::new();
+    let dir = tempfile::tempdir().unwrap();
     cluster.create_topics(&["compact", "spaced"], 4).unwrap();
     for (topic, space) in [("compact", ""), ("spaced", " ")] {
         let records = (0..400_i64).map(|n| (format!("[1,{space}{n}]"), n));

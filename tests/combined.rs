@@ -96,11 +96,9 @@ async fn a_run_in_which_rules_change_equals_its_replay() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warm_start_with_old_rules_and_a_failing_row_equals_its_replay() {
-    let (cluster, dir, cut_over) = (
-        cluster_with(&TOPICS, PARTITIONS),
-        tempfile::tempdir().unwrap(),
-        an_hour_ago(),
-    );
+    let cluster = cluster_with(&TOPICS, PARTITIONS);
+    let dir = tempfile::tempdir().unwrap();
+    let cut_over = an_hour_ago();
     let rules = [(0_i64, 10_i64, cut_over - 20_000), (0, 20, cut_over - 500)];
     // The first payment is older than every rule.
     let payments = [
@@ -193,10 +191,8 @@ fn a_replay_answers_requests_and_counts_a_retry_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn history_gets_no_replies_but_its_retries_are_recognized() {
-    let (cluster, dir) = (
-        cluster_with(&["payments", "totals"], PARTITIONS),
-        tempfile::tempdir().unwrap(),
-    );
+    let cluster = cluster_with(&["payments", "totals"], PARTITIONS);
+    let dir = tempfile::tempdir().unwrap();
     let cut_over = an_hour_ago();
     let topology = totals(Consumed::topic("payments").history_before(cut_over), false);
     let history = requests(vec![("a", cut_over - 30), ("a", cut_over - 20), ("b", cut_over - 10)]);

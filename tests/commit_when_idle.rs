@@ -139,10 +139,8 @@ fn a_reply_store_joins_few_transactions_and_does_not_delay_a_retry() {
         stage.cluster().read(topic, bytes(), bytes()).unwrap().len()
     };
     let request = |stage: &Stage<'_>, id: i64| {
-        let (mut writer, headers) = (
-            stage.cluster().writer("in", I64Serde, I64Serde).unwrap(),
-            Headers::new(),
-        );
+        let mut writer = stage.cluster().writer("in", I64Serde, I64Serde).unwrap();
+        let headers = Headers::new();
         headers.add("kafka_correlationId", Some(&id.to_be_bytes()));
         writer.send_with_headers(id, id, Some(0), &headers).unwrap();
         writer.flush().unwrap();

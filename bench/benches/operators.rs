@@ -266,10 +266,8 @@ const JOINS: [Operator; 11] = [
     })
     .of_two(),
     operator("foreign-key join", |b, _| {
-        let (one, two) = (
-            b.table_with::<String, String>("in", stored()),
-            b.table_with::<String, String>("rows", "rows"),
-        );
+        let one = b.table_with::<String, String>("in", stored());
+        let two = b.table_with::<String, String>("rows", "rows");
         out(&one.join_on(&two, |v| Some(v.clone()), |v, row| joined(v, row)));
     })
     .with_rows(),

@@ -29,10 +29,8 @@ pub(super) fn warm_start(
     let cut_over = topology.history_plan().cut_over;
     let history = |topic: &Arc<str>| {
         let is_history = |row: &&Input| row.topic == *topic && row.timestamp.is_some_and(|time| Some(time) < cut_over);
-        let (rows, world) = (
-            Vec::from_iter(plan.input.iter().filter(is_history).cloned()),
-            world.clone(),
-        );
+        let rows = Vec::from_iter(plan.input.iter().filter(is_history).cloned());
+        let world = world.clone();
         let open: History = Box::new(move |partitions| {
             lock(&world).count_event("history opened");
             let records = rows.into_iter().map(move |row| SourceRecord {

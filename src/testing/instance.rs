@@ -314,10 +314,8 @@ impl Instance {
             return Ok(Arc::default());
         };
         let declared = external.adapters(executor, &self.world);
-        let (mut setup, now) = (
-            ConnectorSetup::new(declared, &self.topology, &self.config, executor)?,
-            local_time(0, 0, self.skew_ms),
-        );
+        let mut setup = ConnectorSetup::new(declared, &self.topology, &self.config, executor)?;
+        let now = local_time(0, 0, self.skew_ms);
         while setup.check_adapters(now)?.is_some() {
             actor.step(now, 0);
         }

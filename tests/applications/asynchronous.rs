@@ -60,11 +60,9 @@ async fn a_hanging_service_stops_input_at_the_limits_of_tasks_and_instance() {
         (50, (999, 5 * 16), 20, 7),
         (1, (10, 1 << 20), 10, 1),
     ] {
-        let (cluster, dir, gate) = (
-            cluster(4, keys, 300),
-            tempfile::tempdir().unwrap(),
-            Arc::new(Semaphore::new(0)),
-        );
+        let cluster = cluster(4, keys, 300);
+        let dir = tempfile::tempdir().unwrap();
+        let gate = Arc::new(Semaphore::new(0));
         let options = Async::named("a")
             .concurrency(7)
             .hold(hold.0, hold.1)
@@ -106,11 +104,9 @@ async fn an_orderly_restart_repeats_nothing_and_restores_more_than_the_limit() {
 
 #[tokio::test]
 async fn idle_time_and_ordered_readers_wait_for_held_records() {
-    let (cluster, dir, gate) = (
-        cluster(3, 10, 200),
-        tempfile::tempdir().unwrap(),
-        Arc::new(Semaphore::new(25)),
-    );
+    let cluster = cluster(3, 10, 200);
+    let dir = tempfile::tempdir().unwrap();
+    let gate = Arc::new(Semaphore::new(25));
     let sums = |stream: Stream, size| {
         let windows = stream
             .group_by_key()

@@ -61,11 +61,9 @@ struct Fixture {
 impl Fixture {
     /// Starts the application, and returns while the commit of one record per key is in flight.
     async fn start() -> Self {
-        let (cluster, gate, dir) = (
-            MemoryCluster::new(),
-            Arc::new(Gate::default()),
-            tempfile::tempdir().unwrap(),
-        );
+        let cluster = MemoryCluster::new();
+        let gate = Arc::new(Gate::default());
+        let dir = tempfile::tempdir().unwrap();
         cluster.create_topics(&["in", "out", "padding"], 4).unwrap();
         let builder = StreamsBuilder::new();
         let sizes = builder.stream::<i64, i64>("in");

@@ -34,10 +34,8 @@ fn add(value: i64, mut list: List) -> List {
 fn lists(kind: Kind) -> Topology {
     let builder = StreamsBuilder::new();
     builder.default_serde::<List>(json());
-    let (grouped, add) = (
-        builder.stream::<i64, i64>("in").group_by_key(),
-        |_: &i64, v: &i64, l| add(*v, l),
-    );
+    let grouped = builder.stream::<i64, i64>("in").group_by_key();
+    let add = |_: &i64, v: &i64, l| add(*v, l);
     let name = |key: &Windowed<i64>, _: &Option<List>| format!("{} {:?}", key.key, key.window);
     let named = match kind {
         Kind::Plain => grouped

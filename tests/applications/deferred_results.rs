@@ -41,10 +41,8 @@ async fn a_subscription_without_a_partition_is_routed_by_key() {
     let (shop, t) = (Shop::new(&["cards", "owners", "out"], 3), ago(HOUR));
     let version = || {
         topology(|builder| {
-            let (owners, cards) = (
-                builder.table::<String, i64>("owners"),
-                builder.table::<String, i64>("cards"),
-            );
+            let owners = builder.table::<String, i64>("owners");
+            let cards = builder.table::<String, i64>("cards");
             let limits = cards.join_on(&owners, |owner| format!("owner {owner}"), |_, limit| *limit);
             limits.to_stream().map_values(|limit| limit.unwrap_or(-1)).to("out");
         })

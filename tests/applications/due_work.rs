@@ -274,10 +274,8 @@ async fn control_live_input_raises_the_alert() {
 async fn orders_of_the_first_hour(event_time: EventTime) -> i64 {
     let builder = StreamsBuilder::new();
     builder.event_time(event_time);
-    let (orders, payments) = (
-        builder.stream::<String, i64>("in"),
-        builder.stream::<String, i64>("other"),
-    );
+    let orders = builder.stream::<String, i64>("in");
+    let payments = builder.stream::<String, i64>("other");
     let joined = orders.left_join_stream(&payments, |_, _| 1_i64, JoinWindows::of(minutes(1)));
     let counts = joined
         .group_by_key()
@@ -371,10 +369,8 @@ async fn control_the_same_timers_without_a_restart() {
 async fn unpaid_orders_counted(pause: Duration) -> usize {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
-    let (orders, payments) = (
-        builder.stream::<String, i64>("in"),
-        builder.stream::<String, i64>("other"),
-    );
+    let orders = builder.stream::<String, i64>("in");
+    let payments = builder.stream::<String, i64>("other");
     let paid = move |_: &i64, payment: Option<&i64>| {
         std::thread::sleep(pause);
         i64::from(payment.is_some())

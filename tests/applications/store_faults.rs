@@ -119,10 +119,8 @@ fn stores(kinds: &[&'static str], changed: bool) -> Topology {
         present.map(|_, list| (String::new(), list.clone().unwrap()))
     }
     let builder = StreamsBuilder::new();
-    let (input, other) = (
-        builder.stream::<String, String>("in"),
-        builder.stream::<String, String>("other"),
-    );
+    let input = builder.stream::<String, String>("in");
+    let other = builder.stream::<String, String>("other");
     let (grouped, serde) = (input.group_by_key(), Stored { changed });
     for &kind in kinds {
         let store = Materialized::<String, String>::named(kind).with(StringSerde, serde);

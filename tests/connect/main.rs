@@ -176,10 +176,8 @@ async fn invalid_setups_fail_at_start_up() {
             text,
         );
     };
-    let (source, sink) = (
-        || site.app("a").source("in", broker.clone()),
-        || site.app("a").sink("out", target.clone()),
-    );
+    let source = || site.app("a").source("in", broker.clone());
+    let sink = || site.app("a").sink("out", target.clone());
     let invalid = ErrorKind::Configuration;
     fails(source().source("in", broker.clone()), invalid, "same name").await;
     fails(

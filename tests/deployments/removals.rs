@@ -43,10 +43,8 @@ const HOLDERS: [(Define, &str, &str); 4] = [
     ),
     (
         |builder, input| {
-            let (other, names) = (
-                builder.stream::<String, i64>("other"),
-                StreamJoined::new().store_named("pairs"),
-            );
+            let other = builder.stream::<String, i64>("other");
+            let names = StreamJoined::new().store_named("pairs");
             let windows = JoinWindows::of(minutes(1));
             input
                 .try_left_join_stream_with(&other, |_, n, _| Ok::<_, BoxError>(*n), windows, names)

@@ -339,10 +339,8 @@ async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_grace_period_before_a_roll_up_needs_a_full_stop_too() {
     let (t, site) = (ago(6 * HOUR), Site::new(&["in", "out"], 2));
-    let (classic, other_host) = (
-        || site.app().group_protocol(GroupProtocol::Classic),
-        tempfile::tempdir().unwrap(),
-    );
+    let classic = || site.app().group_protocol(GroupProtocol::Classic);
+    let other_host = tempfile::tempdir().unwrap();
     let app = classic().state_dir(other_host.path());
     let app = site.start(app, roll_up(t, hours(1))).await;
     app.until_running(site.left()).await.unwrap();

@@ -84,11 +84,9 @@ async fn exit_while_databases_open_keeps_its_status() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn store_with_many_deletions_reports_its_rows() {
-    let (cluster, builder, dir) = (
-        MemoryCluster::new(),
-        StreamsBuilder::new(),
-        tempfile::tempdir().unwrap(),
-    );
+    let cluster = MemoryCluster::new();
+    let builder = StreamsBuilder::new();
+    let dir = tempfile::tempdir().unwrap();
     cluster.create_topics(&["in"], 1).unwrap();
     let _ = builder.table::<String, i64>("in").filter_with(|_, _| true, "rows");
     let app = KafkaStreams::builder("rows")

@@ -170,15 +170,13 @@ async fn held_async_records_cannot_move() {
         called.send(()).ok();
         std::future::pending::<Result<i64, BoxError>>()
     };
-    let (site, topology) = (
-        site(2),
-        of_input(|input| {
-            input
-                .map_values_async(hangs, Async::named("call"))
-                .group_by_key()
-                .count()
-        }),
-    );
+    let site = site(2);
+    let topology = of_input(|input| {
+        input
+            .map_values_async(hangs, Async::named("call"))
+            .group_by_key()
+            .count()
+    });
     site.write_keys(1);
     let old = site.start(site.app(), topology.clone()).await;
     calls.recv().await;
@@ -190,10 +188,8 @@ async fn held_async_records_cannot_move() {
 #[tokio::test]
 async fn held_results_that_would_become_late_need_a_multiple() {
     let chained = topology(|builder| {
-        let (input, other) = (
-            builder.stream::<String, i64>("in"),
-            builder.stream::<String, i64>("other"),
-        );
+        let input = builder.stream::<String, i64>("in");
+        let other = builder.stream::<String, i64>("other");
         let joined = input.outer_join_stream(&other, |_, _| 1_i64, JoinWindows::of(seconds(1)));
         let _ = joined.group_by_key().windowed_by(TimeWindows::of(seconds(1))).count();
     });

@@ -109,10 +109,8 @@ async fn a_partition_that_is_days_behind_keeps_its_open_windows_and_versions_thr
 async fn later_join_records_do_not_replace_moved_ones_of_the_same_time() {
     let (site, t, keys) = (site(2), ago(HOUR), keys());
     let topology = topology(|builder| {
-        let (input, other) = (
-            builder.stream::<String, i64>("in"),
-            builder.stream::<String, i64>("other"),
-        );
+        let input = builder.stream::<String, i64>("in");
+        let other = builder.stream::<String, i64>("other");
         input
             .join_stream(&other, |a, _| *a, JoinWindows::of(minutes(1)))
             .to("out");

@@ -16,10 +16,8 @@ fn a_foreign_key_join_runs_in_parallel_and_no_row_overtakes_another() {
     let threads = Arc::new(Mutex::new(HashSet::new()));
     let topology = ordered(|builder| {
         let (owners, cards) = (builder.table::<i64, i64>("owners"), builder.table::<i64, i64>("cards"));
-        let (limits, threads) = (
-            cards.join_on(&owners, |owner| *owner, |_, limit| *limit),
-            threads.clone(),
-        );
+        let limits = cards.join_on(&owners, |owner| *owner, |_, limit| *limit);
+        let threads = threads.clone();
         let payments = builder.stream::<i64, i64>("in");
         let payments = payments.peek(move |_, _| threads.lock().unwrap().extend([thread::current().id()]));
         payments.join(&limits, |_, limit| *limit).to("out");

@@ -33,10 +33,8 @@ fn a_global_row_applies_from_its_time_on() {
             .join_global(&rates, |_, _| 0_i64, |amount, rate| amount * rate)
             .to("out");
     });
-    let (payments, rates) = (
-        [(1, 1, 5), (2, 1, 10), (3, 1, 19), (4, 1, 20)],
-        [(0, 7, 10), (0, 9, 20)],
-    );
+    let payments = [(1, 1, 5), (2, 1, 10), (3, 1, 19), (4, 1, 20)];
+    let rates = [(0, 7, 10), (0, 9, 20)];
     let found = results(&topology, &[("in", &payments), ("rates", &rates)]);
     assert_eq!(found, [(2, 7, 10), (3, 7, 19), (4, 9, 20)]);
 }

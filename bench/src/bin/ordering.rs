@@ -29,10 +29,8 @@ fn define(workload: &str, input: &KStream<i64, i64>) -> Option<()> {
             by_key(windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
         }
         "join" => {
-            let (left, right) = (
-                input.filter(|_, n| n / 1_000 % 2 == 0),
-                input.filter(|_, n| n / 1_000 % 2 == 1),
-            );
+            let left = input.filter(|_, n| n / 1_000 % 2 == 0);
+            let right = input.filter(|_, n| n / 1_000 % 2 == 1);
             left.join_stream(&right, |a, b| a + b, JoinWindows::of(seconds(6)))
                 .to("out");
         }

@@ -89,10 +89,8 @@ fn stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Check<usi
         if key.is_some_and(|key| partition_of(key, partitions.len() as i32) != record.partition) {
             return Err(format!("the record {place} is in the wrong partition"));
         }
-        let (rest, content) = (
-            published.entry(key).or_default(),
-            (record.value.as_deref(), Some(record.timestamp)),
-        );
+        let rest = published.entry(key).or_default();
+        let content = (record.value.as_deref(), Some(record.timestamp));
         match rest.iter().position(|message| *message == content) {
             None => return Err(format!("the record {place} is a duplicate")),
             Some(1..) if !broker.is_queue && key.is_some() => return Err(format!("a message before {place} is lost")),

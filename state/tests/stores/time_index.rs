@@ -69,10 +69,8 @@ fn compare(engine: &StateEngine, spec: &StoreSpec, seed: u64) {
         for _ in 0..3 {
             let (mut model, span) = (committed.clone(), 1 << below(12));
             for _ in 0..below(1_200) {
-                let (key, time) = (
-                    below(1_500).to_string().into_bytes(),
-                    below(span) | (below(timelines) << 63),
-                );
+                let key = below(1_500).to_string().into_bytes();
+                let time = below(span) | (below(timelines) << 63);
                 let time = (below(5) > 0).then_some(time);
                 put(&store, &key, time);
                 model.remove(&key);

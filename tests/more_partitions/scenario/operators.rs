@@ -44,10 +44,8 @@ pub(crate) fn define(builder: &StreamsBuilder) {
         "table",
         Materialized::<String, i64>::named("versions").versioned(minutes(1)),
     );
-    let (input, other) = (
-        builder.stream::<String, i64>("in"),
-        builder.stream::<String, i64>("other"),
-    );
+    let input = builder.stream::<String, i64>("in");
+    let other = builder.stream::<String, i64>("other");
     let pair = |a: Option<&i64>, b: Option<&i64>| format!("{a:?} {b:?}");
     publish(
         "outer join",

@@ -145,10 +145,8 @@ impl Commits {
         let ms = |gap: Option<&Duration>| gap.map_or(0, Duration::as_millis);
         let (median, longest) = (ms(self.gaps.get(self.gaps.len() / 2)), ms(self.gaps.last()));
         let now = app.metrics();
-        let (aborts, dropped) = (
-            now.aborts - self.before.aborts,
-            now.records_dropped - self.before.records_dropped,
-        );
+        let aborts = now.aborts - self.before.aborts;
+        let dropped = now.records_dropped - self.before.records_dropped;
         let commits = now.commits - self.before.commits;
         format!("{commits} commits, gap {median} ms, max {longest}; {aborts} aborts, {dropped} dropped")
     }
