@@ -1,4 +1,5 @@
-//! Schedules one sans-I/O state machine of a simulated instance.
+//! Schedules one sans-I/O state machine of a simulated instance. An *actor* is such a state machine, which the
+//! simulation steps where a real instance would run a thread.
 
 use std::{
     sync::{

@@ -21,7 +21,7 @@ struct Simulated {
     loses_responses: bool,
 }
 
-/// Returns the executor of one incarnation of an instance, and the actor that steps it.
+/// Returns the executor of one run of an instance, from its start to its stop, and the actor that steps it.
 pub(super) fn executor(instance: usize, world: &SharedWorld, plan: &Plan, started_us: u64) -> (Arc<dyn Spawn>, Actor) {
     let flag = Arc::new(WakeFlag::default());
     let woken = flag.clone();

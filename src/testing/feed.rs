@@ -108,8 +108,8 @@ impl Feed {
     }
 }
 
-/// Draws the send times, either uniformly or in bursts. With bursts, a task's new owner reaches the same offsets as its
-/// previous one.
+/// Draws the send times, either uniformly or in bursts. Bursts leave pauses in the input, in which a task's new owner
+/// reaches the same offsets as its previous owner.
 fn send_times(records: usize, lasting_us: u64, random: &mut Random) -> Vec<u64> {
     if random.chance(667) {
         return (0..records).map(|_| random.between(0, lasting_us)).collect();

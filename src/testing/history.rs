@@ -1,4 +1,5 @@
-//! Supplies the files of a simulated warm start: they hold the input whose timestamps precede the cut-over.
+//! Supplies the files of a simulated warm start: they hold the input whose timestamps precede the *cut-over*, the time
+//! from which the application reads its topics instead.
 
 use std::sync::Arc;
 

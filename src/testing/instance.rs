@@ -1,4 +1,5 @@
-//! A simulated application instance, which can be started, stepped, killed and restarted on its disk.
+//! A simulated application instance, which can be started, stepped, killed and restarted on its disk. Each run from a
+//! start to a stop is an *incarnation*, and each of its simulated threads is an *actor*.
 
 use std::{sync::Arc, time::Duration};
 
@@ -186,7 +187,8 @@ impl Instance {
         }
     }
 
-    /// Steps the ready actor with this index. Returns its name, its number and the result.
+    /// Advances the start-up, or steps the `nth_ready` of the actors that are ready. Returns the kind of step for the
+    /// trace, the index of the actor, and the result.
     pub(super) fn step(
         &mut self,
         nth_ready: usize,
@@ -210,8 +212,8 @@ impl Instance {
     fn begin(&mut self, now_us: u64, plan: &Plan) -> Result<()> {
         let config = &self.config;
         self.start_at_us = u64::MAX;
-        // Only transactions fence the in-flight writes of the previous process. Otherwise their late arrival counts as
-        // a fault, so they are discarded unless `losses` is enabled.
+        // Writes of the previous process may still be in flight. They are fenced only if both processes use
+        // transactions. An unfenced write that arrives late is a fault, so it is discarded unless `losses` is enabled.
         let is_fenced = std::mem::replace(&mut self.was_exactly_once, config.exactly_once()) && config.exactly_once();
         if !plan.faults.losses && !is_fenced {
             lock(&self.world).lose_writes(self.index);

@@ -20,14 +20,14 @@ const REQUEST_TIMEOUT_US: u64 = 3_000_000;
 /// The maximum delay of a request that arrives after its sender has timed out.
 const MAX_LATE_ARRIVAL_US: u64 = 20_000_000;
 
-/// The network endpoint of one incarnation of an instance.
+/// The network endpoint of an instance.
 pub(super) struct InstanceNetwork {
     pub(super) instance: usize,
     pub(super) world: SharedWorld,
 }
 
 impl InstanceNetwork {
-    /// Returns the legs of a request in chronological order.
+    /// Decides what happens to a request. Returns the stages of its delivery with their times, in chronological order.
     fn route(&self, world: &mut World, connection: Connection, kind: RequestKind) -> Vec<(u64, Leg)> {
         let now = world.now_us;
         if kind == RequestKind::EndTransaction {

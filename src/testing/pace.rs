@@ -5,11 +5,11 @@ use std::time::Duration;
 use super::world::{SharedWorld, lock};
 use crate::runtime::coarse_clock::CoarseClock;
 
-/// The clock of the stream threads of one incarnation of an instance.
+/// The clock of the stream threads of one run of an instance, from its start to its stop.
 pub(super) struct SlowFunctions {
     pub(super) instance: usize,
     pub(super) world: SharedWorld,
-    /// The origin of the incarnation's clock.
+    /// The simulated time of that start, which is the origin of the clock.
     pub(super) started_us: u64,
 }
 

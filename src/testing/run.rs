@@ -223,7 +223,8 @@ impl<'a> Simulation<'a> {
         if let Some(external) = &self.feed.external {
             left = external.unfinished_work(&self.checker)?.or(left);
         }
-        // A killed instance's write is not fenced, and may add records to a repartition topic.
+        // Without transactions, a killed instance's write is not fenced, and may still add records to a repartition
+        // topic.
         if left.is_none() && !self.plan.config.exactly_once() && lock(&self.world).has_writes_in_flight() {
             left = Some("a produce request has not arrived".into());
         }
@@ -284,8 +285,8 @@ impl<'a> Simulation<'a> {
         self.changes.end();
         for instance in &mut self.instances {
             instance.paused_until_us = 0;
-            // The watermark of a source follows the wall clock, so a clock that stays behind would be a permanent
-            // fault.
+            // A source derives its watermark, the event time up to which it is complete, from the wall clock. A clock
+            // that stays behind would hold event time back forever.
             if self.plan.adapters.is_some() {
                 instance.skew_ms = instance.skew_ms.max(0);
             }
@@ -400,7 +401,8 @@ impl<'a> Simulation<'a> {
         self.checker.on_partitions_added(topic, partitions)
     }
 
-    /// Executes the next due leg of a message. Returns `false` if none is due.
+    /// Executes the next due stage of a message in flight, such as its arrival or its response. Returns `false` if none
+    /// is due.
     fn deliver(&mut self) -> Step<bool> {
         let Some((mut in_flight, leg)) = lock(&self.world).take_due() else {
             return Ok(false);
@@ -434,7 +436,7 @@ impl<'a> Simulation<'a> {
         Ok(true)
     }
 
-    /// Steps a random ready actor. Returns `false` if none is ready.
+    /// Steps a random one of the simulated threads that are ready. Returns `false` if none is ready.
     fn step_any_actor(&mut self, now: u64) -> Step<bool> {
         let ready: Vec<usize> = self.instances.iter().map(|i| i.count_ready(now)).collect();
         let all: usize = ready.iter().sum();
@@ -485,7 +487,8 @@ impl<'a> Simulation<'a> {
             Ok(StepOutcome::Failed(error)) | Err(error) => Some(error),
         };
         if let Some(error) = error {
-            // Scripts and deployments run long enough for an outage to outlast `startup_timeout`.
+            // Runs with a script or a deployment are long enough for an injected outage to outlast `startup_timeout`. A
+            // start that fails for that reason is no violation.
             let is_outage = !was_up
                 && matches!(
                     error.kind(),
@@ -567,7 +570,8 @@ impl<'a> Simulation<'a> {
         for (what, count) in totals {
             *world.happened.entry(what).or_default() += count;
         }
-        // If retention deletes records that are being restored, restoration starts again from the beginning.
+        // A promoted standby replica should never reread its changelog. The exception is a run that has cleaned the
+        // logs: if retention deletes records that are being restored, restoration starts again from the beginning.
         if misfits > 0 && !self.compacted {
             return Err(format!(
                 "{misfits} tasks restored changelog records that their standby replicas already had"
@@ -585,8 +589,8 @@ fn restarts_after(plan: &Plan, error: &crate::Error, denied: bool) -> bool {
         || !plan.growing.is_empty() && is_caused_by_added_partitions(error)
 }
 
-/// Returns whether added partitions can explain the error. An instance that misses them gets `TopologyChanged`, because
-/// the others have restarted with them.
+/// Returns whether added partitions can explain the error. An instance that has not noticed the new partitions gets
+/// `TopologyChanged`, because the other instances have restarted with the new count.
 fn is_caused_by_added_partitions(error: &crate::Error) -> bool {
     use crate::ErrorKind::{PartitionsAdded, TopologyChanged};
     matches!(error.kind(), PartitionsAdded | TopologyChanged)

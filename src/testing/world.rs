@@ -19,7 +19,8 @@ use crate::cluster::memory::{
 /// The count of each kind of event, which shows whether a fault was exercised.
 pub(super) type Happened = BTreeMap<&'static str, u64>;
 
-/// A stage in the delivery of a message.
+/// A stage in the delivery of a message: the broker receives or rejects the request, and the client gets the response
+/// or a network error.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Leg {
     Arrive,

@@ -1,4 +1,5 @@
-//! Async operators in a running application: limits, restarts, queries, metrics and idle time.
+//! Async operators in a running application: limits, restarts, queries, metrics and idle time. An async operator
+//! *holds* each record until its call has completed.
 
 use std::{path::Path, sync::Arc};
 

@@ -1,5 +1,5 @@
-//! After a failure under at-least-once, restored state never suppresses the output of reprocessed input if that output
-//! was lost.
+//! Under at-least-once, a failure can lose the output of a record, which is then processed again. The restored state
+//! must not keep an operator from repeating that output, for example by taking the record for a duplicate.
 
 use std::collections::BTreeMap;
 
@@ -160,8 +160,9 @@ async fn an_idle_thread_logs_a_table_whose_updates_are_acknowledged() {
     assert_eq!(shop.output().last(), Some(&("all".to_owned(), 100)));
 }
 
-/// The failed run does not cache the table, so it ranks the first version of a row. In the next run, the cache merges that
-/// version with one that is filtered out, and the table's changelog has neither.
+/// The failed run does not cache the table, so it ranks the first version of a row. In the next run, the cache merges
+/// that version with one that is filtered out, and the table's changelog has neither. The ranking must still delete the
+/// row.
 #[tokio::test]
 async fn a_ranking_deletes_a_row_that_only_the_failed_run_has_seen() {
     type Table = KTable<String, i64>;

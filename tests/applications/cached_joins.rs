@@ -95,7 +95,8 @@ async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
         latest.values().flatten().count() as i64
     };
     let processed = || app.metrics().records_processed;
-    // The thread flushes early until it has measured what a flush costs.
+    // The stream thread flushes its cache early until it has measured what a flush costs, so the first rounds may not
+    // keep the rows cached.
     for round in 0..5 {
         JOINED.store(0, SeqCst);
         let before = processed();

@@ -1,4 +1,7 @@
 //! The clock of an ordered topology under bad input, and the warnings about what it cannot order.
+//!
+//! An ordered topology processes records by *stamp*, the highest timestamp of their source partition so far. Its clock
+//! triggers *due work*, such as timers and the results of closed windows.
 use std::time::Duration;
 
 use millstream::{
@@ -114,7 +117,8 @@ async fn a_first_record_from_next_year_does_not_advance_the_clock() {
         final_counts(&input).to("out");
     });
     let app = start_app(app(&dir), &cluster, topology).await;
-    // The window of partition 1 closes only after the horizon is known.
+    // The window of partition 1 closes only once the application knows up to which time the idle partitions are
+    // complete.
     let known = [(key("quiet", 1), now - 5 * MINUTE), (key("good", 0), now)];
     let bad = [(key("bad", 2), now + 365 * 24 * 60 * MINUTE)];
     let later = [(key("good", 0), now + 1), (key("good", 0), now + MINUTE)];

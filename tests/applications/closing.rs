@@ -48,7 +48,7 @@ async fn blocked(cluster: &MemoryCluster, dir: &tempfile::TempDir) -> (KafkaStre
     (app, release)
 }
 
-/// The tests of `membership` show in simulated time that this takes one second.
+/// The tests in `core/src/membership` show in simulated time that the takeover takes one second.
 #[tokio::test]
 async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_the_brokers_heartbeat_interval() {
     let config = MemoryClusterConfig {

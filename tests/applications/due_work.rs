@@ -1,5 +1,6 @@
-//! Due work under ordering: timers, expiry, closed windows and unmatched records give the same results live, after an outage and
-//! on a replay. Each `control_` test shows the same result in the simpler setting.
+//! *Due work* is what time triggers: timers, expiry, closed windows and unmatched join records. In an ordered topology
+//! it gives the same results live, after an outage and on a replay. Each `control_` test expects the same result as its
+//! neighbour, in a simpler setting such as a single partition.
 
 use std::{
     collections::BTreeMap,

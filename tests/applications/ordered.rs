@@ -1,4 +1,8 @@
 //! Ordered repartition: results that do not depend on the speed of the writers, and what happens with bad input.
+//!
+//! The reader of an ordered repartition topic *holds* a record until no writer can send an earlier one. Writers report
+//! their progress in *markers*. With *slack*, a record may pass while it is less than the slack ahead of the slowest
+//! writer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

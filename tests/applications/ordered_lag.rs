@@ -1,4 +1,5 @@
-//! The lag in seconds of an ordered repartition topic.
+//! The lag in seconds of an ordered repartition topic. Such a topic also contains *markers*, which only report the
+//! progress of a writer.
 
 use millstream::prelude::*;
 

@@ -99,7 +99,7 @@ impl Processor<String, String, String, String> for Append {
     }
 }
 
-/// Each kind of store, with its last result in `every_store_rejects_...`.
+/// Each kind of store, with the last result that it gives in the test of updates that exceed the limit of a changelog.
 const KINDS: [(&str, i64); 9] = [
     ("plain", 611),
     ("lru", 611),

@@ -170,7 +170,7 @@ async fn wall_clock_timers_keep_up_with_a_backlog() {
         events.to("out");
     });
     let app = start_app(app(&dir), &cluster, topology).await;
-    // Timers wait for the input that a task finds at its start.
+    // Wall-clock timers wait until a task has processed the input that it finds at its start. Get past that first.
     write(&cluster, "in", keys(1, 0));
     until("timers fire", || values(&cluster, "").len() == 2).await;
     write(&cluster, "in", keys(1_000, 1));

@@ -85,7 +85,7 @@ async fn the_overview_counts_dead_letters_and_the_lag_of_a_paused_instance() {
     serve(&app, port).await;
     app.until_caught_up(TIMEOUT).await.unwrap();
     app.handle().pause().unwrap();
-    // A round that began before the pause may still take records.
+    // An iteration of the stream thread's loop that began before the pause may still take records.
     tokio::time::sleep(millis(300)).await;
     cluster.write("in", StringSerde, I64Serde, valid(50)).unwrap();
 

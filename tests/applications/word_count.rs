@@ -101,7 +101,8 @@ async fn counts_stay_exact_after_a_kill_during_a_transaction() {
     let mut processed = 0;
     for run in 0..8 {
         lines.send_many(200);
-        // On a busy machine a commit follows each round, so one run has to stop before its first commit.
+        // On a busy machine, everything may be committed by the time of the kill. The first run has a long commit
+        // interval, so that at least one kill aborts processed records.
         let (interval_ms, awaited) = if run == 0 { (5_000, 900) } else { (30, 0) };
         let starting =
             app(ProcessingGuarantee::ExactlyOnce, dir.path()).commit_interval(Duration::from_millis(interval_ms));

@@ -1,4 +1,5 @@
-//! Sources and sinks on the in-process cluster, with adapters for systems in memory.
+//! Sources and sinks on the in-process cluster, with adapters for systems in memory. A *split* is a part of a source
+//! that one reader reads, like a partition.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

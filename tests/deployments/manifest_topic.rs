@@ -1,4 +1,5 @@
-//! The topic of the manifests: missing, unreadable, forbidden, or written by two versions at once.
+//! The topic of the manifests: missing, unreadable, forbidden, or written by two versions at once. A *manifest*
+//! describes the stores of a deployed version, so that the next version can check its changes at start-up.
 use std::sync::{
     Arc, Barrier,
     atomic::{AtomicBool, Ordering::Relaxed},
@@ -162,8 +163,8 @@ async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
     }
 }
 
-/// Both versions pass their review before either records its manifest. Their topics are the same, so the group admits
-/// both.
+/// Both versions pass the start-up check of their changes before either records its manifest. Their topics are the
+/// same, so the group admits both.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_conflicting_versions_that_start_together_only_one_runs() {
     let (site, second) = (Site::new(&["in", "out"], 2), tempfile::tempdir().unwrap());

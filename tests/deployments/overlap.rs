@@ -1,4 +1,7 @@
 //! Changes that are safe only once the previous version has stopped or finished.
+//!
+//! An operator such as a join can emit a result some time after the result's timestamp. The *hold* of a downstream
+//! window is how far its clock stays behind, so that such results are not late.
 use std::time::Duration;
 
 use millstream::{ErrorKind, prelude::*};

@@ -85,7 +85,8 @@ async fn a_foreign_key_join_has_the_current_rows() {
     check(add, &[1_001, 1_010], &[1_002, 1_000, 1_020]).await;
 }
 
-/// A task's back-fill marks are stored in the offset metadata of its first input.
+/// A task records which operators have received a table's existing rows in the offset metadata of its first input. Here
+/// that input is removed and added again.
 #[tokio::test]
 async fn a_join_has_the_current_rows_if_the_first_input_returns() {
     for protocol in PROTOCOLS {

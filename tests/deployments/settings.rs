@@ -335,7 +335,8 @@ async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
     assert_eq!(site.values("out", "all@0"), [2]);
 }
 
-/// No window is open, but results with the stamps of the longer hold may still be in flight.
+/// No window is open. But the repartition topic may still get results of the old version, which are ordered by the
+/// later time at which the longer grace period emits them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_grace_period_before_a_roll_up_needs_a_full_stop_too() {
     let (t, site) = (ago(6 * HOUR), Site::new(&["in", "out"], 2));

@@ -1,4 +1,4 @@
-//! Operators that are added to a table with rows.
+//! Operators that are added to a table with rows. A *back-fill* sends each existing row to such an operator once.
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicUsize, Ordering::SeqCst},

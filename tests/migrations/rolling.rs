@@ -1,4 +1,5 @@
-//! Changes of rolling features.
+//! Changes of rolling features. The *horizon* of a feature is the period that it covers, and it is *complete* if the
+//! operator has seen all records of that period.
 use millstream::prelude::*;
 
 use crate::{Mode, site::*};

@@ -23,7 +23,7 @@ struct Crash {
 }
 
 impl Crash {
-    /// Called before a request, and before the response of one that is not blocking.
+    /// Counts one step towards the kill. Sending a request is a step. For a non-blocking request, so is its response.
     fn step(&self, kind: RequestKind) {
         let is_due = self.kind.is_none_or(|counted| counted == kind) && self.left.fetch_sub(1, SeqCst) == 0;
         if (is_due || (self.has_moved)()) && !self.is_dead.swap(true, SeqCst) {

@@ -1,4 +1,7 @@
 //! An ordered application continues exactly after its offsets were mirrored, or replaced by a tool.
+//!
+//! The reader of an ordered repartition topic *holds* a record until no writer can send an earlier one. The committed
+//! offset stays at the oldest held record, so processed records after it must be skipped on a restart.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! Clocks and emit positions are kept with the state, so no final result is repeated when offsets lose them.
+//! Clocks and emit positions are kept with the state, so no final result is repeated when offsets lose them. An
+//! operator's *clock* is its stream time, and its *emit position* is the time up to which it has emitted closed
+//! windows.
 
 use millstream::{
     ProcessingGuarantee::{AtLeastOnce, ExactlyOnce},

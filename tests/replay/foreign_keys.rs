@@ -1,4 +1,5 @@
-//! Foreign-key joins, whose records return to their task.
+//! Foreign-key joins, whose responses return to the task that sent the subscription. A replay processes its input in
+//! batches, called *rounds*, and a later row of a round must not overtake such a response.
 use std::{
     collections::HashSet,
     sync::{Arc, Mutex},

@@ -1,4 +1,5 @@
-//! Replays of topologies from memory to memory.
+//! Replays of topologies from memory to memory. A replay cuts its input into *rounds*, which it processes one after the
+//! other.
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod errors;

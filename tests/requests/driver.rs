@@ -169,7 +169,7 @@ fn a_request_sees_all_earlier_arrivals_whatever_the_clocks_of_the_callers() {
 fn a_record_without_a_caller_is_read_as_by_a_stream() {
     let driver = TopologyTestDriver::new(&totals(0, EventTime::default(), REPLIES)).unwrap();
     pipe(&driver, FIVE, 0, &[]).unwrap();
-    // It cannot forge the header that leads to a reply.
+    // A producer cannot get a reply by forging the internal header that identifies a request.
     pipe(&driver, FIVE, 0, &[("millstream.request", b"\0\x02t\x02c\0\0")]).unwrap();
     assert_eq!((replies(&driver, REPLIES).len(), driver.dropped_records()), (0, 0));
     assert_eq!(pay(&driver, "a", "card").unwrap(), 15);

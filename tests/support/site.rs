@@ -25,7 +25,8 @@ pub fn ago(ms: i64) -> i64 {
     (now_ms() - ms) / HOUR * HOUR
 }
 
-/// A cluster and a state directory for successive versions of one application. All waiting ends within 25 seconds.
+/// A cluster and a state directory for successive versions of one application. All waits share one deadline, by default
+/// 25 seconds after the creation.
 pub struct Site {
     pub cluster: MemoryCluster,
     pub dir: TempDir,

@@ -1,4 +1,5 @@
-//! Warm starts on the in-process cluster: history from an input, then live records from the topic.
+//! Warm starts on the in-process cluster: history from an input, then live records from the topic. The *cut-over* is
+//! the event time at which the topic takes over from the history.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod changes;

@@ -76,7 +76,6 @@ async fn instance(cluster: &MemoryCluster, topology: &Topology, folder: &Path) -
 /// Returns the application's throughput in records per second.
 async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Arguments) -> Result<f64, BoxError> {
     let (cluster, keys, records) = (cluster.clone(), arguments.keys, arguments.records);
-    // Pause processing meanwhile, because producing the records takes about as long.
     let handle = app.handle();
     tokio::task::spawn_blocking(move || -> Result<(), Error> {
         let mut writer = cluster.writer(TOPIC, StringSerde, I64Serde)?;
@@ -91,7 +90,7 @@ async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Argument
     Ok(arguments.records as f64 / start.elapsed().as_secs_f64())
 }
 
-/// Sends queries at a constant rate until aborted.
+/// Sends five seconds' worth of queries at a constant rate.
 async fn send_queries(remote: Remote<String, i64>, keys: u64, per_second: u32) -> Result<Times, Error> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) / per_second.max(1));
     let mut times = Times::default();

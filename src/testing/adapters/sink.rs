@@ -147,7 +147,8 @@ impl Run<'_> {
         self.write(writer, [offset + 2]).await
     }
 
-    /// Two former owners wake up after the new one has written: one repeats its offset, and one is ahead of it.
+    /// Two former owners wake up after the new owner has written a record. One writes the same offset, and the other a
+    /// higher one. Both must be fenced.
     async fn race(&mut self, partition: &SinkPartition, next: Option<i64>) -> Checked {
         let mut level = self.open(partition, next, "stored offset").await?;
         let mut ahead = self.open(partition, next, "stored offset").await?;

@@ -45,7 +45,9 @@ fn by_key(rows: &[Row]) -> BTreeMap<&[u8], &[u8]> {
 }
 
 impl ConcurrentWrites<'_> {
-    /// Returns whether the row has the value from before another producer's write.
+    /// Returns whether concurrent writes explain a row that differs from the changelog. The store's own producer is
+    /// taken to be the one that wrote the last record. Another producer must have written the key last, and the row
+    /// must be absent or have an earlier value of the key, unless compaction may have removed that value.
     fn explain(&self, key: &[u8], row: Option<&[u8]>) -> bool {
         let owner = self.below.last().map(|l| l.writer);
         let mut of_key = self.below.iter().rev().filter(|l| l.record.key.as_deref() == Some(key));

@@ -1,4 +1,7 @@
 //! Invariants that are checked during every simulation.
+//!
+//! In an ordered topology, a *marker* is a record in a repartition topic that only reports the progress of its writer.
+//! *Due work* is work that time triggers, such as a timer. Tasks commit its next time in their offset metadata.
 
 mod changelog;
 mod end_state;
@@ -45,8 +48,8 @@ pub(super) struct Checker {
     /// The repartition topics, which are purged, and the start offsets of their partitions.
     repartitions: Vec<String>,
     purged: BTreeMap<TopicPartition, i64>,
-    /// The highest offsets that were committed while no record was held and no timer was due. `None` if the topology
-    /// has no async operators and no timers or TTLs.
+    /// The highest offsets that were committed while no async operator held a record and no timer was due. `None` if
+    /// the topology has no async operators and no timers or TTLs.
     drained: Option<BTreeMap<TopicPartition, i64>>,
     /// The highest input timestamp, if the topology is ordered.
     seen: i64,

@@ -40,7 +40,7 @@ pub(super) struct Adapters {
 pub(super) struct External(Arc<Mutex<Systems>>);
 
 /// The state of all external systems. It has its own random generator and event counts, because readers are dropped
-/// while the world is locked.
+/// while the simulation holds the lock of the `World`, which has the shared ones.
 struct Systems {
     random: Random,
     happened: Happened,
@@ -111,7 +111,7 @@ impl External {
         }
     }
 
-    /// Returns the adapters of one incarnation of an instance.
+    /// Returns the adapters of one run of an instance, from its start to its stop.
     pub(super) fn adapters(&self, executor: &Arc<dyn Spawn>, world: &SharedWorld) -> DeclaredConnectors {
         let link = |topic: &str| Link {
             external: self.clone(),

@@ -9,7 +9,8 @@ use crate::{
     testing::{instance::EPOCH_MS, random::Random, simulator::Input},
 };
 
-/// The redelivery window. It is much shorter than the time for which a dead connection or a zombie keeps its messages.
+/// The redelivery window. It is much shorter than the time for which a dead connection or a zombie keeps unacknowledged
+/// messages from other readers.
 const WINDOW_US: u64 = 100_000;
 /// A queue redelivers a message if its reader neither acknowledges it nor extends its lease for this long.
 const LEASE_US: u64 = 4_000_000;

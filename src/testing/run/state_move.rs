@@ -118,14 +118,15 @@ impl Simulation<'_> {
         };
         let was_ready = self.advance(self.now() + CATCH_UP_US, has_caught_up)?;
         self.stop_all()?;
-        // The move reads the last commit, which under at-least-once need not be the one with the most progress.
+        // The checker tracks the highest offsets, but the move reads the last committed ones. Under at-least-once these
+        // may be lower, so the checker must start afresh from them.
         self.checker.follow(&self.plan.config.application_id);
         if was_ready && self.unfinished_work()?.is_none() {
             return Ok(());
         }
         let (kinds, ended) = (self.fault_kinds.clone(), self.end_faults());
         self.start_all(&self.plan.version())?;
-        // A task that has just been opened may have due work that no offset shows yet.
+        // A task that has just been opened may have timers or window results that are due, which no offset shows yet.
         self.advance(ended + CATCH_UP_US, |_| Ok(false))?;
         if !self.advance(ended + self.plan.recovery_bound_us(), has_caught_up)? {
             return Err("the old application does not catch up".into());

@@ -21,7 +21,7 @@ fn scanned(store: &Rc<WindowStore>, key: &[u8], from: i64, to: i64) -> Result<Ve
 #[test]
 fn key_read_matches_scan_across_commits_aborts_and_restarts() -> Result<(), StateError> {
     for duplicates in [true, false] {
-        // With 0, the store uses its minimum row cache.
+        // The default options give the store its minimum row cache.
         let options = TaskOptions::default();
         let (engine, changelog) = (StateEngine::in_memory(), Changelog::new());
         let database = engine.open_task("0_0", &[windows(duplicates)])?;

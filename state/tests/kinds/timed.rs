@@ -1,4 +1,5 @@
-//! Compares window and session stores with a map that tracks the observed time.
+//! Compares window and session stores with a map that tracks the *observed time*: the highest time written so far, from
+//! which retention is measured.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_state::{CachedUpdate, StoreKind, StoreSpec, TaskState};

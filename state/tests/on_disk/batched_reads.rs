@@ -14,7 +14,7 @@ enum Step {
     Put(u8, Option<u8>),
     Get(u8),
     Expect(Vec<u8>),
-    /// Begins a commit, or completes it.
+    /// Begins a commit, or completes the one that is in flight.
     Commit,
     /// Empties the row cache.
     Reopen,

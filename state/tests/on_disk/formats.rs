@@ -1,10 +1,8 @@
 //! Every version must read the on-disk formats of all earlier versions.
 //!
 //! `formats/<n>/` holds the output of the first version with format `n`: a task's database, its changelog records and
-//! the
-//! expected rows. It is never changed. A version that writes other bytes raises the format in `layout.rs` and adds a
-//! directory:
-//! `MILLSTREAM_WRITE_FORMAT=3 cargo test -p millstream-state --test on_disk`.
+//! the expected rows. It is never changed. A version that writes other bytes raises the format in `layout.rs` and adds
+//! a directory: `MILLSTREAM_WRITE_FORMAT=3 cargo test -p millstream-state --test on_disk`.
 
 use std::fmt::Write as _;
 use std::fs;

@@ -1,4 +1,5 @@
-//! Compares the time index with a `BTreeMap` through commits, aborts, reopening and restoration.
+//! Compares the time index with a `BTreeMap` through commits, aborts, reopening and restoration. The index orders the
+//! rows of a store by time. The top bit of a time selects one of two independent orders, called *timelines*.
 use std::collections::BTreeMap;
 use std::ops::Range;
 

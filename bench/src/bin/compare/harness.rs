@@ -49,7 +49,8 @@ impl<'a> Harness<'a> {
         self.warm_up(workloads);
         let mut report = Report::default();
         let mut durations = vec![Duration::ZERO; workloads.len()];
-        // Rounds spread a slow period of the machine over the workloads, so that the median removes it.
+        // Each round runs every workload once. A slow period of the machine then affects only one run of a workload,
+        // which the median ignores.
         for round in 1..=options.runs {
             for (workload, duration) in workloads.iter().zip(&mut durations) {
                 let fits = began.elapsed() + *duration < options.time_limit();
@@ -189,7 +190,7 @@ impl<'a> Harness<'a> {
             self.broker.create(topic)?;
         }
         let records: u64 = inputs.iter().map(|input| input.records).sum();
-        // Threads are the only way to make blocking calls concurrent.
+        // Kafka Streams makes blocking calls, so it gets a thread for each partition to make them concurrent.
         let blocks = engine == Engine::KafkaStreams && workload.topology == "async";
         Ok(Job {
             id,

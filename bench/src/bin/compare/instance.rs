@@ -64,7 +64,8 @@ fn run() -> Result<(), BoxError> {
     let handle = app.handle();
     handle.pause()?;
     runtime.block_on(app.until_running(TIMEOUT))?;
-    // A thread that has yet to receive its tasks is running too, so wait for longer than a heartbeat.
+    // A thread counts as running even before it has received its tasks. So wait until the number of tasks is stable,
+    // with several threads for longer than a heartbeat.
     let mut tasks = 0;
     while tasks == 0 || tasks != app.metrics().tasks_restored {
         tasks = app.metrics().tasks_restored;

@@ -41,7 +41,7 @@ impl Measurement<'_> {
         }
         let second_stage = workload.second_stage.filter(|_| !options.load_only);
         if let Some(((name, data), topic)) = second_stage.zip(self.job.inputs.last()) {
-            // The work that ticks cause is counted by the timers that they fire.
+            // A few ticks fire half of the timers, so the cost is reported per timer and not per tick.
             let (written, counted) = match data {
                 Data::Ticks => (30 * u64::from(options.partitions), records / 2),
                 _ => (records, records),

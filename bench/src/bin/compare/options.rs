@@ -88,7 +88,8 @@ pub(crate) struct Options {
     /// The script that starts the Java engines.
     #[arg(long, default_value = "bench/compare/run")]
     pub(crate) launcher: PathBuf,
-    /// Marks the suite with small records, which has no lead-in. Only it sets the following fields.
+    /// Marks the suite with small records, in which Kafka Streams may process nothing before the measurement. Only it
+    /// sets the following fields.
     #[arg(skip)]
     pub(crate) small_records: bool,
     #[arg(skip)]

@@ -163,7 +163,7 @@ const LARGE_TABLE: Workload = Workload {
 };
 
 pub(crate) const SCALING: &[Workload] = &[
-    // The default budget, which the smaller table exceeds too.
+    // 64 MiB is Millstream's default budget for state. Even the smaller table exceeds it.
     TABLE.varied("table", None, |o| o.state_mib = 64),
     LARGE_TABLE.varied("table-10x", Some("table"), |o| o.state_mib = 64),
     LONG_FILTER.varied("filter-0ms", None, |o| o.round_trip_ms = Some(0)),

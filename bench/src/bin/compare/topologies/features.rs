@@ -25,8 +25,9 @@ async fn score(payment: Payment) -> Result<i64, BoxError> {
     Ok(payment.id + payment.cents)
 }
 
-/// Describes the calls, if there were any. By Little's law, the share of busy slots is the achieved share of
-/// concurrency / mean latency. It is taken until the last call starts, after which there is no input to fill them.
+/// Describes the calls, if there were any. By Little's law, the highest possible throughput is the concurrency divided
+/// by the mean latency, and the share of busy slots shows how much of it was achieved. That share is measured only
+/// until the last call starts, because afterwards there is no input to fill the slots.
 pub(crate) fn service_note() -> String {
     let calls = CALLS.lock().unwrap_or_else(PoisonError::into_inner);
     let starts = || calls.iter().map(|(start, _)| *start);
