@@ -1,5 +1,5 @@
 //! Matches the fields of a type with the columns of a file.
-use super::{cell::Cell, settings::Settings, shape::Shape, source::Source};
+use super::{cell::Cell, number::FieldKind, settings::Settings, shape::Shape, source::Source};
 use crate::{VALUE_COLUMN, problem::Problem};
 
 /// An error lists at most this many columns.
@@ -12,14 +12,10 @@ pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option
     is_header(names, is_known).then(|| join_columns(names))
 }
 
-/// Returns whether a row is clearly not data. Text alone cannot be told from a header, so `is_known` must return true for
-/// a name, and no name may be a number.
+/// Returns whether a row is clearly not data. A row of text looks like a header, so `is_known` must also accept one of
+/// the names.
 pub(super) fn is_header(names: &[String], is_known: impl Fn(&str) -> bool) -> bool {
-    let is_number = |name: &String| {
-        let digits = name.bytes().filter(u8::is_ascii_digit).count();
-        digits >= 6 || digits > 0 && !name.contains(char::is_alphabetic)
-    };
-    names.iter().any(|name| is_known(name)) && !names.iter().any(is_number)
+    names.iter().any(|name| is_known(name)) && names.iter().all(|name| FieldKind::of(name) == FieldKind::Text)
 }
 
 pub(super) fn join_columns(names: &[String]) -> String {

@@ -3,7 +3,7 @@ use std::{cmp::Reverse, rc::Rc};
 
 use super::{
     binding::{is_header, same_name},
-    number::DecimalMark,
+    number::{DecimalMark, FieldKind},
     records::Records,
     settings::Settings,
 };
@@ -74,7 +74,8 @@ impl Dialect {
         };
         let is_field =
             |name: &&String| is_known(name) || name.split_once('.').is_some_and(|(first, _)| is_known(first));
-        // A row of data can contain one of the names by chance.
+        // A row of data can contain one expected name by chance, so `is_header` also requires all fields to be text. Two
+        // expected names are enough, even next to a name such as `2024`.
         let is_certain = header.fields.iter().filter(is_field).count() > 1 || is_header(&header.fields, is_known);
         Ok(Self {
             delimiter,
@@ -125,22 +126,19 @@ fn is_plausible_header(header: &SampleRow, above: &[SampleRow]) -> bool {
 
 /// Returns the columns in which a row has a number or a time.
 fn value_columns(row: &SampleRow) -> Vec<usize> {
-    let is_value = |field: &str| {
-        let is_part = |c: char| c.is_ascii_digit() || " +-.,:;|/\tTZ".contains(c);
-        field.contains(|c: char| c.is_ascii_digit()) && field.chars().all(is_part) && !field.starts_with(['T', 'Z'])
-    };
     (0..row.fields.len())
-        .filter(|column| is_value(&row.fields[*column]))
+        .filter(|column| FieldKind::of(&row.fields[*column]) == FieldKind::NumberOrTime)
         .collect()
 }
 
 /// Rejects a row above the header that has its numbers and times where the data has them, because titles are skipped.
 fn check_titles(above: &[SampleRow], header: &SampleRow, below: &[SampleRow]) -> Result<(), Problem> {
+    let data_values: Vec<_> = below.iter().map(value_columns).collect();
     let is_data = |row: &&SampleRow| {
         let (values, width) = (value_columns(row), header.fields.len());
         let is_like_data = match below {
             [] => row.fields.len() >= width,
-            _ => row.width >= width && below.iter().any(|data| value_columns(data) == values),
+            _ => row.width >= width && data_values.contains(&values),
         };
         is_like_data && !values.is_empty()
     };

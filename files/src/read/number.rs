@@ -109,6 +109,31 @@ pub(super) fn integer(plain: &str) -> Option<i128> {
     fraction.bytes().all(|byte| byte == b'0').then(|| whole.parse().ok())?
 }
 
+/// How much a CSV field looks like data instead of the name of a column.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum FieldKind {
+    /// Text that can be a name, such as `amount` or `30 day sum`.
+    Text,
+    /// Digits with symbols, or at least six digits among letters. This may be an amount or an ID (`$7`, `c123456`), but
+    /// also a name (`25%`, `sales_20250304`).
+    Doubtful,
+    /// A number or a time, such as `1.234,5` or `2025-03-04T10:30Z`.
+    NumberOrTime,
+}
+
+impl FieldKind {
+    pub(super) fn of(field: &str) -> Self {
+        // Delimiters are allowed, because a row that is split with the wrong delimiter has several values in a field.
+        let is_part = |c: char| c.is_ascii_digit() || " +-.,:;|/\tTZ".contains(c);
+        match field.bytes().filter(u8::is_ascii_digit).count() {
+            0 => Self::Text,
+            _ if field.chars().all(is_part) && !field.starts_with(['T', 'Z']) => Self::NumberOrTime,
+            1..6 if field.contains(char::is_alphabetic) => Self::Text,
+            _ => Self::Doubtful,
+        }
+    }
+}
+
 /// Returns whether text of unknown type is a number, rather than a code such as `007`, `+4930`, `1e5` or an IP address.
 pub(super) fn looks_numeric(text: &str) -> bool {
     let digits = text.strip_prefix('-').unwrap_or(text);
