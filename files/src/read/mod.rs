@@ -65,7 +65,11 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         Self {
             pattern: pattern.to_owned(),
             decoder: Decoder {
-                settings: Settings::new(format, Shape::of::<V>()),
+                settings: Settings {
+                    format,
+                    shape: Shape::of::<V>(),
+                    ..Settings::default()
+                },
                 key: Key::None,
                 time: None,
             },

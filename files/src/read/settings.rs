@@ -2,7 +2,7 @@
 use super::shape::Shape;
 use crate::{VALUE_COLUMN, format::Format, problem::Problem, time::TimeParser};
 
-#[derive(Clone, Debug)]
+#[derive(Default)]
 pub(super) struct Settings {
     /// The format, or `None` to select it by each file's extension.
     pub(super) format: Option<Format>,
@@ -20,22 +20,6 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub(super) fn new(format: Option<Format>, shape: Shape) -> Self {
-        Self {
-            format,
-            shape,
-            key_column: None,
-            time_column: None,
-            tombstone_column: None,
-            column_by_field: Vec::new(),
-            text_columns: Vec::new(),
-            times: TimeParser::default(),
-            delimiter: None,
-            decimal_mark: None,
-            header_line: None,
-        }
-    }
-
     /// Returns the fields that the type is known to read.
     pub(super) fn fields(&self) -> &'static [&'static str] {
         match self.shape {

@@ -3,13 +3,14 @@ use serde::de::{DeserializeOwned, Deserializer, Visitor};
 
 use crate::{problem::Problem, time::TIMESTAMP_NEWTYPE};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Shape {
     /// The names of the fields, and their aliases.
     Struct(&'static [&'static str]),
     /// All columns: a map, or a struct with `#[serde(flatten)]`.
     Map,
     /// One value without fields.
+    #[default]
     Single,
     /// `serde_json::value::RawValue`.
     RawJson,

@@ -4,9 +4,9 @@ use serde::{
     ser::{Error as _, Impossible},
 };
 
+use super::serializer::Done;
 use crate::{problem::Problem, time::TIMESTAMP_NEWTYPE};
 
-type Done = Result<(), Problem>;
 type Never = Impossible<(), Problem>;
 
 /// Passes the name to a function, so that a text key is not copied.

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{MAX_COLUMNS, problem::Problem, time::TIMESTAMP_NEWTYPE};
 
-type Done = Result<(), Problem>;
+pub(super) type Done = Result<(), Problem>;
 
 macro_rules! integers {
     ($($method:ident($type:ty))*) => {
