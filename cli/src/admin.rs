@@ -12,7 +12,7 @@ use millstream::cluster::{
 
 use crate::failure::{Exit, Failure, Result};
 
-/// The request timeout.
+pub(crate) const CLIENT_ID: &str = "millstream-cli";
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -41,12 +41,25 @@ pub(crate) struct PartitionLag {
 
 impl ClusterAdmin {
     pub(crate) fn open(cluster: &dyn Cluster) -> Result<Self> {
-        const CLIENT: &str = "millstream-cli";
-        let groups = cluster.group_admin(CLIENT)?;
+        let groups = cluster.group_admin(CLIENT_ID)?;
         let groups =
             groups.ok_or_else(|| Failure::new(Exit::Failed, "this cluster does not support group administration"))?;
-        let topics = cluster.admin(CLIENT)?;
+        let topics = cluster.admin(CLIENT_ID)?;
         Ok(Self { topics, groups })
+    }
+
+    /// Returns the partition counts of those topics that exist.
+    pub(crate) fn partition_counts(&mut self, topics: &[String]) -> Result<BTreeMap<String, i32>> {
+        let counts = self.topics.partition_counts(topics, REQUEST_TIMEOUT)?;
+        Ok(counts.into_iter().collect())
+    }
+
+    /// Returns the start and end offsets of each partition, as a `read_committed` consumer sees them.
+    pub(crate) fn bounds(&mut self, partitions: &[TopicPartition]) -> Result<Vec<(i64, i64)>> {
+        let bounds = self
+            .topics
+            .offsets(partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT);
+        Ok(bounds?)
     }
 
     /// Returns every committed offset of a group.
@@ -94,9 +107,7 @@ impl ClusterAdmin {
     pub(crate) fn positions(&mut self, application: &Application) -> Result<Vec<PartitionLag>> {
         let topics: Vec<String> = application.inputs().into_iter().collect();
         let partitions = self.topics.partitions(&topics, REQUEST_TIMEOUT)?;
-        let bounds = self
-            .topics
-            .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
+        let bounds = self.bounds(&partitions)?;
         let position = |(partition, (first, end)): (TopicPartition, (i64, i64))| {
             let committed = application.committed.get(&partition).copied();
             PartitionLag {

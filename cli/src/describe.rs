@@ -5,7 +5,7 @@ use millstream::cluster::{Cluster, GroupKind, GroupMember, SubtopologyDescriptio
 use serde_json::{Value, json};
 
 use crate::{
-    admin::{Application, ClusterAdmin, PartitionLag, REQUEST_TIMEOUT},
+    admin::{Application, ClusterAdmin, PartitionLag},
     failure::Result,
     internal_topics::{is_changelog, is_history, is_internal},
     lag::{json_of_partitions, lag_by_topic},
@@ -43,11 +43,7 @@ fn fetch(admin: &mut ClusterAdmin, name: &str) -> Result<Description> {
         roles.extend(changelogs.map(|topic| (topic.name.clone(), "changelog")));
     }
     let names: Vec<String> = roles.keys().cloned().collect();
-    let counts: BTreeMap<String, i32> = admin
-        .topics
-        .partition_counts(&names, REQUEST_TIMEOUT)?
-        .into_iter()
-        .collect();
+    let counts = admin.partition_counts(&names)?;
     let topics = roles.into_iter().map(|(topic, role)| {
         let count = counts.get(&topic).copied();
         (topic, (role, count))
@@ -65,16 +61,9 @@ fn subtopologies(application: &Application) -> &[SubtopologyDescription] {
     topology.map_or(&[], |topology| &topology.subtopologies)
 }
 
-fn tasks(tasks: &[TaskId]) -> String {
-    let names: Vec<String> = tasks
-        .iter()
-        .map(|t| format!("{}_{}", t.subtopology, t.partition))
-        .collect();
-    if names.is_empty() {
-        "-".to_owned()
-    } else {
-        names.join(" ")
-    }
+fn task_names(tasks: &[TaskId]) -> Vec<String> {
+    let name = |task: &TaskId| format!("{}_{}", task.subtopology, task.partition);
+    tasks.iter().map(name).collect()
 }
 
 impl Description {
@@ -101,8 +90,8 @@ impl Description {
                 [
                     m.id.clone(),
                     host.to_owned(),
-                    tasks(&m.tasks.active),
-                    tasks(&m.tasks.standby),
+                    list(&task_names(&m.tasks.active)),
+                    list(&task_names(&m.tasks.standby)),
                 ]
             }));
             text += &table(&rows);
@@ -148,13 +137,8 @@ impl Description {
 
     fn json(&self) -> Value {
         let member = |m: &GroupMember| {
-            let names = |tasks: &[TaskId]| -> Vec<String> {
-                tasks
-                    .iter()
-                    .map(|t| format!("{}_{}", t.subtopology, t.partition))
-                    .collect()
-            };
-            json!({"id": m.id, "host": m.host, "tasks": names(&m.tasks.active), "standby": names(&m.tasks.standby)})
+            let (active, standby) = (task_names(&m.tasks.active), task_names(&m.tasks.standby));
+            json!({"id": m.id, "host": m.host, "tasks": active, "standby": standby})
         };
         let topic = |(name, (role, count)): (&String, &(&str, Option<i32>))| json!({"name": name, "role": role, "partitions": count});
         json!({

@@ -1,8 +1,5 @@
 //! The `write` command: sends the rows of a file to a topic.
-use std::{
-    path::PathBuf,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{path::PathBuf, time::UNIX_EPOCH};
 
 use clap::Args;
 use millstream::{
@@ -63,9 +60,7 @@ impl Write {
             );
             return Err(Failure::new(Exit::Missing, message));
         }
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |since| since.as_millis() as i64);
+        let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
         // A principal that may write need not be allowed to read the settings.
         let mut setting = |name| admin.topic_setting(&topics, name, REQUEST_TIMEOUT).ok()?.pop()?;
         let deletes = setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"))

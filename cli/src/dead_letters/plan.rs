@@ -10,7 +10,7 @@ use super::{
     letter::{Letter, RecordId},
 };
 use crate::{
-    admin::{ClusterAdmin, REQUEST_TIMEOUT},
+    admin::ClusterAdmin,
     arguments::Filter,
     escape::escape,
     failure::Result,
@@ -128,11 +128,7 @@ impl Plan {
         }
         let names: Vec<String> = plan.letters.keys().cloned().collect();
         if !names.is_empty() {
-            plan.topics = admin
-                .topics
-                .partition_counts(&names, REQUEST_TIMEOUT)?
-                .into_iter()
-                .collect();
+            plan.topics = admin.partition_counts(&names)?;
         }
         Ok(plan)
     }

@@ -11,7 +11,7 @@ use millstream::dsl::engine::RawRecord;
 
 use super::letter::Letter;
 use crate::{
-    admin::{ClusterAdmin, REQUEST_TIMEOUT},
+    admin::{CLIENT_ID, ClusterAdmin, REQUEST_TIMEOUT},
     escape::escape,
     failure::{Exit, Failure, Result},
 };
@@ -48,9 +48,7 @@ impl OffsetRanges {
             let message = format!("there is no topic {}: check its name and --bootstrap", escape(topic));
             return Err(Failure::new(Exit::Missing, message));
         }
-        let bounds = admin
-            .topics
-            .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
+        let bounds = admin.bounds(&partitions)?;
         Ok(Self(partitions.into_iter().zip(bounds).collect()))
     }
 
@@ -76,10 +74,7 @@ impl OffsetRanges {
 
     /// Visits every committed record, one partition at a time.
     pub(crate) fn read_raw(&self, cluster: &dyn Cluster, bar: &ProgressBar, each: &mut Visitor<'_>) -> Result {
-        let config = ConsumerConfig {
-            client_id: "millstream-cli".into(),
-            isolation: Isolation::ReadCommitted,
-        };
+        let config = ConsumerConfig::new(CLIENT_ID, Isolation::ReadCommitted);
         let mut consumer = cluster.consumer(&config, ThreadWaker::of_this_thread())?;
         for (partition, (first, end)) in self.0.iter().filter(|(_, (first, end))| first < end) {
             consumer.assign(partition, StartOffset::At(*first))?;

@@ -2,8 +2,6 @@
 //!
 //! After any failure, a letter is either both written and recorded, or neither.
 use std::{
-    collections::BTreeMap,
-    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
@@ -11,7 +9,6 @@ use std::{
 use millstream::{
     cluster::{
         Cluster, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, Sent, Step,
-        TopicHandle,
     },
     partition_of,
 };
@@ -20,7 +17,10 @@ use super::{
     letter::{Letter, Source},
     scan::{POLL_INTERVAL, ThreadWaker},
 };
-use crate::failure::{Exit, Failure, Result};
+use crate::{
+    admin::CLIENT_ID,
+    failure::{Exit, Failure, Result},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -29,7 +29,6 @@ pub(super) struct Writer<'a> {
     /// The transactional ID and group ID.
     id: &'a str,
     producer: Box<dyn Producer>,
-    topics: BTreeMap<Arc<str>, TopicHandle>,
     in_transaction: bool,
 }
 
@@ -40,7 +39,6 @@ impl<'a> Writer<'a> {
             cluster,
             id,
             producer: producer(cluster, id)?,
-            topics: BTreeMap::new(),
             in_transaction: false,
         })
     }
@@ -51,16 +49,8 @@ impl<'a> Writer<'a> {
             self.producer.begin_transaction()?;
             self.in_transaction = true;
         }
-        let topic = match self.topics.get(&*source.topic) {
-            Some(topic) => *topic,
-            None => {
-                let topic = self.producer.topic(&source.topic)?;
-                self.topics.insert(source.topic.as_str().into(), topic);
-                topic
-            }
-        };
         let record = ProducerRecord {
-            topic,
+            topic: self.producer.topic(&source.topic)?,
             partition: match &letter.key {
                 _ if (0..partitions).contains(&source.partition) => source.partition,
                 Some(key) => partition_of(key, partitions),
@@ -112,17 +102,12 @@ impl<'a> Writer<'a> {
     /// Creates a new producer, which completes or aborts the previous one's transaction.
     fn replace_producer(&mut self) -> Result {
         self.producer = producer(self.cluster, self.id)?;
-        self.topics.clear();
         Ok(())
     }
 }
 
 fn producer(cluster: &dyn Cluster, id: &str) -> Result<Box<dyn Producer>> {
-    let config = ProducerConfig {
-        client_id: "millstream-cli".into(),
-        transactional_id: Some(id.to_owned()),
-        transaction_timeout: Duration::from_secs(60),
-    };
+    let config = ProducerConfig::new(CLIENT_ID, Some(id), Duration::from_secs(60));
     let mut producer = cluster.producer(&config, ThreadWaker::of_this_thread())?;
     wait(|| producer.poll_init_transactions())?;
     Ok(producer)

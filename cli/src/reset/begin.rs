@@ -1,7 +1,7 @@
 //! Chooses the offsets at which a reset application starts, and warns of rows that tables would lose.
 use std::collections::BTreeMap;
 
-use millstream::cluster::{Isolation, OffsetToCommit};
+use millstream::cluster::OffsetToCommit;
 
 use crate::{
     admin::{ClusterAdmin, REQUEST_TIMEOUT},
@@ -51,9 +51,7 @@ pub(super) fn offsets(
     let (mut offsets, mut warnings) = (Vec::new(), Vec::new());
     for (topic, &begin) in positions {
         let partitions = admin.topics.partitions(std::slice::from_ref(topic), REQUEST_TIMEOUT)?;
-        let bounds = admin
-            .topics
-            .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
+        let bounds = admin.bounds(&partitions)?;
         let starts = match begin {
             Begin::Earliest => bounds.iter().map(|(first, _)| Some(*first)).collect(),
             Begin::Since(since_ms) => admin.topics.offsets_since(&partitions, since_ms, REQUEST_TIMEOUT)?,
@@ -64,11 +62,7 @@ pub(super) fn offsets(
             let offset = start.unwrap_or(end);
             skips |= offset > first;
             truncated |= first > 0;
-            offsets.push(OffsetToCommit {
-                partition,
-                offset,
-                metadata: String::new(),
-            });
+            offsets.push(OffsetToCommit::new(partition, offset, ""));
         }
         if skips || truncated && deletes_changelogs {
             warnings.extend(warning(admin, topic, skips));

@@ -78,11 +78,7 @@ fn record_topics(admin: &mut ClusterAdmin, plan: &Plan<'_>) -> Result {
     let own = plan.repartition.iter().chain(&plan.changelogs).map(String::as_str);
     let mut topics: Vec<&str> = inputs.chain(own).collect();
     topics.dedup();
-    let offset = |topic: &str| OffsetToCommit {
-        partition: TopicPartition::new(topic, 0),
-        offset: 0,
-        metadata: String::new(),
-    };
+    let offset = |topic: &str| OffsetToCommit::new(TopicPartition::new(topic, 0), 0, "");
     let offsets: Vec<OffsetToCommit> = topics.into_iter().map(offset).collect();
     commit_to(admin, &progress_group(&plan.application), &offsets)
 }

@@ -41,7 +41,7 @@ impl Diff {
             stores,
             ttls: index_changes(old, new, TTL_INDEX),
             timers: index_changes(old, new, TIMER_INDEX),
-            operators: changes(&with_owned_names(shapes(old)), &with_owned_names(shapes(new))),
+            operators: changes(&shapes(old), &shapes(new)),
             repartition_topics: changes(&repartition_topics(old), &repartition_topics(new)),
         }
     }
@@ -68,13 +68,6 @@ fn index_changes(old: &Operators, new: &Operators, suffix: &str) -> Changes {
     }
 }
 
-fn with_owned_names(shapes: BTreeMap<&str, Shape>) -> Shapes {
-    shapes
-        .into_iter()
-        .map(|(name, shape)| (name.to_owned(), shape))
-        .collect()
-}
-
 /// Derives the shape of each store or topic from the shapes of the operators that use it.
 fn shapes_from_users<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Shapes {
     let mut shapes: BTreeMap<String, Vec<Shape>> = BTreeMap::new();
@@ -97,7 +90,7 @@ fn stores(operators: &Operators) -> Shapes {
     let shapes = shapes(operators);
     let with_state = operators.iter().filter(|(_, operator)| !operator.is_global);
     shapes_from_users(with_state.flat_map(|(name, operator)| {
-        let shape = shapes.get(&**name).copied().unwrap_or_default();
+        let shape = shapes.get(name).copied().unwrap_or_default();
         operator.stores.iter().map(move |store| (store, shape))
     }))
 }
@@ -106,7 +99,7 @@ fn repartition_topics(operators: &Operators) -> Shapes {
     let shapes = shapes(operators);
     let writers = operators.iter().filter(|(_, operator)| operator.is_sink);
     shapes_from_users(writers.flat_map(|(name, operator)| {
-        let shape = shapes.get(&**name).copied().unwrap_or_default();
+        let shape = shapes.get(name).copied().unwrap_or_default();
         let topics = operator.topics.iter().filter(|topic| is_repartition(topic));
         topics.map(move |topic| (topic, shape))
     }))

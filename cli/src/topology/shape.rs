@@ -51,7 +51,7 @@ pub(super) fn hash(value: impl Hash) -> u64 {
 }
 
 /// Shapes of all operators, by name.
-pub(super) fn shapes(operators: &Operators) -> BTreeMap<&str, Shape> {
+pub(super) fn shapes(operators: &Operators) -> BTreeMap<String, Shape> {
     let upstream: BTreeMap<&str, Vec<&str>> = operators
         .iter()
         .map(|(name, o)| (&**name, parents(operators, o)))
@@ -78,7 +78,7 @@ pub(super) fn shapes(operators: &Operators) -> BTreeMap<&str, Shape> {
             structure: structure.get(name).copied().unwrap_or_default(),
             origin: hash((kind(name), origin(operators, &upstream, name))),
         };
-        (name, shape)
+        (name.to_owned(), shape)
     });
     shapes.collect()
 }
