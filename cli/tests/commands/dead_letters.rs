@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{TIMEOUT, command, run_with_dead_letters, succeed};
+use crate::support::{TIMEOUT, fail, run_with_dead_letters, succeed};
 use millstream::{
     client::ReceivedRecord,
     cluster::{Cluster, StartOffset},
@@ -104,8 +104,8 @@ async fn filters_select_matching_letters() {
 async fn each_letter_is_replayed_once_across_runs_and_filters() {
     let cluster = letters().await;
     succeed(&cluster, &["dead-letters", "replay", "failed", "--dry-run"]);
-    let (outcome, _) = command(&cluster, &["dead-letters", "replay", "failed"]);
-    assert_eq!(outcome.unwrap_err().exit, Exit::Refused, "not confirmed");
+    let failure = fail(&cluster, &["dead-letters", "replay", "failed"]);
+    assert_eq!(failure.exit, Exit::Refused, "not confirmed");
     assert_eq!(values(&cluster), Vec::<String>::new());
 
     for _ in 0..2 {
@@ -136,8 +136,7 @@ async fn letters_of_deleted_topic_are_not_replayed() {
 
 #[test]
 fn missing_topic_is_named_in_the_error() {
-    let (outcome, _) = command(&MemoryCluster::new(), &["dead-letters", "list", "fialed"]);
-    let failure = outcome.unwrap_err();
+    let failure = fail(&MemoryCluster::new(), &["dead-letters", "list", "fialed"]);
     assert_eq!(failure.exit, Exit::Missing);
     assert!(failure.message.contains("fialed"), "{failure}");
 }

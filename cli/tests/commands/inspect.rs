@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, APP, cluster, command, count, start, succeed, write};
+use crate::support::{self, APP, cluster, count, counted, fail, start, succeed, write};
 use clap::Parser;
 use millstream::prelude::*;
 use millstream_cli::{Arguments, Command, Exit, Terminal, run, run_arguments};
@@ -53,16 +53,13 @@ async fn describe_lists_members_of_classic_group() {
     let found = json(&cluster, &["describe", APP]);
     assert_eq!(found["group"], "classic group");
     assert!(!found["members"].as_array().unwrap().is_empty(), "{found}");
-    let (outcome, _) = command(&cluster, &["reset", APP, "--yes"]);
-    assert_eq!(outcome.unwrap_err().exit, Exit::Refused);
+    assert_eq!(fail(&cluster, &["reset", APP, "--yes"]).exit, Exit::Refused);
     app.close(CloseOptions::default()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_counts_records_after_committed_offset() {
-    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-    write(&cluster, &["a b"]);
-    count(&cluster, dir.path()).await;
+    let (cluster, _dir) = counted(&["a b"]).await;
     assert_eq!(json(&cluster, &["lag", APP])["lag"], 0);
     write(&cluster, &["a", "b", "c"]);
     let found = json(&cluster, &["lag", APP]);
@@ -89,11 +86,7 @@ async fn list_shows_applications_but_no_plain_consumers() {
         .await
         .unwrap();
     app.until_caught_up(support::TIMEOUT).await.unwrap();
-    let offset = OffsetToCommit {
-        partition: TopicPartition::new("lines", 0),
-        offset: 0,
-        metadata: String::new(),
-    };
+    let offset = OffsetToCommit::new(TopicPartition::new("lines", 0), 0, "");
     let mut groups = cluster.group_admin("test").unwrap().unwrap();
     groups.commit("plain", &[offset], support::TIMEOUT).unwrap();
     let text = succeed(&cluster, &["list"]);
@@ -118,9 +111,7 @@ impl Write for Closing {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_repeats_until_output_is_closed() {
-    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-    write(&cluster, &["a b"]);
-    count(&cluster, dir.path()).await;
+    let (cluster, _dir) = counted(&["a b"]).await;
     let mut out = Closing(2);
     let mut terminal = Terminal::unattended(&mut out, false);
     let watch = Command::Lag {
@@ -134,8 +125,7 @@ async fn watch_repeats_until_output_is_closed() {
 #[test]
 fn a_group_that_does_not_exist_is_an_error() {
     for what in ["describe", "lag"] {
-        let (outcome, _) = command(&cluster(), &[what, "cuont"]);
-        let failure = outcome.unwrap_err();
+        let failure = fail(&cluster(), &[what, "cuont"]);
         assert_eq!(failure.exit, Exit::Missing);
         assert!(failure.message.contains("no group cuont"), "{failure}");
     }

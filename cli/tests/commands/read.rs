@@ -5,34 +5,19 @@ use std::{
     net::TcpListener,
 };
 
-use millstream::{
-    dsl::serde::{Serde, SerdeError},
-    prelude::*,
-};
+use millstream::prelude::*;
 use millstream_cli::Exit;
 use serde_json::{Value, json};
 
-use crate::support::{TIMEOUT, command, succeed};
+use crate::support::{fail, run_to_end, succeed};
 
 const NOON: i64 = 1_800_014_400_000;
-
-struct Raw;
-
-impl Serde<Vec<u8>> for Raw {
-    fn serialize(&self, value: &Vec<u8>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        out.extend(value);
-        Ok(())
-    }
-    fn deserialize(&self, bytes: &[u8]) -> Result<Vec<u8>, SerdeError> {
-        Ok(bytes.to_vec())
-    }
-}
 
 /// Returns a cluster whose topic `t` has these values, one a second, with keys `k0`, `k1` and so on.
 fn with_values(values: &[&[u8]]) -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["t"], 1).unwrap();
-    let mut writer = cluster.writer("t", StringSerde, Raw).unwrap();
+    let mut writer = cluster.writer("t", StringSerde, BytesSerde).unwrap();
     for (n, value) in (0..).zip(values) {
         writer.send_at(format!("k{n}"), value.to_vec(), 1_000 * n).unwrap();
     }
@@ -67,14 +52,12 @@ fn options_select_records_and_formats() {
     );
     assert_eq!(read(&cluster, &["t", "--from", "latest"], "offset"), json!([]));
     assert!(!succeed(&cluster, &["read", "t", "--value-format", "text"]).contains('\x1b'));
-    let failure = command(&cluster, &["read", "t", "--value-format", "i64"])
-        .0
-        .unwrap_err();
+    let failure = fail(&cluster, &["read", "t", "--value-format", "i64"]);
     assert!(
         failure.message.contains("offset 0: the value is not valid I64"),
         "{failure}"
     );
-    assert_eq!(command(&cluster, &["read", "none"]).0.unwrap_err().exit, Exit::Missing);
+    assert_eq!(fail(&cluster, &["read", "none"]).exit, Exit::Missing);
 }
 
 #[test]
@@ -136,7 +119,7 @@ fn registry_formats_are_decoded_with_the_writers_schema() {
 
 /// Runs a topology on two payments of one card, and returns the cluster.
 async fn after_running(builder: StreamsBuilder) -> MemoryCluster {
-    let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
+    let cluster = MemoryCluster::new();
     cluster.create_topics(&["payments", "shops", "out"], 1).unwrap();
     cluster
         .write("shops", StringSerde, StringSerde, [("shop", "Rome")])
@@ -145,11 +128,9 @@ async fn after_running(builder: StreamsBuilder) -> MemoryCluster {
     writer.send_at("ann", 5, NOON + 1).unwrap();
     writer.send_at("ann", 7, NOON + 2).unwrap();
     writer.flush().unwrap();
-    let app = KafkaStreams::builder("app").state_dir(dir.path()).record_cache_bytes(0);
+    let app = KafkaStreams::builder("app").record_cache_bytes(0);
     let app = app.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-    let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    run_to_end(app, &cluster, builder.build().unwrap()).await;
     cluster
 }
 

@@ -5,8 +5,11 @@ use std::{
     sync::{Arc, atomic::AtomicI64},
 };
 
-use crate::support::{self, APP, cluster, command, count, counts, faulty::Faulty, start, succeed, write};
-use millstream::{GroupProtocol, cluster::Cluster, prelude::*};
+use crate::support::{
+    self, APP, cluster, command, count, counted, counts, fail, faulty::Faulty, start, succeed, write,
+};
+use millstream::cluster::{Cluster, OffsetToCommit, TopicPartition};
+use millstream::prelude::*;
 use millstream_cli::Exit;
 
 fn expected(words: &[(&str, i64)]) -> BTreeMap<String, i64> {
@@ -20,10 +23,8 @@ fn internal_topics(cluster: &MemoryCluster) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_reset_everything_is_counted_again_exactly_once() {
-    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    let (cluster, dir) = counted(&["a b", "b c"]).await;
     let state = dir.path().to_str().unwrap();
-    write(&cluster, &["a b", "b c"]);
-    count(&cluster, dir.path()).await;
     let all = expected(&[("a", 1), ("b", 2), ("c", 1)]);
     assert_eq!(counts(&cluster), all);
     let written = cluster.read("counts", StringSerde, I64Serde).unwrap().len();
@@ -35,8 +36,7 @@ async fn after_a_reset_everything_is_counted_again_exactly_once() {
         "{text}"
     );
     assert_eq!((cluster.topics(), cluster.committed_offsets(APP)), (before, offsets));
-    let (outcome, _) = command(&cluster, &["reset", APP]);
-    assert_eq!(outcome.unwrap_err().exit, Exit::Refused, "not confirmed");
+    assert_eq!(fail(&cluster, &["reset", APP]).exit, Exit::Refused, "not confirmed");
 
     for _ in 0..2 {
         succeed(&cluster, &["reset", APP, "--yes", "--state-dir", state]);
@@ -84,10 +84,8 @@ async fn a_reset_that_was_interrupted_anywhere_is_finished_by_the_next() {
     for takes_effect in [false, true] {
         let mut interruptions = 0;
         for changes in 0.. {
-            let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+            let (cluster, dir) = counted(&["a b", "b c"]).await;
             let state = dir.path().to_str().unwrap();
-            write(&cluster, &["a b", "b c"]);
-            count(&cluster, dir.path()).await;
             let faulty = Faulty {
                 cluster: cluster.clone(),
                 left: Arc::new(AtomicI64::new(changes)),
@@ -136,8 +134,7 @@ async fn running_application_is_not_reset() {
     let app = start(&cluster, dir.path()).await;
     app.until_caught_up(support::TIMEOUT).await.unwrap();
     let before = cluster.topics();
-    let (outcome, _) = command(&cluster, &["reset", APP, "--yes"]);
-    let failure = outcome.unwrap_err();
+    let failure = fail(&cluster, &["reset", APP, "--yes"]);
     assert_eq!(failure.exit, Exit::Refused);
     assert!(failure.message.contains("Stop all of its instances"), "{failure}");
     assert_eq!(cluster.topics(), before);
@@ -154,11 +151,7 @@ fn topics_of_an_application_with_a_longer_name_stay() {
         )
         .unwrap();
     let mut groups = cluster.group_admin("test").unwrap().unwrap();
-    let offset = |topic: &str| millstream::cluster::OffsetToCommit {
-        partition: millstream::cluster::TopicPartition::new(topic, 0),
-        offset: 0,
-        metadata: String::new(),
-    };
+    let offset = |topic: &str| OffsetToCommit::new(TopicPartition::new(topic, 0), 0, "");
     for group in [APP, "count-eu"] {
         groups.commit(group, &[offset("lines")], support::TIMEOUT).unwrap();
     }
@@ -171,24 +164,18 @@ fn topics_of_an_application_with_a_longer_name_stay() {
         &["reset", APP, "--yes", "--internal-topic", "count-eu-x-changelog"],
     );
     assert_eq!(cluster.topics(), &left[1..]);
-    let (outcome, _) = command(&cluster, &["reset", APP, "--yes", "--internal-topic", "lines"]);
-    assert_eq!(outcome.unwrap_err().exit, Exit::Usage);
+    let failure = fail(&cluster, &["reset", APP, "--yes", "--internal-topic", "lines"]);
+    assert_eq!(failure.exit, Exit::Usage);
 }
 
 #[test]
 fn unknown_application_is_not_reset() {
-    let (outcome, _) = command(&cluster(), &["reset", "cuont", "--yes"]);
-    assert_eq!(outcome.unwrap_err().exit, Exit::Missing);
+    assert_eq!(fail(&cluster(), &["reset", "cuont", "--yes"]).exit, Exit::Missing);
 }
 
 async fn process(cluster: &MemoryCluster, topology: &Topology, protocol: GroupProtocol) {
-    let dir = tempfile::tempdir().unwrap();
-    let starting = KafkaStreams::builder(APP)
-        .state_dir(dir.path())
-        .group_protocol(protocol);
-    let app = starting.start_on(cluster.clone(), topology.clone()).await.unwrap();
-    app.until_caught_up(support::TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    let app = KafkaStreams::builder(APP).group_protocol(protocol);
+    support::run_to_end(app, cluster, topology.clone()).await;
 }
 
 #[tokio::test]
@@ -244,8 +231,8 @@ async fn a_table_keeps_its_rows_with_a_start_position_of_its_own() {
     assert!(text.contains("warning: prices is compacted"), "{text}");
     let reset = ["reset", APP, "--yes", "--from", "2h", "--topic-from", "prices=earliest"];
     for wrong in ["prizes=earliest", "out=earliest", "prices=latest"] {
-        let (outcome, _) = command(&cluster, &[&reset[..], &["--topic-from", wrong]].concat());
-        assert_eq!(outcome.unwrap_err().exit, Exit::Usage, "{wrong}");
+        let failure = fail(&cluster, &[&reset[..], &["--topic-from", wrong]].concat());
+        assert_eq!(failure.exit, Exit::Usage, "{wrong}");
     }
     assert!(!succeed(&cluster, &reset).contains("warning: prices"));
     cluster.write("orders", StringSerde, I64Serde, [("tea", 5)]).unwrap();
@@ -267,8 +254,8 @@ async fn a_start_position_is_not_ignored_when_the_group_has_expired() {
     write(&cluster, &["a a"]);
     process(&cluster, &support::topology(), GroupProtocol::Streams).await;
     delete_group(&cluster);
-    let (outcome, _) = command(&cluster, &["reset", APP, "--yes", "--from", "latest"]);
-    assert!(outcome.unwrap_err().message.contains("--topic-from"));
+    let failure = fail(&cluster, &["reset", APP, "--yes", "--from", "latest"]);
+    assert!(failure.message.contains("--topic-from"));
     succeed(&cluster, &["reset", APP, "--yes", "--topic-from", "lines=latest"]);
     write(&cluster, &["a"]);
     process(&cluster, &support::topology(), GroupProtocol::Streams).await;
@@ -284,9 +271,7 @@ async fn reset_recovers_from_lost_offsets_and_changelogs() {
             .unwrap();
     }];
     for lose in losses {
-        let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-        write(&cluster, &["a a"]);
-        count(&cluster, dir.path()).await;
+        let (cluster, dir) = counted(&["a a"]).await;
         lose(&cluster);
         // The state directory stays, as it does on other machines.
         succeed(&cluster, &["reset", APP, "--yes"]);
@@ -298,11 +283,9 @@ async fn reset_recovers_from_lost_offsets_and_changelogs() {
 
 #[tokio::test]
 async fn reset_recovers_from_offset_out_of_range() {
-    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-    write(&cluster, &["a a"]);
-    count(&cluster, dir.path()).await;
+    let (cluster, dir) = counted(&["a a"]).await;
     write(&cluster, &["a"]);
-    let first = millstream::cluster::TopicPartition::new("lines", 0);
+    let first = TopicPartition::new("lines", 0);
     cluster
         .admin("test")
         .unwrap()

@@ -1,12 +1,9 @@
 //! Tests of `millstream write`.
 
-use millstream::{
-    cluster::{Cluster, TopicInfo},
-    prelude::*,
-};
+use millstream::prelude::*;
 use millstream_cli::Exit;
 
-use crate::support::{TIMEOUT, cluster, command, succeed};
+use crate::support::{cluster, fail, succeed};
 
 fn file(folder: &tempfile::TempDir, name: &str, content: &str) -> String {
     let path = folder.path().join(name);
@@ -46,18 +43,13 @@ fn write_sends_rows_as_json() {
 fn write_sends_nothing_if_a_row_is_bad() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
     let csv = file(&folder, "a.csv", "at,n\n2100-01-01,1\nnever,2\n");
-    let failure = command(&cluster, &["write", "lines", &csv, "--time", "at"])
-        .0
-        .unwrap_err();
+    let failure = fail(&cluster, &["write", "lines", &csv, "--time", "at"]);
     assert!(
         failure.exit == Exit::Usage && failure.message.contains("line 3, column `at`"),
         "{failure}"
     );
     assert_eq!(records(&cluster), []);
-    assert_eq!(
-        command(&cluster, &["write", "missing", &csv]).0.unwrap_err().exit,
-        Exit::Missing
-    );
+    assert_eq!(fail(&cluster, &["write", "missing", &csv]).exit, Exit::Missing);
 }
 
 #[test]
@@ -65,13 +57,7 @@ fn write_warns_about_retention() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
     let csv = file(&folder, "a.csv", "at,n\n2020-01-01,1\n2100-01-01,2\n");
     for (name, retention, warns) in [("day", "86400000", true), ("forever", "-1", false)] {
-        let spec = TopicInfo {
-            name: name.to_owned(),
-            partitions: 1,
-            replication_factor: 1,
-            configs: vec![("retention.ms".to_owned(), retention.to_owned())],
-        };
-        cluster.admin("test").unwrap().create_topics(&[spec], TIMEOUT).unwrap();
+        cluster.create_topic(name, 1, &[("retention.ms", retention)]).unwrap();
         let said = succeed(&cluster, &["write", name, &csv, "--time", "at"]);
         assert_eq!(said.contains("warning: 1 of 2 records"), warns, "{said}");
     }

@@ -59,6 +59,23 @@ pub async fn count(cluster: &MemoryCluster, dir: &Path) {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
+/// Returns a cluster on which the application has counted these lines and stopped, and its state directory.
+pub async fn counted(lines: &[&str]) -> (MemoryCluster, tempfile::TempDir) {
+    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    write(&cluster, lines);
+    count(&cluster, dir.path()).await;
+    (cluster, dir)
+}
+
+/// Runs an application with a new state directory until it has processed all input, and stops it.
+pub async fn run_to_end(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) {
+    let dir = tempfile::tempdir().unwrap();
+    let app = app.state_dir(dir.path());
+    let app = app.start_on(cluster.clone(), topology).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
 /// Processes all input. Records that fail become dead letters in the topic `failed`.
 pub async fn run_with_dead_letters(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) {
     let handlers = Handlers {
@@ -66,11 +83,7 @@ pub async fn run_with_dead_letters(app: KafkaStreamsBuilder, cluster: &MemoryClu
         dead_letter_topic: Some("failed".into()),
         ..Handlers::default()
     };
-    let dir = tempfile::tempdir().unwrap();
-    let app = app.state_dir(dir.path()).handlers(handlers);
-    let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    run_to_end(app.handlers(handlers), cluster, topology).await;
 }
 
 /// The newest count of each word.
@@ -85,6 +98,12 @@ pub fn command(cluster: &dyn Cluster, arguments: &[&str]) -> (Result<Exit, Failu
     let mut terminal = Terminal::unattended(&mut out, invocation.json());
     let outcome = invocation.run_on(cluster, &mut terminal);
     (outcome, String::from_utf8(out).unwrap())
+}
+
+/// Runs a command that must fail.
+#[track_caller]
+pub fn fail(cluster: &dyn Cluster, arguments: &[&str]) -> Failure {
+    command(cluster, arguments).0.unwrap_err()
 }
 
 /// Runs a command that must succeed.
