@@ -1,6 +1,5 @@
 //! JSON Schema serdes.
 use std::fmt;
-use std::marker::PhantomData;
 
 use millstream::dsl::serde::{JsonSerde, Serde, SerdeError, json};
 use serde::{Serialize, de::DeserializeOwned};
@@ -14,7 +13,6 @@ pub struct Json<T> {
     schema: Schema,
     name: String,
     serde: JsonSerde<T>,
-    of: PhantomData<fn() -> T>,
 }
 
 impl SchemaRegistry {
@@ -46,16 +44,8 @@ impl SchemaRegistry {
             text: schema.to_owned(),
             references: Vec::new(),
         };
-        let (serde, of) = (json(), PhantomData);
-        Ok(SchemaSerde::new(
-            self,
-            Json {
-                schema,
-                name,
-                serde,
-                of,
-            },
-        ))
+        let serde = json();
+        Ok(SchemaSerde::new(self, Json { schema, name, serde }))
     }
 }
 

@@ -146,26 +146,19 @@ impl<R: Serialize + DeserializeOwned> Serde<Change<R>> for DebeziumSerde<R> {
 
 impl<R: DeserializeOwned> DebeziumSerde<R> {
     fn change(&self, payload: &Payload) -> Result<Change<R>, SerdeError> {
-        let Event {
-            before,
-            after,
-            op,
-            source,
-        } = Event::parse(payload.column())?;
-        if let Some(table) = self.table.as_ref().filter(|table| **table != source.table) {
+        let event = Event::parse(payload.column())?;
+        if let Some(table) = self.table.as_ref().filter(|table| **table != event.source.table) {
             return Err(SerdeError::new(format!(
                 "a change of the table `{}`, not of `{table}`",
-                source.table
+                event.source.table
             )));
         }
+        let after = event.after.map(R::deserialize).transpose();
         Ok(Change {
-            before: before.and_then(|row| R::deserialize(row).ok()),
-            after: after
-                .map(R::deserialize)
-                .transpose()
-                .map_err(|error| unreadable(&error))?,
-            op,
-            source,
+            before: event.before.and_then(|row| R::deserialize(row).ok()),
+            after: after.map_err(|error| unreadable(&error))?,
+            op: event.op,
+            source: event.source,
         })
     }
 }

@@ -26,13 +26,8 @@ impl Envelope {
         }
         let head = format!(r#"{{"schema":{schema},"payload":"#);
         let head = head.replace(&format!(r#""type":"{DOCUMENT}""#), r#""type":"string""#);
-        Ok((
-            Self {
-                head,
-                of: Type::parse(&schema, &Value::Null),
-            },
-            schema,
-        ))
+        let of = Type::parse(&schema, &Value::Null);
+        Ok((Self { head, of }, schema))
     }
 
     pub(super) fn write<T: Serialize>(&self, value: &T, is_state: bool, out: &mut Vec<u8>) -> Result<()> {

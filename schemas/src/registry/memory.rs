@@ -27,14 +27,16 @@ impl Contents {
         let of_subject = self.versions.iter().filter(move |(known, _)| known == subject);
         of_subject.map(|(_, number)| *number)
     }
-    fn registered(&self, subject: &str, number: u32) -> Registered {
-        let version = self.numbers(subject).position(|known| known == number);
-        Registered {
+    /// Describes a schema as a version of the subject. Fails if `number` is `None`, or is not one of its versions.
+    fn registered(&self, subject: &str, number: Option<u32>) -> Result<Registered> {
+        let number = number.ok_or_else(|| missing(subject))?;
+        let place = self.numbers(subject).position(|known| known == number);
+        Ok(Registered {
             number,
             guid: Some(guid(number)),
-            version: version.and_then(|place| u32::try_from(place + 1).ok()),
+            version: u32::try_from(place.ok_or_else(|| missing(subject))? + 1).ok(),
             schema: self.schema(number).cloned(),
-        }
+        })
     }
 }
 
@@ -80,16 +82,11 @@ impl Backend for Memory {
         if !kept.numbers(subject).any(|known| known == number) {
             kept.versions.push((subject.to_owned(), number));
         }
-        Ok(kept.registered(subject, number))
+        kept.registered(subject, Some(number))
     }
     fn find(&self, subject: &str, schema: &Schema, _: bool) -> Result<Registered> {
         let kept = self.lock();
-        let number = kept
-            .number(schema)
-            .filter(|number| kept.numbers(subject).any(|known| known == *number));
-        number
-            .map(|number| kept.registered(subject, number))
-            .ok_or_else(|| missing(subject))
+        kept.registered(subject, kept.number(schema))
     }
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered> {
         let kept = self.lock();
@@ -97,8 +94,6 @@ impl Backend for Memory {
             None => kept.numbers(subject).last(),
             Some(version) => kept.numbers(subject).nth(version.wrapping_sub(1)),
         };
-        number
-            .map(|number| kept.registered(subject, number))
-            .ok_or_else(|| missing(subject))
+        kept.registered(subject, number)
     }
 }

@@ -1,5 +1,4 @@
 //! The client for the registry's REST API.
-use std::fmt::Write as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -35,9 +34,7 @@ impl Rest {
         let first = self.current.load(Ordering::Relaxed);
         let mut last = None;
         for place in (first..first + self.addresses.len()).map(|place| place % self.addresses.len()) {
-            let Some(address) = self.addresses.get(place) else {
-                break;
-            };
+            let address = &self.addresses[place];
             let mut reply = self.request_from(address, what, path, body);
             if matches!(reply, Err(RegistryError::Refused { status: 401 | 403, .. }))
                 && self.authorization.as_ref().is_some_and(Authorization::renew)
@@ -180,9 +177,7 @@ fn incomplete_response(what: &str) -> RegistryError {
 
 /// Returns the URL path of a subject. It is percent-encoded, because a subject may contain any character, even a slash.
 fn subject_path(subject: &str) -> String {
-    let mut path = "/subjects/".to_owned();
-    let _ = write!(path, "{}", utf8_percent_encode(subject, NON_ALPHANUMERIC));
-    path
+    format!("/subjects/{}", utf8_percent_encode(subject, NON_ALPHANUMERIC))
 }
 
 impl Backend for Rest {

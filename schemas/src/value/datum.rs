@@ -1,5 +1,5 @@
 //! A Rust value captured as a tree, so that an encoder can match it against a schema before it writes.
-use serde::ser::{self, Serialize, SerializeMap as _, SerializeStruct as _, Serializer};
+use serde::ser::{self, Serialize, SerializeStruct as _, Serializer};
 
 use super::{Mismatch, Result, non_finite};
 
@@ -76,13 +76,7 @@ impl Serialize for Datum {
             Self::Str(text) => to.serialize_str(text),
             Self::Bytes(bytes) => to.serialize_bytes(bytes),
             Self::Seq(items) | Self::Tuple(_, items) => to.collect_seq(items),
-            Self::Map(entries) => {
-                let mut map = to.serialize_map(Some(entries.len()))?;
-                entries
-                    .iter()
-                    .try_for_each(|(key, value)| map.serialize_entry(key, value))?;
-                map.end()
-            }
+            Self::Map(entries) => to.collect_map(entries.iter().map(|entry| (&entry.0, &entry.1))),
             Self::Struct(name, fields) => {
                 let mut record = to.serialize_struct(name, fields.len())?;
                 fields
