@@ -1,11 +1,10 @@
 //! The mapping between Rust types and Avro types.
 use std::collections::HashMap;
-use std::fmt::Debug;
 
 use apache_avro::{AvroSchema, BigDecimal, Uuid, writer::datum::GenericDatumWriter};
 use millstream::prelude::*;
 use millstream_schemas::SchemaRegistry;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::support::*;
@@ -79,9 +78,6 @@ fn a_record_without_a_type_is_written() -> Outcome {
     );
     Ok(())
 }
-
-trait Tested: Serialize + DeserializeOwned + PartialEq + Debug + 'static {}
-impl<T: Serialize + DeserializeOwned + PartialEq + Debug + 'static> Tested for T {}
 
 #[track_caller]
 fn check(field: &str, x: impl Tested, payload: &[u8]) {

@@ -5,6 +5,7 @@ use millstream_schemas::{Schema, SchemaKind, SchemaRegistry, SubjectName};
 use serde::{Deserialize, Serialize};
 
 use crate::shop::{Customer, PROTOBUF, Place, Purchase, purchase};
+use crate::support::schema;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Old {
@@ -54,10 +55,6 @@ fn use_latest_writes_with_the_latest_schema() {
     let registry = SchemaRegistry::in_memory();
     let turned = r#"{"type": "record", "name": "Order", "fields": [
         {"name": "cents", "type": "long"}, {"name": "tip", "type": "long"}]}"#;
-    let schema = |text: &str| Schema {
-        text: text.to_owned(),
-        ..Schema::default()
-    };
     registry.register("orders-value", &schema(NEW)).unwrap();
     let number = registry.register("orders-value", &schema(turned)).unwrap();
     let orders = registry.avro_of::<New>(NEW).unwrap().use_latest();
@@ -79,11 +76,7 @@ fn missing_required_schema_stops_the_task() {
         error.to_string(),
         "the schema registry does not have this schema under the subject `old.Order`"
     );
-    let schema = Schema {
-        text: OLD.to_owned(),
-        ..Schema::default()
-    };
-    registry.register("state", &schema).unwrap();
+    registry.register("state", &schema(OLD)).unwrap();
     let orders = registry
         .avro_of::<Old>(OLD)
         .unwrap()

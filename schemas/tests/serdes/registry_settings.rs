@@ -11,42 +11,35 @@ use crate::support::*;
 
 /// Starts a registry on loopback. The callback receives the head of each request, in lower case.
 fn serve(respond: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) -> Outcome<String> {
-    use std::io::{BufRead, BufReader, Read, Write};
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
     let address = format!("http://{}", listener.local_addr()?);
     std::thread::spawn(move || {
-        for stream in listener.incoming().take(20).flatten() {
-            let (mut reader, mut head) = (BufReader::new(&stream), String::new());
-            while reader.read_line(&mut head).is_ok_and(|length| length > 2) {}
-            let head = head.to_lowercase();
-            let length = head
-                .lines()
-                .find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
-            let _ = reader.read_exact(&mut vec![0; length.unwrap_or(0)]);
-            let (status, body) = respond(&head);
-            let body = body.to_string();
-            let _ = write!(
-                &stream,
-                "HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-                body.len()
-            );
+        for mut stream in listener.incoming().take(20).flatten() {
+            if let Some((head, _)) = read_request(&mut stream) {
+                let (status, body) = respond(&head.to_lowercase());
+                let _ = write_response(&mut stream, status, &body.to_string());
+            }
         }
     });
     Ok(address)
+}
+
+/// Joins the stream `in` with the table `owners`, whose values have this serde, and writes to `out`.
+fn joining_owners(owners: impl Serde<Key> + 'static) -> Outcome<TopologyTestDriver> {
+    let builder = StreamsBuilder::new();
+    let table = builder.table(Consumed::<String, Key>::topic("owners").with(StringSerde, owners));
+    builder
+        .stream::<String, String>("in")
+        .join(&table, |_, owner| owner.id)
+        .to("out");
+    Ok(TopologyTestDriver::new(&builder.build()?)?)
 }
 
 /// The schema is registered for the topic, and the application may register nothing.
 #[test]
 fn a_table_needs_no_further_subject_with_never_register() -> Outcome {
     let registry = SchemaRegistry::in_memory();
-    let builder = StreamsBuilder::new();
-    let table =
-        builder.table(Consumed::topic("owners").with(StringSerde, registry.avro_of::<Key>(KEY)?.never_register()));
-    builder
-        .stream::<String, String>("in")
-        .join(&table, |_, owner| owner.id)
-        .to("out");
-    let driver = TopologyTestDriver::new(&builder.build()?)?;
+    let driver = joining_owners(registry.avro_of::<Key>(KEY)?.never_register())?;
     driver
         .input("owners", StringSerde, registry.avro_of::<Key>(KEY)?)?
         .pipe("a", Key { id: 7 })?;
@@ -62,13 +55,7 @@ fn reading_a_table_leaves_the_subject_of_the_producer_alone() -> Outcome {
     let theirs = r#"{"type":"record","name":"Key","namespace":"shop","fields":[{"name":"id","type":"long"},
         {"name":"note","type":["null","string"],"default":null}]}"#;
     let id = registry.register("shop.Key", &schema(theirs))?;
-    let builder = StreamsBuilder::new();
-    let table = builder.table(Consumed::topic("owners").with(StringSerde, registry.avro_of::<Key>(KEY)?));
-    builder
-        .stream::<String, String>("in")
-        .join(&table, |_, owner| owner.id)
-        .to("out");
-    let driver = TopologyTestDriver::new(&builder.build()?)?;
+    let driver = joining_owners(registry.avro_of::<Key>(KEY)?)?;
     driver.pipe_bytes("owners", Some(b"a"), Some(&framed(id, &[14, 0])), 0, &Headers::new())?;
     assert_eq!(registry.latest_version("shop.Key")?.text, theirs);
     Ok(())

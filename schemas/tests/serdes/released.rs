@@ -1,17 +1,13 @@
 //! Compares bytes, schemas and values with `files/released.txt`, the output of `transcript` with release cd8736c.
 use std::collections::{BTreeMap, HashMap};
-use std::fmt::Debug;
 
 use apache_avro::{AvroSchema, Uuid};
 use millstream::prelude::*;
 use millstream_schemas::{DebeziumTables, SchemaRegistry, connect_json, debezium};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::support::*;
-
-trait Tested: Serialize + DeserializeOwned + PartialEq + Debug + 'static {}
-impl<T: Serialize + DeserializeOwned + PartialEq + Debug + 'static> Tested for T {}
 
 macro_rules! types {
     ($($item:item)*) => { $(#[derive(Debug, PartialEq, AvroSchema, Serialize, Deserialize)] $item)* };

@@ -10,6 +10,8 @@ use millstream_schemas::{RegistryBuilder, SchemaRegistry};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
+use crate::support::{read_request, write_response};
+
 /// Serves these responses in order and records the requests. `secure` wraps each accepted connection.
 fn serve_responses<S: Read + Write>(
     responses: Vec<(u16, &'static str)>,
@@ -22,31 +24,13 @@ fn serve_responses<S: Read + Write>(
     thread::spawn(move || {
         for (status, body) in responses {
             let mut stream = secure(listener.accept().unwrap().0);
-            let Some(request) = request(&mut stream) else { continue };
-            recorded.lock().unwrap().push(request);
-            let length = body.len();
-            let head = format!("HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
-            stream.write_all((head + body).as_bytes()).unwrap();
-            stream.flush().unwrap();
+            if let Some((head, content)) = read_request(&mut stream) {
+                recorded.lock().unwrap().push(head + &content);
+                write_response(&mut stream, status, body).unwrap();
+            }
         }
     });
     (address, requests)
-}
-
-/// Reads the head and body of a request, or `None` if the client has disconnected.
-fn request(stream: &mut impl Read) -> Option<String> {
-    let (mut text, mut byte) = (String::new(), [0]);
-    while !text.ends_with("\r\n\r\n") {
-        stream.read_exact(&mut byte).ok()?;
-        text.push(byte[0].into());
-    }
-    let length = text
-        .to_lowercase()
-        .lines()
-        .find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
-    let mut body = vec![0; length.unwrap_or(0)];
-    stream.read_exact(&mut body).ok()?;
-    Some(text + &String::from_utf8(body).ok()?)
 }
 
 fn server(responses: Vec<(u16, &'static str)>) -> (RegistryBuilder, Arc<Mutex<Vec<String>>>) {

@@ -1,10 +1,16 @@
 //! Helpers for records of other programs.
+use std::fmt::Debug;
+use std::io::{self, Read, Write};
+
 use millstream::dsl::serde::SerdeContext;
 use millstream::prelude::*;
 use millstream_schemas::{Schema, SchemaRegistry};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+pub(crate) trait Tested: Serialize + DeserializeOwned + PartialEq + Debug + 'static {}
+impl<T: Serialize + DeserializeOwned + PartialEq + Debug + 'static> Tested for T {}
 
 pub(crate) fn schema(text: &str) -> Schema {
     Schema {
@@ -52,6 +58,29 @@ pub(crate) fn record_of(field: &str) -> String {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct One<T> {
     pub(crate) x: T,
+}
+
+/// Reads the head and body of an HTTP request, or `None` if the client has disconnected.
+pub(crate) fn read_request(stream: &mut impl Read) -> Option<(String, String)> {
+    let (mut head, mut byte) = (String::new(), [0]);
+    while !head.ends_with("\r\n\r\n") {
+        stream.read_exact(&mut byte).ok()?;
+        head.push(byte[0].into());
+    }
+    let length = head
+        .to_lowercase()
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length:")?.trim().parse().ok());
+    let mut body = vec![0; length.unwrap_or(0)];
+    stream.read_exact(&mut body).ok()?;
+    Some((head, String::from_utf8(body).ok()?))
+}
+
+pub(crate) fn write_response(stream: &mut impl Write, status: u16, body: &str) -> io::Result<()> {
+    let length = body.len();
+    let head = format!("HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
+    stream.write_all((head + body).as_bytes())?;
+    stream.flush()
 }
 
 #[track_caller]

@@ -7,8 +7,7 @@ use millstream_schemas::{SchemaRegistry, connect_json};
 use serde::{Deserialize, Serialize};
 
 use super::recording::{Format, Key, application};
-
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+use crate::support::Outcome;
 
 #[test]
 fn stores_and_joins_find_the_keys_of_other_producers() -> Outcome {

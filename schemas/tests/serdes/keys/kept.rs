@@ -1,12 +1,13 @@
 //! Rows that cannot move stay where an earlier release put them, and records still reach them.
-use std::{collections::BTreeMap, path::Path};
+use std::collections::BTreeMap;
 
 use millstream::prelude::*;
 
 use super::{
-    recording::{self, Format, Snapshot, T0, append, copy},
+    migration::{directory, recorded},
+    recording::{self, Format, T0, append, rename_customer},
     repartitioned::{instance, settle},
-    tied::{IDS, STREAMS, rename_customer, send, topology},
+    tied::{IDS, STREAMS, send, topology},
     tied_through_stores,
 };
 use crate::support::Outcome;
@@ -36,11 +37,9 @@ fn check(cluster: &MemoryCluster, round: usize, name: &str) -> Outcome {
 
 #[tokio::test]
 async fn joins_with_another_producers_topic_continue_after_the_upgrade_and_after_restarts() -> Outcome {
-    let (folder, [(_, format), _]) = (Path::new("tests/files/keys-cd8736c/tied"), Format::all());
-    let snapshot: Snapshot = serde_json::from_slice(&std::fs::read(folder.join("topics.json"))?)?;
+    let (snapshot, [(_, format), _]) = (recorded("tied")?, Format::all());
     for guarantee in [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce] {
-        let (cluster, dir) = (snapshot.cluster(), tempfile::tempdir()?);
-        copy(&folder.join("state"), dir.path());
+        let (cluster, dir) = (snapshot.cluster(), directory("tied", true)?);
         // The first run has no input, so that only its key migration records the decision.
         for (round, name) in ["Ann", "Bea", "Cat", "Dot"].into_iter().enumerate() {
             let builder = instance(dir.path()).processing_guarantee(guarantee);
@@ -61,17 +60,13 @@ async fn joins_with_another_producers_topic_continue_after_the_upgrade_and_after
 
 #[tokio::test]
 async fn joins_downstream_of_a_store_or_topic_continue_after_the_upgrade() -> Outcome {
-    let folder = Path::new("tests/files/keys-cd8736c/tied-through-stores");
-    let snapshot: Snapshot = serde_json::from_slice(&std::fs::read(folder.join("topics.json"))?)?;
+    let snapshot = recorded("tied-through-stores")?;
     let [(_, format), _] = Format::all();
     for (guarantee, has_state) in [
         (ProcessingGuarantee::AtLeastOnce, true),
         (ProcessingGuarantee::ExactlyOnce, false),
     ] {
-        let (cluster, dir) = (snapshot.cluster(), tempfile::tempdir()?);
-        if has_state {
-            copy(&folder.join("state"), dir.path());
-        }
+        let (cluster, dir) = (snapshot.cluster(), directory("tied-through-stores", has_state)?);
         for (minute, name) in (0..).zip(["Ann", "Bea", "Cat"]) {
             let builder = recording::application(dir.path()).processing_guarantee(guarantee);
             let topology = tied_through_stores::topology(&format);
@@ -79,7 +74,7 @@ async fn joins_downstream_of_a_store_or_topic_continue_after_the_upgrade() -> Ou
             app.until_running(seconds(120)).await?;
             if minute > 0 {
                 tied_through_stores::send_minute(&cluster, &format, minute);
-                recording::rename_customer(&cluster, name);
+                rename_customer(&cluster, name);
                 settle(&app).await;
                 check_named(&cluster, minute, name)?;
             }

@@ -11,13 +11,15 @@ fn folder(name: &str) -> PathBuf {
     Path::new("tests/files/keys-cd8736c").join(name)
 }
 
-fn recorded(name: &str) -> Outcome<Snapshot> {
+/// Returns the topics and offsets of a recording in `files/keys-cd8736c/`.
+pub(super) fn recorded(name: &str) -> Outcome<Snapshot> {
     Ok(serde_json::from_slice(&std::fs::read(
         folder(name).join("topics.json"),
     )?)?)
 }
 
-fn directory(name: &str, with_state: bool) -> Outcome<TempDir> {
+/// Returns a state directory that is empty, or has a copy of the recording's local state.
+pub(super) fn directory(name: &str, with_state: bool) -> Outcome<TempDir> {
     let dir = tempfile::tempdir()?;
     if with_state {
         copy(&folder(name).join("state"), dir.path());

@@ -29,13 +29,7 @@ fn counting(keys: &SharedSerde<Key>, build: Build) -> Topology {
 
 async fn count_clicks(cluster: &MemoryCluster, format: &Format, app: &KafkaStreams) -> Outcome<Vec<i64>> {
     app.until_running(seconds(120)).await?;
-    let encoding = 2;
-    Input {
-        cluster,
-        format,
-        encoding,
-    }
-    .send("clicks", IDS, "click", 0);
+    Input::new(cluster, format, 2).send("clicks", IDS, "click", 0);
     settle(app).await;
     let counts = app.local(&app.store::<Key, i64>("counts")?)?;
     let mut counts: Vec<i64> = IDS.map(|id| counts.get(&Key { id }).unwrap().value.unwrap()).collect();

@@ -10,7 +10,8 @@ use tempfile::TempDir;
 
 use super::{
     crashing::{Crashing, Fuse},
-    recording::{Format, Key, Snapshot, copy, report},
+    migration::{directory, recorded},
+    recording::{Format, Key, Snapshot, copy, rename_customer, report},
     repartitioned::{IDS, Input, before_upgrade, instance, new_cluster, settle, topology},
 };
 use crate::support::Outcome;
@@ -31,17 +32,11 @@ pub(super) struct Previous {
 impl Previous {
     /// The earlier release, which repartitioned the JSON keys of another producer.
     pub(super) fn release() -> Outcome<Self> {
-        let (folder, state) = (
-            Path::new("tests/files/keys-cd8736c/repartitioned"),
-            tempfile::tempdir()?,
-        );
-        copy(&folder.join("state"), state.path());
         let [(_, format), _] = Format::all();
-        let snapshot = serde_json::from_slice(&std::fs::read(folder.join("topics.json"))?)?;
         Ok(Self {
             format,
-            snapshot,
-            state,
+            snapshot: recorded("repartitioned")?,
+            state: directory("repartitioned", true)?,
         })
     }
 
@@ -65,6 +60,11 @@ impl Previous {
         Ok(dir)
     }
 
+    /// Returns two state directories of the previous version, and an empty one.
+    fn three_directories(&self) -> Outcome<[TempDir; 3]> {
+        Ok([self.directory(true)?, self.directory(true)?, self.directory(false)?])
+    }
+
     fn topology(&self) -> Topology {
         topology(&self.format.serde(0))
     }
@@ -72,12 +72,7 @@ impl Previous {
     /// Returns the results of both versions, after further input in a third encoding.
     async fn finish(&self, app: &KafkaStreams, cluster: &MemoryCluster) -> Outcome<Results> {
         app.until_running(seconds(120)).await?;
-        let input = Input {
-            cluster,
-            format: &self.format,
-            encoding: 2,
-        };
-        last_part(&input, app).await;
+        last_part(&Input::new(cluster, &self.format, 2), app).await;
         let text = |bytes: &Option<Vec<u8>>| String::from_utf8(bytes.clone().unwrap()).unwrap();
         let earlier = self.snapshot.topics["out"].partitions[0].iter();
         let earlier = earlier.map(|(key, value, ..)| (text(key), text(value)));
@@ -88,11 +83,7 @@ impl Previous {
     async fn expected(&self) -> Outcome<Results> {
         let (cluster, dir) = (new_cluster(), tempfile::tempdir()?);
         let app = instance(dir.path()).start_on(cluster.clone(), self.topology()).await?;
-        let input = Input {
-            cluster: &cluster,
-            format: &self.format,
-            encoding: 0,
-        };
+        let input = Input::new(&cluster, &self.format, 0);
         input.first_part(&app).await;
         input.second_part(&app).await;
         last_part(&input, &app).await;
@@ -109,7 +100,7 @@ impl Previous {
 
 async fn last_part(input: &Input<'_>, app: &KafkaStreams) {
     settle(app).await;
-    input.rename_customer("Cat");
+    rename_customer(input.cluster, "Cat");
     input.send("visits", IDS, "visit", 26);
     input.send("clicks", IDS, "c26", 26);
     settle(app).await;
@@ -179,11 +170,7 @@ async fn instances_that_start_together_share_the_move_and_their_standbys_take_ov
     let expected = previous.expected().await?;
     for (guarantee, protocol) in GUARANTEES.into_iter().flat_map(|g| PROTOCOLS.map(|p| (g, p))) {
         let cluster = previous.snapshot.cluster();
-        let dirs = [
-            previous.directory(true)?,
-            previous.directory(true)?,
-            previous.directory(false)?,
-        ];
+        let dirs = previous.three_directories()?;
         let start = |n: usize| {
             let builder = instance(dirs[n].path()).processing_guarantee(guarantee);
             let builder = builder.group_protocol(protocol).stream_threads(2).standby_replicas(1);
@@ -223,13 +210,8 @@ async fn an_instance_joins_an_idle_application_after_its_move() -> Outcome {
 async fn input_that_waits_during_the_move_finds_its_rows() -> Outcome {
     let previous = Previous::release()?;
     let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(true)?);
-    let input = Input {
-        cluster: &cluster,
-        format: &previous.format,
-        encoding: 2,
-    };
-    input.send("visits", IDS, "visit", 26);
-    input.rename_customer("Cat");
+    Input::new(&cluster, &previous.format, 2).send("visits", IDS, "visit", 26);
+    rename_customer(&cluster, "Cat");
     // With a thread for each task, upstream tasks do not wait.
     let builder = instance(dir.path()).stream_threads(8);
     let app = builder.start_on(cluster.clone(), previous.topology()).await?;
@@ -294,11 +276,7 @@ async fn a_move_resumes_after_a_crash_in_each_phase() -> Outcome {
 async fn survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtocol) -> Outcome {
     let previous = Previous::release()?;
     let (cluster, fuse) = (previous.snapshot.cluster(), Arc::new(Fuse::default()));
-    let dirs = [
-        previous.directory(true)?,
-        previous.directory(true)?,
-        previous.directory(false)?,
-    ];
+    let dirs = previous.three_directories()?;
     // Without transactions, a crash repeats the processing of input, so only the move itself can be compared.
     fuse.is_armed
         .store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
@@ -432,14 +410,8 @@ async fn timers_expiry_times_duplicates_and_headers_move_with_their_rows() -> Ou
         {
             let topology = with_deadlines(&format.serde(encoding));
             let app = instance(dir.path()).start_on(cluster.clone(), topology).await?;
-            let (cluster, format) = (&cluster, &format);
             for (value, second) in clicks {
-                Input {
-                    cluster,
-                    format,
-                    encoding,
-                }
-                .send("clicks", IDS, value, second);
+                Input::new(&cluster, &format, encoding).send("clicks", IDS, value, second);
             }
             settle(&app).await;
             app.close(CloseOptions::default()).await?;

@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
+    ops::Range,
     path::Path,
     sync::Arc,
 };
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 const APP: &str = "keys";
 const PARTITIONS: i32 = 2;
-pub(super) const IDS: std::ops::Range<i64> = 0..4;
+pub(super) const IDS: Range<i64> = 0..4;
 /// The base timestamp. It is far in the future, so that retention deletes nothing.
 pub(super) const T0: i64 = 4_000_000_020_000;
 
@@ -116,6 +117,15 @@ impl Format {
         let row = (Some(self.key(key.0, key.1)), value, T0 + after_ms, Vec::new());
         append(cluster, topic, i32::try_from(key.0).unwrap() % PARTITIONS, &[row]);
     }
+
+    /// Sends each key in encoding 1, to the partition that another producer chooses for these bytes.
+    pub(super) fn send_each(&self, cluster: &MemoryCluster, topic: &str, ids: Range<i64>, value: &str, after_ms: i64) {
+        for key in ids.map(|id| self.key(id, 1)) {
+            let partition = millstream::partition_of(&key, partition_count(cluster, topic));
+            let row = (Some(key), Some(value.into()), T0 + after_ms, Vec::new());
+            append(cluster, topic, partition, &[row]);
+        }
+    }
 }
 
 pub(super) fn report<V: std::fmt::Debug + 'static>(label: &'static str, stream: &KStream<Key, V>) {
@@ -125,7 +135,13 @@ pub(super) fn report<V: std::fmt::Debug + 'static>(label: &'static str, stream: 
 
 pub(super) fn rename_customer(cluster: &MemoryCluster, name: &str) {
     let row = (Some(b"c".into()), Some(name.into()), T0, Vec::new());
-    append(cluster, "customers", millstream::partition_of(b"c", PARTITIONS), &[row]);
+    let partition = millstream::partition_of(b"c", partition_count(cluster, "customers"));
+    append(cluster, "customers", partition, &[row]);
+}
+
+fn partition_count(cluster: &MemoryCluster, topic: &str) -> i32 {
+    let mut admin = cluster.admin("test").unwrap();
+    admin.partition_counts(&[topic.to_owned()], seconds(1)).unwrap()[0].1
 }
 
 pub(super) fn application(dir: &Path) -> KafkaStreamsBuilder {
@@ -220,9 +236,7 @@ impl Snapshot {
     pub(super) fn of(cluster: &MemoryCluster) -> Self {
         let topic = |name: String| {
             let configs = cluster.topic_configs(&name).unwrap();
-            let mut admin = cluster.admin("test").unwrap();
-            let counts = admin.partition_counts(std::slice::from_ref(&name), seconds(1)).unwrap();
-            let partitions = (0..counts[0].1)
+            let partitions = (0..partition_count(cluster, &name))
                 .map(|partition| read(cluster, &name, partition))
                 .collect();
             (name, Topic { configs, partitions })
@@ -241,6 +255,10 @@ impl Snapshot {
             topics: recorded.map(topic).collect(),
             committed: cluster.committed_offsets(APP).into_iter().map(offset).collect(),
         }
+    }
+
+    pub(super) fn save(&self, folder: &Path) {
+        fs::write(folder.join("topics.json"), serde_json::to_vec(self).unwrap()).unwrap();
     }
 
     /// Creates a cluster from the snapshot, with an empty output topic.
@@ -338,7 +356,6 @@ pub(super) async fn record(folder: &Path) {
         app.until_caught_up(seconds(60)).await.unwrap();
         app.close(CloseOptions::default()).await.unwrap();
         copy(dir.path(), &folder.join(name).join("state"));
-        let snapshot = serde_json::to_vec(&Snapshot::of(&cluster)).unwrap();
-        fs::write(folder.join(name).join("topics.json"), snapshot).unwrap();
+        Snapshot::of(&cluster).save(&folder.join(name));
     }
 }

@@ -1,11 +1,11 @@
 //! An application with every kind of store downstream of a repartition topic, and its state before an upgrade.
 //!
 //! `files/keys-cd8736c/repartitioned/` is never changed. It was written by calling [`record`] in a checkout of that commit.
-use std::{fs, path::Path};
+use std::path::Path;
 
 use millstream::{KafkaStreamsBuilder, cluster::memory::MemoryCluster, partition_of, prelude::*};
 
-use super::recording::{Format, Key, Snapshot, T0, append, application, copy, report};
+use super::recording::{Format, Key, Snapshot, T0, append, application, copy, rename_customer, report};
 
 pub(super) const PARTITIONS: i32 = 3;
 pub(super) const IDS: std::ops::Range<i64> = 0..12;
@@ -102,11 +102,19 @@ pub(super) fn instance(dir: &Path) -> KafkaStreamsBuilder {
 /// A producer. It writes to one partition, so that no record overtakes another.
 pub(super) struct Input<'a> {
     pub(super) cluster: &'a MemoryCluster,
-    pub(super) format: &'a Format,
-    pub(super) encoding: usize,
+    format: &'a Format,
+    encoding: usize,
 }
 
-impl Input<'_> {
+impl<'a> Input<'a> {
+    pub(super) fn new(cluster: &'a MemoryCluster, format: &'a Format, encoding: usize) -> Self {
+        Self {
+            cluster,
+            format,
+            encoding,
+        }
+    }
+
     pub(super) fn send(&self, topic: &str, ids: impl Iterator<Item = i64>, value: &str, second: i64) {
         let row = |id| {
             let key = self.format.key(id, self.encoding);
@@ -115,13 +123,8 @@ impl Input<'_> {
         append(self.cluster, topic, 0, &ids.map(row).collect::<Vec<_>>());
     }
 
-    pub(super) fn rename_customer(&self, name: &str) {
-        let row = (Some(b"c".into()), Some(name.into()), T0, Vec::new());
-        append(self.cluster, "customers", partition_of(b"c", PARTITIONS), &[row]);
-    }
-
     pub(super) async fn first_part(&self, app: &KafkaStreams) {
-        self.rename_customer("Ann");
+        rename_customer(self.cluster, "Ann");
         self.send("names", IDS, "name", -50);
         for (price, second) in [("old", -30), ("current", -10), ("new", 3)] {
             self.send("prices", IDS, price, second);
@@ -137,7 +140,7 @@ impl Input<'_> {
     /// Closes the first windows only in the first of the previous partitions.
     pub(super) async fn second_part(&self, app: &KafkaStreams) {
         let ahead = || IDS.filter(|id| is_ahead(self.format, *id));
-        self.rename_customer("Bea");
+        rename_customer(self.cluster, "Bea");
         self.send("clicks", IDS, "c6", 6);
         settle(app).await;
         self.send("views", ahead().step_by(2), "v24", 24);
@@ -168,11 +171,7 @@ pub(super) fn new_cluster() -> MemoryCluster {
 /// foreign-key join are also unread. Tasks are independent, so this is assembled from the state after each part.
 pub(super) async fn before_upgrade(format: &Format, keys: &SharedSerde<Key>, state: &Path) -> Snapshot {
     let (cluster, dir) = (new_cluster(), tempfile::tempdir().unwrap());
-    let input = Input {
-        cluster: &cluster,
-        format,
-        encoding: 1,
-    };
+    let input = Input::new(&cluster, format, 1);
     let start = || instance(dir.path()).start_on(cluster.clone(), topology(keys));
     let app = start().await.unwrap();
     input.first_part(&app).await;
@@ -219,5 +218,5 @@ pub(super) async fn before_upgrade(format: &Format, keys: &SharedSerde<Key>, sta
 pub(super) async fn record(folder: &Path) {
     let [(_, json), _] = Format::all();
     let snapshot = before_upgrade(&json, &json.serde(0), &folder.join("state")).await;
-    fs::write(folder.join("topics.json"), serde_json::to_vec(&snapshot).unwrap()).unwrap();
+    snapshot.save(folder);
 }

@@ -1,11 +1,11 @@
 //! An application whose repartitioned rows cannot move, because they depend on the partitions of another producer.
 //!
 //! `files/keys-cd8736c/tied/` is never changed. It was written by calling [`record`] in a checkout of that commit.
-use std::{fs, path::Path};
+use std::path::Path;
 
-use millstream::{cluster::memory::MemoryCluster, partition_of, prelude::*};
+use millstream::{cluster::memory::MemoryCluster, prelude::*};
 
-use super::recording::{Format, Key, Snapshot, T0, append, application, copy, report};
+use super::recording::{Format, Key, Snapshot, application, copy, rename_customer, report};
 
 const PARTITIONS: i32 = 3;
 pub(super) const IDS: std::ops::Range<i64> = 0..12;
@@ -42,20 +42,9 @@ pub(super) fn topology(format: &Format) -> Topology {
 
 /// Sends each key in the encoding of the other producer, to the partition of these bytes.
 pub(super) fn send(cluster: &MemoryCluster, format: &Format, topics: &[&str], value: &str) {
-    for (topic, key) in topics.iter().flat_map(|t| IDS.map(move |id| (t, format.key(id, 1)))) {
-        let partition = partition_of(&key, PARTITIONS);
-        append(
-            cluster,
-            topic,
-            partition,
-            &[(Some(key), Some(value.into()), T0, Vec::new())],
-        );
+    for topic in topics {
+        format.send_each(cluster, topic, IDS, value, 0);
     }
-}
-
-pub(super) fn rename_customer(cluster: &MemoryCluster, name: &str) {
-    let row = (Some(b"c".into()), Some(name.into()), T0, Vec::new());
-    append(cluster, "customers", partition_of(b"c", PARTITIONS), &[row]);
 }
 
 pub(super) const STREAMS: [&str; 5] = ["clicks", "views", "visits", "orders", "returns"];
@@ -76,6 +65,5 @@ pub(super) async fn record(folder: &Path) {
     app.until_caught_up(seconds(60)).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
     copy(dir.path(), &folder.join("state"));
-    let snapshot = serde_json::to_vec(&Snapshot::of(&cluster)).unwrap();
-    fs::write(folder.join("topics.json"), snapshot).unwrap();
+    Snapshot::of(&cluster).save(folder);
 }

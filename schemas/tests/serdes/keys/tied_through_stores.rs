@@ -1,11 +1,11 @@
 //! An application whose records pass a store or another repartition topic before a join with another producer's topic.
 //!
 //! `files/keys-cd8736c/tied-through-stores/` is never changed. It was written by calling [`record`] in a checkout of that commit.
-use std::{fs, path::Path};
+use std::path::Path;
 
-use millstream::{cluster::memory::MemoryCluster, partition_of, prelude::*};
+use millstream::{cluster::memory::MemoryCluster, prelude::*};
 
-use super::recording::{Format, Key, Snapshot, T0, append, application, copy, rename_customer, report};
+use super::recording::{Format, Key, Snapshot, application, copy, rename_customer, report};
 
 pub(super) const IDS: std::ops::Range<i64> = 0..8;
 /// The joined topic has 3 partitions, so that a source partition does not show where a key belongs.
@@ -55,19 +55,10 @@ pub(super) fn topology(format: &Format) -> Topology {
     builder.build().unwrap()
 }
 
-/// Sends each key in the encoding of the other producer, to the partition of these bytes.
-fn send(cluster: &MemoryCluster, format: &Format, (topic, partitions): (&str, i32), value: &str, minute: i64) {
-    for key in IDS.map(|id| format.key(id, 1)) {
-        let partition = partition_of(&key, partitions);
-        let row = (Some(key), Some(value.into()), T0 + minute * 60_000, Vec::new());
-        append(cluster, topic, partition, &[row]);
-    }
-}
-
 /// Sends a click and a visit for each key. A click releases what the buffers hold from the previous minute.
 pub(super) fn send_minute(cluster: &MemoryCluster, format: &Format, minute: i64) {
     for topic in ["clicks", "visits"] {
-        send(cluster, format, (topic, SOURCE_PARTITIONS), &minute.to_string(), minute);
+        format.send_each(cluster, topic, IDS, &minute.to_string(), minute * 60_000);
     }
 }
 
@@ -77,17 +68,16 @@ pub(super) async fn record(folder: &Path) {
     let sources = ["clicks", "prices", "views", "orders", "customers", "visits", "out"];
     cluster.create_topics(&sources, SOURCE_PARTITIONS).unwrap();
     cluster.create_topics(&["names"], 3).unwrap();
-    send(&cluster, &format, ("names", 3), "row", 0);
-    send(&cluster, &format, ("prices", SOURCE_PARTITIONS), "9", 0);
+    format.send_each(&cluster, "names", IDS, "row", 0);
+    format.send_each(&cluster, "prices", IDS, "9", 0);
     rename_customer(&cluster, "Ann");
     let app = application(dir.path()).start_on(cluster.clone(), topology(&format));
     let app = app.await.unwrap();
     app.until_caught_up(seconds(60)).await.unwrap();
-    send(&cluster, &format, ("orders", SOURCE_PARTITIONS), "c", 0);
+    format.send_each(&cluster, "orders", IDS, "c", 0);
     send_minute(&cluster, &format, 0);
     app.until_caught_up(seconds(60)).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
     copy(dir.path(), &folder.join("state"));
-    let snapshot = serde_json::to_vec(&Snapshot::of(&cluster)).unwrap();
-    fs::write(folder.join("topics.json"), snapshot).unwrap();
+    Snapshot::of(&cluster).save(folder);
 }
