@@ -98,27 +98,20 @@ pub struct StateDir {
 }
 
 impl StateDir {
-    /// Selects the directory from the arguments. In-memory state needs none.
-    #[cfg(not(feature = "rocksdb"))]
+    /// Selects the directory from the arguments. In-memory state needs none, so it gets no temporary directory.
     pub fn of(arguments: &CommonArguments) -> Result<Self, BoxError> {
-        Ok(Self {
-            path: arguments.state_dir.clone(),
-        })
-    }
-
-    /// Selects the directory from the arguments.
-    #[cfg(feature = "rocksdb")]
-    pub fn of(arguments: &CommonArguments) -> Result<Self, BoxError> {
-        if arguments.state_dir.is_some() {
+        #[cfg(feature = "rocksdb")]
+        if arguments.state_dir.is_none() {
+            let temporary = tempfile::tempdir()?;
             return Ok(Self {
-                path: arguments.state_dir.clone(),
-                _temporary: None,
+                path: Some(temporary.path().to_path_buf()),
+                _temporary: Some(temporary),
             });
         }
-        let temporary = tempfile::tempdir()?;
         Ok(Self {
-            path: Some(temporary.path().to_path_buf()),
-            _temporary: Some(temporary),
+            path: arguments.state_dir.clone(),
+            #[cfg(feature = "rocksdb")]
+            _temporary: None,
         })
     }
 }

@@ -89,19 +89,15 @@ impl Generator {
         }
     }
 
-    fn payment(&mut self, card: u64, amount_cents: u64, country: &str) -> (String, Event) {
-        let id = self.next_payment;
+    fn payment(&mut self, card: u64, amount_cents: u64, country: &str, at_ms: i64) -> (String, Event, i64) {
+        let payment = Payment {
+            id: self.next_payment,
+            amount_cents,
+            country: country.to_owned(),
+            shop: format!("shop-{}", self.random.below(5_000)),
+        };
         self.next_payment += 1;
-        let shop = format!("shop-{}", self.random.below(5_000));
-        (
-            card_name(card),
-            Event::Payment(Payment {
-                id,
-                amount_cents,
-                country: country.to_owned(),
-                shop,
-            }),
-        )
+        (card_name(card), Event::Payment(payment), at_ms)
     }
 
     fn foreign_country(&mut self, home: &str) -> &'static str {
@@ -112,14 +108,9 @@ impl Generator {
     fn ordinary_payment(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
         let profile = profile_of(card);
         let cents = 100 + self.random.below(profile.limit_cents / 2);
-        let (name, payment) = self.payment(card, cents, &profile.home_country);
-        let mut all = vec![(name.clone(), payment, at_ms)];
+        let mut all = vec![self.payment(card, cents, &profile.home_country, at_ms)];
         if self.random.below(4) == 0 {
-            let present = CardPresent {
-                country: profile.home_country,
-                terminal: format!("terminal-{card}"),
-            };
-            all.push((name, Event::CardPresent(present), at_ms));
+            all.push(present_at_home(card, at_ms));
         }
         all
     }
@@ -128,23 +119,13 @@ impl Generator {
         self.injected.profile += 1;
         let profile = profile_of(card);
         let country = self.foreign_country(&profile.home_country);
-        let (name, payment) = self.payment(card, profile.limit_cents * 2, country);
-        vec![(name, payment, at_ms)]
+        vec![self.payment(card, profile.limit_cents * 2, country, at_ms)]
     }
 
     fn location_fraud(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
         self.injected.elsewhere += 1;
-        let profile = profile_of(card);
-        let country = self.foreign_country(&profile.home_country);
-        let present = CardPresent {
-            country: profile.home_country,
-            terminal: format!("terminal-{card}"),
-        };
-        let (name, payment) = self.payment(card, 500, country);
-        vec![
-            (name.clone(), Event::CardPresent(present), at_ms),
-            (name, payment, at_ms),
-        ]
+        let country = self.foreign_country(&profile_of(card).home_country);
+        vec![present_at_home(card, at_ms), self.payment(card, 500, country, at_ms)]
     }
 
     /// Generates small payments, one per step, early enough in a minute to share one window.
@@ -153,12 +134,18 @@ impl Generator {
         let home = profile_of(card).home_country;
         let count = BURST_PAYMENTS.min(self.payments - self.next_payment);
         let each = (0..).take(usize::try_from(count).unwrap_or(0));
-        each.map(|i| {
-            let (name, payment) = self.payment(card, 100, &home);
-            (name, payment, at_ms + i * STEP_MS)
-        })
-        .collect()
+        each.map(|i| self.payment(card, 100, &home, at_ms + i * STEP_MS))
+            .collect()
     }
+}
+
+/// Returns the event that the card is in a terminal in its owner's country.
+fn present_at_home(card: u64, at_ms: i64) -> (String, Event, i64) {
+    let present = CardPresent {
+        country: profile_of(card).home_country,
+        terminal: format!("terminal-{card}"),
+    };
+    (card_name(card), Event::CardPresent(present), at_ms)
 }
 
 fn card_name(card: u64) -> String {

@@ -2,9 +2,10 @@
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::BoxError;
 
@@ -13,7 +14,7 @@ const KILL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Kills and restarts instances in the background until it is dropped.
 pub(super) struct Chaos {
-    stop: Arc<AtomicBool>,
+    stop: Sender<()>,
     kills: Arc<AtomicU32>,
     thread: Option<JoinHandle<()>>,
 }
@@ -28,11 +29,12 @@ impl Chaos {
             .map(|n| spawn_instance(&program, &arguments, folder.join(n.to_string())))
             .collect();
         let mut copies = copies?;
-        let (stop, kills) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
-        let (stopped, counted) = (stop.clone(), kills.clone());
+        let (stop, stopped) = mpsc::channel();
+        let kills = Arc::new(AtomicU32::new(0));
+        let counted = kills.clone();
         let thread = thread::spawn(move || {
             let mut next = 0;
-            while sleep_until_next_kill(&stopped) {
+            while stopped.recv_timeout(KILL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Some(victim) = copies.get_mut(next) {
                     // SIGKILL, so that it does not leave the group.
                     let _ = victim.kill();
@@ -66,7 +68,7 @@ impl Chaos {
 
 impl Drop for Chaos {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
+        let _ = self.stop.send(());
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -82,16 +84,4 @@ fn spawn_instance(program: &PathBuf, arguments: &[String], state: PathBuf) -> Re
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     Ok(command.spawn()?)
-}
-
-/// Sleeps until the next kill is due. Returns `false` if a stop was requested.
-fn sleep_until_next_kill(stop: &AtomicBool) -> bool {
-    let start = Instant::now();
-    while start.elapsed() < KILL_INTERVAL {
-        if stop.load(Ordering::Relaxed) {
-            return false;
-        }
-        thread::sleep(Duration::from_millis(50));
-    }
-    true
 }

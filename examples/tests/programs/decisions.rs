@@ -22,7 +22,7 @@ async fn most_fraud_is_stopped_and_few_customers_are_disturbed() {
     assert!(quality.precision() > 0.9 && quality.recall() > 0.6, "{quality}");
 }
 
-fn payment(id: u64, device: &str) -> Payment {
+pub(crate) fn payment(id: u64, device: &str) -> Payment {
     Payment {
         id,
         cents: 500,

@@ -1,7 +1,7 @@
 //! Every payment is decided: by the scoring service, when that service fails, and when the payment is late.
 use millstream::prelude::*;
 use millstream_examples::decisions::scoring::{Scorer, ScoringService};
-use millstream_examples::decisions::{self, DECISIONS, Decision, PAYMENTS, Payment};
+use millstream_examples::decisions::{self, DECISIONS, Decision, PAYMENTS};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -10,12 +10,7 @@ type TestResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
 fn decide(topology: &Topology, times_ms: &[i64]) -> TestResult<Vec<(String, Decision)>> {
     let driver = TopologyTestDriver::new(topology)?;
     for (id, at_ms) in (0..).zip(times_ms) {
-        let payment = Payment {
-            id,
-            cents: 500,
-            country: "AT".into(),
-            device: "phone".into(),
-        };
+        let payment = crate::decisions::payment(id, "phone");
         tokio::task::block_in_place(|| driver.pipe_at(PAYMENTS, "card".to_owned(), payment, *at_ms))?;
     }
     let decisions = driver.read(DECISIONS)?;

@@ -48,14 +48,9 @@ fn assert_bounded(
 #[test]
 #[cfg(feature = "schemas")]
 fn decisions_expire_payments_devices_and_cards() -> TestResult {
-    use millstream_examples::decisions::{self, CHARGEBACKS, Chargeback, PAYMENTS, Payment};
+    use millstream_examples::decisions::{self, CHARGEBACKS, Chargeback, PAYMENTS};
     assert_bounded(&decisions::topology()?, 130, |driver, day| {
-        let payment = Payment {
-            id: day.unsigned_abs(),
-            cents: 500,
-            country: "AT".into(),
-            device: format!("device-{day}"),
-        };
+        let payment = crate::decisions::payment(day.unsigned_abs(), &format!("device-{day}"));
         driver.pipe_at(PAYMENTS, format!("card-{day}"), payment, day * DAY)?;
         driver.pipe_at(
             CHARGEBACKS,

@@ -51,7 +51,7 @@ const LABEL: &[&str] = &[
 ];
 const PREFIXES: [&str; 7] = ["", "tx", "txn", "trans", "transaction", "payment", "event"];
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct Columns {
     /// The column with the time of the payment (default: recognized by its name).
     #[arg(long, value_name = "COLUMN")]
@@ -126,12 +126,7 @@ mod tests {
 
     #[test]
     fn an_error_lists_a_header_but_not_a_payment() {
-        let columns = Columns {
-            time: None,
-            card: None,
-            amount: None,
-            label: None,
-        };
+        let columns = Columns::default();
         let error = |second: &str| columns.choose(&["ann".to_owned(), second.to_owned()]).err().unwrap();
         assert!(error("Amount").contains("ann, Amount"));
         for value in ["Bob Lee", "7.5", "7,50", "$1,200", "2025-03-04T10:00:00Z"] {
