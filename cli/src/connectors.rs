@@ -1,4 +1,7 @@
 //! Finds the sources and sinks of an application, from its positions topic and the groups of its sinks.
+//!
+//! The *positions topic* is an internal topic that records how far each source has read. A warm start, which fills the
+//! state from past data, also records there how much of that data (its *history*) it has loaded.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream::{
@@ -34,7 +37,8 @@ impl StoredPositions {
         let mut reader = cluster
             .reader(&topic, BytesSerde, OptionSerde::new(BytesSerde), StartOffset::Earliest)
             .map_err(failed)?;
-        // The key of a source is `<name>/<split>`. That of a history is a topic name, which has no slash.
+        // A source has the key `<name>/<split>`, where a split is a part of the source that is read independently. A
+        // history has a topic name as its key, which contains no slash.
         reader
             .read_to_end(|record| match String::from_utf8_lossy(&record.key).split_once('/') {
                 Some((source, _)) => _ = found.sources.insert(source.to_owned(), record.timestamp_ms),
@@ -75,7 +79,8 @@ pub(crate) fn sinks(admin: &mut ClusterAdmin, application: &str, groups: &[Strin
     let sink = |group: &String| {
         let name = group.strip_prefix(&prefix)?.to_owned();
         let offsets = admin.committed(group).ok();
-        // Check the metadata, because another application can have such a name. A manually set offset has none.
+        // The ID of another application can have the same prefix, so check that a sink committed the offsets. An offset
+        // that was set manually has no metadata, and is accepted too.
         let is_of_sink = |metadata: &str| metadata.is_empty() || metadata.starts_with("millstream-sink:");
         if !offsets.iter().flatten().all(|offset| is_of_sink(&offset.metadata)) {
             return None;

@@ -70,7 +70,8 @@ impl Write {
             .filter(|ms| deletes && *ms >= 0)
             .map_or(0, |ms| now.saturating_sub(ms));
 
-        // The first pass finds bad rows, so that a corrected file can be sent without duplicates.
+        // Read the whole file before sending anything. If a row is bad, the corrected file can then be sent without
+        // duplicates.
         let (mut rows, mut expired) = (0_u64, 0_u64);
         self.each_row(now, |_, _, time| {
             rows += 1;

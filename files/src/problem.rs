@@ -8,7 +8,8 @@ pub(crate) const EXPORT_AGAIN: &str = "export or copy the file again";
 const CORRECT_ROW: &str =
     "correct the row or the field's type, or install a deserialization handler that skips the row";
 
-/// An error whose file and line are not known yet. It is boxed because each cell's result has room for one.
+/// An error whose file and line are not known yet. The details are boxed to keep it small, because reading each cell
+/// returns a `Result` with this error type.
 #[derive(Debug)]
 pub(crate) struct Problem(Box<Details>);
 
@@ -38,8 +39,8 @@ impl Problem {
         Self::new(ErrorKind::Processing, cause.into(), CORRECT_ROW)
     }
 
-    /// Creates an error that the program must fix with an option. It is fatal, because skipping rows would skip most of
-    /// the file.
+    /// Creates an error that the program must fix with an option. It is fatal, because most rows would have the same
+    /// error, and a handler that skips bad rows would skip most of the file.
     pub(crate) fn setting(cause: impl Into<String>, advice: &'static str) -> Self {
         Self::new(ErrorKind::Configuration, cause.into(), advice)
     }

@@ -13,8 +13,8 @@ use crate::problem::Problem;
 /// The newtype name by which this crate's readers and writers recognize a [`Timestamp`].
 pub(crate) const TIMESTAMP_NEWTYPE: &str = "MillstreamTimestamp";
 const BILLION: i128 = 1_000_000_000;
-/// The years 1980 to 2286, in seconds. The ranges of different units do not overlap, and exclude digits such as
-/// 20250304 and 202503041030.
+/// The years 1980 to 2286, in seconds. No number is in this range in two different units. Dates that are written as
+/// digits, such as 20250304 and 202503041030, are outside it in every unit.
 const PLAUSIBLE_SECONDS: std::ops::Range<i128> = 315_532_800..10_000_000_000;
 /// Numbers such as 2025030410, which may be a date and an hour in 2000 to 2029, or epoch seconds in 2033 or 2034.
 const DATE_AND_HOUR: std::ops::Range<i128> = 2_000_000_000..2_030_000_000;

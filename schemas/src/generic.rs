@@ -49,8 +49,8 @@ impl Format for AnyFormat {
             SchemaKind::Json => Reader::Json,
         })
     }
-    /// Splits nothing off: only the schema shows whether there are message indexes, so `read` finds those in the
-    /// payload.
+    /// Returns everything after the schema ID, because only the schema shows whether the record has Protobuf message
+    /// indexes. If the result is empty, `read` looks for the indexes in the payload.
     fn split_header<'a>(&self, rest: &'a [u8]) -> Result<&'a [u8], SerdeError> {
         Ok(rest)
     }

@@ -1,4 +1,7 @@
 //! The format-independent part of a serde: schema lookup, subjects and the placement of the schema ID.
+//!
+//! *State* here means the bytes in state stores and their changelogs. A serde writes them without a topic name, so they
+//! need a subject of their own.
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, RwLock};
 
@@ -219,7 +222,8 @@ impl<F: Format> SchemaSerde<F> {
     }
 
     fn subject_at(&self, at: &SerdeContext<'_>) -> String {
-        // Another subject may have another schema ID, which would change the keys of stores.
+        // Internal topics ignore the registry-wide strategy. Another subject may have another schema ID, and that ID is
+        // part of the key bytes by which stores find their rows.
         let default = if is_internal(at) {
             &SubjectName::Topic
         } else {
@@ -228,8 +232,8 @@ impl<F: Format> SchemaSerde<F> {
         self.subject.as_ref().unwrap_or(default).of(at, self.format.name())
     }
 
-    /// Returns the schema source for bytes that end up in state. Keys contain the schema ID, so the registry-wide
-    /// `use.latest.version` does not apply.
+    /// Returns the schema source for bytes that end up in state. The registry-wide `use.latest.version` does not apply:
+    /// stored keys contain the schema ID, so they would change with each new version of the subject.
     fn own_source(&self) -> Source {
         let settings = self.registry.settings();
         let registers = settings.auto_register.unwrap_or(true);
@@ -335,7 +339,7 @@ impl<F: Format> SchemaSerde<F> {
                 Err(RegistryError::Missing { .. }) if CONFLUENT_IMPORTS.contains(&name.as_str()) => continue,
                 result => result?,
             };
-            // Only a lookup returns the version.
+            // The response to a registration has no version, so look the schema up.
             let version = self
                 .registry
                 .found(&qualified, &schema, normalize)?

@@ -1,4 +1,6 @@
 //! Decides which dead letters a replay sends: one per source record, and only if that is safe.
+//!
+//! A *ledger* lists the letters of a partition that were replayed before. A *hazard* is a reason to skip a letter.
 use std::collections::{BTreeMap, HashSet};
 
 use millstream::cluster::TopicPartition;

@@ -1,4 +1,7 @@
 //! The `dead-letters replay` command, which writes each letter back to its source topic once.
+//!
+//! The letters that have been replayed are recorded in a *ledger* for each partition, which is stored as the committed
+//! offset of a consumer group (see `ledger.rs`).
 use std::collections::BTreeMap;
 
 use millstream::cluster::{Cluster, OffsetToCommit, TopicPartition};
@@ -114,8 +117,8 @@ struct Replay<'a> {
     records: SourceRecords,
     topics: &'a BTreeMap<String, i32>,
     filter: &'a Filter,
-    /// The offset after the last letter examined. Offsets between two letters hold no letter, and are recorded with the
-    /// second.
+    /// For each partition, the offset after the last letter that was examined. The offsets between two letters, such as
+    /// transaction markers, are recorded as replayed together with the second letter.
     next_offsets: BTreeMap<TopicPartition, i64>,
     writer: Writer<'a>,
     /// The number of committed records.
@@ -144,7 +147,8 @@ impl Replay<'_> {
         let record = match self.records.decide(&entry) {
             Decision::Send(record) if letter.matches(self.filter) => record,
             Decision::Duplicate => {
-                // Recorded as replayed, because the letter that was sent may expire first.
+                // Record the duplicate as replayed. Otherwise a later run would send it, once retention has deleted the
+                // letter that was sent.
                 if let Some(ledger) = ledger.with_range(first, end) {
                     self.ledgers.insert(partition.clone(), ledger);
                 }
@@ -160,8 +164,8 @@ impl Replay<'_> {
             self.not_sent += 1;
             return Ok(());
         };
-        // Commit before the next record instead of after the last one, so that the duplicates of the last one are in
-        // its transaction.
+        // Commit a full transaction here, and not directly after its last record. Any duplicates of that record that
+        // follow it are then recorded in the same transaction.
         if self.uncommitted >= LETTERS_PER_TRANSACTION {
             self.commit()?;
         }

@@ -1,4 +1,7 @@
 //! Removes the envelopes that records have in the internal topics of an application.
+//!
+//! In a repartition topic that is ordered by event time, each value has a *stamp* with its place in that order, and
+//! *marker* records report progress without carrying data. Neither is printed.
 use millstream::{dsl::engine::RawRecord, is_marker, state::TaskDatabase, unstamped};
 use serde_json::{Value, json};
 

@@ -36,8 +36,8 @@ pub(super) struct Plan<'a> {
     pub(super) changelogs: Vec<String>,
     /// Topics that may belong to another application, with that application's ID.
     foreign_topics: BTreeMap<String, String>,
-    /// The topics of sources and sinks are kept, so their progress is too. Without it a source would store its messages
-    /// again, and a sink would repeat the old results.
+    /// The progress of sources and sinks, which is kept because their topics are. Without it, a source would write its
+    /// messages to its topic again, and a sink would publish the old results again.
     pub(super) kept_positions: StoredPositions,
     kept_sinks: Vec<SinkGroup>,
 }

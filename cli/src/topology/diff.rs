@@ -1,4 +1,7 @@
 //! Matches the operators, stores and repartition topics of two topologies.
+//!
+//! Generated names change between versions, so resources are also matched by their *shape*: hashes of the operators
+//! upstream of them (see `shape.rs`).
 use std::collections::BTreeMap;
 
 use super::{

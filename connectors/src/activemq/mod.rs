@@ -76,7 +76,7 @@ impl Source for ActiveMq {
 
     async fn splits(&self) -> Result<Vec<String>, ConnectError> {
         let queue = self.valid()?;
-        // Only a read grants credit, so the broker sends nothing.
+        // This consumes nothing: the broker sends messages only after a read has granted it credit.
         source::Reader::open(queue).await?;
         Ok(vec![queue.name.clone()])
     }

@@ -79,10 +79,10 @@ impl Writer {
         }
     }
 
-    /// Returns whether the record exceeds the broker's size limit. ActiveMQ Classic then closes the connection without
-    /// a
-    /// reason. Unlike in an outage, a temporary queue accepts an empty message, and the record closes the connection
-    /// again.
+    /// Returns whether the record exceeds the broker's size limit. ActiveMQ Classic closes the connection on such a
+    /// message without giving a reason, which looks like an outage. To distinguish the two, this sends an empty message
+    /// and then the record to a temporary queue. The record is oversized if each time only the second send closes the
+    /// connection.
     async fn is_oversized(&mut self, record: &SinkRecord) -> Result<bool, ConnectError> {
         for _ in 0..PROBES {
             let temporary = Target::builder().dynamic(true).build();

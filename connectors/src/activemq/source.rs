@@ -1,4 +1,6 @@
-//! Receives within link credit, and accepts messages after their commit.
+//! Receives messages, and accepts (acknowledges) them once Kafka has committed them.
+//!
+//! *Credit* is AMQP's flow control: the number of messages that the broker may still send on the link.
 
 use std::collections::VecDeque;
 use std::time::Duration;

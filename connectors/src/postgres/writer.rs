@@ -8,9 +8,8 @@ use super::connection::Connection;
 use super::table::Table;
 use super::{KeyFormat, Postgres};
 
-/// Begins a transaction with an idle timeout. A writer that stalls in it would otherwise keep the lock on the offset
-/// row,
-/// which its successor needs.
+/// Begins a transaction with an idle timeout. Without it, a writer that stalls inside the transaction would keep its
+/// lock on the offset row, and block the writer that takes over the partition.
 const BEGIN: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '30s'";
 
 pub(super) struct Writer {
@@ -66,7 +65,8 @@ impl Writer {
         )
     }
 
-    /// Runs a statement that contains the [offset statement](Self::offset_statement), and fails if this writer is fenced.
+    /// Runs a statement that contains the [offset statement](Self::offset_statement), and fails if this writer is
+    /// fenced. A writer is fenced if the stored offset is no longer the one that it last saw.
     async fn advance(&self, sql: &str, rows: Option<&str>, next_offset: i64) -> Result<(), ConnectError> {
         let SinkPartition { name, topic_id, .. } = &self.partition;
         let (next, expected) = (next_offset.to_string(), self.stored.as_ref().map(|s| s.1.to_string()));

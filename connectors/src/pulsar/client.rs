@@ -205,7 +205,8 @@ pub(super) fn server_error(error: &Error) -> Option<ServerError> {
 
 /// Returns the trusted certificates as PEM.
 fn prepare_tls(files: &TlsFiles) -> Result<Vec<u8>, ConnectError> {
-    // The client uses the process's provider, and panics if there is none and several are compiled in.
+    // The client uses the process-wide crypto provider of rustls. It panics if none is installed and several are
+    // compiled in.
     let _ = CryptoProvider::clone(files.client_config()?.crypto_provider()).install_default();
     let mut trusted = files.trusted()?;
     // One unusable certificate of the system would fail every connection.

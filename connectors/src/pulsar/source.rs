@@ -1,4 +1,7 @@
 //! Reads one partition through an exclusive subscription, and skips what Kafka already has.
+//!
+//! The position of the last message is stored in Kafka with each batch. A *split* is one partition of the topic, and an
+//! *entry* is Pulsar's unit of storage: one message, or one batch of a producer.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,8 +24,8 @@ use crate::batch_builder::BatchBuilder;
 const PREFETCH: u32 = 4000;
 /// The timeout of backlog queries. The client handles none while its queue is full, and only a read empties the queue.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// After a batch of this size, non-empty reads skip the backlog query for this long, because the client's queue would
-/// probably fill during it.
+/// A number of messages and a duration. After a batch of at least that size, reads that return messages skip the
+/// backlog query for that long. The client's queue would probably fill during the query, which would then time out.
 const BURST: (usize, Duration) = (200, Duration::from_secs(5));
 const PARTITIONS_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -86,7 +89,8 @@ impl Reader {
         if is_new {
             self.position = Some(found);
         }
-        // Skipped messages are acknowledged only once it is certain that they were the stored ones.
+        // Skipped messages are acknowledged only after the message at the stored position has arrived. Until then, they
+        // could be other messages with lower IDs, from another cluster.
         if found.index + 1 >= payload.metadata.num_messages_in_batch() as u32 && !self.is_skipping {
             self.complete = Some(MessageIdData {
                 batch_index: None,
@@ -194,7 +198,8 @@ impl SourceReader for Reader {
             let skipped = self.complete.take();
             self.acknowledge_through(skipped).await?;
         }
-        // Reads during a commit are frequent, and the backlog still counts the batch that is being committed.
+        // Skip the backlog query for an empty read during a commit. Such reads are frequent, and the broker's backlog
+        // would still include the batch that is being committed.
         let is_waiting = batch.messages.is_empty() && !self.unacknowledged.is_empty();
         if batch.messages.len() >= BURST.0 {
             self.burst_began.get_or_insert_with(Instant::now);

@@ -22,7 +22,8 @@ pub(super) const URL_FORMAT: UrlFormat = UrlFormat {
     variables: ["AMQP_USER", "AMQP_PASSWORD"],
     parameters: &["auth_mechanism", "heartbeat"],
 };
-/// Shorter than the server's default, because a dead owner keeps its messages until it has missed two heartbeats.
+/// Shorter than the server's default. The server redelivers the unacknowledged messages of a dead consumer only after
+/// that consumer has missed two heartbeats.
 const HEARTBEAT_SECONDS: u16 = 10;
 
 const ACCESS_REFUSED: u16 = 403;
@@ -62,8 +63,9 @@ impl Connection {
         Self::connect(server, false).await
     }
 
-    /// Opens a consumer's connection. After any connection failure it uses the [`relay`], because the client does not
-    /// report to every caller that the cause was an unreadable message.
+    /// Opens a consumer's connection. After any connection failure, later connections go through the [`relay`], which
+    /// rewrites messages that the client cannot parse. The cause of the failure is not checked, because the client does
+    /// not report it to every caller.
     pub(super) async fn for_consumer(server: &Server, has_failed: &Arc<AtomicBool>) -> Result<Self, ConnectError> {
         let is_relayed = has_failed.load(Relaxed);
         let mut connection = Self::connect(server, is_relayed).await?;

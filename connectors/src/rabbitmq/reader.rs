@@ -37,8 +37,9 @@ impl Reader {
     pub(super) async fn open(source: &RabbitMqQueue) -> Result<Self, ConnectError> {
         let connection = Connection::for_consumer(&source.server, &source.has_failed).await?;
         let (queue, channel) = (connection.name(&source.name)?, &connection.channel);
-        // A previous owner holds earlier messages until the server notices that it is gone. An exclusive consumer would
-        // wait too, but quorum queues do not have those.
+        // The instance that read this queue before keeps its unacknowledged messages until the server notices that it
+        // is gone. Starting before that would read later messages first. An exclusive consumer would prevent this too,
+        // but quorum queues do not support exclusive consumers.
         let counts = connection.inspect_queue(&queue).await?;
         if counts.consumer_count() > 0 {
             return Err(ConnectError::unavailable(format!(
@@ -111,7 +112,8 @@ impl Reader {
         }
         let count = self.connection.inspect_queue(&self.queue).await?.message_count();
         if count == 0 {
-            // The count can overtake deliveries that have left the queue. The response to a later request cannot.
+            // A count of zero can arrive before the last deliveries that have left the queue. The response to a second
+            // request cannot, so wait for that.
             self.connection.inspect_queue(&self.queue).await?;
         }
         self.counted_at = Instant::now();

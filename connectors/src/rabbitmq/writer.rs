@@ -21,8 +21,8 @@ pub(super) struct Writer {
     exchange: ShortString,
     routing_key: Option<ShortString>,
     partition: SinkPartition,
-    /// The offsets that were delivered as part of a rejected batch. The retries that isolate the bad record must not
-    /// repeat them.
+    /// The offsets that RabbitMQ accepted although their batch was rejected. The runtime writes parts of such a batch
+    /// again to find the bad record, and must not repeat these.
     delivered: BTreeSet<i64>,
 }
 
@@ -119,7 +119,8 @@ impl SinkWriter for Writer {
         if error.kind() != ConnectErrorKind::Rejected {
             return Err(error);
         }
-        // The client can attach a returned message to the confirmation of another, so only its ID identifies it.
+        // The client can attach a returned (unroutable) message to the confirmation of another message. So the offset
+        // is taken from the ID of the returned message, and not from the position of the confirmation.
         let returned = outcomes.iter().filter_map(|outcome| match outcome {
             Ok(Confirmation::Ack(Some(message))) => message.properties.message_id().as_ref(),
             _ => None,

@@ -1,4 +1,7 @@
 //! Reads a stream by entry ID.
+//!
+//! The *extent* of a stream is what `XINFO STREAM` reports about its length and its first and last IDs. `position.rs`
+//! uses it to detect entries that were removed before they were read.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -103,8 +106,8 @@ impl Reader {
     }
 
     async fn read_available(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
-        // Round down to a power of two, so that the count rarely changes and the whole response fits. Read-ahead needs
-        // both.
+        // Round down to a power of two. A read-ahead response is usable only if the count has not changed, and if the
+        // whole previous response fitted into its batch. Rounding makes both likely.
         let fitting = self
             .entry_bytes
             .map_or(FIRST_COUNT, |size| 1 << (limit.bytes / size).max(1).ilog2());

@@ -20,8 +20,10 @@ const MAX_FIELDS: usize = 3_000;
 /// The settings that limit a request, and the lowest value that they can have.
 const SIZE_LIMITS: ([&str; 2], usize) = (["proto-max-bulk-len", "client-query-buffer-limit"], 1 << 20);
 
-/// A script that adds the last entry of a batch, and rewinds the offset if that fails. A transaction continues after a
-/// failed command, but whatever fails one `XADD` fails the later ones too. No other command can fail once it is queued.
+/// A script that adds the last entry of a batch, and restores the previous offset if that fails. Redis continues a
+/// transaction after a failed command, so the offset would otherwise advance past entries that were never added.
+/// Checking the last entry is enough: whatever fails one `XADD` fails the later ones too, and no other command can fail
+/// once it is queued.
 const ADD_OR_REWIND: &str = "#!lua flags=no-cluster,allow-oom
 local reply = redis.pcall(unpack(ARGV, 2))
 if type(reply) == 'table' and reply.err then redis.call('SET', KEYS[1], ARGV[1]) end
@@ -219,9 +221,8 @@ impl Writer {
         Ok(matches!(replies.last(), Some(Value::Array(_))))
     }
 
-    /// Rejects a request that exceeds the server's limits. Redis would close the connection instead, so the record
-    /// could
-    /// never be skipped.
+    /// Rejects a request that exceeds the server's limits. Redis itself would close the connection, which looks like an
+    /// outage, so the record would be retried forever instead of being skipped.
     async fn check_size(&mut self, commands: &Pipeline) -> Result<(), ConnectError> {
         const FRAMING: usize = 16;
         let sizes = commands

@@ -1,4 +1,7 @@
 //! Sends records in concurrent batch requests.
+//!
+//! The records of a write are divided into *lanes*, which are sent concurrently. The requests of one lane are sent in
+//! order, and all messages of a FIFO group are in the same lane.
 
 use std::hash::{BuildHasher, RandomState};
 

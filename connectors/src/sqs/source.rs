@@ -22,9 +22,9 @@ use crate::batch_builder::BatchBuilder;
 const RESPONSE_GAP: Duration = Duration::from_millis(30);
 /// How long a read keeps collecting full responses.
 const COLLECT: Duration = Duration::from_millis(200);
-/// The maximum number of concurrent polls of a FIFO queue. A held message blocks its group, so with more polls or
-/// larger
-/// batches the reader would mostly wait for groups that it holds itself.
+/// The maximum number of concurrent polls of a FIFO queue. SQS delivers no further messages of a group while this
+/// reader has undeleted ones of it. With more polls or larger batches, the reader would mostly wait for groups that it
+/// blocks itself.
 const FIFO_POLLS: usize = 4;
 const FIFO_BATCH: usize = 2 * FIFO_POLLS * REQUEST_MESSAGES;
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
@@ -79,7 +79,8 @@ impl Reader {
     fn accept(&mut self, poll: Result<Result<Received, ConnectError>, JoinError>) -> Result<bool, ConnectError> {
         let received = poll.map_err(|_| ConnectError::unavailable("a request to SQS was aborted"))??;
         let is_full = received.len() == REQUEST_MESSAGES;
-        // A small limit keeps fewer polls in flight. A larger width would then only take longer to shrink.
+        // Double the polls that were in flight, which a small `Limit` can keep below `concurrency`. Doubling
+        // `concurrency` itself would then add no polls, and it would only take longer to shrink.
         let doubled = self.concurrency.max(2 * (self.polls.len() + 1));
         let max_concurrency = if self.client.is_fifo() { FIFO_POLLS } else { CONCURRENCY };
         self.concurrency = if is_full { doubled } else { self.concurrency - 1 }.clamp(1, max_concurrency);
@@ -131,7 +132,8 @@ impl Reader {
         let read: usize = self.unacknowledged.iter().map(Vec::len).sum();
         let backlog = stored.saturating_sub(read as u64).max(self.surplus.len() as u64);
         batch.backlog = Some(backlog);
-        // The counts lag behind a burst, which full responses reveal.
+        // The approximate counts lag behind a burst of messages. A concurrency above 1 reveals such a burst, because it
+        // means that recent responses were full.
         batch.caught_up = backlog == 0 && self.concurrency == 1;
         Ok(())
     }
@@ -181,12 +183,12 @@ impl Drop for Reader {
         let mut leases: Vec<_> = self.unacknowledged.drain(..).flatten().collect();
         leases.extend(self.surplus.drain(..).map(|(_, lease)| lease));
         runtime.spawn(async move {
-            // A pending poll would receive the released messages again.
+            // Wait for the pending polls first, because they would receive the released messages again.
             while let Some(poll) = polls.join_next().await {
                 leases.extend(poll.into_iter().flatten().flatten().map(|(_, lease)| lease));
             }
             let receipts: Vec<_> = leases.iter().map(|lease| lease.receipt.as_str()).collect();
-            // After a failure, the timeout releases them.
+            // If this fails, the messages become visible when their timeout ends.
             let _ = update(&client, &receipts, Some(Duration::ZERO)).await;
         });
     }
@@ -217,7 +219,8 @@ async fn receive(client: Client, visibility_timeout: Duration, base64: bool) -> 
 async fn update(client: &Client, receipts: &[&str], visibility_timeout: Option<Duration>) -> Result<(), ConnectError> {
     let (action, harmless) = match visibility_timeout {
         Some(_) => ("ChangeMessageVisibilityBatch", &EXPIRED[..]),
-        // An undeleted message may return only after the whole backlog. A failure makes the runtime keep its ID.
+        // No failure of a deletion is harmless. The message may be redelivered only after the whole backlog, and the
+        // runtime needs the error in order to keep the message's ID and recognize the duplicate.
         None => ("DeleteMessageBatch", &[][..]),
     };
     let mut entries = Vec::with_capacity(receipts.len());

@@ -101,7 +101,8 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     writers.customers(&generator, before_ms)?;
     app.until_caught_up(CATCH_UP_TIMEOUT).await?;
 
-    // With ordering, payments may run ahead of decisions. Small steps leave time to kill instances.
+    // With ordered repartition topics, the verdicts do not depend on how far the input runs ahead, so it is written in
+    // larger steps. `--chaos` keeps the small steps, so that the run lasts long enough to kill instances.
     let step_ms = if ordered { 8 * STEP_MS } else { STEP_MS };
     #[cfg(feature = "rocksdb")]
     let step_ms = if arguments.chaos { STEP_MS } else { step_ms };

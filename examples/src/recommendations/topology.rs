@@ -17,9 +17,9 @@ pub fn topology() -> Result<Topology, BuildError> {
     builder.event_time(EventTime::ordered());
     let clicks = builder.stream::<String, Click>(CLICKS);
 
-    // Each click is evaluated against the lists, so it must wait until they have reached its event time. The lists are
-    // built from the same clicks, so the waiting is done by a copy in a repartition topic. The copy is declared first,
-    // so that a click is evaluated before it updates its list.
+    // Each click is evaluated against the lists as they were at its event time, so it must wait for them. The lists are
+    // built from the same clicks, so the input itself cannot wait: a copy in a repartition topic does. The copy is
+    // declared first, so that a click is evaluated before it updates its list.
     let clicks_to_evaluate = clicks.repartition_with(Repartitioned::named("judged"));
 
     // A visit is emitted only when its session closes, so that each pair of its items is counted only once.

@@ -113,7 +113,8 @@ pub fn training() -> Result<Topology, BuildError> {
         ..row.clone()
     };
     let windows = JoinWindows::of(Duration::ZERO).after(LABEL_DELAY);
-    // The rows derive from the chargebacks, which would otherwise run ahead of them in a live application.
+    // The rows are computed from the chargebacks, and reach this join through repartition topics. The chargebacks are
+    // repartitioned too, because in a live application they would otherwise run ahead of the rows.
     rows.left_join_stream(&chargebacks.repartition(), label, windows)
         .to("training-set");
     builder.build()

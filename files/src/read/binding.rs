@@ -5,8 +5,8 @@ use crate::{VALUE_COLUMN, problem::Problem};
 /// An error lists at most this many columns.
 const LISTED_COLUMNS: usize = 40;
 
-/// Lists the columns of a file for an error, unless they may be the first row of a file without a header, which must
-/// not reach a log. Not a stable interface.
+/// Lists the columns of a file for an error message. Returns `None` if the names may be data, which must not reach a
+/// log: in a file without a header, they are the first row. Not a stable interface.
 #[doc(hidden)]
 pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option<String> {
     is_header(names, is_known).then(|| join_columns(names))
@@ -81,7 +81,7 @@ impl Binding {
     }
 }
 
-/// Returns the columns whose names have this first part, without it.
+/// Returns the columns named `prefix.rest` whose prefix matches, each under the name `rest`.
 fn columns_with_prefix<'a>(
     columns: impl Iterator<Item = (&'a str, usize)>,
     is_match: impl Fn(&str) -> bool,

@@ -56,7 +56,7 @@ impl<'a> Cell<'a> {
     #[inline]
     pub(super) fn to_text(&self) -> Option<Cow<'_, str>> {
         match self {
-            // This is the name of each field of each row.
+            // The fast path: the name of each field of each row is such a cell.
             Self::Text(text) => Some(Cow::Borrowed(text)),
             _ => self.formatted(),
         }

@@ -75,7 +75,8 @@ impl Source for CsvSource {
                 _ => return Err(self.wrong_width()),
             }
         }
-        // Columns are otherwise checked with the first row, so the only row of a file without a header would be lost.
+        // A missing header is normally noticed in the first row of data, which lacks the expected columns. If the file
+        // has only one row, that row was taken for the header, and would be lost without an error.
         match self.is_header_in_doubt {
             true => Err(Problem::setting(
                 "the only row is not a header with the expected column names",

@@ -1,4 +1,6 @@
 //! Detects the delimiter, the header and the decimal marks of a CSV file from its first rows.
+//!
+//! A *title* is a row above the header, such as the name of a report. Titles are skipped.
 use std::{cmp::Reverse, rc::Rc};
 
 use super::{
@@ -65,7 +67,7 @@ impl Dialect {
         };
         let (header, below) = (&rows[index], &rows[index + 1..]);
         check_titles(&rows[..index], header, below)?;
-        // An output without rows has the column `value` instead of its fields.
+        // A file that this crate wrote without any rows has the column `value` instead of the type's fields.
         let is_known = |name: &str| {
             expected
                 .iter()
@@ -131,7 +133,8 @@ fn value_columns(row: &SampleRow) -> Vec<usize> {
         .collect()
 }
 
-/// Rejects a row above the header that has its numbers and times where the data has them, because titles are skipped.
+/// Fails if a row above the header has numbers and times in the same columns as the data. Such a row is probably data,
+/// and would otherwise be skipped as a title.
 fn check_titles(above: &[SampleRow], header: &SampleRow, below: &[SampleRow]) -> Result<(), Problem> {
     let data_values: Vec<_> = below.iter().map(value_columns).collect();
     let is_data = |row: &&SampleRow| {

@@ -31,7 +31,7 @@ pub(super) struct Merge<V, K> {
     /// The unopened files, by the time of their first row.
     unopened: VecDeque<TimeAndIndex>,
     heads: BinaryHeap<Reverse<TimeAndIndex>>,
-    /// The file that is read next, because it is new or supplied the last row.
+    /// The file to read from next: either it has just been started, or it supplied the last row that was returned.
     current: Option<usize>,
     finished_bytes: u64,
 }

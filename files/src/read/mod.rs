@@ -47,7 +47,8 @@ pub struct FileInput<V, K = String> {
     pattern: PathBuf,
     decoder: Decoder<V, K>,
     order: RowOrder,
-    /// Whether the first time must be checked, because it may be a number of another unit.
+    /// Whether the time of the first row is still to be checked, because it may be a number that is not in
+    /// milliseconds.
     is_unit_unchecked: bool,
     files: Option<Merge<V, K>>,
     failure: Option<Error>,
@@ -110,7 +111,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     /// An `i64` field gets milliseconds from ISO 8601 text and Parquet timestamps, but a number is left unchanged. It
     /// is an error if the first one appears to have another unit.
     pub fn time<T: Into<i64> + 'static>(mut self, time: impl Fn(&V) -> T + Send + 'static) -> Self {
-        // Serde reads a flattened struct before it knows the types of its fields.
+        // Serde buffers a flattened struct before it knows the types of the fields, so even a `Timestamp` in such a
+        // struct receives its number unconverted.
         self.is_unit_unchecked =
             TypeId::of::<T>() != TypeId::of::<Timestamp>() || self.decoder.settings.shape == Shape::Map;
         self.decoder.settings.time_column = None;

@@ -30,7 +30,7 @@ pub(super) trait Source: Send {
     fn position(&self) -> String;
     fn bytes_read(&self) -> u64;
 
-    /// Returns the current line of a JSON Lines file, in which each row has its own names.
+    /// Returns the current line if the file is JSON Lines. In that format, each row has its own column names.
     fn json_line(&self) -> Option<&str> {
         None
     }

@@ -37,7 +37,8 @@ impl CsvEncoder {
         })
     }
 
-    /// Starts a file with another header, and copies the rows so far. A column disappears only if it was always null.
+    /// Starts a new file with another header, and copies the rows so far into it. No value is lost, because the new
+    /// header can lack only a column that was always null.
     fn change_header(&mut self, names: Vec<String>) -> Result<(), Problem> {
         check_names(names.iter().map(String::as_str))?;
         self.file.write_and_clear(&mut self.buffer)?;

@@ -31,7 +31,7 @@ use self::{
 };
 use crate::{format::Format, problem::Problem};
 
-/// The columns that precede those of the value, and what is known about the others.
+/// The key, time and tombstone columns, which precede the columns of the value, and type hints for the value's columns.
 struct Layout<K> {
     key: Option<KeyColumn<K>>,
     time: Option<String>,

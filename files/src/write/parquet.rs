@@ -182,7 +182,8 @@ fn widen_fields(old: &StructArray, fields: &Fields) -> Result<Vec<ArrayRef>, Arr
     widened.collect()
 }
 
-/// Converts an earlier batch to the type that its column has now. The column has checked that no value changes.
+/// Converts an earlier batch to the type that its column has now. `Column` has already checked that this changes no
+/// value.
 fn widen(old: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
     let nulls = old.nulls().cloned();
     Ok(match (old.data_type(), to) {

@@ -237,7 +237,7 @@ impl<'a> Fields<'a> {
         Ok(())
     }
 
-    /// Returns the column of the only field of this row.
+    /// Returns the column of the field `name`, and makes all other fields null in this row.
     fn only_field(self, name: &str) -> Result<&'a mut Column, Problem> {
         let index = find(self.fields, name, self.row)?;
         for (_, (_, field)) in self.fields.iter_mut().enumerate().filter(|(other, _)| *other != index) {

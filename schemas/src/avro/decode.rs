@@ -50,7 +50,8 @@ impl<'a> Decoder<'a> {
     pub(super) fn read_as<T: DeserializeOwned>(&mut self, root: Id) -> Result<T> {
         let start = self.input;
         T::deserialize(self.at(root, 0)?).or_else(|error| {
-            // Flattened structs and tagged enums buffer a value before they know whether its field takes text or bytes.
+            // Try again with decimals as bytes. Serde buffers flattened structs and tagged enums before it knows the
+            // types of their fields, so the first attempt had to guess that a decimal is wanted as text.
             (self.input, self.raw_decimals, self.by_position) = (start, true, 0);
             T::deserialize(self.at(root, 0)?).map_err(|_| error)
         })
@@ -338,7 +339,8 @@ impl<'de, 'd, 'a> EnumAccess<'de> for Branch<'d, 'a> {
             item.union = &[];
             return Ok((seed.deserialize(StrDeserializer::<Mismatch>::new(name))?, item));
         }
-        // Aliases are listed among the variants and shift positions. Only a named branch can be mistaken for another.
+        // Fall back to the position. Serde lists aliases among the variants, so `index` may name the wrong one here.
+        // The check is therefore limited to named branches, the only kind that can be mistaken for another.
         if item.node.is_named() && variants.get(index).is_none_or(|name| item.called(name).is_some()) {
             return Err(item.unmatched());
         }

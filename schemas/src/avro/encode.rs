@@ -141,7 +141,8 @@ impl<'a> Encoder<'a> {
         }
         let by_name = called(variant.name).filter(|id| match (self.variants, content) {
             (Variants::ByPosition, _) => false,
-            // Skipped variants shift positions, but only when serializing.
+            // A variant with `#[serde(skip)]` has no branch in a derived schema, but still counts in the index that
+            // serde reports here. The name is therefore used if the branch is clearly the variant's own.
             (Variants::Derived, None) => matches!(&types[*id].kind, Kind::Record(fields) if fields.is_empty()),
             (Variants::Derived, Some(content)) => {
                 types[*id].variant_content().is_some() || is_own_type(&types[*id], content)

@@ -115,7 +115,8 @@ impl<T> Avro<T> {
         let mut roots: Vec<Id> = Vec::new();
         let mut add = |text: &str| -> Result<(String, Schema), Mismatch> {
             types.add(text)?;
-            // A named root precedes the types that it defines, so each type belongs to the last root before it.
+            // Find the earlier schemas that this one uses. The root of a schema has a lower ID than the types that it
+            // defines, so a type belongs to the last root whose ID is not above its own.
             let used: Vec<Id> = types
                 .mentioned
                 .iter()
@@ -145,7 +146,8 @@ impl<T> Avro<T> {
                 "a referenced schema must be a record, an enum or a fixed type",
             ));
         }
-        // An invalid default that earlier releases accepted fails only the records that need it.
+        // Earlier releases accepted any schema that `apache-avro` parses. If such a schema has an invalid default, only
+        // the records that need the default fail.
         defaults::check_defaults(&types)
             .or_else(|error| apache_avro::Schema::parse_str(text).map(drop).map_err(|_| error))?;
         // The name is part of subjects, so an unnamed type needs a unique one.
@@ -176,7 +178,9 @@ fn encode<T: Serialize + DeserializeOwned>(
     encoder.variants = variants;
     encoder.put(types.root, &Datum::capture(value, is_human_readable())?, out)?;
     if encoder.by_position > 0 {
-        // Only deserialization reveals the other variants of an enum, one of which may have the name of the branch.
+        // A variant was matched with its union branch by position. Another variant may have the name of that branch,
+        // and would then be chosen when the value is read. Serialization shows only one variant, so read the value back
+        // to check.
         let mut decoder = Decoder::new(types, &out[start..]);
         decoder.read::<T>()?;
         if decoder.by_position != encoder.by_position {

@@ -119,7 +119,8 @@ impl Resolver<'_> {
         };
         let through_text = Some(Step::ThroughText(from, to));
         let is_string = |node: &Node| matches!(node.kind, Kind::String);
-        // Java copies the underlying value even where that changes its meaning, such as to another scale or unit.
+        // Java copies the underlying value even if that changes its meaning, as with another scale or unit. Here such a
+        // value is converted through its text, or rejected.
         match (written.logical, wanted.logical) {
             (None, None) => plain,
             (old, new) if old == new && same_kind(written, wanted) && plain.is_some() => plain,

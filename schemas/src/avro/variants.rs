@@ -1,8 +1,8 @@
 //! Matches enum variants with union branches, by name or by position.
 //!
-//! Earlier releases matched by position. Stores hold both their state and other producers' records under the same
-//! schema
-//! IDs. So if both ways of matching succeed and disagree, only the user can say which one applies.
+//! Earlier releases matched by position. A store can hold state that such a release wrote, and also records that other
+//! producers wrote by name, under the same schema ID. So if both ways of matching succeed and disagree, only the user
+//! can say which one applies. *State* here means the bytes in stores and internal topics.
 use millstream::dsl::serde::SerdeError;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -75,7 +75,8 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
         }
         let mut decoder = Decoder::new(&self.types, &payload);
         let read = decoder.read::<T>();
-        // A hand-written `AvroSchema` can have another order, so the encoder has to confirm the positions.
+        // A derived union is in the order of its enum, so positions are reliable. A hand-written `AvroSchema` can have
+        // another order, so the value is accepted only if encoding it selects the same positions.
         if self.variants == Variants::Derived
             && (decoder.reordered || read.is_err())
             && let Ok(value) = by_position()

@@ -186,7 +186,8 @@ impl<'de> Deserializer<'de> for Column<'_> {
     type Error = Mismatch;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        // `serde_json::Value` and serde's buffer for flattened structs keep a number. Decimal types get all its digits.
+        // A decimal that is written as a JSON number stays a number for `serde_json::Value` and for serde's buffer of a
+        // flattened struct. Other types get it as text, so that a decimal type receives all the digits.
         let is_untyped = || std::any::type_name::<V::Value>().starts_with("serde");
         match self.of {
             Type::Decimal { .. } if self.is_number() && is_untyped() => self.plain(&[], visitor),

@@ -151,7 +151,8 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for ConnectJson<T> {
         if !(is_internal && at.is_key && self.envelope.is_some()) {
             return Ok(());
         }
-        // Stores compare key bytes, and earlier releases converted no field: a converted key would miss their rows.
+        // Stores find rows by the bytes of their keys, and earlier releases wrote keys without converting any field. A
+        // key with a converted field would not find its existing rows, so it is rejected.
         let mut unconverted = br#""payload":"#.to_vec();
         json().serialize_key(value, &mut unconverted)?;
         unconverted.push(b'}');

@@ -198,7 +198,8 @@ where
         if self.layout.flattened {
             return consumed;
         }
-        // A tombstone has only the connector's time. It must still delete: compaction may have removed the event.
+        // A tombstone has no database time, so it takes the partition's time instead of the connector's clock. It
+        // cannot be ignored, because compaction may have removed the delete event that preceded it.
         consumed.timestamps(TimestampExtractor::<_, Update<R>>::custom(|record| {
             record.value.database_time.unwrap_or(record.partition_time.max(0))
         }))

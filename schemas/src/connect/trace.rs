@@ -36,7 +36,7 @@ pub(super) fn trace<T: DeserializeOwned>() -> Result<Value> {
             && !run.again
             && let Some(last) = run.last_string.take()
         {
-            // Some types take any string first and parse it afterwards.
+            // The type may have rejected the last sample string, so run again with the next sample.
             run.advance(last, SAMPLES.len());
         }
         if !run.again {
@@ -45,7 +45,9 @@ pub(super) fn trace<T: DeserializeOwned>() -> Result<Value> {
     }
 }
 
-/// The choices of samples and enum variants, in the order in which the type asks for them.
+/// The state of the search. The type is deserialized repeatedly, until it has accepted a sample for each string and
+/// each variant of its enums has been tried. `choices` has the current index for each string and enum, in the order in
+/// which the type reads them.
 #[derive(Default)]
 struct Run {
     choices: Vec<usize>,

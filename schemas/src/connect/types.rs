@@ -5,7 +5,8 @@ use crate::value::{MICROS, MILLIS, Mismatch, NANOS, Result, Temporal};
 
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
 pub(super) const JSON: &str = "io.debezium.data.Json";
-/// The placeholder for `string` in a traced schema, if the Rust value is a JSON document instead of its text.
+/// The `type` that a schema derived from a Rust type (see `trace.rs`) has for a field that is sent as JSON text, but is
+/// not a string in Rust. It is replaced with `string` before the schema is written.
 pub(super) const DOCUMENT: &str = "document";
 
 /// The part of a schema that affects how values are converted.

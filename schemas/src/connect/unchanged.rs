@@ -82,7 +82,8 @@ impl<K: Clone + 'static, R: Clone + DeserializeOwned + 'static> Processor<Option
             return Ok(context.forward(record.with_value(&update.row))?);
         }
         let json = match store.get(record.key)? {
-            // An update of a deleted row is an at-least-once replay, and the deletion will be replayed too.
+            // An update of a deleted row occurs only when at-least-once processing repeats input. It can be dropped,
+            // because the deletion will be repeated too.
             Some(previous) if previous == DELETED && update.op == Some(Operation::Update) => return Ok(()),
             Some(previous) if previous != DELETED => fill(&columns.json, &previous)?,
             _ => columns.json.clone(),

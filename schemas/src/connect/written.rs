@@ -69,7 +69,8 @@ fn declare(field: &mut Value, declared: &Value) -> Result<()> {
         _ if traced == "array" => return declare(&mut field["items"], declared),
         _ if is_text => {}
         Type::Decimal { .. } | Type::VariableDecimal if is_integer || ["float", "double"].contains(&traced) => {}
-        // Keep the traced integer width: keys in existing state contain it, and the converter reads only the name.
+        // Keep the integer width of the Rust type. Keys in existing state contain the schema with that width, and the
+        // converter reads only the name of the logical type.
         Type::Temporal { .. } if is_integer => kind = traced.into(),
         Type::Iso(_) if is_integer => {}
         _ => {

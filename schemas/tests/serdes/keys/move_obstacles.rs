@@ -1,4 +1,5 @@
-//! A move that cannot succeed names the cause and changes nothing.
+//! If a new key encoding requires store rows to move to other partitions, but they cannot, start-up names the cause and
+//! changes nothing.
 use std::path::Path;
 
 use millstream::{ErrorKind, partition_of, prelude::*};

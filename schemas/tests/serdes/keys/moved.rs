@@ -1,4 +1,8 @@
-//! Rows follow their keys to other partitions, and the results equal those of an application whose encoding never changed.
+//! Rows follow their keys to other partitions, and the results equal those of an application whose encoding never
+//! changed.
+//!
+//! A *move* is this transfer of store rows at start-up, after the encoding of the keys has changed (see
+//! `docs/keys.md`).
 use std::{
     collections::BTreeMap,
     path::Path,
