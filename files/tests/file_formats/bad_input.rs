@@ -126,6 +126,18 @@ fn rows_of_data_are_not_taken_for_a_header_or_a_title() {
 }
 
 #[test]
+fn a_first_row_with_numbers_is_not_taken_for_the_header_of_a_single_column() {
+    let folder = Folder::new();
+    let open = |text: &str| FileInput::<Value>::open(folder.file("p.csv", text)).time(|_| 0);
+    for text in ["name,2024,2025\nann,1,2\n", "ann;7\nbob;8\n", "ann\t7\nbob\t8\n"] {
+        fails(open(text), &["add a header", "`header_line`"]);
+    }
+    let years = values(open("name,2024\nann,x\n").header_line(1));
+    assert_eq!(years, [serde_json::json!({"name": "ann", "2024": "x"})]);
+    assert_eq!(values(open("name (last; first)\nann\nbob\n")).len(), 2);
+}
+
+#[test]
 fn truncated_files_are_errors() {
     let folder = Folder::new();
     let csv = "card_id,at,amount,note\n1,0,2,\"a\"\n";
