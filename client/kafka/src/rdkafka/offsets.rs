@@ -38,6 +38,11 @@ impl<J: Send + 'static> Calls<J> {
         })
     }
 
+    /// Returns whether a call was started and `poll` has not returned its result yet.
+    pub(super) fn is_in_progress(&self) -> bool {
+        self.in_progress
+    }
+
     /// Starts a call unless one is in progress, and waits up to `wait` for it. Returns `None` if it has not returned
     /// yet.
     pub(super) fn poll(

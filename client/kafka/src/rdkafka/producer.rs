@@ -315,6 +315,7 @@ impl Producer for RdProducer {
         aborted.map_err(|error| cluster_error(Call::Abort, error, "aborting a transaction", None))?;
         // The aborted transaction may have been in the middle of its commit. The next one must send its own offsets.
         self.offsets_sent = false;
+        self.offsets_calls.take_if(|calls| calls.is_in_progress());
         Ok(Step::Done(()))
     }
 
