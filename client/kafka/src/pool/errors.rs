@@ -27,6 +27,7 @@ pub(crate) enum Call {
     DescribeTopics,
     ListOffsets,
     CreateTopics,
+    /// IncrementalAlterConfigs, also for the settings of a group.
     AlterTopics,
     DeleteTopics,
     DeleteRecords,
@@ -70,6 +71,7 @@ fn missing_acl(call: Call, code: ErrorCode) -> Option<&'static str> {
         (_, TOPIC_AUTHORIZATION_FAILED) => "DESCRIBE on the topic",
         (Call::Heartbeat | Call::Membership | Call::CommitOffsets, GROUP_AUTHORIZATION_FAILED) => "READ on the group",
         (Call::DeleteGroup, GROUP_AUTHORIZATION_FAILED) => "DELETE on the group",
+        (Call::AlterTopics, GROUP_AUTHORIZATION_FAILED) => "ALTER_CONFIGS on the group",
         (_, GROUP_AUTHORIZATION_FAILED) => "DESCRIBE on the group",
         _ => return None,
     })
@@ -132,7 +134,13 @@ pub(crate) fn no_streams_groups(found: &str) -> ClusterError {
 mod tests {
     use millstream_cluster::ErrorClass::{self, Fatal, Migrated, Retry};
 
-    use super::{Call, classify};
+    use super::{Call, GROUP_AUTHORIZATION_FAILED, broker_error, classify};
+
+    #[test]
+    fn a_denied_change_of_group_settings_names_alter_configs() {
+        let error = broker_error(Call::AlterTopics, GROUP_AUTHORIZATION_FAILED, "group app", None);
+        assert!(error.message.contains("ALTER_CONFIGS on the group"), "{error}");
+    }
 
     #[test]
     fn each_code_of_each_call_maps_to_its_class() {
