@@ -151,14 +151,9 @@ impl StreamsHandle {
     /// See [`KafkaStreams::stall`](crate::KafkaStreams::stall).
     pub fn stall(&self) -> Option<Stall> {
         let running = self.0.get()?;
-        let commits = running
-            .state
-            .stall(running.clock.now().elapsed, running.commit_interval);
-        let thread_stall = Stall::of(commits, running.metrics.unreadable());
-        let stall = Stall::with_blocked_tasks(thread_stall, running.metrics.blocked_tasks());
-        let stall = stall.or_else(|| Stall::of_pause(running.metrics.longest_pause()));
-        let stall = Stall::with_connectors(stall, &running.metrics.registry.connectors, running.clock.now().elapsed);
-        stall.filter(|_| !self.state().is_final())
+        let now = running.clock.now().elapsed;
+        let commits = running.state.stall(now, running.commit_interval);
+        Stall::of_instance(commits, &running.metrics, now).filter(|_| !self.state().is_final())
     }
 
     /// The former name of [`stall`](Self::stall).

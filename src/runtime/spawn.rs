@@ -255,9 +255,7 @@ fn log_stall(b: &Blueprint, now: Duration, check_at: &mut Duration) {
     }
     *check_at = now + Duration::from_secs(1);
     let commits = b.state.stall(now, b.config.effective_commit_interval());
-    let stall = super::Stall::of(commits, b.metrics.unreadable());
-    let stall = super::Stall::with_blocked_tasks(stall, b.metrics.blocked_tasks());
-    if let Some(stall) = super::Stall::with_connectors(stall, &b.metrics.registry.connectors, now)
+    if let Some(stall) = super::Stall::of_instance(commits, &b.metrics, now)
         && log_throttle::left_out(&stall.to_string()).is_some()
     {
         tracing::warn!("{stall}");

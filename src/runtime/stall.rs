@@ -12,7 +12,11 @@ use std::{
     time::Duration,
 };
 
-use crate::{cluster::UnreadablePartition, connect::status::Statuses, metrics::BlockedTask};
+use crate::{
+    cluster::UnreadablePartition,
+    connect::status::Statuses,
+    metrics::{BlockedTask, counters::Metrics},
+};
 
 /// How long work may stay uncommitted beyond the commit interval, or a partition unreadable, before it counts as a
 /// stall.
@@ -51,8 +55,16 @@ impl Stall {
         }
     }
 
+    /// Combines stalled commits, if there are any, with all other causes of a stall that the metrics show.
+    pub(crate) fn of_instance(commits: Option<Self>, metrics: &Metrics, now: Duration) -> Option<Self> {
+        let stall = Self::of(commits, metrics.unreadable());
+        let stall = Self::with_blocked_tasks(stall, metrics.blocked_tasks());
+        let stall = stall.or_else(|| Self::of_pause(metrics.longest_pause()));
+        Self::with_connectors(stall, &metrics.registry.connectors, now)
+    }
+
     /// Combines stalled commits, if there are any, with the partitions that have been unreadable for too long.
-    pub(crate) fn of(commits: Option<Self>, mut unreadable: Vec<UnreadablePartition>) -> Option<Self> {
+    fn of(commits: Option<Self>, mut unreadable: Vec<UnreadablePartition>) -> Option<Self> {
         unreadable.retain(|partition| partition.lasting > STALL_THRESHOLD);
         unreadable.sort_by_key(|partition| std::cmp::Reverse(partition.lasting));
         let (lasting, waits_for) = match commits {
@@ -66,7 +78,7 @@ impl Stall {
     }
 
     /// Adds the waits for ordered writers that have lasted too long.
-    pub(crate) fn with_blocked_tasks(other: Option<Self>, mut blocked: Vec<BlockedTask>) -> Option<Self> {
+    fn with_blocked_tasks(other: Option<Self>, mut blocked: Vec<BlockedTask>) -> Option<Self> {
         blocked.retain(|wait| wait.lasting > STALL_THRESHOLD);
         blocked.sort_by_key(|wait| std::cmp::Reverse(wait.lasting));
         let mut stall = other.or_else(|| Some(Self::new(blocked.first()?.lasting, WRITER)))?;
@@ -75,12 +87,12 @@ impl Stall {
     }
 
     /// Reports a task that has been paused for too long.
-    pub(crate) fn of_pause(lasting: Duration) -> Option<Self> {
+    fn of_pause(lasting: Duration) -> Option<Self> {
         (lasting > STALL_THRESHOLD).then(|| Self::new(lasting, DISK))
     }
 
     /// Adds a source or sink without progress.
-    pub(crate) fn with_connectors(other: Option<Self>, statuses: &Statuses, now: Duration) -> Option<Self> {
+    fn with_connectors(other: Option<Self>, statuses: &Statuses, now: Duration) -> Option<Self> {
         let Some((lasting, text)) = statuses.stall(now, STALL_THRESHOLD) else {
             return other;
         };
