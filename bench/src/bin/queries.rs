@@ -76,7 +76,8 @@ async fn instance(cluster: &MemoryCluster, topology: &Topology, folder: &Path) -
 /// Returns the application's throughput in records per second.
 async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Arguments) -> Result<f64, BoxError> {
     let (cluster, keys, records) = (cluster.clone(), arguments.keys, arguments.records);
-    let handle = app.handle();
+    // The application processes the first records while later ones are being written.
+    let (handle, start) = (app.handle(), Instant::now());
     tokio::task::spawn_blocking(move || -> Result<(), Error> {
         let mut writer = cluster.writer(TOPIC, StringSerde, I64Serde)?;
         for n in 0..records {
@@ -85,7 +86,6 @@ async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Argument
         writer.flush()
     })
     .await??;
-    let start = Instant::now();
     handle.caught_up(CATCH_UP_TIMEOUT).await?;
     Ok(arguments.records as f64 / start.elapsed().as_secs_f64())
 }
