@@ -7,7 +7,7 @@ use crate::proxy::{Action, Rule, Side, api};
 pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R27",
     fault: "a response is rewritten to an error: each listed code, for each API that can return it",
-    full_count: 58,
+    full_count: 59,
     seconds_each: 6.0,
     run: error_codes,
 }];
@@ -173,6 +173,6 @@ fn error_codes(s: &mut Execution<'_>) -> Attempt {
 mod tests {
     #[test]
     fn a_full_run_covers_every_pair() {
-        assert!(super::pairs().count() as u64 <= super::SCENARIOS[0].full_count + 1);
+        assert!(super::pairs().count() as u64 <= super::SCENARIOS[0].full_count);
     }
 }
