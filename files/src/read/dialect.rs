@@ -48,7 +48,10 @@ impl Dialect {
             for (index, header) in rows.iter().enumerate().take(candidates) {
                 let is_in_header = |name: &&&str| header.fields.iter().any(|field| same_name(field, name));
                 let found = expected.iter().filter(is_in_header).count();
-                if found == 0 && settings.header_line.is_none() && !is_plausible_header(header, &rows[..index]) {
+                // If names are expected, a wrong header is reported later, with the columns that it lacks.
+                let is_plausible =
+                    || is_plausible_header(header, &rows[..index]) && !(expected.is_empty() && is_unsplit_data(header));
+                if found == 0 && settings.header_line.is_none() && !is_plausible() {
                     continue;
                 }
                 let (below, width) = (&rows[index + 1..], header.fields.len());
@@ -124,6 +127,14 @@ fn sample_rows(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>
 fn is_plausible_header(header: &SampleRow, above: &[SampleRow]) -> bool {
     let is_narrower = |row: &SampleRow| row.fields.len() < header.fields.len();
     value_columns(header).is_empty() && above.iter().all(is_narrower)
+}
+
+/// Returns whether a row has one field only because it was read with the wrong delimiter, and has a number or a time
+/// under another delimiter. Accepting it as the header would read the whole file as one column of text.
+fn is_unsplit_data(row: &SampleRow) -> bool {
+    let [field] = &row.fields[..] else { return false };
+    let mut parts = field.split(DELIMITERS.map(char::from));
+    parts.any(|part| FieldKind::of(part) == FieldKind::NumberOrTime)
 }
 
 /// Returns the columns in which a row has a number or a time.
