@@ -8,7 +8,7 @@ use millstream::testing::TopologyTestDriver;
 
 const RECORDS: u64 = 10_000;
 
-/// Source, `hops` filters, sink.
+/// Builds a topology of a source, a chain of `hops` filters, and a sink.
 fn chain(hops: usize) -> Topology {
     let builder = StreamsBuilder::new();
     let mut stream = builder.stream::<String, String>("in");

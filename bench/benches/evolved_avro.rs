@@ -1,4 +1,4 @@
-//! The cost of reading Avro records of an evolved schema, relative to records of the reader's own.
+//! Measures how much slower Avro deserialization is when the writer schema differs from the reader schema.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark")]
 
 use std::hint::black_box;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 const RECORDS: u32 = 2_000;
-/// The cases alternate and the fastest round counts, so that other load does not distort the ratio.
+/// Each round times every case once. Only a case's fastest time is reported, so other load cannot distort the ratio.
 const ROUNDS: usize = if cfg!(debug_assertions) { 5 } else { 300 };
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use millstream_schemas::SchemaRegistry;
 use prost::{Message, Name};
 use serde::{Deserialize, Serialize};
 
-/// `protoc --descriptor_set_out` of this message.
+/// The Protobuf descriptor set of `Order`, as written by `protoc --descriptor_set_out`.
 const DESCRIPTORS: &[u8] = include_bytes!("formats.bin");
 
 #[derive(Clone, PartialEq, Message, AvroSchema, Serialize, Deserialize)]

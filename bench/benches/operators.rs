@@ -13,7 +13,7 @@ use millstream::state::{Headers as RecordHeaders, StateEngine};
 use millstream::testing::TopologyTestDriver;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The driver's commit size, so that each iteration has one commit.
+/// Records per iteration. The test driver commits after this many records, so each iteration includes one commit.
 const RECORDS: u64 = 1 << 16;
 /// The simulated wall-clock rate. Unmatched join results and closed windows are emitted once a second.
 const RECORDS_PER_SECOND: u64 = 10_000;
@@ -54,12 +54,12 @@ impl Measurement for ThreadTime {
     }
 }
 
-/// An operator between topics.
+/// A benchmark case: a topology that contains one operator, and a description of its input.
 struct Operator {
     name: &'static str,
     /// The input topics. Records are written to them round-robin.
     topics: &'static [&'static str],
-    /// Builds the topology for a key count. Windows are as long as it takes for a key to recur.
+    /// Builds the topology for the given number of keys, which determines the size of sliding and join windows.
     make: fn(&StreamsBuilder, u64),
     /// Microseconds of event time between records.
     step_us: u64,
@@ -232,7 +232,7 @@ const LOCAL: [Operator; 17] = [
             .count_with(stored()));
     }),
     operator("sliding windows", |b, keys| {
-        // Two records of a key in a window.
+        // A key recurs every `keys` ms, so a window contains about two records of each key.
         let windows = SlidingWindows::of(millis(2 * keys));
         out(&groups(b).windowed_by(windows).count_with(stored()));
     })
@@ -436,7 +436,7 @@ fn measure(c: &mut Criterion<ThreadTime>, operator: &Operator, engine: Engine, k
     group.measurement_time(millis(500));
     let feed = OnceCell::new();
     group.bench_function(BenchmarkId::new(engine.name(), keys), |b| {
-        // Criterion calls this only for what its filter selects.
+        // Criterion calls this closure only if the benchmark is selected, so skipped benchmarks load no state.
         let feed = feed.get_or_init(|| {
             let feed = Feed::new(operator, engine, keys);
             fill(&feed);

@@ -62,7 +62,7 @@ fn open(on_disk: bool, kind: StoreKind) -> Bench {
     }
 }
 
-/// A timestamped store with that many committed keys.
+/// Opens a timestamped key-value store, and commits `keys` rows to it.
 fn filled(on_disk: bool, keys: u64) -> Bench {
     let bench = open(on_disk, StoreKind::KeyValue { timestamped: true });
     let store = bench.state.key_value("store").unwrap();
@@ -142,7 +142,7 @@ fn commit(c: &mut Criterion) {
     group.finish();
 }
 
-/// Tasks share the memory of their process, so the cost of a row should not depend on their number.
+/// Tasks share the memory of their process, so the cost of a write should not depend on the number of tasks.
 fn tasks(c: &mut Criterion) {
     let mut group = c.benchmark_group("tasks");
     group.throughput(Throughput::Elements(OPERATIONS));

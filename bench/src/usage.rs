@@ -22,7 +22,7 @@ impl Usage {
     pub fn of(pid: u32) -> Result<Self, BoxError> {
         let (cpu_s, mut jit_s) = (process_cpu_s(&pid.to_string())?, 0.0);
         for thread in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
-            // Other threads may exit at any time.
+            // Ignore a failure to read the thread's name, because the thread may have exited since it was listed.
             if fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.contains(" CompilerThre")) {
                 jit_s += process_cpu_s(&format!("{pid}/task/{}", thread.file_name().display()))?;
             }

@@ -22,7 +22,7 @@ pub(crate) struct ClusterAdmin {
     pub(crate) groups: Box<dyn GroupAdmin>,
 }
 
-/// The cluster's view of an application, which may be empty.
+/// What the cluster stores about an application's group. All fields are empty if the group does not exist.
 pub(crate) struct Application {
     pub(crate) members: Option<GroupMembers>,
     /// Present only for streams groups.
@@ -67,7 +67,7 @@ impl ClusterAdmin {
         let start = Instant::now();
         loop {
             match self.groups.committed(group, REQUEST_TIMEOUT) {
-                // An offset is pending in a transaction. Those of a running application complete within milliseconds.
+                // An open transaction has a pending offset. A running application commits it within milliseconds.
                 Err(error) if error.class == ErrorClass::Retry && start.elapsed() < REQUEST_TIMEOUT => {
                     thread::sleep(RETRY_BACKOFF)
                 }

@@ -37,8 +37,8 @@ impl StoredPositions {
         let mut reader = cluster
             .reader(&topic, BytesSerde, OptionSerde::new(BytesSerde), StartOffset::Earliest)
             .map_err(failed)?;
-        // A source has the key `<name>/<split>`, where a split is a part of the source that is read independently. A
-        // history has a topic name as its key, which contains no slash.
+        // The position of a source has the key `<name>/<split>`. A split is an independently read part of the source.
+        // The position of a history has a topic name as its key, so its key never contains a slash.
         reader
             .read_to_end(|record| match String::from_utf8_lossy(&record.key).split_once('/') {
                 Some((source, _)) => _ = found.sources.insert(source.to_owned(), record.timestamp_ms),

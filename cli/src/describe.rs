@@ -127,7 +127,7 @@ impl Description {
         text + &table(&rows)
     }
 
-    /// Offsets of the partitions, in order.
+    /// Formats the committed offsets of a topic in partition order. A partition without an offset is shown as `-`.
     fn committed(&self, topic: &str) -> String {
         let positions = self.positions.iter().filter(|p| &*p.partition.topic == topic);
         let offset = |p: &PartitionLag| p.committed.map_or_else(|| "-".to_owned(), |offset| offset.to_string());

@@ -29,7 +29,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// Formats JSON with the same characters escaped. They occur only in strings, where `\u` escapes preserve the value.
+/// Formats JSON with invisible characters as `\u` escapes. They occur only in strings, so the JSON value is unchanged.
 pub(crate) fn json(value: &serde_json::Value) -> String {
     let mut shown = String::new();
     for c in value.to_string().chars() {

@@ -78,7 +78,7 @@ impl From<ClusterError> for Failure {
 }
 
 impl From<io::Error> for Failure {
-    /// Converts an output error. A closed pipe means that the reader has finished.
+    /// Converts an output error. A broken pipe counts as success, because a reader such as `head` may exit early.
     fn from(error: io::Error) -> Self {
         let exit = match error.kind() {
             io::ErrorKind::BrokenPipe => Exit::Done,

@@ -1,7 +1,7 @@
 //! The complete command line.
 //!
-//! Programs can construct [`Arguments`] and its parts literally, so those cannot gain fields or variants. Further
-//! options and commands are defined here, in private types.
+//! [`Arguments`] and the types in it are public and exhaustive, so adding a field or variant would be a breaking
+//! change. Additional options and commands are therefore defined here, in private types.
 use std::ffi::OsString;
 
 use clap::{Args, CommandFactory, FromArgMatches, Subcommand};
@@ -56,7 +56,7 @@ pub(crate) struct Options {
     pub(crate) replay: ReplayOptions,
 }
 
-// No doc comments on these two: clap would replace the description of the subcommand with them.
+// `ResetOptions` and `ReplayOptions` have no doc comment, because clap would use it as the subcommand's description.
 #[derive(Args, Default)]
 pub(crate) struct ResetOptions {
     /// Override --from for one input topic, for example prices=earliest for a table; may be repeated.

@@ -72,12 +72,12 @@ impl List {
     }
 }
 
-/// Returns whether a group's offsets carry the stream time of a task, as those of Kafka Streams do too.
+/// Returns whether a group's offset metadata contains a stream time. Both Millstream and Kafka Streams write one.
 fn has_task_offsets(admin: &mut ClusterAdmin, group: &str) -> Result<bool> {
-    // Task metadata is the Base64 of a version byte and eight bytes of time.
+    // The metadata starts with a small version byte and an eight-byte time. In Base64 that is `A` and 11 characters.
     let is_of_task = |offset: &OffsetToCommit| offset.metadata.starts_with('A') && offset.metadata.len() >= 12;
     match admin.groups.committed(group, REQUEST_TIMEOUT) {
-        // Only a group that processes in transactions has pending offsets.
+        // The group commits its offsets in transactions, so assume that it is a streams application.
         Err(error) if error.code == UNSTABLE_OFFSET_COMMIT => Ok(true),
         offsets => Ok(offsets?.iter().any(is_of_task)),
     }

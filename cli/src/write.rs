@@ -61,7 +61,7 @@ impl Write {
             return Err(Failure::new(Exit::Missing, message));
         }
         let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
-        // A principal that may write need not be allowed to read the settings.
+        // Ignore errors, because a principal with the Write ACL may lack the DescribeConfigs ACL.
         let mut setting = |name| admin.topic_setting(&topics, name, REQUEST_TIMEOUT).ok()?.pop()?;
         let deletes = setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"))
             && setting("message.timestamp.type").is_none_or(|kind| kind == "CreateTime");

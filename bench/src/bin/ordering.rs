@@ -75,7 +75,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     writer.flush()?;
 
     let state = tempfile::tempdir()?;
-    // Commits come only when the input is processed, so that their number does not depend on the speed of the machine.
+    // The long commit interval prevents periodic commits, whose number would depend on the speed of the machine.
     let app = KafkaStreams::builder("ordering")
         .state_dir(state.path())
         .commit_interval(hours(1));

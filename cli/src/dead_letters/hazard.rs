@@ -3,7 +3,7 @@ use millstream::state::Headers;
 
 use crate::invocation::ReplayOptions;
 
-/// Set by the library to describe the effects of the source record.
+/// The header in which Millstream records whether the failed record had already changed state or produced output.
 pub(super) const REPLAY_HEADER: &str = "millstream.replay";
 /// Set by the library on a letter that was too large to be written in full.
 const OMITTED_HEADER: &str = "millstream.payload.omitted";

@@ -1,8 +1,8 @@
 //! Tracks which dead letters of a partition have been replayed.
 //!
-//! Filters skip letters, so a single offset is not enough. The committed offset is the first letter that has not been
-//! replayed, and its metadata lists the replayed ranges after it: `r1:3+2,10+1` means two offsets after a gap of three,
-//! and one after a further gap of ten.
+//! A replay with a filter skips some letters, so a single offset cannot describe the progress. The committed offset
+//! points to the first letter that has not been replayed. The offset metadata lists the replayed ranges after it, as
+//! `gap+length`. For example, offset 100 with `r1:3+2,10+1` means that 103, 104 and 115 have been replayed too.
 use std::fmt::Write as _;
 
 /// Brokers accept 4,096 bytes of offset metadata.
@@ -57,7 +57,7 @@ impl Ledger {
                 .any(|(first, end)| (*first..*end).contains(&offset))
     }
 
-    /// Drops the offsets below `first`, which have been handled or deleted.
+    /// Treats all offsets below `first` as replayed, for example because retention has deleted those letters.
     pub(super) fn mark_replayed_below(&mut self, first: i64) {
         self.add(self.next, first);
     }

@@ -52,12 +52,13 @@ impl Entry {
 /// The decision for a letter that has not been replayed.
 pub(super) enum Decision<'a> {
     Send(&'a RecordId),
-    /// The source record was already sent for another letter.
+    /// Another letter with the same source record has already been replayed.
     Duplicate,
     Skip(Hazard),
 }
 
-/// Facts about source records, gathered from all their letters regardless of the filter.
+/// Tracks which source records have been replayed, and which had already changed state or produced output. One source
+/// record can have several dead letters, so all letters are considered, including those that the filter excludes.
 pub(super) struct SourceRecords {
     options: ReplayOptions,
     sent: HashSet<RecordId>,
@@ -100,7 +101,7 @@ impl SourceRecords {
 /// The expected outcome of a replay, shown before it is confirmed.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// Records to write, by the topic they came from.
+    /// The number of records to write back to each source topic.
     letters: BTreeMap<String, u64>,
     /// The partition counts of those topics, if they exist.
     pub(super) topics: BTreeMap<String, i32>,

@@ -147,8 +147,8 @@ impl Replay<'_> {
         let record = match self.records.decide(&entry) {
             Decision::Send(record) if letter.matches(self.filter) => record,
             Decision::Duplicate => {
-                // Record the duplicate as replayed. Otherwise a later run would send it, once retention has deleted the
-                // letter that was sent.
+                // Record the duplicate as replayed. Retention may later delete the letter that was actually sent.
+                // A later run would then no longer recognize this letter as a duplicate, and would send it.
                 if let Some(ledger) = ledger.with_range(first, end) {
                     self.ledgers.insert(partition.clone(), ledger);
                 }
@@ -164,8 +164,8 @@ impl Replay<'_> {
             self.not_sent += 1;
             return Ok(());
         };
-        // Commit a full transaction here, and not directly after its last record. Any duplicates of that record that
-        // follow it are then recorded in the same transaction.
+        // A full transaction is committed only when the next record is about to be sent. If duplicates follow the
+        // transaction's last record, they are then recorded as replayed in that same transaction.
         if self.uncommitted >= LETTERS_PER_TRANSACTION {
             self.commit()?;
         }

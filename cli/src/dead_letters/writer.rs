@@ -99,7 +99,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Creates a new producer, which completes or aborts the previous one's transaction.
+    /// Creates a new producer. Its `InitProducerId` request completes or aborts the old producer's transaction.
     fn replace_producer(&mut self) -> Result {
         self.producer = producer(self.cluster, self.id)?;
         Ok(())

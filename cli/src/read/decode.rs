@@ -90,7 +90,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn without_schema(&self, bytes: &[u8], failure: &Failure) -> Value {
-        // Do not warn about eight bytes that start with zero, because they are usually a number.
+        // Do not warn about an eight-byte value. It is usually an `i64` whose first byte resembles the magic byte.
         if bytes.len() != 8 && !self.has_warned.replace(true) {
             tracing::warn!("records that seem to have a schema ID are not decoded: {failure}");
         }
@@ -104,7 +104,8 @@ fn has_schema_id(bytes: &[u8], at: &SerdeContext<'_>) -> bool {
     } else {
         "__value_schema_id"
     };
-    // No schema has the ID zero, so most numbers need no registry request.
+    // The registry's wire format starts with the magic byte 0 and a four-byte schema ID. The ID is never 0, so a small
+    // big-endian integer does not match, and causes no registry request.
     matches!(bytes, [0, a, b, c, d, _, ..] if a | b | c | d != 0) || at.headers.last(header).is_some()
 }
 
@@ -115,7 +116,7 @@ pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
         .filter(|text| text.chars().all(is_printable))
 }
 
-/// Reads JSON or text, then Kafka's big-endian numbers. Anything else is shown as hexadecimal.
+/// Guesses the encoding: tries JSON, then text, then a big-endian number. Anything else is shown as hexadecimal.
 pub(super) fn guess_value(bytes: &[u8]) -> Value {
     if let Some(text) = as_text(bytes) {
         // Text such as `007`, `1.50` or `null` must stay as it is.
@@ -125,7 +126,7 @@ pub(super) fn guess_value(bytes: &[u8]) -> Value {
         return json.unwrap_or_else(|| text.into());
     }
     if let Ok(bytes) = bytes.try_into() {
-        // Prefer a float of everyday magnitude, because as an integer it would exceed 10^18.
+        // Choose `f64` if that gives a plausible magnitude. Read as `i64`, the same bytes would exceed 10^18.
         let float = f64::from_be_bytes(bytes);
         return match (1e-9..1e15).contains(&float.abs()) {
             true => json!(float),

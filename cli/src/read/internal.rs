@@ -44,14 +44,15 @@ pub(super) fn value(topic: &str, bytes: Option<&[u8]>, decode: Decode<'_>) -> Re
     unwrapped.map_or_else(|| decode(bytes), Ok)
 }
 
-/// Decodes an update of a grouped table: `old ++ 0`, `new ++ 1`, or `varint(length) ++ new ++ old ++ 2`. Other values
-/// can end in these bytes too, so the parts must be text or an eight-byte number.
+/// Decodes an update of a grouped table: `old ++ 0`, `new ++ 1`, or `varint(length of new) ++ new ++ old ++ 2`, where
+/// `++` is concatenation. An ordinary value can also end in the byte 0, 1 or 2. To avoid misreading such a value, this
+/// returns `None` unless `old` and `new` are text or eight bytes long.
 fn table_change(bytes: &[u8], decode: Decode<'_>) -> Option<Value> {
     let part = |part: &[u8]| {
         let is_plausible = part.len() == 8 || !part.is_empty() && as_text(part).is_some();
         is_plausible.then(|| decode(part).ok()).flatten()
     };
-    // Skip values with a schema ID, which is a zero byte followed by a non-zero ID.
+    // Skip values in the schema registry's wire format, which start with the magic byte 0 and a non-zero schema ID.
     if matches!(bytes, [0, a, b, c, d, ..] if a | b | c | d != 0) {
         return None;
     }
@@ -71,7 +72,7 @@ fn table_change(bytes: &[u8], decode: Decode<'_>) -> Option<Value> {
     }
 }
 
-/// Skips the hash of a foreign-key message, which it has unless the top bit of its version is set.
+/// Skips the 16-byte hash in a foreign-key join message. If the top bit of `version` is set, the message has no hash.
 fn after_hash(version: u8, rest: &[u8]) -> Option<&[u8]> {
     rest.get(if version < 0x80 { 16 } else { 0 }..)
 }

@@ -111,7 +111,7 @@ impl Read {
         Ok(ranges)
     }
 
-    /// Waits for records after those of `before`, also in new partitions.
+    /// Waits until the topic has records beyond the ranges in `before`, and returns their ranges, in any partition.
     fn next_ranges(&self, admin: &mut ClusterAdmin, before: &OffsetRanges) -> Result<OffsetRanges> {
         loop {
             thread::sleep(FOLLOW_INTERVAL);

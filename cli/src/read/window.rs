@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::decode::{Format, as_text};
 use crate::internal_topics::is_changelog;
 
-/// The latest plausible window time: the year 2200, in milliseconds. Eight bytes of other data are rarely below it.
+/// The latest plausible window time: the year 2200, in milliseconds. A larger number is assumed not to be a time.
 const LATEST_MS: i64 = 7_258_118_400_000;
 
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,7 +40,8 @@ fn split_time(bytes: &[u8]) -> Option<(&[u8], i64)> {
     Some((rest, i64::from_be_bytes(*time))).filter(|(_, time)| (0..LATEST_MS).contains(time))
 }
 
-/// Splits `key ++ start(8)`, which in a changelog is followed by a four-byte sequence number.
+/// Splits a time-windowed key: the inner key and an eight-byte start time. In a changelog topic, the key also ends with
+/// a four-byte sequence number.
 fn time_window<'k>(topic: &str, key: &'k [u8]) -> Option<(&'k [u8], Value)> {
     let in_store = key.split_last_chunk::<4>().filter(|_| is_changelog(topic));
     let (key, start) = in_store
@@ -49,7 +50,7 @@ fn time_window<'k>(topic: &str, key: &'k [u8]) -> Option<(&'k [u8], Value)> {
     Some((key, json!({ "start": start })))
 }
 
-/// Splits `key ++ end(8) ++ start(8)`.
+/// Splits a session key: the inner key, an eight-byte end time and an eight-byte start time.
 fn session(key: &[u8]) -> Option<(&[u8], Value)> {
     let (rest, start) = split_time(key)?;
     let (key, end) = split_time(rest).filter(|(_, end)| *end >= start)?;

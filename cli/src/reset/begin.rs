@@ -10,7 +10,7 @@ use crate::{
     moment::Begin,
 };
 
-/// Returns the start position of each input topic. A position that would have no effect is an error.
+/// Returns the start position of each input topic. Fails if a `--from` or `--topic-from` would have no effect.
 pub(super) fn positions(
     inputs: &[String],
     default: Begin,
@@ -41,8 +41,8 @@ pub(super) fn positions(
     Ok(positions)
 }
 
-/// Returns an offset for every partition, and warnings. Even the earliest offset is committed, because a source may
-/// have another reset policy.
+/// Returns the offset to commit for every partition, and warnings. An offset is needed even for `earliest`. Without
+/// one, the application would apply its own offset reset policy, which may be `latest`.
 pub(super) fn offsets(
     admin: &mut ClusterAdmin,
     positions: &BTreeMap<String, Begin>,
@@ -74,7 +74,7 @@ pub(super) fn offsets(
 /// Returns a warning about state that the reset may lose. The cluster does not record which topics an application reads
 /// as tables, so compaction is the only hint.
 fn warning(admin: &mut ClusterAdmin, topic: &str, skips: bool) -> Option<String> {
-    // Without the DescribeConfigs ACL the warning is only less specific.
+    // Ignore errors, such as a missing DescribeConfigs ACL. The warning is then less specific.
     let policies = admin
         .topics
         .topic_setting(&[topic.to_owned()], "cleanup.policy", REQUEST_TIMEOUT);

@@ -32,12 +32,13 @@ pub(super) struct Plan<'a> {
     warnings: Vec<String>,
     /// The repartition topics to delete, including the subscription topics of foreign-key joins.
     pub(super) repartition: Vec<String>,
-    /// The changelogs to delete, and the manifest topic, which must not be deleted before the state that it describes.
+    /// The changelogs to delete, followed by the manifest topic. The manifest describes the topology that wrote the
+    /// state, so it must not be deleted before the changelogs.
     pub(super) changelogs: Vec<String>,
     /// Topics that may belong to another application, with that application's ID.
     foreign_topics: BTreeMap<String, String>,
-    /// The progress of sources and sinks, which is kept because their topics are. Without it, a source would write its
-    /// messages to its topic again, and a sink would publish the old results again.
+    /// The positions of source connectors. A reset keeps input and output topics, so it also keeps the progress of
+    /// connectors. Otherwise a source would write its messages again, and a sink would publish the old results again.
     pub(super) kept_positions: StoredPositions,
     kept_sinks: Vec<SinkGroup>,
 }
@@ -191,7 +192,7 @@ fn known_topics(
     known.extend(wanted.internal_topic.iter().cloned());
     known.insert(manifest::topic(name));
     if found.topology.is_none() {
-        // Offsets expire, and a classic group has no other record of its input.
+        // Only committed offsets show the input topics of a classic group, and offsets expire. So trust `--topic-from`.
         let named = options.topic_from.iter().map(|(topic, _)| topic.clone());
         known.extend(named.filter(|topic| !is_internal(name, topic)));
     }
@@ -213,7 +214,7 @@ pub(super) fn require_no_members(name: &str, application: &Application) -> Resul
     Err(Failure::new(Exit::Refused, message))
 }
 
-/// Other applications whose IDs start with this one's.
+/// Finds other applications whose ID starts with this application's ID. The map caches whether each group exists.
 #[derive(Default)]
 struct OtherApplications(BTreeMap<String, bool>);
 

@@ -1,9 +1,12 @@
 //! Applies a reset in an order that is safe to interrupt.
 //!
-//! Local state is only a copy, so it is deleted first. The affected topics are then recorded, because the group that
-//! lists them is deleted next. Until the changelogs are deleted too, the library refuses to start, because state
-//! without committed offsets would count records twice. Finally, the new offsets are committed and the record of the
-//! topics is removed. Repeating the command uses that record to finish an interrupted reset.
+//! Local state is deleted first, because it can be restored from the changelogs. The application's group lists the
+//! affected topics, so before it is deleted, the topic names are saved as dummy offsets of a temporary *progress
+//! group*. If the reset is interrupted, running the command again finds the topics there.
+//!
+//! Between the deletion of the application's group and the deletion of the changelogs, the application fails to start,
+//! because state without committed offsets would count records twice. Finally, the new start offsets are committed and
+//! the progress group is deleted.
 use std::{
     thread,
     time::{Duration, Instant},

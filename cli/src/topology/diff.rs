@@ -27,10 +27,10 @@ pub(super) struct Diff {
     /// The changed stores, except those of global tables.
     pub(super) stores: Changes,
     pub(super) repartition_topics: Changes,
-    /// This field and the next are keyed by store name.
+    /// The names of the stores that have gained or lost a TTL. `timers` lists the same for timers.
     pub(super) ttls: Changes,
     pub(super) timers: Changes,
-    /// Stores whose generated name has moved to another operator, which would read the previous one's rows.
+    /// Stores whose generated name now belongs to a different operator. That operator would read the old one's rows.
     pub(super) misread: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ impl Diff {
     }
 }
 
-/// Compares the stores that have a time index of one kind.
+/// Returns the stores that have gained or lost an index. `suffix` selects the kind: `TTL_INDEX` or `TIMER_INDEX`.
 fn index_changes(old: &Operators, new: &Operators, suffix: &str) -> Changes {
     let only_in = |own: &Operators, other: &Operators| {
         let indexes = own.values().flat_map(|operator| &operator.indexes);

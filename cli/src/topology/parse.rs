@@ -1,7 +1,7 @@
 //! Parses a topology description.
 use std::collections::BTreeMap;
 
-/// The suffixes that turn the name of a store into that of its time index.
+/// A store with a TTL or with timers has an index by time. The index's name is the store's name plus one of these.
 pub(super) const TTL_INDEX: &str = ".ttl-index";
 pub(super) const TIMER_INDEX: &str = ".timer-index";
 

@@ -6,12 +6,12 @@ use std::{
 
 use super::parse::{Operator, Operators};
 
-/// Hashes that identify an operator without its number.
+/// Three hashes that identify an operator across versions of a topology. All ignore the numbers in generated names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Shape {
     /// Covers the operator and everything upstream.
     pub(super) exact: u64,
-    /// Like `exact`, without the operator kinds in generated names.
+    /// Like `exact`, but ignores operator names entirely, so `KSTREAM-MAP-` and `KSTREAM-FILTER-` count as equal.
     pub(super) structure: u64,
     /// Covers the operator and its source topics.
     pub(super) origin: u64,
@@ -126,7 +126,7 @@ fn origin<'a>(
     topics
 }
 
-/// Returns the parents of an operator. Those of a repartition source are the sinks that write its topic.
+/// Returns the parents of an operator. If it reads a repartition topic, the sinks that write that topic are included.
 fn parents<'a>(operators: &'a Operators, operator: &'a Operator) -> Vec<&'a str> {
     let mut parents: Vec<&str> = operator.parents.iter().map(String::as_str).collect();
     if !operator.is_sink {

@@ -273,7 +273,7 @@ async fn reset_recovers_from_lost_offsets_and_changelogs() {
     for lose in losses {
         let (cluster, dir) = counted(&["a a"]).await;
         lose(&cluster);
-        // The state directory stays, as it does on other machines.
+        // Without `--state-dir` the stale local state remains, as it would on the application's other machines.
         succeed(&cluster, &["reset", APP, "--yes"]);
         write(&cluster, &["a"]);
         count(&cluster, dir.path()).await;

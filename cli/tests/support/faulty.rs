@@ -13,7 +13,7 @@ use millstream::cluster::{
     memory::MemoryCluster,
 };
 
-/// Lets a number of mutating requests succeed and fails the next one.
+/// Lets the first `left` offset commits and deletions of groups or topics succeed, and fails all later ones.
 #[derive(Clone)]
 pub struct Faulty {
     pub cluster: MemoryCluster,

@@ -8,12 +8,12 @@ use crate::Result;
 /// [leave](ClassicRequest::Leave) may be sent at any time; it cancels the pending request, which gets no response.
 ///
 /// The client handles coordinator discovery, connections and version negotiation. A lost connection or a timeout
-/// completes a request with `Retry`. Join and sync requests wait for the rebalance timeout of the last join, plus a few
-/// seconds.
+/// completes a request with an error of class `Retry`. JoinGroup and SyncGroup requests time out a few seconds after
+/// the `rebalance_timeout_ms` of the most recent JoinGroup request.
 pub trait ClassicMember: Send {
     /// Sends a request.
     fn send(&mut self, request: ClassicRequest);
-    /// Returns the response once, when it has arrived.
+    /// Returns the response to the pending request, or `None` if it has not arrived. A response is returned only once.
     fn poll(&mut self) -> Option<Result<ClassicResponse>>;
 }
 
@@ -94,7 +94,7 @@ pub struct JoinedGroup {
     pub leader: String,
     /// The ID of the member that sent the request.
     pub member_id: String,
-    /// All members, for the leader only.
+    /// All members of the group if this member is the leader, and empty otherwise.
     pub members: Vec<JoinedMember>,
     /// Whether the leader has rejoined and must keep the current assignment.
     pub skip_assignment: bool,

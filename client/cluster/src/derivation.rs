@@ -3,10 +3,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{CopartitionGroup, SubtopologyDescription, TopologyDescription};
 
-/// Declares the current partition count of each existing repartition topic whose derived count differs.
+/// Pins existing repartition topics to their current partition count, if the derived count would differ.
 ///
-/// This happens after partitions were added to an input topic. Keeping the count keeps every key in its partition.
-/// Co-partitioned topics are not changed.
+/// For example, an input topic has grown from 2 to 4 partitions, and its repartition topic still has 2. This writes 2
+/// into `topology`, so that every key stays in its partition. Co-partitioned topics are not changed. `count` returns
+/// the partition count of a topic, if the topic exists.
 pub fn declare_existing(topology: &mut TopologyDescription, count: impl Fn(&str) -> Option<i32>) {
     let mut known = given_counts(topology, &count);
     // One topic at a time, because declaring its count can change the derived counts downstream.
@@ -86,7 +87,8 @@ pub(crate) fn copartitioned(topology: &TopologyDescription) -> impl Iterator<Ite
 
 /// Adds the missing partition counts of repartition topics to `known`.
 ///
-/// A topic takes the count of its co-partition group, or else that of the inputs of the sub-topologies that write it.
+/// If a topic is co-partitioned with a topic whose count is known, it uses that count. Otherwise it uses the largest
+/// task count among the sub-topologies that write to it.
 /// Counts can depend on each other, so this iterates to a fixed point.
 pub fn derive(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
     loop {
@@ -107,7 +109,8 @@ pub fn derive(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>)
     }
 }
 
-/// Derives one level of counts. Co-partitioned topics get the largest count among their writers.
+/// Derives the counts of the topics written by sub-topologies whose input counts are all known. If several of these
+/// topics are co-partitioned, they all use the largest of their counts.
 fn derive_from_writers(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
     let mut learned: BTreeMap<String, i32> = BTreeMap::new();
     for s in &topology.subtopologies {

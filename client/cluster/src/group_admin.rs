@@ -65,11 +65,11 @@ pub trait GroupAdmin: Send {
     fn groups(&mut self, _timeout: Duration) -> Result<Vec<String>> {
         Err(unsupported("list groups"))
     }
-    /// Returns all committed offsets of a group. Fails with `Retry` while a transaction holds one of them.
+    /// Returns all committed offsets of a group. Fails with `Retry` while an open transaction has a pending offset.
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
     /// Commits offsets, and creates the group if necessary. Fails with `Migrated` if it has members.
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()>;
-    /// Changes the given settings, by their broker names, and keeps the others. The default implementation fails.
+    /// Sets the given group configs, named as on the broker, and keeps the others. The default implementation fails.
     fn set_configs(&mut self, group: &str, _configs: &[(String, String)], _timeout: Duration) -> Result<()> {
         Err(unsupported(&format!("change the settings of group {group}")))
     }

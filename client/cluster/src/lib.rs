@@ -77,7 +77,7 @@ impl TopicId {
 
 /// Wakes a thread that waits for records, a group response or a command.
 pub trait Waker: Send + Sync {
-    /// Wakes the thread. A wake-up before it waits is not lost.
+    /// Wakes the thread. If the thread is not waiting yet, its next wait returns immediately.
     fn wake(&self);
 }
 
@@ -135,7 +135,7 @@ impl ClusterError {
         }
     }
 
-    /// Reclassifies the error, for a request on which its code requires a different action.
+    /// Replaces the error's class. The same error code can require different actions, depending on the request.
     #[doc(hidden)]
     pub fn of_class(self, class: ErrorClass) -> Self {
         Self { class, ..self }
@@ -214,8 +214,8 @@ impl ProducerConfig {
 pub trait Cluster: Send + Sync {
     /// Creates a consumer without assigned partitions.
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>>;
-    /// Creates a consumer for an application. Clients that require a group ID, and an ACL for it, use this one. The
-    /// consumer does not join the group.
+    /// Creates a consumer for an application. The consumer does not join the group. `group_id` is for clients such as
+    /// librdkafka, which require a `group.id` and an ACL for that group even with manual assignment.
     fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let _ = group_id;
         self.consumer(config, waker)
@@ -325,31 +325,31 @@ pub trait Consumer: Send {
         None
     }
     /// Requests the start and end offsets from the partition's leader, to confirm an out-of-range error. Blocks for at
-    /// most a second. With `None`, the error is accepted unconfirmed.
+    /// most a second. If this returns `None` (the default), the caller trusts the error without confirmation.
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
         let _ = partition;
         Ok(None)
     }
-    /// Sets where the consumer reports partitions that it cannot read while it retries. `serve` keeps the reports
-    /// current.
+    /// Makes the consumer record in `failures` the partitions whose fetches keep failing. The consumer updates these
+    /// entries in `serve`.
     #[doc(hidden)]
     fn report_failures_to(&mut self, failures: ReadFailures) {
         let _ = failures;
     }
-    /// Returns the ID of the topic that an assigned partition is read from. Sends no request. Where brokers have IDs, it is
-    /// known by the time `fetch` returns records, an end or a `Corrupted` error.
+    /// Returns the topic ID of an assigned partition, without sending a request. If the brokers support topic IDs, the
+    /// ID is known by the time `fetch` returns `Records`, `End` or a `Corrupted` error.
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
         let _ = partition;
         None
     }
-    /// Returns the offset at which the log diverges from what was read, after `fetch` has failed with
-    /// [`ClusterError::LOG_TRUNCATED`] and before the partition is moved or unassigned.
+    /// Returns the offset at which the leader's log diverges from the consumed records. It is available after `fetch`
+    /// has failed with [`ClusterError::LOG_TRUNCATED`], until the next `seek` or `unassign` of the partition.
     fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
         let _ = partition;
         None
     }
-    /// Returns the leader epoch of the batch just below `position`, if it was read or validated since the partition was
-    /// assigned or moved.
+    /// Returns the leader epoch of the batch just below `position`. Returns `None` unless the consumer has read or
+    /// validated that batch since the last `assign` or `seek` of the partition.
     fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
         let _ = (partition, position);
         None
@@ -430,7 +430,7 @@ impl OffsetToCommit {
         }
     }
 }
-/// The identity under which offsets are committed. It is read for each commit and must not be cached.
+/// The group metadata that is sent with an offset commit. Do not cache it, because a rebalance changes the epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupIdentity {
     /// The group, which is the application ID.
@@ -491,8 +491,9 @@ pub trait Producer: Send {
         let _ = above;
         Ok(Some(RecordSize::Estimated(record.payload_bytes())))
     }
-    /// After another call has failed, returns the rejected records that caused the failure, each once. When their input
-    /// is processed again, they are skipped or sent alone.
+    /// Returns the records that a broker has rejected, each only once. Call it after another method has failed. The
+    /// caller then reprocesses its input, which produces these records again. It skips each of them, or sends it
+    /// in a batch of its own to find out which record the broker rejects.
     fn take_refused(&mut self) -> Vec<RefusedRecord> {
         Vec::new()
     }
@@ -506,8 +507,8 @@ pub trait Producer: Send {
     fn poll_flush(&mut self) -> Result<Step<()>>;
     /// Flushes, adds the offsets and commits. Poll it until done; only the first call's arguments are used.
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>>;
-    /// After a successful commit, returns `false` if a duplicate request may still be in flight. It could affect the
-    /// next transaction, so this producer must not begin one.
+    /// Returns `false` if the last commit succeeded, but a duplicate of one of its requests may still be in flight.
+    /// The broker could apply that duplicate to the next transaction, so the caller must replace the producer first.
     fn is_settled(&self) -> bool {
         true
     }
@@ -689,7 +690,7 @@ pub enum GroupRequest {
         /// The offsets to commit.
         offsets: Vec<OffsetToCommit>,
     },
-    /// Fetches committed offsets. With `require_stable`, it fails with `Retry` while a transaction holds one of them.
+    /// Fetches committed offsets. With `require_stable`, it fails with `Retry` while a transactional offset is pending.
     FetchOffsets {
         /// The member and epoch that the coordinator checks.
         identity: Option<GroupIdentity>,
@@ -754,7 +755,7 @@ pub trait GroupClient: Send {
     }
 }
 
-/// Manages topics. Calls block for at most `timeout`, so they are not made between records.
+/// Manages topics. Each call blocks for up to `timeout`, so do not call these methods while processing records.
 pub trait Admin: Send {
     /// Returns the cluster ID, if there is one.
     fn cluster_id(&mut self, _timeout: Duration) -> Result<Option<String>> {

@@ -1,8 +1,8 @@
 //! The partitions that the consumers of an instance cannot read.
 //!
-//! A consumer repeats its report for as long as the failure lasts, and a report that is not repeated expires. The
-//! duration of a failure therefore keeps counting when the partition is assigned again after each error, and nothing
-//! has to be removed when a task or a consumer is closed.
+//! A consumer repeats its report for as long as the failure lasts, and a report that is not repeated expires. Closing
+//! a task or a consumer therefore needs no cleanup. A report also survives a brief unassignment, so the duration of a
+//! failure is not reset if the partition is reassigned after each error.
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},

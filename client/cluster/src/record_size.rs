@@ -1,7 +1,7 @@
 //! The size of a record as producers and brokers count it.
 use crate::{ClusterError, ErrorClass, ProducerRecord, codes::MESSAGE_TOO_LARGE};
 
-/// The size of a batch with one record after compression, which a broker compares with `max.message.bytes`.
+/// The compressed size of a batch that contains only this record. A broker compares that size with `max.message.bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordSize {
     /// The number of bytes.

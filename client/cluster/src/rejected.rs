@@ -1,7 +1,7 @@
 //! Identifies records that a broker has rejected.
 //!
-//! A rejection fails the producer, so the input is processed again and yields the same records. A fingerprint lets the
-//! caller recognize them before they are sent a second time.
+//! After a rejection the producer is unusable, and the uncommitted input is processed again. That produces the rejected
+//! record again. The caller recognizes the record by its fingerprint (`RecordPrint`) before sending it a second time.
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::TopicPartition;
@@ -15,7 +15,7 @@ impl RecordPrint {
     pub fn of(key: Option<&[u8]>, value: Option<&[u8]>, timestamp: Option<i64>) -> Self {
         // Unlike a hasher with random keys, this gives the same result on every machine and in every run.
         let mut hasher = DefaultHasher::new();
-        // librdkafka writes timestamp 0 as 1.
+        // With librdkafka, timestamp 0 is written as 1, so both must have the same fingerprint.
         let timestamp = timestamp.map(|time| time.max(1));
         // librdkafka may return an empty key or value as null.
         (key.unwrap_or_default(), value.unwrap_or_default(), timestamp).hash(&mut hasher);

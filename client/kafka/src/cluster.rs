@@ -34,8 +34,8 @@ pub enum Client {
     Rdkafka,
 }
 
-/// Properties that both clients enforce. If one is set, librdkafka is selected as long as it supports the other
-/// settings, so that an existing application with such a property does not change its client.
+/// Properties that both clients enforce. Existing applications that set one of them run on librdkafka, and an upgrade
+/// must not switch their client. So these properties select librdkafka, as long as it supports the other settings.
 const PREFERS_LIBRDKAFKA: [&str; 2] = ["ssl.crl.location", "ssl.cipher.suites"];
 
 impl Client {
@@ -57,8 +57,8 @@ impl Client {
     }
 }
 
-/// Returns the property defaults for a provider. Azure Event Hubs closes connections that send over 1,046,528 bytes in
-/// a request, and silently drops those that are idle for 240 s.
+/// Returns the default properties for Azure Event Hubs, if `bootstrap` is one of its addresses. Event Hubs closes a
+/// connection if a request exceeds 1,046,528 bytes, and silently drops a connection that is idle for 240 s.
 fn defaults_of(bootstrap: &str) -> Vec<(String, String)> {
     if !bootstrap.to_ascii_lowercase().contains(".servicebus.") {
         return Vec::new();
@@ -146,9 +146,9 @@ impl KafkaCluster {
     /// Validates the properties. No connection is opened until a client is used.
     ///
     /// `bootstrap` is a comma-separated list of `host:port`. `properties` accepts librdkafka's names and their Java
-    /// equivalents. A name with the prefix `consumer.` or `producer.` applies only to those clients. The error for a
-    /// reserved property gives the reason, and that for an unknown one gives an alternative. A security setting either
-    /// applies to every connection or is rejected.
+    /// equivalents. A name with the prefix `consumer.` or `producer.` applies only to those clients. If Millstream
+    /// reserves a property for itself, the error says why. If a property is unknown, the error suggests an alternative.
+    /// A security setting either applies to every connection or is rejected.
     ///
     /// # Errors
     /// `Fatal` for a reserved, unknown or invalid property, an address without a port, unsupported or incomplete

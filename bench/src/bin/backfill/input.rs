@@ -1,4 +1,4 @@
-//! Writes payments in timestamp order, and compares results with the counts computed from them.
+//! Writes the input payments in timestamp order, and compares the application's output with the expected counts.
 use std::{
     collections::HashMap,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -31,7 +31,7 @@ pub(crate) fn write(cluster: &KafkaCluster, topic: &str, row: &Row) -> Result<Co
         let (merchant, time) = (random / 10_000 % 100, first + n * 1_000 / row.rate);
         if let Some(speed) = row.live_speed {
             let wait = u64::try_from(began + (time - first) / speed - now_ms()).unwrap_or(0);
-            // A writer that has fallen behind must not create disorder with large batches.
+            // Flush often even when behind schedule. Large batches would let one partition get ahead of the others.
             if wait > 0 || n % 10 == 0 {
                 writer.flush()?;
             }
@@ -46,7 +46,7 @@ pub(crate) fn write(cluster: &KafkaCluster, topic: &str, row: &Row) -> Result<Co
     Ok(expected)
 }
 
-/// Returns the numbers of records that are missing from their window, and that were counted in excess.
+/// Returns `(lost, excess)`: the total by which the output counts are too low, and by which they are too high.
 pub(crate) fn compare(cluster: &KafkaCluster, topic: &str, expected: &Counts) -> Result<(i64, i64), BoxError> {
     let mut found = Counts::new();
     cluster

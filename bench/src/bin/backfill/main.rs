@@ -60,7 +60,7 @@ fn main() -> Result<(), BoxError> {
     }
 }
 
-/// Runs each engine of the row. Returns false if one that promises the exact result has missed it.
+/// Runs a scenario on each of its engines. Returns false if a count is too high, or if records were lost unexpectedly.
 fn run(bootstrap: &str, row: &Row) -> Result<bool, BoxError> {
     let cluster = KafkaCluster::connect(bootstrap, &[])?;
     let (mut expected, mut is_correct) = (Counts::new(), true);
@@ -131,7 +131,7 @@ fn on_millstream(
     if row.kill
         && let Some(mut victim) = instances.pop()
     {
-        // Every task gets more records than this.
+        // Wait until the victim has processed 5 % of the input. Every task receives more than that, so the wait ends.
         victim.call(&(row.records() / 20).to_string())?;
         drop(victim);
         notes = format!(

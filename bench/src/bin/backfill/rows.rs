@@ -1,4 +1,4 @@
-//! The scenarios of the benchmark.
+//! The scenarios of the benchmark. Each `Row` describes one scenario.
 
 /// What processes the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -26,7 +26,7 @@ pub(crate) struct Row {
     /// A fifth of the payments are on one card.
     pub(crate) hot: bool,
     pub(crate) kill: bool,
-    /// Write while the application runs, at this multiple of event time.
+    /// If set, the input is written while the application runs. At 60, a minute of event time is written per second.
     pub(crate) live_speed: Option<i64>,
     pub(crate) engines: &'static [Engine],
 }
@@ -65,7 +65,7 @@ impl Row {
         self.seconds * self.rate
     }
 
-    /// Shortens a backlog, but not below ten minutes.
+    /// Multiplies the size of a backlog by `scale`, but keeps at least ten minutes of event time.
     pub(crate) fn scaled(self, scale: f64) -> Self {
         if self.live_speed.is_some() {
             return self;

@@ -19,10 +19,10 @@ use crate::{
     topologies::small::{passes, triple},
 };
 
-/// The number of records that a task takes per batch.
+/// The maximum number of records per `fetch` call. A Millstream task uses the same limit.
 const BATCH: usize = 1000;
 
-/// Follows the commands in [`crate::engine`], and does all its work in `finish`.
+/// Replies to the commands listed in [`crate::engine`]. All input is processed when the `finish` command arrives.
 pub(crate) fn serve(job: &Job, commands: &Receiver<String>) -> Result<(), BoxError> {
     let cluster = KafkaCluster::connect_with(job.client.into(), &job.bootstrap, &[])?;
     let config = ProducerConfig::new(&job.id, job.exactly_once.then_some(job.id.as_str()), TIMEOUT);

@@ -1,4 +1,4 @@
-//! The broker of a comparison: its input topics, and an application's progress and writes as the broker sees them.
+//! Starts the benchmark's broker, writes the input topics, and measures an application's lag and bytes written.
 use std::{
     collections::{BTreeMap, HashMap},
     fs,
@@ -67,14 +67,14 @@ impl Broker {
         let relay = Relay::start(relayed)?;
         let mut config = ServerConfig::new(brokers)
             .for_measuring()
-            // The CPU time of a compiler thread is lost when it exits.
+            // Keep the JIT compiler threads alive, because the CPU time of a thread cannot be read after it exits.
             .jvm_option("-XX:-UseDynamicNumberOfCompilerThreads".to_owned())
-            // Lets Millstream pause before it has tasks.
+            // Delay the first assignment, so that Millstream can be paused before it receives tasks.
             .property("group.streams.initial.rebalance.delay.ms", 200)
             .property("group.streams.assignment.interval.ms", 0)
             .property("group.streams.min.heartbeat.interval.ms", 300)
             .property("group.streams.heartbeat.interval.ms", 300)
-            // The size of the logs must be all that was written.
+            // Prevent compaction, because `bytes_of` uses the log size as the number of bytes written.
             .property("log.cleaner.min.compaction.lag.ms", 240 * HOUR)
             .property("log.segment.delete.delay.ms", 100)
             .property("log.initial.task.delay.ms", 0);
@@ -113,7 +113,7 @@ impl Broker {
         if let Some(input) = self.shared.get(&key) {
             return Ok(input.clone());
         }
-        // A topic that a failed write left behind is not used again.
+        // The name is unique, so that a retry after a failed write does not reuse the half-written topic.
         let topic = format!("input-{}", UNIX_EPOCH.elapsed()?.as_micros());
         self.create(&topic)?;
         let input = self.write(topic, data, records, compression)?;
@@ -218,7 +218,7 @@ impl Group {
             partitions: self.1.clone(),
             require_stable: false,
         });
-        // Every request completes, if only with a timeout.
+        // The loop ends, because the client completes every request with a response or a timeout error.
         loop {
             match self.0.poll() {
                 Some((id, response)) if id == request => {

@@ -21,8 +21,8 @@ pub(crate) enum Output {
 pub(crate) struct Digest {
     pub(crate) results: u64,
     pub(crate) checksum: u64,
-    /// Also covers timestamps. Equality ignores it, because Flink and the substitutes for our operators assign
-    /// different timestamps.
+    /// A checksum that also covers record timestamps. `PartialEq` ignores it, because Flink and the Java workarounds
+    /// for Millstream-only operators assign different timestamps.
     pub(crate) timed_checksum: u64,
 }
 

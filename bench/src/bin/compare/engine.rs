@@ -1,11 +1,11 @@
-//! An engine in a child process. It prints `ok` when it is up, and replies to each line with `ok [NOTE]` or
-//! `error TEXT`.
+//! Runs an *engine* (Millstream, Kafka Streams or Flink) in a child process. The engine prints `ok` once it has
+//! started. It then reads one command per line, and replies to each with `ok [NOTE]` or `error TEXT`.
 //!
 //! | Command | The engine replies when |
 //! |---|---|
-//! | a [`Job`] as JSON | all tasks are running, with their input withheld; the note is the number of restored records |
-//! | `resume` | input is released |
-//! | `finish` | work that committed offsets do not show is done, and input is withheld again |
+//! | a [`Job`] as JSON | all tasks are running, but paused; `NOTE` is the number of restored records |
+//! | `resume` | processing has resumed |
+//! | `finish` | all work is done, including work that the consumer lag does not show, and processing is paused again |
 //! | `stop` | the job is closed |
 use std::{
     fmt,
@@ -138,7 +138,7 @@ impl Process {
             is_busy: true,
         };
         process.read_reply(LAUNCH_TIMEOUT)?.ok_or("the engine did not start")?;
-        // The loader only warns about a library that it cannot find.
+        // Check that mimalloc is loaded. If an `LD_PRELOAD` library is missing, the dynamic loader only warns.
         if preloads && !std::fs::read_to_string(format!("/proc/{}/maps", process.id()))?.contains(MIMALLOC) {
             return Err(format!("{MIMALLOC} was not found; install mimalloc").into());
         }

@@ -1,4 +1,4 @@
-//! Runs workloads as jobs, and manages their engines and topics.
+//! Runs the workloads, and manages the engine processes and topics. A *job* is one run of a workload on one engine.
 use std::{
     collections::{HashMap, HashSet},
     path::Path,
@@ -120,7 +120,7 @@ impl<'a> Harness<'a> {
         Ok(Run {
             samples,
             digest,
-            // Only the second stage of a workload has output.
+            // A workload with two stages writes output only in its second stage, which `load_only` skips.
             expected: match workload.second_stage {
                 Some(_) if options.load_only => Some(0),
                 _ => workload.alone.map(|results| results(records)),
@@ -129,7 +129,7 @@ impl<'a> Harness<'a> {
         })
     }
 
-    /// Gives `measure` a new job and an engine. Afterwards it stops the job, calls `read` and deletes its topics.
+    /// Creates a job and calls `measure` to run it. Then stops the job, calls `read` and deletes the job's topics.
     pub(crate) fn run_job<T>(
         &mut self,
         options: &Options,

@@ -27,21 +27,21 @@ pub(crate) enum Data {
     Bids,
     /// Persons with random keys.
     Profiles,
-    /// Bids with a skewed choice of the keys of `Profiles`.
+    /// Bids whose keys are drawn from the keys of `Profiles`, with a skewed distribution.
     Lookups,
-    /// Bids by visitor. Each run of `bids` comes from a new, skewed group of `visitors`.
+    /// Bids keyed by visitor. Keys are drawn with skew from a set of `visitors`, which changes every `bids` records.
     Visits { bids: u64, visitors: u64 },
     /// Two days of payments, with this average number per card.
     Payments(u64),
     /// Ten minutes of orders with ascending IDs. The value is a deadline, which is earlier for odd IDs.
     Orders,
-    /// Orders at the earlier deadline, enough to reach every partition.
+    /// Orders whose timestamp is the earlier deadline. They advance stream time in every partition, which fires timers.
     Ticks,
     /// An hour of small records with timestamps in whole minutes. Each five minutes have 10,000 new keys.
     Clicks,
-    /// Every `step`th record of a series of text records, from the `first` on. The series has ten per millisecond.
+    /// Text records with the sequence numbers `first`, `first + step` and so on. Ten numbers span a millisecond.
     Text { keys: u64, first: u64, step: u64 },
-    /// A row for each of this many keys of `Text`, before its first record.
+    /// Table rows to join with `Text`, one per key. The field is the number of keys. The rows are older than `Text`.
     Rows(u64),
 }
 
@@ -138,7 +138,7 @@ fn click(n: u64, records: u64) -> (u64, u64) {
     (minute / 5 * 10_000 + random(n) % 10_000, minute)
 }
 
-/// Counts the distinct keys of `Clicks` from a minute on.
+/// Counts the distinct keys of `Clicks` that occur in or after minute `since_minute`.
 pub(crate) fn clicked_keys(records: u64, since_minute: u64) -> u64 {
     let clicks = (0..records).map(|n| click(n, records));
     let keys: HashSet<_> = clicks

@@ -64,8 +64,8 @@ fn run() -> Result<(), BoxError> {
     let handle = app.handle();
     handle.pause()?;
     runtime.block_on(app.until_running(TIMEOUT))?;
-    // A thread counts as running even before it has received its tasks. So wait until the number of tasks is stable,
-    // with several threads for longer than a heartbeat.
+    // A thread counts as running even before it has received its tasks. So wait until the number of tasks is stable.
+    // With several threads, the number must stay the same for longer than a heartbeat interval.
     let mut tasks = 0;
     while tasks == 0 || tasks != app.metrics().tasks_restored {
         tasks = app.metrics().tasks_restored;
@@ -104,7 +104,7 @@ fn run() -> Result<(), BoxError> {
     Ok(())
 }
 
-/// Watches whether commits are on time.
+/// Records the intervals between the application's commits, to show whether commits are delayed.
 struct Commits {
     before: MetricsSnapshot,
     count: u64,
@@ -133,7 +133,7 @@ impl Commits {
     }
 
     async fn until_caught_up(&mut self, app: &KafkaStreams) -> Result<(), BoxError> {
-        // `until_caught_up` would force extra commits.
+        // Poll the lag, because `KafkaStreams::until_caught_up` would force extra commits.
         while app.lag().await? > 0 {
             self.observe(app)?;
             tokio::time::sleep(POLL).await;

@@ -27,7 +27,7 @@ pub(crate) struct Measurement<'a> {
 }
 
 impl Measurement<'_> {
-    /// Returns a sample for each stage.
+    /// Measures the processing of a backlog. Returns one sample, or two if the workload has a `second_stage`.
     pub(crate) fn backlog(&mut self, workload: &Workload, inputs: &[Input]) -> Result<Vec<Sample>, BoxError> {
         let (options, startup_s) = (self.options, self.start()?.startup_s);
         let records = inputs.iter().map(|input| input.records).sum();
@@ -41,7 +41,7 @@ impl Measurement<'_> {
         }
         let second_stage = workload.second_stage.filter(|_| !options.load_only);
         if let Some(((name, data), topic)) = second_stage.zip(self.job.inputs.last()) {
-            // A few ticks fire half of the timers, so the cost is reported per timer and not per tick.
+            // A few `Ticks` records advance stream time, which fires half of the timers. Report the cost per timer.
             let (written, counted) = match data {
                 Data::Ticks => (30 * u64::from(options.partitions), records / 2),
                 _ => (records, records),
@@ -63,7 +63,7 @@ impl Measurement<'_> {
         Ok(samples)
     }
 
-    /// Measures until all tasks run. The records of the sample are the restored ones.
+    /// Starts the job and measures until all tasks are running. `Sample::records` is the number of restored records.
     pub(crate) fn start(&mut self) -> Result<Sample, BoxError> {
         let pid = self.process.id();
         let (before, start, mut peak_mib) = (Usage::of(pid)?, Instant::now(), 0.0_f64);
@@ -112,7 +112,7 @@ impl Measurement<'_> {
         Ok(sample)
     }
 
-    /// Measures from the release of the input until all results are committed.
+    /// Resumes the paused engine, and measures until all results are committed.
     fn stage(&mut self, name: &'static str, records: u64, input_bytes: u64) -> Result<Sample, BoxError> {
         let (pid, timeout) = (self.process.id(), self.timeout);
         let mut group = self.broker.group(self.job)?;
@@ -122,7 +122,7 @@ impl Measurement<'_> {
         let mut lag = None;
         let note = loop {
             if lag != Some(0) {
-                // Flink and the bare loops have no group. Their jobs end with their input.
+                // Flink and `bare` jobs have no group whose lag could be read. They stop at the end of their input.
                 lag = Some(if self.engine.is_flink() || self.job.bare {
                     0
                 } else {

@@ -88,8 +88,8 @@ pub(crate) struct Options {
     /// The script that starts the Java engines.
     #[arg(long, default_value = "bench/compare/run")]
     pub(crate) launcher: PathBuf,
-    /// Marks the suite with small records, in which Kafka Streams may process nothing before the measurement. Only it
-    /// sets the following fields.
+    /// True in the suite with small records, where Kafka Streams must not process records before the measurement.
+    /// Only that suite sets the fields below.
     #[arg(skip)]
     pub(crate) small_records: bool,
     #[arg(skip)]

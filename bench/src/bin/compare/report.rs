@@ -1,4 +1,5 @@
 //! Collects runs, compares their outputs, and formats medians and ratios as Markdown.
+//! A *stage* is a separately measured part of a workload, such as loading a table or joining with it.
 use millstream_bench::BoxError;
 
 use crate::{digest::Digest, engine::Engine, options::Options, workloads::Workload};
@@ -74,6 +75,7 @@ impl Row {
 #[derive(Default)]
 pub(crate) struct Report {
     rows: Vec<Row>,
+    /// One entry per successful run. The last element is the expected number of results, if it is known.
     outputs: Vec<(&'static Workload, Engine, Digest, Option<u64>)>,
     failures: Vec<(&'static str, Engine, String)>,
 }

@@ -28,9 +28,10 @@ pub(crate) struct Workload {
     pub(crate) compression: &'static str,
     pub(crate) output: Output,
     pub(crate) measure: Measure,
-    /// For a workload that only Millstream runs: the number of results for a number of records.
+    /// Computes the expected number of results from the number of input records. If set, only Millstream runs the
+    /// workload, and its output is checked by this count.
     pub(crate) alone: Option<fn(u64) -> u64>,
-    /// The workload whose CPU time and rate this one's are compared with.
+    /// The name of another workload. The report shows CPU time and throughput relative to that workload.
     pub(crate) baseline: Option<&'static str>,
     /// Whether the workload runs only once, because it takes long or mostly waits.
     pub(crate) once: bool,

@@ -132,7 +132,8 @@ fn feed(cluster: &KafkaCluster, topic: &str, done: &AtomicBool) -> Result<i64, B
     Ok(sent)
 }
 
-/// Returns the table's columns in seconds.
+/// Sends `signal` to one instance and replaces that instance. Returns, in seconds: the time until reads resume, their
+/// staleness, and the times from the replacement's start until it has its tasks and until all partitions commit.
 fn fail_over(
     instances: &mut Vec<Instance>,
     signal: Signal,
@@ -140,7 +141,7 @@ fn fail_over(
 ) -> Result<[f64; 4], BoxError> {
     keys().try_for_each(|key| count(&instances[0], key, |n| n > 0).map(drop))?;
     settle(instances)?;
-    // The survivors learn the addresses, and forget that the victim was slow in the last round.
+    // Give the instances time to learn each other's addresses, and to stop avoiding the address that failed last round.
     std::thread::sleep(seconds(2));
     let victim = instances.pop().ok_or("no instance")?;
     let (fault, mut staleness_ms) = (Instant::now(), 0.0_f64);

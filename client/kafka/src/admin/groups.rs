@@ -22,6 +22,7 @@ use crate::{
     protocol::{describe, offsets, text},
 };
 
+// The lowest and highest supported version of each API.
 const DELETE_GROUPS: (i16, i16) = (0, 2);
 const DESCRIBE_GROUPS: (i16, i16) = (0, 6);
 const LIST_GROUPS: (i16, i16) = (0, 5);
@@ -66,7 +67,7 @@ async fn describe(pool: &mut Pool, group_id: &str) -> Result<Option<GroupDescrip
     }))
 }
 
-/// The members of a group and whether it has ever had any, or `None` if the group does not exist.
+/// A group's current members, and whether any member has ever joined it. `None` if the group does not exist.
 type Membership = Option<(GroupMembers, bool)>;
 
 async fn members(pool: &mut Pool, group_id: &str) -> Result<Membership> {

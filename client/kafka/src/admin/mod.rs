@@ -41,7 +41,7 @@ use crate::{
     },
 };
 
-// The supported API versions. All of them identify topics by name.
+// The lowest and highest supported version of each API. All these versions identify topics by name.
 const CREATE_TOPICS: (i16, i16) = (2, 7);
 const DELETE_TOPICS: (i16, i16) = (1, 6);
 /// The first DeleteTopics version that takes `DeleteTopicState` entries instead of names.
@@ -92,7 +92,7 @@ impl WireAdmin {
             // The caller may have timed out.
             let _ = sender.send(response);
         });
-        // The grace period lets the operation report its own error, which is more specific than a timeout.
+        // Wait 200 ms longer than `limit`, so that the operation can return its own, more specific error.
         match receiver.recv_timeout(limit + Duration::from_millis(200)) {
             Ok(response) => response,
             Err(_) => Err(retry(

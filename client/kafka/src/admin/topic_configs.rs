@@ -19,7 +19,7 @@ const ALTER_CONFIGS: (i16, i16) = (0, 1);
 /// Resource types.
 pub(super) const TOPIC: i8 = 2;
 pub(super) const GROUP: i8 = 32;
-/// Error codes that leave a setting unknown: the topic was deleted, or the principal is not authorized.
+/// UNKNOWN_TOPIC_OR_PARTITION and TOPIC_ and CLUSTER_AUTHORIZATION_FAILED. `describe_setting` returns `None` for these.
 const IGNORED_ERRORS: [i16; 3] = [3, 29, 31];
 const SET: i8 = 0;
 

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use millstream_record::{HeaderSource, Headers};
 
-/// The length of a null key or value, and the header index of a record without headers.
+/// A sentinel. As `key_len` or `value_len` it means null. As `RecordLocation::headers` it means no headers.
 pub(crate) const NULL: u32 = u32::MAX;
 /// The minimum size of an encoded record in bytes.
 pub(super) const MIN_RECORD_BYTES: usize = 7;
@@ -26,6 +26,7 @@ pub(super) struct RecordLocation {
 pub(crate) struct ParsedRecord {
     pub(crate) timestamp_delta: i64,
     pub(super) offset_delta: i64,
+    /// The key's position in the buffer, and its length or `NULL`. `value` has the same form.
     pub(crate) key: (u32, u32),
     pub(crate) value: (u32, u32),
     /// The byte range and count of the headers. Most records have none.

@@ -1,4 +1,4 @@
-//! A chunk: the batches that one fetch response holds for a partition, decoded lazily as records are taken.
+//! Decodes fetched records lazily. A *chunk* consists of the record batches of one partition in one fetch response.
 use std::collections::VecDeque;
 
 use bytes::Bytes;
@@ -23,7 +23,7 @@ pub(crate) struct AbortedTransaction {
     pub(crate) first_offset: i64,
 }
 
-/// Tracks which batches belong to aborted transactions. Each response has its own list, which applies only to it.
+/// Tracks which batches belong to aborted transactions. Each fetch response lists these for its own batches.
 #[derive(Default)]
 struct AbortFilter {
     /// The aborted transactions that have not been reached yet, sorted by first offset.
@@ -55,7 +55,7 @@ impl AbortFilter {
     }
 }
 
-/// A batch with records left to take.
+/// The batch that is being read. Opening a batch verifies its checksum and decompresses it.
 struct OpenBatch {
     header: Header,
     buffer: Bytes,

@@ -4,7 +4,7 @@ use super::{Corruption, compression::Codec};
 pub(crate) const HEADER_BYTES: usize = 61;
 /// The position of the first byte that the checksum covers.
 pub(crate) const CHECKSUMMED_FROM: usize = 21;
-/// The size of the base offset and length fields, which the length excludes.
+/// The size of the first two fields, `baseOffset` and `batchLength`. The value of `batchLength` does not include them.
 const LOG_OVERHEAD: usize = 12;
 
 const APPEND_TIME: i16 = 8;

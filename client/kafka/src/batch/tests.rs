@@ -10,7 +10,7 @@ use super::{
 };
 use crate::replay::decode_everything;
 
-/// Offset delta, key, value and header value.
+/// A test record: its offset delta, its key, its value, and the value of its only header, if it has a header.
 type Line = (i64, Option<&'static str>, Option<String>, Option<&'static str>);
 
 /// The description of a test batch.

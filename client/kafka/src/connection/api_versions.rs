@@ -31,7 +31,7 @@ impl ApiVersions {
         }
     }
 
-    /// Returns the highest version that both sides support.
+    /// Returns the highest version of an API that both sides support. `ours` is the client's `(min, max)` version.
     pub(crate) fn version(&self, key: i16, ours: (i16, i16)) -> Option<i16> {
         let theirs = self.versions.get(&key)?;
         let version = ours.1.min(theirs.1);

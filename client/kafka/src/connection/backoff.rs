@@ -32,13 +32,13 @@ impl Backoff {
         self.failures = 0;
     }
 
-    /// Counts a failure and returns the full delay.
+    /// Counts a failure and returns the delay before the next attempt, without jitter.
     pub(crate) fn next_delay(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
         exponential(self.first, self.limit, self.failures - 1)
     }
 
-    /// Counts a failure and returns a random delay between half and all of the full delay.
+    /// Counts a failure and returns the delay with jitter: a random value from 50 % to 100 % of `next_delay`.
     pub(crate) fn failed(&mut self) -> Duration {
         let delay = self.next_delay();
         // Each `RandomState` has different keys, which makes the hash a random number.

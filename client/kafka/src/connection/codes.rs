@@ -70,8 +70,8 @@ impl RetryBudget {
         self.failures = None;
     }
 
-    /// Logs the error, or makes it `Fatal` if requests have been failing for `RETRY_FOR`. That period starts again
-    /// after a success, or after half of it has passed without a failure.
+    /// Logs the error, or makes it `Fatal` if requests have been failing for `RETRY_FOR`. The timer is reset by a
+    /// success, and also if no failure has occurred for `RETRY_FOR / 2`.
     pub(crate) fn failed(&mut self, error: &mut ClusterError, now: Instant) {
         let ongoing = self.failures.filter(|(_, latest)| now < *latest + RETRY_FOR / 2);
         let first = ongoing.map_or(now, |(first, _)| first);

@@ -17,7 +17,8 @@ pub(crate) type Address = (String, u16);
 
 pub(crate) struct Directory {
     bootstrap: Vec<Address>,
-    /// Whether to return to the bootstrap servers on request. `false` with `metadata.recovery.strategy=none`.
+    /// Whether to return to the bootstrap servers when a broker responds with REBOOTSTRAP_REQUIRED.
+    /// It is `false` if `metadata.recovery.strategy=none`.
     pub(super) rebootstraps: bool,
     known: Mutex<KnownBrokers>,
     rebootstrap_count: AtomicU64,
@@ -63,8 +64,8 @@ impl Directory {
         !self.known().brokers.is_empty()
     }
 
-    /// Returns how often the clients have returned to the bootstrap servers (KIP-1102). A connection or an address that
-    /// was obtained under a lower count must not be used.
+    /// Returns how often the clients have returned to the bootstrap servers (KIP-1102). When the count increases,
+    /// clients must discard all connections and broker addresses that they obtained earlier.
     pub(crate) fn rebootstrap_count(&self) -> u64 {
         self.rebootstrap_count.load(Relaxed)
     }

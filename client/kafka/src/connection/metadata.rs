@@ -32,7 +32,7 @@ pub(crate) struct Topic {
     pub(crate) leaders: Vec<Leader>,
     /// Kafka's error code, or 0.
     pub(crate) error: i16,
-    /// When the current run of unknown-topic responses began. A new topic takes time to propagate to all brokers.
+    /// Since when every response has reported the topic as unknown. A new topic takes time to reach all brokers.
     pub(crate) unknown_since: Option<Instant>,
 }
 
@@ -118,7 +118,7 @@ fn topic(described: &MetadataResponseTopic, previous: Option<&Topic>, now: Insta
             node: Some(partition.leader_id.0).filter(|node| *node >= 0),
             epoch: partition.leader_epoch,
         };
-        // This broker's metadata may be older than that of the broker that responded before.
+        // The response may come from a broker with stale metadata, so keep the cached leader if its epoch is higher.
         if let Some(newer) = previous.and_then(|previous| previous.leaders.get(at))
             && newer.epoch > leader.epoch
         {

@@ -33,7 +33,8 @@ const TLS_ALERT: [u8; 2] = [21, 3];
 /// The APIs whose responses do not start with a throttle time: ApiVersions, SaslHandshake and SaslAuthenticate.
 const WITHOUT_THROTTLE: [i16; 3] = [18, 17, 36];
 const MAX_THROTTLE: Duration = Duration::from_secs(60);
-/// How long before its SASL session expires a connection is retired, up to a quarter of the session.
+/// A connection is not reused if its SASL session expires within this time. For a session shorter than two minutes, the
+/// margin is a quarter of the session's lifetime.
 const SESSION_EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 
 /// A connection that is ready for requests.
@@ -50,8 +51,8 @@ pub(crate) struct Connection {
     settings: Settings,
     /// The value of `Directory::rebootstrap_count` when the connection was opened.
     rebootstrap_count: u64,
-    /// `false` while a connection without SASL has had no response beyond ApiVersions. If the broker closes it in that
-    /// state, the listener may require SASL.
+    /// `false` if SASL is not configured and the broker has so far responded only to ApiVersions. If the broker closes
+    /// the connection in that state, the listener may require SASL.
     is_accepted: bool,
     last_used: Instant,
     /// The end of the broker's quota throttling.
@@ -146,7 +147,7 @@ impl Connection {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("millstream"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        // The connect timeout applies, because a peer that accepts but never responds is just as unavailable.
+        // Use the connect timeout, so that a broker that accepts connections but never responds is detected as quickly.
         let limit = self.settings.connect_timeout;
         let mut bytes = self
             .exchange_within(limit, Frame::of::<ApiVersionsRequest>(3), |body| {

@@ -43,11 +43,11 @@ pub(crate) fn name_with_aliases(name: &str) -> String {
     }
 }
 
-/// Name-value pairs, of which the last for each name wins. Names may have the prefix `consumer.` or `producer.`.
+/// Name-value pairs. If a name occurs twice, the last value wins. Names may have the prefix `consumer.` or `producer.`.
 #[derive(Clone, Default)]
 pub(crate) struct Properties {
     pairs: Arc<[(String, String)]>,
-    /// The names that have been looked up. Shared by clones.
+    /// The names passed to `get`, shared by clones. A security setting that was never read causes a warning.
     used: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -107,7 +107,7 @@ impl Properties {
         value.eq_ignore_ascii_case(other)
     }
 
-    /// Returns a copy that tracks its lookups separately.
+    /// Returns a copy with its own, empty `used` set. Reading the copy does not mark names as used in `self`.
     pub(crate) fn tracked(&self) -> Self {
         self.without(|_| false)
     }

@@ -1,7 +1,7 @@
-//! Retries rejected logins and TLS handshakes once the settings have worked.
+//! Retries rejected logins and TLS handshakes if an earlier connection with the same settings has succeeded.
 //!
 //! Such a rejection is usually temporary: a connection rate limit, an identity service that is down, or a certificate
-//! that is being renewed. Before the first success it is a configuration error and is reported immediately.
+//! that is being renewed. If no connection has succeeded yet, a rejection is reported immediately as a fatal error.
 use std::time::{Duration, Instant};
 
 use millstream_cluster::{
@@ -18,8 +18,8 @@ const RETRY_FOR: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(super) struct Rejections {
     has_worked: bool,
-    /// The first and the latest rejection. Tracked per broker, so that healthy brokers do not hide one that always
-    /// rejects.
+    /// The times of each broker's first and latest rejection. They are tracked per broker, so that successful
+    /// connections to other brokers do not hide a broker that always rejects.
     rejection_spans: FxHashMap<Address, (Instant, Instant)>,
 }
 
@@ -34,7 +34,7 @@ impl Rejections {
         if !self.has_worked || error.class != ErrorClass::Fatal || !matches!(error.code, AUTHENTICATION | TLS) {
             return error;
         }
-        // The broker's reason may contain a request ID, which would make every message look new to the log throttle.
+        // Throttle the warning by broker, not by message. A message may contain a request ID, and then never repeats.
         let key = format!("rejected by {broker:?}");
         self.rejection_spans.retain(|_, (_, latest)| now - *latest < RETRY_FOR);
         let (first, latest) = self.rejection_spans.entry(broker).or_insert((now, now));

@@ -27,7 +27,7 @@ const SASL_CREDENTIALS: [&str; 5] = [
     "sasl.kerberos.keytab",
 ];
 const PROVIDER: &str = "install a provider with `rustls::crypto::CryptoProvider::install_default`";
-/// Settings that rustls cannot enforce: the name, the values that restrict nothing, and the alternative.
+/// Settings that rustls cannot enforce, as `(name, values that are accepted anyway, advice for the error message)`.
 const UNSUPPORTED: [(&str, &[&str], &str); 7] = [
     ("ssl.sigalgs.list", &[], PROVIDER),
     ("ssl.providers", &["default", "legacy", "base"], PROVIDER),
@@ -44,7 +44,7 @@ pub fn is_security(name: &str) -> bool {
     starts_with_any(name, &["security.", "ssl.", "sasl.", "https.ca."])
 }
 
-/// Whether a property gives consumers or producers an identity of their own, which librdkafka supports.
+/// Whether a property is a credential with a `consumer.` or `producer.` prefix. Only librdkafka supports those.
 pub(crate) fn is_prefixed_credential(name: &str) -> bool {
     let unprefixed = unprefixed_name(name);
     unprefixed != name

@@ -106,7 +106,8 @@ impl Settings {
         })
     }
 
-    /// The request timeout of the clients with this prefix, `consumer.` or `producer.`.
+    /// Returns the `request.timeout.ms` of consumers or producers. `prefix` is `consumer.` or `producer.`. A producer's
+    /// default is `CONTROL_TIMEOUT`, because its Produce requests use the separate `produce_timeout`.
     pub(crate) fn request_timeout_of(properties: &Properties, prefix: &str) -> Result<Duration> {
         let default = if prefix == "producer." {
             CONTROL_TIMEOUT

@@ -4,7 +4,8 @@ use Effect::{JavaOnly, Librdkafka, Native, NeedsLibrdkafka, Reserved, Security, 
 /// The effect of setting a property.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Both clients apply it. Holds the prefixes that the native client accepts, its default, and a description.
+    /// Both the native client and librdkafka apply the property. The fields are the prefixes that the native client
+    /// accepts (`consumer.`, `producer.`), the default value, and a description.
     Native(&'static [&'static str], &'static str, &'static str),
     /// Applies to every connection, or is rejected.
     Security,
@@ -14,7 +15,7 @@ pub enum Effect {
     NeedsLibrdkafka,
     /// Dropped with a warning.
     JavaOnly,
-    /// Rejected in code, and dropped with a warning in a file. Holds the alternative.
+    /// Rejected if it is set in code. Ignored with a warning if it comes from a file. The field names the alternative.
     Tuning(&'static str),
     /// Rejected. Holds the alternative.
     Unsupported(&'static str),

@@ -61,7 +61,7 @@ impl Transport {
         if let Some(why) = explain_tls_error(&broken) {
             return Err(fatal(TLS, format!("the broker at {host}:{port} {why}")));
         }
-        // A plaintext listener closes the connection, but so does a broker that is shutting down.
+        // The broker closed the connection. Either the listener is plaintext, or the broker is shutting down. Probe it.
         if diagnosis::accepts_plaintext(settings, host, port).await {
             let message = format!(
                 "the broker at {host}:{port} speaks plain text there, not TLS: set security.protocol to PLAINTEXT or \
@@ -117,8 +117,8 @@ async fn within<T>(limit: Duration, operation: impl Future<Output = Result<T>>) 
     timeout(limit, operation).await.map_err(timed_out)?
 }
 
-/// Starts the attempts in order, each with its own timeout, so that an address that drops packets does not block the
-/// others.
+/// Returns the first connection attempt that succeeds. The attempts start at most `HEAD_START` apart, each with its own
+/// timeout, so that an address that drops packets does not block the other addresses.
 async fn first_success<T>(attempts: Vec<impl Future<Output = Result<T>>>, limit: Duration) -> Result<T> {
     let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
     let mut last = Error::new(ErrorKind::NotFound, "the host has no address");

@@ -15,12 +15,12 @@ use millstream::{
 use crate::{broker::TIMEOUT, engine::Job, input::random};
 
 const CARDS: u64 = 1_000;
-/// Unmeasured load after the measured period.
+/// How long requests are still sent after the measured period has ended.
 const LEAD_OUT: Duration = Duration::from_millis(300);
 
 pub(super) type Client = Requester<i64, i64, i64>;
 
-/// The running sums of `topologies/requests.rs`.
+/// Predicts the replies of `topologies/requests.rs`. Holds a running sum per aggregation (outer) and card (inner).
 struct Model(Vec<Vec<i64>>);
 
 impl Model {
@@ -32,7 +32,8 @@ impl Model {
     }
 }
 
-/// The intended send times of a Poisson process. Even gaps could fall in step with the commits.
+/// Returns each request's number and send time. The intervals are random (a Poisson process), because constant
+/// intervals could synchronise with the commits.
 fn schedule(rate: u32, length: Duration) -> impl Iterator<Item = (u64, Duration)> {
     let times = (0..).scan(Duration::ZERO, move |at, n: u64| {
         let uniform = (random(!n) >> 11) as f64 / 2_f64.powi(53);
@@ -44,7 +45,7 @@ fn schedule(rate: u32, length: Duration) -> impl Iterator<Item = (u64, Duration)
 
 pub(super) struct Load {
     rate: u32,
-    /// The number of running sums between a request and its reply. Without any, the load consists of plain records.
+    /// The number of aggregations between a request and its reply. If 0, plain records are sent instead of requests.
     pub(super) sums: usize,
     /// The measured period, relative to the start of the load.
     pub(super) measured: Range<Duration>,
@@ -74,7 +75,7 @@ pub(super) fn call(client: &Client, load: &Load, start: Instant) -> Result<Vec<D
             .id(n.to_be_bytes())
             .into_future();
         let _within = runtime.enter();
-        // The first poll queues the request. Spawned tasks could do that in another order than the model's.
+        // The first poll queues the request. Poll here, because spawned tasks could reorder the requests.
         let first = reply.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         let call = runtime.spawn(async move {
             let reply = match first {
@@ -90,7 +91,7 @@ pub(super) fn call(client: &Client, load: &Load, start: Instant) -> Result<Vec<D
         let (reply, latency) = runtime.block_on(call)?;
         match reply {
             Ok(reply) if reply == expected => {}
-            // An overloaded case must not end the run.
+            // Requests time out if the engine is overloaded. That must not abort the whole benchmark.
             Err(RequestError::Unknown(_)) => {}
             other => return Err(format!("request {n} got {other:?} instead of {expected}").into()),
         }

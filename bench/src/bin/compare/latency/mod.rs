@@ -115,7 +115,7 @@ fn tuned(config: ServerConfig, brokers: u16, options: &Options) -> ServerConfig 
 }
 
 impl Runner<'_, '_> {
-    /// Runs the transaction code of the brokers, and Kafka Streams, until they are compiled.
+    /// Sends requests for `seconds`, so that the JIT compiles Kafka Streams and the brokers' transaction code.
     fn warm_up(&mut self, seconds: u64) -> Result<(), BoxError> {
         let engines = &self.options.engines;
         let seconds = seconds / engines.len() as u64;
@@ -179,7 +179,7 @@ impl Runner<'_, '_> {
     }
 }
 
-/// Measures a topology that forwards each record unchanged. The long lead-in is its warm-up.
+/// Measures a topology that forwards each record unchanged. The first ten seconds are an unmeasured warm-up.
 pub(crate) fn echo(
     harness: &mut Harness<'_>,
     common: &Common,
@@ -215,7 +215,7 @@ fn measure(
         sample.note = run.process.call("finish", TIMEOUT)?;
         Ok(vec![sample])
     };
-    // The caller has checked each reply, so the output is not read again.
+    // `apply_load` checks each reply, so the output topic does not need to be read again.
     let outcome = harness.run_job(common, &workload, engine, &[], measure, |_, _| Ok(()));
     let (mut samples, ()) = outcome.map_err(|error| format!("{topology} on {engine}: {error}"))?;
     Ok((samples.remove(0), brokers))

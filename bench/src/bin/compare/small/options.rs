@@ -133,7 +133,7 @@ pub(super) fn name(value: impl ValueEnum) -> String {
     value.map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
-/// Returns all values unless some were chosen.
+/// Returns the `values` from the command line, or all variants of `T` if the option was not given.
 pub(super) fn chosen<T: ValueEnum>(values: &[T]) -> &[T] {
     if values.is_empty() { T::value_variants() } else { values }
 }

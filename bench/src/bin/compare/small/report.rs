@@ -13,7 +13,7 @@ type Field = fn(&Sample) -> f64;
 struct Column {
     engine: String,
     runs: Vec<Sample>,
-    /// The digests of their outputs; more than one if the runs disagree.
+    /// The distinct checksums of the runs' outputs. There is more than one only if the outputs differ.
     digests: BTreeSet<String>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Round {
     columns: Vec<Column>,
 }
 
-/// A value, its title, and the label of its ratio to the baseline.
+/// A table row: the function that reads the value, the row's title, and the label of the ratio to the baseline, if any.
 struct Metric(Field, &'static str, Option<&'static str>);
 
 const CPU: Metric = Metric(Sample::cpu_us, "CPU s per million", Some("cpu_ratio"));

@@ -25,9 +25,9 @@ async fn score(payment: Payment) -> Result<i64, BoxError> {
     Ok(payment.id + payment.cents)
 }
 
-/// Describes the calls, if there were any. By Little's law, the highest possible throughput is the concurrency divided
-/// by the mean latency, and the share of busy slots shows how much of it was achieved. That share is measured only
-/// until the last call starts, because afterwards there is no input to fill the slots.
+/// Summarises the async calls, if there were any. Each call occupies one of `CONCURRENCY` slots. By Little's law, the
+/// fraction of busy slots equals the fraction of the highest possible throughput that was achieved. The fraction is
+/// measured only until the last call starts, because afterwards there is no input to fill the slots.
 pub(crate) fn service_note() -> String {
     let calls = CALLS.lock().unwrap_or_else(PoisonError::into_inner);
     let starts = || calls.iter().map(|(start, _)| *start);

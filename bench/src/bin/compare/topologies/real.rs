@@ -9,7 +9,7 @@ use super::{
     model::{Contact, ExpandedBid, HotItem, Price, Seller, Statistics, Visit},
 };
 
-/// Longer than any input. With less, Kafka Streams drops records of a backlog after a repartition.
+/// Exceeds the time span of any input. With a shorter grace period, Kafka Streams drops records after a repartition.
 const GRACE: Duration = Duration::from_secs(86_400);
 
 fn ten_seconds() -> TimeWindows {
@@ -20,7 +20,7 @@ fn session_windows() -> SessionWindows {
     SessionWindows::of(seconds(10)).grace(GRACE)
 }
 
-/// Nexmark's events refer only to the last few seconds, so this gives the result of an unbounded join.
+/// A Nexmark event refers only to events of the last few seconds, so a one-minute window finds every match.
 fn join_windows() -> JoinWindows {
     JoinWindows::of(minutes(1)).grace(GRACE)
 }

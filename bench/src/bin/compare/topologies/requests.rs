@@ -10,7 +10,7 @@ pub(super) fn sums(app: &App<'_>, repartitions: usize) {
     };
     let mut sums = sum(app.builder.requests(app.job.inputs[0].as_str(), app.output()));
     for _ in 0..repartitions {
-        // No two keys merge, so the replies do not depend on the order between partitions.
+        // Distinct keys stay distinct, so the replies do not depend on how records of different partitions interleave.
         sums = sum(sums.select_key(|key, _| key + 1));
     }
     sums.reply();

@@ -34,7 +34,7 @@ pub(super) fn build(app: &App<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Splits a value around the number between its first and second commas.
+/// Splits a value around its second field, the amount: `17,1234,pad` becomes `("17,", 1234, ",pad")`.
 fn parts(value: &str) -> Option<(&str, i32, &str)> {
     let commas = value.bytes().enumerate().filter(|(_, byte)| *byte == b',');
     let mut commas = commas.map(|(at, _)| at);

@@ -69,8 +69,8 @@ pub(crate) struct Decompressor {
 }
 
 impl Decompressor {
-    /// Replaces the contents of `out` with at most `limit` decompressed bytes. Never allocates for a size that the
-    /// input only declares.
+    /// Replaces the contents of `out` with at most `limit` decompressed bytes. A size that the input declares is not
+    /// trusted, so a corrupt size cannot cause a huge allocation.
     pub(crate) fn decompress(
         &mut self,
         codec: Codec,

@@ -8,7 +8,7 @@ use super::DecompressError;
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 const CHUNK_BYTES: usize = 64 << 10;
-/// An upper bound on the compression ratio: the longest copy yields 64 bytes from 3.
+/// An upper bound on the compression ratio: at best, a three-byte Snappy back-reference expands to 64 bytes.
 const MAX_RATIO: usize = 64;
 
 pub(crate) struct Encoder(raw::Encoder);

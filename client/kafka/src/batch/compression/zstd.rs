@@ -41,7 +41,8 @@ impl Decoder {
         while !rest.is_empty() {
             match StreamingDecoder::new_with_decoder(&mut rest, &mut self.0) {
                 Ok(decoder) => read_bounded(decoder, limit, out)?,
-                // The highest levels use larger windows. A fresh decoder allocates only for what it has read.
+                // The highest compression levels exceed `WINDOW_BYTES`. Use a new decoder for such input, because a
+                // new decoder grows its window as it reads, instead of allocating all of it in advance.
                 Err(FrameDecoderError::WindowSizeTooBig { .. }) => {
                     let decoder =
                         StreamingDecoder::new_with_max_window_size(input, DEFAULT_MAX_WINDOW_SIZE.max(128 << 20));

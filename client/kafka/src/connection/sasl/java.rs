@@ -12,7 +12,7 @@ const KERBEROS: [(&str, &str); 3] = [
     ("keyTab", "sasl.kerberos.keytab"),
     ("serviceName", "sasl.kerberos.service.name"),
 ];
-/// The JAAS options of Apache Kafka, Strimzi (`oauth.*`) and AWS, each with its equivalent client property.
+/// The JAAS options of Apache Kafka, Strimzi (`oauth.*`) and AWS, as `(space-separated synonyms, client property)`.
 const TOKEN_OPTIONS: [(&str, &str); 17] = [
     ("clientId oauth.client.id", "sasl.oauthbearer.client.id"),
     ("clientSecret oauth.client.secret", "sasl.oauthbearer.client.secret"),
@@ -50,7 +50,7 @@ fn pair(name: &str, value: &str) -> (String, String) {
     (name.into(), value.into())
 }
 
-/// Translates `sasl.mechanism`. MSK accepts IAM through OAUTHBEARER on the same port.
+/// Translates `sasl.mechanism`. `AWS_MSK_IAM` becomes `OAUTHBEARER`, which Amazon MSK accepts on the same port.
 pub(crate) fn mechanism(name: &str) -> Pairs {
     match name.trim().eq_ignore_ascii_case(MSK_IAM) {
         true => vec![pair("sasl.mechanism", "OAUTHBEARER"), pair(METHOD, MSK_IAM)],
@@ -127,7 +127,7 @@ fn token_options(login: &Login) -> Result<Pairs, String> {
         } else if option == "oauth.access.token.location" {
             pairs.push(pair(URL, &format!("file:{value}")));
         } else if is_in(IGNORED_OPTIONS) {
-            // No client reads this property, so the user is warned that it has no effect.
+            // Add a dummy property that no client reads. `warn_of_unused` then warns that the option has no effect.
             pairs.push(pair(&format!("sasl.jaas.config option {option}"), value));
         } else {
             // Omit the option's name, which could be part of an unquoted secret.

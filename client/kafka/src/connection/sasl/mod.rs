@@ -143,7 +143,8 @@ async fn send_message(
     exchange(connection, mechanism, message, credential, secret).await
 }
 
-/// Sends one SASL message. `secret` is kept out of the error.
+/// Sends one SASL message. If the broker rejects it, the error message includes the description `credential`, such as
+/// `CREDENTIALS` or `TOKEN`. The error message never contains `secret`.
 async fn exchange(
     connection: &mut Connection,
     mechanism: &Mechanism,
@@ -158,7 +159,7 @@ async fn exchange(
     }
     let address = connection.address();
     let reason = response.error_message.as_deref().unwrap_or_default();
-    // MSK reports its connection rate limit as a failed login, also for the first one.
+    // Amazon MSK reports its connection rate limit as a failed login. Retry it even if no login has succeeded yet.
     if reason.contains("Too many connects") {
         return Err(credentials_unavailable(format!(
             "the broker at {address} limits the rate of logins: Too many connects"

@@ -6,8 +6,8 @@ const SECRET_FRAGMENT_BYTES: usize = 12;
 const MAX_WORD: usize = 120;
 const MAX_CHARS: usize = 400;
 
-/// Returns `: "reason"` on one line, or an empty string if the reason is blank or contains part of a secret. Masking
-/// only the secret could still reveal it through its context.
+/// Returns `: "reason"` on one line, or an empty string if the reason is blank or contains part of a secret. The whole
+/// reason is omitted in that case, because the text around a masked secret could reveal what was masked.
 pub(super) fn quoted(reason: &str, secrets: &[&str]) -> String {
     let reason: String = reason.chars().take(MAX_CHARS + MAX_WORD).collect();
     let repeats = |secret: &&str| {

@@ -53,8 +53,8 @@ pub(crate) struct Credentials {
     pub(super) hash: Hash,
     user: String,
     pub(super) password: String,
-    /// The salted password for the last salt. Salting is slow by design, and would otherwise block the client's I/O thread for
-    /// each new connection.
+    /// Caches the salted password for the most recent salt. PBKDF2 is slow by design, so without the cache every new
+    /// connection would block the client's I/O thread.
     last_salted: Mutex<Option<(Salt, Vec<u8>)>>,
 }
 

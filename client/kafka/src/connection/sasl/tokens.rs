@@ -14,7 +14,7 @@ use tokio::{
 use crate::connection::token::{SaslToken, SaslTokens};
 
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The renewal margin, so that no session starts with a token that is about to expire.
+/// A token is renewed this long before it expires, so that no session starts with a token that is about to expire.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
@@ -22,6 +22,7 @@ type PendingToken = JoinHandle<Result<SaslToken, String>>;
 
 #[derive(Default)]
 struct State {
+    /// The cached token, and the time at which to renew it.
     token: Option<(SaslToken, SystemTime)>,
     /// The provider call in flight. No second call is made until it completes.
     pending: Option<PendingToken>,

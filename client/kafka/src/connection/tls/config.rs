@@ -48,7 +48,7 @@ pub(super) fn load(properties: &Properties) -> Result<Arc<ClientConfig>, String>
         Some(identity) => config.with_client_cert_resolver(Arc::new(certified(identity, &provider)?)),
     };
     if revoked.is_some() {
-        // A resumed session skips the verification of the certificate.
+        // A resumed TLS session skips certificate verification, so it would not detect a revoked certificate.
         config.resumption = Resumption::disabled();
     }
     Ok(Arc::new(config))

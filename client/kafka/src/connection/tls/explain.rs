@@ -7,7 +7,8 @@ const RESTRICTIONS: &str = "check ssl.enabled.protocols, ssl.protocol, ssl.ciphe
 const REISSUE: &str = "reissue it with `openssl x509 -req -in broker.csr -CA ca.pem -CAkey ca.key -days 365 -out \
     broker.pem -extfile <(echo subjectAltName=DNS:HOST)`";
 
-/// Returns the text that follows "the broker at X". Returns `None` for a plain I/O error, which may be transient.
+/// Describes a TLS error as the rest of a sentence that starts with "the broker at HOST:PORT". Returns `None` for a
+/// plain I/O error, which may be transient.
 pub(crate) fn explain_tls_error(error: &std::io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {

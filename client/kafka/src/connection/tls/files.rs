@@ -70,8 +70,8 @@ pub(crate) fn binary_store(properties: &Properties) -> Option<String> {
     LOCATIONS.into_iter().find(is_store).map(name_with_java_source)
 }
 
-/// Reads CA certificates, given the properties for PEM text, a path and a password. Returns `None` if the system's
-/// certificates apply.
+/// Reads CA certificates, or returns `None` if the system's certificates should be used. The array holds the names of
+/// three properties: the one for inline PEM text, the one for a path, and the one for the truststore password.
 pub(crate) fn trusted(
     properties: &Properties,
     [text, file, name]: [&'static str; 3],

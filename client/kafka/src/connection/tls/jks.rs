@@ -1,7 +1,7 @@
 //! Reads Java's JKS format: length-prefixed entries, followed by a SHA-1 digest that is keyed with the password.
 //!
-//! The `jks` crate is not used, because it allocates by unchecked lengths and verifies the digest even of a truststore
-//! that has no password in the settings.
+//! The `jks` crate is not used, for two reasons. It allocates memory for lengths that it has not checked. It also
+//! always verifies the digest, so it cannot read a truststore if no password is configured.
 use bytes::Buf;
 use pkcs8::der::{AnyRef, Decode};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

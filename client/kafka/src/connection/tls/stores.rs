@@ -12,7 +12,7 @@ pub(super) fn read(bytes: &[u8], password: Password<'_>, key_password: Option<Pa
     if bytes.starts_with(&jks::MAGIC) {
         return jks::read(bytes, password, key_password);
     }
-    // PKCS#12 tools use one password for the store and its keys, and Java settings repeat it.
+    // A PKCS#12 file has one password for both the store and its keys, so either password property may supply it.
     let text = password.get().or(key_password.and_then(Password::get));
     let archive = Pkcs12Archive::from_pkcs12(bytes, text.unwrap_or_default()).map_err(|error| match error {
         Error::MacError(_) => format!("a PKCS#12 store that {} does not open", password.name),

@@ -48,7 +48,7 @@ impl ServerCertVerifier for Verifier {
         let algorithms = self.algorithms.all;
         match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms) {
             // `openssl req -x509` creates self-signed CA certificates. Accept one as a server certificate if the user
-            // trusts it explicitly. webpki checks the validity period before it reports this error.
+            // trusts it explicitly. An expired certificate still fails, because webpki checks the dates first.
             Err(error) if is_ca_certificate(&error) && self.trusted.iter().any(|own| own == certificate) => {}
             other => other?,
         }

@@ -1,4 +1,5 @@
-//! Gives `reqsign` access to files, HTTP, commands and hashes. The calls block, which token providers may do.
+//! Implements file access, HTTP, commands and hashing for `reqsign`, the crate that finds AWS credentials.
+//! These implementations block. That is allowed, because token providers run on their own thread.
 use bytes::Bytes;
 use hmac::{Hmac, KeyInit, Mac};
 use reqsign_core::{

@@ -11,7 +11,7 @@ use ureq::{
 
 use crate::connection::{Properties, crypto_provider, tls::files};
 
-/// The request timeout. It is shorter than that of a token provider, so that the specific cause is reported.
+/// The HTTP timeout. It is shorter than the token provider's 10 s timeout, so the more specific HTTP error is reported.
 const TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
@@ -40,7 +40,7 @@ impl Http {
             .timeout_global(Some(TIMEOUT))
             .user_agent("millstream");
         if !is_https || is_loopback(request.uri()) {
-            // A proxy could read the credentials, and cannot reach a local service.
+            // Use no proxy: it could read credentials sent over plain HTTP, and it cannot reach a loopback address.
             config = config.proxy(None);
         }
         if is_https {

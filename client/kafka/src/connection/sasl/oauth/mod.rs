@@ -24,7 +24,7 @@ pub(super) const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 pub(super) const METHOD: &str = "sasl.oauthbearer.method";
 pub(super) const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 pub(super) const MSK_IAM: &str = "aws_msk_iam";
-/// The prefix of a token source error that a retry is unlikely to fix.
+/// A token source starts its error message with this text if a retry is unlikely to help. The error is then `Fatal`.
 pub(super) const REJECTED: &str = "the token request was rejected";
 /// How long a token is cached if it comes from a file or has no known expiry.
 const SHORT_LIFETIME: Duration = Duration::from_secs(60);
