@@ -37,7 +37,7 @@ fn schema(fields: &[Field]) -> String {
 }
 
 fn main() {
-    let own = vec![
+    let reader_fields = vec![
         field("id", json!("long"), json!(7_000_000_000_i64)),
         field("customer", json!("string"), json!("customer-004711")),
         (
@@ -57,8 +57,8 @@ fn main() {
     ];
     let (registry, headers) = (SchemaRegistry::in_memory(), Headers::new());
     let at = SerdeContext::value("orders", &headers);
-    let written = |evolve: fn(&mut Vec<Field>)| {
-        let (mut fields, mut bytes) = (own.clone(), Vec::new());
+    let encode_with = |evolve: fn(&mut Vec<Field>)| {
+        let (mut fields, mut bytes) = (reader_fields.clone(), Vec::new());
         evolve(&mut fields);
         let writer = registry.avro_of::<Value>(&schema(&fields)).unwrap();
         let entry = |(schema, value): Field| (schema["name"].as_str().unwrap().to_owned(), value);
@@ -67,21 +67,24 @@ fn main() {
         bytes
     };
     let cases = [
-        ("identical", written(|_| ())),
+        ("identical", encode_with(|_| ())),
         (
             "field added",
-            written(|fields| fields.push(field("channel", json!("string"), json!("web")))),
+            encode_with(|fields| fields.push(field("channel", json!("string"), json!("web")))),
         ),
-        ("field defaulted", written(|fields| drop(fields.remove(3)))),
+        ("field defaulted", encode_with(|fields| drop(fields.remove(3)))),
         (
             "field renamed",
-            written(|fields| fields[2] = field("amount", json!("int"), json!(705))),
+            encode_with(|fields| fields[2] = field("amount", json!("int"), json!(705))),
         ),
-        ("type promoted", written(|fields| fields[5].0["type"] = json!("float"))),
-        ("fields reversed", written(|fields| fields.reverse())),
+        (
+            "type promoted",
+            encode_with(|fields| fields[5].0["type"] = json!("float")),
+        ),
+        ("fields reversed", encode_with(|fields| fields.reverse())),
     ];
 
-    let reader = registry.avro_of::<Order>(&schema(&own)).unwrap();
+    let reader = registry.avro_of::<Order>(&schema(&reader_fields)).unwrap();
     let expected = Some(reader.deserialize(&cases[0].1).unwrap());
     let mut fastest = vec![f64::MAX; cases.len()];
     for _ in 0..ROUNDS {

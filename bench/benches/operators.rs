@@ -19,7 +19,7 @@ const RECORDS: u64 = 1 << 16;
 const RECORDS_PER_SECOND: u64 = 10_000;
 const KEYS: [u64; 3] = [10, 10_000, 1_000_000];
 
-type Texts = KStream<String, String>;
+type StringStream = KStream<String, String>;
 
 /// CPU time of this thread, in nanoseconds.
 struct ThreadTime;
@@ -80,7 +80,7 @@ const fn operator(name: &'static str, make: fn(&StreamsBuilder, u64)) -> Operato
     }
 }
 
-fn input(builder: &StreamsBuilder) -> Texts {
+fn input(builder: &StreamsBuilder) -> StringStream {
     builder.stream("in")
 }
 fn stored<V: 'static>() -> Materialized<String, V> {
@@ -90,8 +90,8 @@ fn out<K: 'static, V: Clone + 'static>(table: &KTable<K, V>) {
     table.to_stream().for_each(|_, _| ());
 }
 
-struct Pass;
-impl Processor<String, String, String, String> for Pass {
+struct PassThrough;
+impl Processor<String, String, String, String> for PassThrough {
     fn process(
         &mut self,
         ctx: &ProcessorContext<'_, String, String>,
@@ -100,7 +100,7 @@ impl Processor<String, String, String, String> for Pass {
         Ok(ctx.forward(record)?)
     }
 }
-impl FixedKeyProcessor<String, String, String> for Pass {
+impl FixedKeyProcessor<String, String, String> for PassThrough {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, String, String>,
@@ -111,8 +111,8 @@ impl FixedKeyProcessor<String, String, String> for Pass {
 }
 
 #[derive(Default)]
-struct Counting(Option<KeyValueStore<String, i64>>);
-impl Processor<String, String, String, i64> for Counting {
+struct CountingProcessor(Option<KeyValueStore<String, i64>>);
+impl Processor<String, String, String, i64> for CountingProcessor {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, i64>) -> Result<(), BoxError> {
         self.0 = Some(ctx.store("store")?);
         Ok(())
@@ -155,8 +155,10 @@ const STATELESS: [Operator; 16] = [
             .merge(&stream.filter(|_, v| v.is_empty()))
             .to("out");
     }),
-    operator("process", |b, _| input(b).process(|| Pass).to("out")),
-    operator("process_values", |b, _| input(b).process_values(|| Pass).to("out")),
+    operator("process", |b, _| input(b).process(|| PassThrough).to("out")),
+    operator("process_values", |b, _| {
+        input(b).process_values(|| PassThrough).to("out")
+    }),
     operator("to_dynamic", |b, _| input(b).to_dynamic(|_, _| "out".to_owned())),
     operator("repartition", |b, _| input(b).repartition().to("out")),
     operator("table without a store", |b, _| out(&b.table::<String, String>("in"))),
@@ -168,17 +170,17 @@ fn time_windows() -> TimeWindows {
 fn groups(builder: &StreamsBuilder) -> KGroupedStream<String, String> {
     input(builder).group_by_key()
 }
-fn other(builder: &StreamsBuilder) -> Texts {
+fn other(builder: &StreamsBuilder) -> StringStream {
     builder.stream("other")
 }
-fn joined(one: &str, two: &str) -> i64 {
+fn joined_length(one: &str, two: &str) -> i64 {
     (one.len() + two.len()) as i64
 }
 
-const LOCAL: [Operator; 17] = [
+const STATEFUL: [Operator; 17] = [
     operator("process with a store", |b, _| {
         let processing = Processing::new().with_store(Store::<String, i64>::key_value("store"));
-        input(b).process_with(Counting::default, processing).to("out");
+        input(b).process_with(CountingProcessor::default, processing).to("out");
     }),
     operator("count", |b, _| out(&groups(b).count_with(stored()))),
     operator("reduce", |b, _| out(&groups(b).reduce_with(|_, v| v.clone(), stored()))),
@@ -243,7 +245,7 @@ const JOINS: [Operator; 11] = [
     operator("stream-table join", |b, _| {
         input(b)
             .join(&b.table_with::<String, String>("rows", stored()), |v, row| {
-                joined(v, row)
+                joined_length(v, row)
             })
             .to("out");
     })
@@ -251,43 +253,43 @@ const JOINS: [Operator; 11] = [
     operator("stream-global table join", |b, _| {
         let rows = b.global_table_with::<String, String>("rows", stored());
         input(b)
-            .join_global(&rows, |k, _| k.clone(), |v, row| joined(v, row))
+            .join_global(&rows, |k, _| k.clone(), |v, row| joined_length(v, row))
             .to("out");
     })
     .with_rows(),
     operator("table-table join", |b, _| {
         let (one, two) = (b.table::<String, String>("in"), b.table::<String, String>("other"));
-        out(&one.join(&two, |v, row| joined(v, row)));
+        out(&one.join(&two, |v, row| joined_length(v, row)));
     })
-    .of_two(),
+    .with_two_inputs(),
     operator("table-table outer join", |b, _| {
         let (one, two) = (b.table::<String, String>("in"), b.table::<String, String>("other"));
-        out(&one.outer_join(&two, |v, row| joined(v.map_or("", |v| v), row.map_or("", |v| v))));
+        out(&one.outer_join(&two, |v, row| joined_length(v.map_or("", |v| v), row.map_or("", |v| v))));
     })
-    .of_two(),
+    .with_two_inputs(),
     operator("foreign-key join", |b, _| {
         let one = b.table_with::<String, String>("in", stored());
         let two = b.table_with::<String, String>("rows", "rows");
-        out(&one.join_on(&two, |v| Some(v.clone()), |v, row| joined(v, row)));
+        out(&one.join_on(&two, |v| Some(v.clone()), |v, row| joined_length(v, row)));
     })
     .with_rows(),
     operator("stream-stream join", |b, keys| {
         input(b)
-            .join_stream(&other(b), |v, row| joined(v, row), JoinWindows::of(millis(keys)))
+            .join_stream(&other(b), |v, row| joined_length(v, row), JoinWindows::of(millis(keys)))
             .to("out");
     })
-    .of_two()
+    .with_two_inputs()
     .every_us(1_000),
     operator("stream-stream left join", |b, keys| {
-        let both = |v: &String, row: Option<&String>| joined(v, row.map_or("", |v| v));
+        let both = |v: &String, row: Option<&String>| joined_length(v, row.map_or("", |v| v));
         input(b)
             .left_join_stream(&other(b), both, JoinWindows::of(millis(keys)))
             .to("out");
     })
-    .of_two()
+    .with_two_inputs()
     .every_us(1_000),
     operator("stream-stream outer join", outer_join)
-        .of_two()
+        .with_two_inputs()
         .every_us(1_000),
     operator("outer join without partners", outer_join).every_us(1_000),
     // Each record goes through the join twice, and into two stores.
@@ -296,7 +298,7 @@ const JOINS: [Operator; 11] = [
 ];
 
 fn outer_join(builder: &StreamsBuilder, keys: u64) {
-    let both = |v: Option<&String>, row: Option<&String>| joined(v.map_or("", |v| v), row.map_or("", |v| v));
+    let both = |v: Option<&String>, row: Option<&String>| joined_length(v.map_or("", |v| v), row.map_or("", |v| v));
     input(builder)
         .outer_join_stream(&other(builder), both, JoinWindows::of(millis(keys)))
         .to("out");
@@ -305,7 +307,11 @@ fn outer_join(builder: &StreamsBuilder, keys: u64) {
 fn self_join(builder: &StreamsBuilder, keys: u64) {
     let stream = input(builder);
     stream
-        .join_stream(&stream, |v, row| joined(v, row), JoinWindows::of(millis(keys / 2)))
+        .join_stream(
+            &stream,
+            |v, row| joined_length(v, row),
+            JoinWindows::of(millis(keys / 2)),
+        )
         .to("out");
 }
 
@@ -313,7 +319,7 @@ impl Operator {
     const fn every_us(self, step_us: u64) -> Self {
         Self { step_us, ..self }
     }
-    const fn of_two(self) -> Self {
+    const fn with_two_inputs(self) -> Self {
         Self {
             topics: &["in", "other"],
             ..self
@@ -439,7 +445,7 @@ fn measure(c: &mut Criterion<ThreadTime>, operator: &Operator, engine: Engine, k
         // Criterion calls this closure only if the benchmark is selected, so skipped benchmarks load no state.
         let feed = feed.get_or_init(|| {
             let feed = Feed::new(operator, engine, keys);
-            fill(&feed);
+            preload_state(&feed);
             feed
         });
         b.iter(|| feed.pipe(RECORDS));
@@ -447,7 +453,7 @@ fn measure(c: &mut Criterion<ThreadTime>, operator: &Operator, engine: Engine, k
     group.finish();
 }
 
-fn fill(feed: &Feed<'_>) {
+fn preload_state(feed: &Feed<'_>) {
     let mut key = String::new();
     for n in (0..feed.keys).filter(|_| feed.operator.rows) {
         write_key(n, &mut key);
@@ -462,7 +468,7 @@ fn operators(c: &mut Criterion<ThreadTime>) {
     for operator in &STATELESS {
         measure(c, operator, Engine::Stateless, 10_000);
     }
-    for operator in LOCAL.iter().chain(&JOINS) {
+    for operator in STATEFUL.iter().chain(&JOINS) {
         for keys in KEYS {
             measure(c, operator, Engine::Memory, keys);
             measure(c, operator, Engine::RocksDb, keys);

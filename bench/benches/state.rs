@@ -63,7 +63,7 @@ fn open(on_disk: bool, kind: StoreKind) -> Bench {
 }
 
 /// Opens a timestamped key-value store, and commits `keys` rows to it.
-fn filled(on_disk: bool, keys: u64) -> Bench {
+fn open_with_rows(on_disk: bool, keys: u64) -> Bench {
     let bench = open(on_disk, StoreKind::KeyValue { timestamped: true });
     let store = bench.state.key_value("store").unwrap();
     let context = context();
@@ -84,7 +84,7 @@ fn key_value(c: &mut Criterion) {
     group.throughput(Throughput::Elements(OPERATIONS));
     for (backend, on_disk) in BACKENDS {
         for (label, keys) in [("10", 10_u64), ("10 k", 10_000), ("1 M", 1_000_000)] {
-            let bench = filled(on_disk, keys);
+            let bench = open_with_rows(on_disk, keys);
             let store = bench.state.key_value("store").unwrap();
             let context = context();
             let mut value = Vec::new();
@@ -127,7 +127,7 @@ fn commit(c: &mut Criterion) {
     let mut group = c.benchmark_group("commit");
     group.throughput(Throughput::Elements(COMMIT_ROWS));
     for (backend, on_disk) in BACKENDS {
-        let bench = filled(on_disk, COMMIT_ROWS);
+        let bench = open_with_rows(on_disk, COMMIT_ROWS);
         let store = bench.state.key_value("store").unwrap();
         let context = context();
         let write = || (0..COMMIT_ROWS).for_each(|n| store.put(&key(n), Some(&[1; 100]), 2, &context).unwrap());

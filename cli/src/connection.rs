@@ -33,12 +33,12 @@ impl Connection {
     }
 
     pub(crate) fn config(&self) -> Result<StreamsConfig> {
-        let wrong = |error: millstream::error::Error| Failure::new(Exit::Usage, error.to_string());
+        let usage_error = |error: millstream::error::Error| Failure::new(Exit::Usage, error.to_string());
         let mut config = match &self.properties {
-            Some(path) => StreamsConfig::from_file(path).map_err(wrong)?,
+            Some(path) => StreamsConfig::from_file(path).map_err(usage_error)?,
             None => StreamsConfig::new(""),
         };
-        config = config.read_env(ENV_PREFIX).map_err(wrong)?;
+        config = config.read_env(ENV_PREFIX).map_err(usage_error)?;
         for property in &self.property {
             let (key, value) = split_property(property)?;
             config = config.property(key, value);
@@ -59,12 +59,12 @@ pub(crate) fn cluster(config: &StreamsConfig) -> Result<KafkaCluster> {
 
 /// Splits `KEY=VALUE`. The error never quotes the input, which may be a password.
 fn split_property(text: &str) -> Result<(&str, &str)> {
-    let wrong = |why| Failure::new(Exit::Usage, format!("one --property {why}"));
+    let usage_error = |why| Failure::new(Exit::Usage, format!("one --property {why}"));
     let (key, value) = text
         .split_once('=')
-        .ok_or_else(|| wrong("is not of the form key=value"))?;
+        .ok_or_else(|| usage_error("is not of the form key=value"))?;
     match key.trim() {
-        "" => Err(wrong("has no key before the `=`")),
+        "" => Err(usage_error("has no key before the `=`")),
         key => Ok((key, value.trim())),
     }
 }

@@ -36,7 +36,7 @@ impl StoredPositions {
         }
         let mut reader = cluster
             .reader(&topic, BytesSerde, OptionSerde::new(BytesSerde), StartOffset::Earliest)
-            .map_err(failed)?;
+            .map_err(positions_topic_failure)?;
         // The position of a source has the key `<name>/<split>`. A split is an independently read part of the source.
         // The position of a history has a topic name as its key, so its key never contains a slash.
         reader
@@ -45,7 +45,7 @@ impl StoredPositions {
                 None if record.value.is_some() => _ = found.histories.insert(record.key.clone()),
                 None => _ = found.histories.remove(&record.key),
             })
-            .map_err(failed)?;
+            .map_err(positions_topic_failure)?;
         Ok(found)
     }
 
@@ -58,11 +58,11 @@ impl StoredPositions {
         let topic = HistoryPlan::positions_topic(application);
         cluster
             .write(&topic, BytesSerde, OptionSerde::new(BytesSerde), tombstones)
-            .map_err(failed)
+            .map_err(positions_topic_failure)
     }
 }
 
-fn failed(error: millstream::Error) -> Failure {
+fn positions_topic_failure(error: millstream::Error) -> Failure {
     Failure::new(Exit::Failed, error.to_string()).during("the positions topic")
 }
 

@@ -63,11 +63,11 @@ impl Write {
         let now = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
         // Ignore errors, because a principal with the Write ACL may lack the DescribeConfigs ACL.
         let mut setting = |name| admin.topic_setting(&topics, name, REQUEST_TIMEOUT).ok()?.pop()?;
-        let deletes = setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"))
+        let expires_by_timestamp = setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"))
             && setting("message.timestamp.type").is_none_or(|kind| kind == "CreateTime");
         let retention = setting("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
-        let kept_since = retention
-            .filter(|ms| deletes && *ms >= 0)
+        let retention_cutoff = retention
+            .filter(|ms| expires_by_timestamp && *ms >= 0)
             .map_or(0, |ms| now.saturating_sub(ms));
 
         // Read the whole file before sending anything. If a row is bad, the corrected file can then be sent without
@@ -75,7 +75,7 @@ impl Write {
         let (mut rows, mut expired) = (0_u64, 0_u64);
         self.each_row(now, |_, _, time| {
             rows += 1;
-            expired += u64::from(time < kept_since);
+            expired += u64::from(time < retention_cutoff);
             Ok(())
         })
         .map_err(|failure| failure.during("nothing was written"))?;
@@ -83,7 +83,7 @@ impl Write {
             terminal.line(&format!(
                 "warning: {expired} of {rows} records are older than {}, so the topic's retention may delete them at \
                  once; raise retention.ms, or use a replay or a warm start for history",
-                format_time(kept_since)
+                format_time(retention_cutoff)
             ))?;
         }
         self.send(cluster, now, terminal, rows)?;

@@ -36,9 +36,9 @@ fn key(n: u64) -> String {
 
 /// The latencies of individual reads.
 #[derive(Default)]
-struct Times(Vec<Duration>);
+struct Latencies(Vec<Duration>);
 
-impl Times {
+impl Latencies {
     fn add(&mut self, since: Instant) {
         self.0.push(since.elapsed());
     }
@@ -51,8 +51,8 @@ impl Times {
                 .copied()
                 .unwrap_or_default()
         };
-        let (half, most) = (at(0.5), at(0.99));
-        println!("{what:24} p50 {half:>9.1?}  p99 {most:>9.1?}  reads {}", self.0.len());
+        let (p50, p99) = (at(0.5), at(0.99));
+        println!("{what:24} p50 {p50:>9.1?}  p99 {p99:>9.1?}  reads {}", self.0.len());
     }
 }
 
@@ -91,9 +91,9 @@ async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Argument
 }
 
 /// Sends five seconds' worth of queries at a constant rate.
-async fn send_queries(remote: Remote<String, i64>, keys: u64, per_second: u32) -> Result<Times, Error> {
+async fn send_queries(remote: Remote<String, i64>, keys: u64, per_second: u32) -> Result<Latencies, Error> {
     let mut pace = tokio::time::interval(Duration::from_secs(1) / per_second.max(1));
-    let mut times = Times::default();
+    let mut times = Latencies::default();
     for n in 0.. {
         pace.tick().await;
         let start = Instant::now();
@@ -106,8 +106,8 @@ async fn send_queries(remote: Remote<String, i64>, keys: u64, per_second: u32) -
     Ok(times)
 }
 
-fn read_local(local: &Local<String, i64>, keys: u64) -> Result<(Times, Vec<String>), Error> {
-    let (mut times, mut elsewhere) = (Times::default(), Vec::new());
+fn read_local(local: &Local<String, i64>, keys: u64) -> Result<(Latencies, Vec<String>), Error> {
+    let (mut times, mut elsewhere) = (Latencies::default(), Vec::new());
     for key in (0..keys).map(key) {
         let start = Instant::now();
         match local.get(&key) {
@@ -136,7 +136,7 @@ async fn main() -> Result<(), BoxError> {
 
     let (mut here, elsewhere) = read_local(&app.local(&counts)?, arguments.keys)?;
     here.print("in this process");
-    let (remote, mut there) = (app.remote(&counts)?, Times::default());
+    let (remote, mut there) = (app.remote(&counts)?, Latencies::default());
     for key in elsewhere.iter().take(5_000) {
         let start = Instant::now();
         remote.get(key).await?;

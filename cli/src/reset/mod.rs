@@ -19,17 +19,17 @@ use crate::{
 
 pub(crate) fn run(
     cluster: &dyn Cluster,
-    wanted: &Reset,
+    reset_args: &Reset,
     options: &ResetOptions,
     terminal: &mut Terminal<'_>,
 ) -> Result {
     let mut admin = ClusterAdmin::open(cluster)?;
-    let plan = Plan::make(cluster, &mut admin, wanted, options)?;
+    let plan = Plan::make(cluster, &mut admin, reset_args, options)?;
     terminal.print(|| plan.text(), || plan.json())?;
-    if wanted.dry_run {
+    if reset_args.dry_run {
         return terminal.line("nothing was changed (--dry-run)");
     }
-    terminal.confirm(wanted.yes)?;
+    terminal.confirm(reset_args.yes)?;
     let mut done = Vec::new();
     let outcome = steps::apply(&mut admin, &plan, &mut |step| {
         done.push(step);
@@ -45,7 +45,7 @@ pub(crate) fn run(
         let message = format!(
             "the reset of {} stopped at this step: {step}: {}. Done before: {before}. Run the same command again to finish it, before \
              the application starts",
-            wanted.application, failure.message
+            reset_args.application, failure.message
         );
         let exit = if failure.exit == Exit::Done {
             Exit::Failed
@@ -55,7 +55,7 @@ pub(crate) fn run(
         return Err(Failure::new(exit, message));
     }
     terminal.print(
-        || format!("{} has been reset\n", wanted.application),
-        || json!({"application": wanted.application, "reset": true}),
+        || format!("{} has been reset\n", reset_args.application),
+        || json!({"application": reset_args.application, "reset": true}),
     )
 }

@@ -57,11 +57,11 @@ impl<'a> Plan<'a> {
     pub(super) fn make(
         cluster: &'a dyn Cluster,
         admin: &mut ClusterAdmin,
-        wanted: &Reset,
+        reset_args: &Reset,
         options: &ResetOptions,
     ) -> Result<Self> {
-        let name = &wanted.application;
-        if let Some(topic) = wanted.internal_topic.iter().find(|topic| !is_internal(name, topic)) {
+        let name = &reset_args.application;
+        if let Some(topic) = reset_args.internal_topic.iter().find(|topic| !is_internal(name, topic)) {
             let message = format!(
                 "{} is not a changelog, repartition or subscription topic of {name}",
                 escape(topic)
@@ -70,7 +70,7 @@ impl<'a> Plan<'a> {
         }
         let found = admin.application(name)?;
         require_no_members(name, &found)?;
-        let known = known_topics(admin, &found, wanted, options)?;
+        let known = known_topics(admin, &found, reset_args, options)?;
         let existing = admin.topics.topics(REQUEST_TIMEOUT)?;
         let mut kept_positions = StoredPositions::read(cluster, name, &existing)?;
         let (mut own, mut inputs, mut foreign_topics) = (Vec::new(), Vec::new(), BTreeMap::new());
@@ -86,10 +86,10 @@ impl<'a> Plan<'a> {
                 (false, false) => {}
             }
         }
-        let state = wanted.state_dir.clone().map(|dir| (dir.join(name), dir));
+        let state = reset_args.state_dir.clone().map(|dir| (dir.join(name), dir));
         let state = state.filter(|(own, _)| own.exists()).map(|(own, dir)| (dir, own));
-        let nothing = own.is_empty() && inputs.is_empty() && state.is_none();
-        if nothing && found.members.is_none() {
+        let has_nothing_to_reset = own.is_empty() && inputs.is_empty() && state.is_none();
+        if has_nothing_to_reset && found.members.is_none() {
             let message = format!("found no group, topic or state of application {name}: check its ID and --bootstrap");
             return Err(Failure::new(Exit::Missing, message));
         }
@@ -101,7 +101,7 @@ impl<'a> Plan<'a> {
         let groups = admin.groups.groups(REQUEST_TIMEOUT).unwrap_or_default();
         let (mut repartition, mut changelogs): (Vec<_>, Vec<_>) =
             own.into_iter().partition(|topic| !is_changelog(topic));
-        let positions = begin::positions(&inputs, wanted.from, &options.topic_from)?;
+        let positions = begin::positions(&inputs, reset_args.from, &options.topic_from)?;
         let (begin, warnings) = begin::offsets(admin, &positions, !changelogs.is_empty())?;
         changelogs.extend(repartition.extract_if(.., |topic| *topic == manifest::topic(name)));
         Ok(Self {
@@ -178,10 +178,10 @@ impl<'a> Plan<'a> {
 fn known_topics(
     admin: &mut ClusterAdmin,
     found: &Application,
-    wanted: &Reset,
+    reset_args: &Reset,
     options: &ResetOptions,
 ) -> Result<BTreeSet<String>> {
-    let name = &wanted.application;
+    let name = &reset_args.application;
     let mut known = found.inputs();
     let described = found.topology.iter().flat_map(|topology| &topology.subtopologies);
     known.extend(described.flat_map(|s| s.internal_topics().map(|topic| topic.name.clone())));
@@ -189,7 +189,7 @@ fn known_topics(
         let offsets = admin.committed(&other)?.into_iter();
         known.extend(offsets.map(|o| o.partition.topic.to_string()));
     }
-    known.extend(wanted.internal_topic.iter().cloned());
+    known.extend(reset_args.internal_topic.iter().cloned());
     known.insert(manifest::topic(name));
     if found.topology.is_none() {
         // Only committed offsets show the input topics of a classic group, and offsets expire. So trust `--topic-from`.
@@ -224,15 +224,15 @@ impl OtherApplications {
     fn owner_of(&mut self, admin: &mut ClusterAdmin, name: &str, topic: &str) -> Result<Option<String>> {
         for (at, _) in topic.match_indices('-').filter(|(at, _)| *at > name.len()) {
             let candidate = topic.get(..at).unwrap_or_default();
-            let is_there = match self.0.get(candidate) {
+            let group_exists = match self.0.get(candidate) {
                 Some(known) => *known,
                 None => match admin.groups.members(candidate, REQUEST_TIMEOUT) {
                     Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => true,
                     group => group?.is_some(),
                 },
             };
-            self.0.insert(candidate.to_owned(), is_there);
-            if is_there {
+            self.0.insert(candidate.to_owned(), group_exists);
+            if group_exists {
                 return Ok(Some(candidate.to_owned()));
             }
         }

@@ -37,10 +37,10 @@ pub(super) struct Diff {
 impl Diff {
     pub(super) fn between(old: &Operators, new: &Operators) -> Self {
         let stores = changes(&stores(old), &stores(new));
-        let taken = |name: &&String| self::stores(old).contains_key(*name);
+        let existed_before = |name: &&String| self::stores(old).contains_key(*name);
         let names = stores.renamed.iter().map(|(_, name)| name).chain(&stores.added);
         Self {
-            misread: names.filter(taken).cloned().collect(),
+            misread: names.filter(existed_before).cloned().collect(),
             stores,
             ttls: index_changes(old, new, TTL_INDEX),
             timers: index_changes(old, new, TIMER_INDEX),
@@ -77,7 +77,7 @@ fn shapes_from_users<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Sh
     for (name, shape) in users {
         shapes.entry(name.clone()).or_default().push(shape);
     }
-    let one = |mut shapes: Vec<Shape>| {
+    let combine_shapes = |mut shapes: Vec<Shape>| {
         shapes.sort_unstable();
         let all = |part: fn(&Shape) -> u64| hash(shapes.iter().map(part).collect::<Vec<_>>());
         Shape {
@@ -86,7 +86,10 @@ fn shapes_from_users<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Sh
             origin: all(|shape| shape.origin),
         }
     };
-    shapes.into_iter().map(|(name, shapes)| (name, one(shapes))).collect()
+    shapes
+        .into_iter()
+        .map(|(name, shapes)| (name, combine_shapes(shapes)))
+        .collect()
 }
 
 fn stores(operators: &Operators) -> Shapes {

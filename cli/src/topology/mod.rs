@@ -58,9 +58,9 @@ fn decode(bytes: &[u8]) -> Option<String> {
 
 /// Reads a description, or a manifest with its description.
 fn read(path: &Path) -> Result<(Operators, Option<Manifest>)> {
-    let wrong = |what: String| Failure::new(Exit::Usage, format!("{}: {what}", path.display()));
-    let bytes = fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    let text = decode(&bytes).ok_or_else(|| wrong("the file is neither UTF-8 nor UTF-16".to_owned()))?;
+    let usage_error = |what: String| Failure::new(Exit::Usage, format!("{}: {what}", path.display()));
+    let bytes = fs::read(path).map_err(|error| usage_error(error.to_string()))?;
+    let text = decode(&bytes).ok_or_else(|| usage_error("the file is neither UTF-8 nor UTF-16".to_owned()))?;
     // A byte order mark or log output may precede the manifest.
     let is_manifest = |line: &&str| line.starts_with(r#"{"version":"#) && line.contains(r#""manifest":"#);
     let line = text
@@ -68,10 +68,10 @@ fn read(path: &Path) -> Result<(Operators, Option<Manifest>)> {
         .map(|line| line.trim_start_matches('\u{feff}'))
         .find(is_manifest);
     let manifest = line.map(|line| Manifest::decode(line.as_bytes())).transpose();
-    let manifest = manifest.map_err(|why| wrong(format!("the manifest cannot be read: {why}")))?;
+    let manifest = manifest.map_err(|why| usage_error(format!("the manifest cannot be read: {why}")))?;
     let description = manifest.as_ref().and_then(|manifest| manifest.description.as_ref());
     let operators = parse::operators(description.unwrap_or(&text)).map_err(|why| {
-        wrong(format!(
+        usage_error(format!(
             "invalid topology description: {why}. Expected the output of `Topology::manifest()` or `Topology::describe()`"
         ))
     })?;

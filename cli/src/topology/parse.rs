@@ -35,7 +35,7 @@ pub(super) fn operators(text: &str) -> Result<Operators, String> {
     for (number, line) in lines {
         let line = line.trim();
         last = line;
-        let wrong = || format!("line {} is neither a sub-topology nor a part of one", number + 1);
+        let invalid_line_error = || format!("line {} is neither a sub-topology nor a part of one", number + 1);
         if line.starts_with("Sub-topology: ") {
             is_global = line.contains(" for global store");
             continue;
@@ -46,11 +46,11 @@ pub(super) fn operators(text: &str) -> Result<Operators, String> {
         }
         if let Some(parents) = line.strip_prefix("<--") {
             let operator = current.as_ref().and_then(|name| operators.get_mut(name));
-            let operator = operator.ok_or_else(wrong)?;
+            let operator = operator.ok_or_else(invalid_line_error)?;
             operator.parents = list(parents).into_iter().filter(|name| name != "none").collect();
             continue;
         }
-        let (name, mut operator) = operator(line).ok_or_else(wrong)?;
+        let (name, mut operator) = operator(line).ok_or_else(invalid_line_error)?;
         operator.is_global = is_global;
         current = Some(name.clone());
         if operators.insert(name, operator).is_some() {

@@ -56,7 +56,7 @@ pub(super) fn shapes(operators: &Operators) -> BTreeMap<String, Shape> {
         .iter()
         .map(|(name, o)| (&**name, parents(operators, o)))
         .collect();
-    let alone = |operator: &Operator| {
+    let hash_without_name = |operator: &Operator| {
         let topics: Vec<&String> = operator.topics.iter().filter(|topic| !is_repartition(topic)).collect();
         hash((topics, operator.stores.len(), operator.is_sink))
     };
@@ -65,12 +65,15 @@ pub(super) fn shapes(operators: &Operators) -> BTreeMap<String, Shape> {
         &upstream,
         operators
             .iter()
-            .map(|(name, o)| (&**name, hash((alone(o), kind(name)))))
+            .map(|(name, o)| (&**name, hash((hash_without_name(o), kind(name)))))
             .collect(),
     );
     let structure = with_upstream(
         &upstream,
-        operators.iter().map(|(name, o)| (&**name, alone(o))).collect(),
+        operators
+            .iter()
+            .map(|(name, o)| (&**name, hash_without_name(o)))
+            .collect(),
     );
     let shapes = exact.into_iter().map(|(name, exact)| {
         let shape = Shape {

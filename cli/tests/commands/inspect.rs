@@ -97,9 +97,9 @@ async fn list_shows_applications_but_no_plain_consumers() {
 }
 
 /// An output that closes after a number of writes.
-struct Closing(usize);
+struct ClosingOutput(usize);
 
-impl Write for Closing {
+impl Write for ClosingOutput {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 = self.0.checked_sub(1).ok_or(io::ErrorKind::BrokenPipe)?;
         Ok(bytes.len())
@@ -112,7 +112,7 @@ impl Write for Closing {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_repeats_until_output_is_closed() {
     let (cluster, _dir) = counted(&["a b"]).await;
-    let mut out = Closing(2);
+    let mut out = ClosingOutput(2);
     let mut terminal = Terminal::unattended(&mut out, false);
     let watch = Command::Lag {
         application: APP.into(),

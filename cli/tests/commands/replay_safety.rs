@@ -119,7 +119,7 @@ async fn a_result_that_was_suppressed_across_a_restart_is_never_replayed() {
 }
 
 #[test]
-fn doubtful_letters_need_consent_and_a_payload() {
+fn hazardous_letters_are_replayed_only_with_a_flag_and_a_payload() {
     let cluster = cluster(&[]);
     let serde = || OptionSerde::new(StringSerde);
     let mut writer = cluster.writer("failed", serde(), serde()).unwrap();

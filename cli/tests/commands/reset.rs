@@ -88,7 +88,7 @@ async fn a_reset_that_was_interrupted_anywhere_is_finished_by_the_next() {
             let state = dir.path().to_str().unwrap();
             let faulty = Faulty {
                 cluster: cluster.clone(),
-                left: Arc::new(AtomicI64::new(changes)),
+                remaining_successes: Arc::new(AtomicI64::new(changes)),
                 takes_effect,
             };
             // With `latest`, a reset that lost track of the input topics would start at other offsets.
@@ -142,7 +142,7 @@ async fn running_application_is_not_reset() {
 }
 
 #[test]
-fn topics_of_an_application_with_a_longer_name_stay() {
+fn reset_keeps_the_topics_of_an_application_with_a_longer_id() {
     let cluster = cluster();
     cluster
         .create_topics(

@@ -161,7 +161,7 @@ fn upstream_operator_renames_store_unless_it_is_named() {
     let advice = format!("Materialized::named(\"{OLD_NAME}\")");
     assert!(text.contains(&advice) && text.contains("KSTREAM-FILTER-"), "{text}");
 
-    let heeded = |builder: &StreamsBuilder| {
+    let with_old_store_name = |builder: &StreamsBuilder| {
         let words = builder
             .stream::<String, String>("words")
             .filter(|_, word| !word.is_empty());
@@ -171,12 +171,12 @@ fn upstream_operator_renames_store_unless_it_is_named() {
             .to_stream()
             .to("counts");
     };
-    let (outcome, text) = diff(&described(counting), &described(heeded));
+    let (outcome, text) = diff(&described(counting), &described(with_old_store_name));
     assert_eq!(outcome, Ok(Exit::Done), "{text}");
 }
 
 #[test]
-fn a_store_that_would_read_the_rows_of_another_is_found() {
+fn swapped_generated_store_names_are_reported_as_state_loss() {
     let two = |first: &'static str, second: &'static str| {
         described(move |builder| {
             for topic in [first, second] {

@@ -13,22 +13,22 @@ use millstream::cluster::{
     memory::MemoryCluster,
 };
 
-/// Lets the first `left` offset commits and deletions of groups or topics succeed, and fails all later ones.
+/// Lets the first `remaining_successes` offset commits and group or topic deletions succeed, and fails all later ones.
 #[derive(Clone)]
 pub struct Faulty {
     pub cluster: MemoryCluster,
-    pub left: Arc<AtomicI64>,
+    pub remaining_successes: Arc<AtomicI64>,
     /// Whether the failing request takes effect and only its response is lost.
     pub takes_effect: bool,
 }
 
 impl Faulty {
     fn change(&self, change: impl FnOnce() -> Result<()>) -> Result<()> {
-        let breaks = self.left.fetch_sub(1, SeqCst) <= 0;
-        if !breaks || self.takes_effect {
+        let should_fail = self.remaining_successes.fetch_sub(1, SeqCst) <= 0;
+        if !should_fail || self.takes_effect {
             change()?;
         }
-        if !breaks {
+        if !should_fail {
             return Ok(());
         }
         Err(ClusterError::new(ErrorClass::Fatal, 0, "broken off"))

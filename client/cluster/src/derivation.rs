@@ -9,9 +9,9 @@ use crate::{CopartitionGroup, SubtopologyDescription, TopologyDescription};
 /// into `topology`, so that every key stays in its partition. Co-partitioned topics are not changed. `count` returns
 /// the partition count of a topic, if the topic exists.
 pub fn declare_existing(topology: &mut TopologyDescription, count: impl Fn(&str) -> Option<i32>) {
-    let mut known = given_counts(topology, &count);
+    let mut known = fixed_partition_counts(topology, &count);
     // One topic at a time, because declaring its count can change the derived counts downstream.
-    while let Some((name, partitions)) = first_that_differs(topology, known.clone(), &count) {
+    while let Some((name, partitions)) = first_count_mismatch(topology, known.clone(), &count) {
         let topics = topology
             .subtopologies
             .iter_mut()
@@ -25,7 +25,7 @@ pub fn declare_existing(topology: &mut TopologyDescription, count: impl Fn(&str)
 
 /// Returns the partition counts that need no derivation: those of the source topics that exist, and those that
 /// repartition topics declare.
-pub(crate) fn given_counts(
+pub(crate) fn fixed_partition_counts(
     topology: &TopologyDescription,
     count: impl Fn(&str) -> Option<i32>,
 ) -> BTreeMap<String, i32> {
@@ -38,16 +38,16 @@ pub(crate) fn given_counts(
     known
 }
 
-fn first_that_differs(
+fn first_count_mismatch(
     topology: &TopologyDescription,
     mut known: BTreeMap<String, i32>,
     count: &impl Fn(&str) -> Option<i32>,
 ) -> Option<(String, i32)> {
     derive(topology, &mut known);
     topology.subtopologies.iter().find_map(|s| {
-        let joined = |name: &str| s.copartition_groups.iter().any(|g| members(s, g).contains(&name));
+        let is_copartitioned = |name: &str| s.copartition_groups.iter().any(|g| members(s, g).contains(&name));
         let own = s.repartition_source_topics.iter();
-        let mut own = own.filter(|t| t.partitions == 0 && !joined(&t.name));
+        let mut own = own.filter(|t| t.partitions == 0 && !is_copartitioned(&t.name));
         own.find_map(|t| {
             let (exists, derived) = (count(&t.name)?, known.get(&t.name)?);
             (exists != *derived).then(|| (t.name.clone(), exists))
@@ -112,26 +112,26 @@ pub fn derive(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>)
 /// Derives the counts of the topics written by sub-topologies whose input counts are all known. If several of these
 /// topics are co-partitioned, they all use the largest of their counts.
 fn derive_from_writers(topology: &TopologyDescription, known: &mut BTreeMap<String, i32>) {
-    let mut learned: BTreeMap<String, i32> = BTreeMap::new();
+    let mut derived_counts: BTreeMap<String, i32> = BTreeMap::new();
     for s in &topology.subtopologies {
         let Some(counts) = inputs(s).map(|n| known.get(n).copied()).collect::<Option<Vec<i32>>>() else {
             continue;
         };
         let largest = counts.into_iter().max().unwrap_or(0);
         for sink in s.repartition_sink_topics.iter().filter(|n| !known.contains_key(*n)) {
-            let count = learned.entry(sink.clone()).or_insert(0);
+            let count = derived_counts.entry(sink.clone()).or_insert(0);
             *count = largest.max(*count);
         }
     }
     for names in copartitioned(topology) {
-        let largest = names.iter().filter_map(|n| learned.get(*n)).max().copied();
+        let largest = names.iter().filter_map(|n| derived_counts.get(*n)).max().copied();
         for name in names {
-            if let (Some(largest), Some(count)) = (largest, learned.get_mut(name)) {
+            if let (Some(largest), Some(count)) = (largest, derived_counts.get_mut(name)) {
                 *count = largest;
             }
         }
     }
-    known.extend(learned);
+    known.extend(derived_counts);
 }
 
 #[cfg(test)]

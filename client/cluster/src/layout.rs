@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     TaskId, TopicInfo, TopologyDescription,
-    derivation::{copartitioned, derive, given_counts, inputs},
+    derivation::{copartitioned, derive, fixed_partition_counts, inputs},
 };
 
 /// Status codes of heartbeat responses.
@@ -29,7 +29,7 @@ pub struct Layout {
 
 /// Computes the layout of a topology. `count` returns the partition count of a topic, if it exists.
 pub fn configure(topology: &TopologyDescription, count: impl Fn(&str) -> Option<i32>) -> Layout {
-    let problem = |status: i8, text: String| Layout {
+    let layout_with_status = |status: i8, text: String| Layout {
         status: Some((status, text)),
         ..Layout::default()
     };
@@ -41,9 +41,9 @@ pub fn configure(topology: &TopologyDescription, count: impl Fn(&str) -> Option<
         .collect();
     if !absent.is_empty() {
         let text = format!("Source topics {} are missing.", absent.join(", "));
-        return problem(MISSING_SOURCE_TOPICS, text);
+        return layout_with_status(MISSING_SOURCE_TOPICS, text);
     }
-    let mut known = given_counts(topology, &count);
+    let mut known = fixed_partition_counts(topology, &count);
     derive(topology, &mut known);
 
     for names in copartitioned(topology) {
@@ -54,7 +54,7 @@ pub fn configure(topology: &TopologyDescription, count: impl Fn(&str) -> Option<
                 "Following topics do not have the same number of partitions: [{{{}}}]",
                 list.join(", ")
             );
-            return problem(INCORRECTLY_PARTITIONED_TOPICS, text);
+            return layout_with_status(INCORRECTLY_PARTITIONED_TOPICS, text);
         }
     }
     with_internal_topics(topology, &known, count)
@@ -66,7 +66,7 @@ fn with_internal_topics(
     count: impl Fn(&str) -> Option<i32>,
 ) -> Layout {
     let mut layout = Layout::default();
-    let mut needed: BTreeMap<&str, TopicInfo> = BTreeMap::new();
+    let mut required_topics: BTreeMap<&str, TopicInfo> = BTreeMap::new();
     for s in &topology.subtopologies {
         let tasks = inputs(s).filter_map(|n| known.get(n)).max().copied().unwrap_or(0);
         let subtopology = s.id.parse().unwrap_or_default();
@@ -79,29 +79,29 @@ fn with_internal_topics(
         let repartitions = s.repartition_source_topics.iter();
         let repartitions = repartitions.map(|t| (t, known.get(&t.name).copied().unwrap_or(0)));
         for (topic, partitions) in changelogs.chain(repartitions) {
-            let wanted = TopicInfo {
+            let required_topic = TopicInfo {
                 partitions,
                 ..topic.clone()
             };
-            needed.insert(&topic.name, wanted);
+            required_topics.insert(&topic.name, required_topic);
         }
     }
     layout.tasks.sort();
-    layout.internal = needed
+    layout.internal = required_topics
         .iter()
         .map(|(name, t)| ((*name).to_owned(), t.partitions))
         .collect();
-    for wanted in needed.into_values() {
-        match count(&wanted.name) {
-            Some(found) if found != wanted.partitions => {
+    for required_topic in required_topics.into_values() {
+        match count(&required_topic.name) {
+            Some(found) if found != required_topic.partitions => {
                 let text = format!(
                     "Existing topic {} has different number of partitions: expected {}, found {found}",
-                    wanted.name, wanted.partitions
+                    required_topic.name, required_topic.partitions
                 );
                 layout.status = Some((INCORRECTLY_PARTITIONED_TOPICS, text));
             }
             Some(_) => {}
-            None => layout.missing.push(wanted),
+            None => layout.missing.push(required_topic),
         }
     }
     if layout.status.is_none() && !layout.missing.is_empty() {

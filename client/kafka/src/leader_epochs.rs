@@ -34,7 +34,7 @@ mod tests {
     use super::LeaderEpochs;
 
     #[test]
-    fn only_offsets_within_an_epoch_have_one() {
+    fn leader_epoch_is_unknown_outside_the_recorded_ranges() {
         let mut epochs = LeaderEpochs::default();
         for (offsets, epoch) in [(0..1, -1), (2..4, 1), (6..8, 1), (10..12, 3), (6..8, 1)] {
             epochs.record(offsets, epoch);

@@ -52,7 +52,7 @@ fn topology(settings: &Settings, row: &Row) -> Result<Topology, BuildError> {
     builder.build()
 }
 
-fn until(app: &KafkaStreams, done: impl Fn() -> bool) -> Result<(), BoxError> {
+fn wait_until(app: &KafkaStreams, done: impl Fn() -> bool) -> Result<(), BoxError> {
     let start = Instant::now();
     while !done() {
         if app.error().is_some() || start.elapsed() > TIMEOUT {
@@ -79,7 +79,7 @@ pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
     let mut cpu_before = 0.0;
     for command in std::io::stdin().lines() {
         let reply = match command?.as_str() {
-            "join" => until(&app, || app.metrics().tasks_restored > 0 && handle.is_ready()).map(|()| 0.0)?,
+            "join" => wait_until(&app, || app.metrics().tasks_restored > 0 && handle.is_ready()).map(|()| 0.0)?,
             "resume" => {
                 cpu_before = Usage::of(std::process::id())?.cpu_s;
                 handle.resume().map(|()| 0.0)?
@@ -90,9 +90,9 @@ pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
             "memory" => peak_mib(std::process::id())?,
             records => {
                 let records: u64 = records.parse()?;
-                until(&app, || app.metrics().records_processed >= records)?;
+                wait_until(&app, || app.metrics().records_processed >= records)?;
                 let commits = app.metrics().commits;
-                until(&app, || app.metrics().commits > commits).map(|()| 0.0)?
+                wait_until(&app, || app.metrics().commits > commits).map(|()| 0.0)?
             }
         };
         writeln!(std::io::stdout(), "{reply}")?;

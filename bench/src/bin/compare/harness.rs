@@ -53,8 +53,8 @@ impl<'a> Harness<'a> {
         // which the median ignores.
         for round in 1..=options.runs {
             for (workload, duration) in workloads.iter().zip(&mut durations) {
-                let fits = began.elapsed() + *duration < options.time_limit();
-                if round > 1 && (workload.once || !fits) {
+                let fits_time_limit = began.elapsed() + *duration < options.time_limit();
+                if round > 1 && (workload.runs_once || !fits_time_limit) {
                     continue;
                 }
                 let start = Instant::now();
@@ -75,11 +75,11 @@ impl<'a> Harness<'a> {
     /// Runs each JVM on all its workloads at half size, and repeats them until the warm-up time has passed.
     pub(crate) fn warm_up(&mut self, workloads: &[&Workload]) {
         let options = self.options;
-        let needs_it = |engine: &&Engine| **engine != Engine::Millstream && options.warm_up_seconds > 0;
-        for &engine in options.engines.iter().filter(needs_it) {
+        let needs_warm_up = |engine: &&Engine| **engine != Engine::Millstream && options.warm_up_seconds > 0;
+        for &engine in options.engines.iter().filter(needs_warm_up) {
             let start = Instant::now();
             let all = workloads.iter().filter(|workload| workload.runs_on(engine));
-            let repeated = all.clone().filter(|workload| !workload.once).cycle();
+            let repeated = all.clone().filter(|workload| !workload.runs_once).cycle();
             for workload in all.chain(repeated.take_while(|_| start.elapsed().as_secs() < options.warm_up_seconds)) {
                 let outcome = self.run(
                     options,
@@ -110,7 +110,7 @@ impl<'a> Harness<'a> {
         }
         self.broker.partitions = options.partitions.into();
         let inputs = workload
-            .shares(records)
+            .records_per_input(records)
             .map(|(data, share)| self.broker.shared(data, share, workload.compression));
         let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
         let is_cold = self.restarted.contains(&engine);
@@ -123,7 +123,7 @@ impl<'a> Harness<'a> {
             // A workload with two stages writes output only in its second stage, which `load_only` skips.
             expected: match workload.second_stage {
                 Some(_) if options.load_only => Some(0),
-                _ => workload.alone.map(|results| results(records)),
+                _ => workload.expected_results.map(|results| results(records)),
             },
             is_cold,
         })
@@ -141,8 +141,8 @@ impl<'a> Harness<'a> {
     ) -> Result<(Vec<Sample>, T), BoxError> {
         let state = tempfile::tempdir()?;
         let job = self.job(options, workload, engine, inputs, state.path())?;
-        let is_kept = engine != Engine::Millstream && workload.measure != Measure::Restart;
-        let mut process = match is_kept.then(|| self.jvms.remove(&engine)).flatten() {
+        let reuses_process = engine != Engine::Millstream && workload.measure != Measure::Restart;
+        let mut process = match reuses_process.then(|| self.jvms.remove(&engine)).flatten() {
             Some(process) => process,
             None => Process::start(engine, options)?,
         };
@@ -157,11 +157,11 @@ impl<'a> Harness<'a> {
             timeout,
         });
         let stopped = process.call("stop", timeout).and_then(|_| Usage::of(process.id()));
-        if is_kept && stopped.is_ok() {
+        if reuses_process && stopped.is_ok() {
             self.jvms.insert(engine, process);
         } else {
             drop(process);
-            self.restarted.extend(is_kept.then_some(engine));
+            self.restarted.extend(reuses_process.then_some(engine));
         }
         let run = samples.and_then(|mut samples| {
             samples[0].job_cpu_s = stopped?.cpu_s - before.cpu_s;

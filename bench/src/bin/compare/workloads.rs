@@ -30,11 +30,11 @@ pub(crate) struct Workload {
     pub(crate) measure: Measure,
     /// Computes the expected number of results from the number of input records. If set, only Millstream runs the
     /// workload, and its output is checked by this count.
-    pub(crate) alone: Option<fn(u64) -> u64>,
+    pub(crate) expected_results: Option<fn(u64) -> u64>,
     /// The name of another workload. The report shows CPU time and throughput relative to that workload.
     pub(crate) baseline: Option<&'static str>,
     /// Whether the workload runs only once, because it takes long or mostly waits.
-    pub(crate) once: bool,
+    pub(crate) runs_once: bool,
     /// Overrides options. Only Millstream runs such a workload.
     pub(crate) vary: Option<fn(&mut Options)>,
 }
@@ -49,9 +49,9 @@ pub(crate) const fn workload(name: &'static str, inputs: &'static [Data], record
         compression: "lz4",
         output,
         measure: Measure::Processing,
-        alone: None,
+        expected_results: None,
         baseline: None,
-        once: false,
+        runs_once: false,
         vary: None,
     }
 }
@@ -97,24 +97,24 @@ pub(crate) const REAL: &[Workload] = &[
 
 pub(crate) const FEATURES: &[Workload] = &[
     Workload {
-        once: true,
+        runs_once: true,
         ..workload("async", &[Payments(1)], 1_500, Stream)
     },
     Workload {
         topology: "async",
-        alone: Some(|records| records),
-        once: true,
+        expected_results: Some(|records| records),
+        runs_once: true,
         ..workload("async-sustained", &[Payments(1)], 200_000, Stream)
     },
     workload("rolling", &[Payments(200)], 60_000, Stream),
     Workload {
         topology: "rolling",
-        alone: Some(|records| records),
+        expected_results: Some(|records| records),
         ..workload("rolling-100", &[Payments(100)], 300_000, Stream)
     },
     Workload {
         topology: "rolling",
-        alone: Some(|records| records),
+        expected_results: Some(|records| records),
         baseline: Some("rolling-100"),
         ..workload("rolling-hot", &[Payments(1_000_000)], 1_000_000, Stream)
     },
@@ -124,26 +124,26 @@ pub(crate) const FEATURES: &[Workload] = &[
     },
     workload("ttl", &[Clicks], 300_000, Table),
     Workload {
-        alone: Some(|records| crate::input::clicked_keys(records, 0)),
+        expected_results: Some(|records| crate::input::clicked_keys(records, 0)),
         ..workload("count", &[Clicks], 4_000_000, Table)
     },
     Workload {
         topology: "long-ttl",
-        alone: Some(|records| crate::input::clicked_keys(records, 0)),
+        expected_results: Some(|records| crate::input::clicked_keys(records, 0)),
         baseline: Some("count"),
         ..workload("count-long-ttl", &[Clicks], 4_000_000, Table)
     },
     Workload {
         topology: "ttl",
-        alone: Some(|records| crate::input::clicked_keys(records, 50)),
+        expected_results: Some(|records| crate::input::clicked_keys(records, 50)),
         baseline: Some("count"),
         ..workload("count-ttl", &[Clicks], 4_000_000, Table)
     },
     Workload {
         topology: "timers",
         second_stage: Some(("many-timers-fire", Ticks)),
-        alone: Some(|records| records / 2),
-        once: true,
+        expected_results: Some(|records| records / 2),
+        runs_once: true,
         ..workload("many-timers", &[Orders], 10_000_000, Stream)
     },
 ];
@@ -159,7 +159,7 @@ const LONG_WINDOWS: Workload = Workload {
 const LARGE_TABLE: Workload = Workload {
     records: 10 * TABLE.records,
     second_stage: Some(("table-10x-join", Lookups)),
-    once: true,
+    runs_once: true,
     ..TABLE
 };
 
@@ -217,13 +217,13 @@ impl Workload {
     pub(crate) fn runs_on(&self, engine: Engine) -> bool {
         match engine {
             Engine::Millstream => true,
-            Engine::KafkaStreams => self.alone.is_none() && self.vary.is_none(),
+            Engine::KafkaStreams => self.expected_results.is_none() && self.vary.is_none(),
             Engine::Flink | Engine::FlinkHeap => matches!(self.name, "q1" | "q5" | "q8" | "q11"),
         }
     }
 
     /// Divides the records among the inputs so that all cover the same period.
-    pub(crate) fn shares(&self, records: u64) -> impl Iterator<Item = (Data, u64)> {
+    pub(crate) fn records_per_input(&self, records: u64) -> impl Iterator<Item = (Data, u64)> {
         let total: u64 = self.inputs.iter().map(|data| data.proportion()).sum();
         self.inputs.iter().map(move |&data| match data {
             Data::Rows(keys) => (data, keys),

@@ -16,8 +16,8 @@ use instance::{Instance, Settings};
 const PARTITIONS: i32 = 6;
 const INSTANCES: usize = 3;
 /// Active tasks per instance.
-const SHARE: i32 = PARTITIONS / INSTANCES as i32;
-const BOUNDED: &str = "max_staleness_ms=2000";
+const TASKS_PER_INSTANCE: i32 = PARTITIONS / INSTANCES as i32;
+const ALLOW_STALE: &str = "max_staleness_ms=2000";
 
 /// Three instances count live input under exactly-once, with one standby replica and the default session timeout.
 #[derive(Parser)]
@@ -58,7 +58,7 @@ fn keys() -> impl Iterator<Item = i64> {
     (0..PARTITIONS).filter_map(|p| (0..1_000_i64).find(|key| partition_of(&key.to_be_bytes(), PARTITIONS) == p))
 }
 
-fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> Result<T, BoxError> {
+fn wait_until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> Result<T, BoxError> {
     let start = Instant::now();
     while start.elapsed() < seconds(60) {
         if let Some(value) = poll() {
@@ -70,16 +70,22 @@ fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> Result<T, BoxErr
 }
 
 /// Waits until a key's count in its active task meets the condition.
-fn count(via: &Instance, key: i64, holds: impl Fn(i64) -> bool) -> Result<i64, BoxError> {
-    until("a key has the expected count", || {
-        via.query(&format!("/{key}"))?["value"].as_i64().filter(|n| holds(*n))
+fn wait_for_count(via: &Instance, key: i64, condition: impl Fn(i64) -> bool) -> Result<i64, BoxError> {
+    wait_until("a key has the expected count", || {
+        via.query(&format!("/{key}"))?["value"]
+            .as_i64()
+            .filter(|n| condition(*n))
     })
 }
 
-fn settle(instances: &[Instance]) -> Result<(), BoxError> {
-    until("tasks and standby replicas are in place", || {
-        let replicas: i32 = instances.iter().map(|instance| instance.partitions(BOUNDED)).sum();
-        (replicas == 2 * PARTITIONS && instances.iter().all(|instance| instance.partitions("") == SHARE)).then_some(())
+fn wait_for_assignment(instances: &[Instance]) -> Result<(), BoxError> {
+    wait_until("tasks and standby replicas are in place", || {
+        let replicas: i32 = instances.iter().map(|instance| instance.partitions(ALLOW_STALE)).sum();
+        (replicas == 2 * PARTITIONS
+            && instances
+                .iter()
+                .all(|instance| instance.partitions("") == TASKS_PER_INSTANCE))
+        .then_some(())
     })
 }
 
@@ -90,7 +96,7 @@ fn run(bootstrap: &str, protocol: &str, arguments: &Arguments) -> Result<(), Box
     let mut instances = (0..INSTANCES)
         .map(|number| start(number, None))
         .collect::<Result<Vec<_>, _>>()?;
-    settle(&instances)?;
+    wait_for_assignment(&instances)?;
     cluster.write(
         protocol,
         I64Serde,
@@ -117,7 +123,7 @@ fn run(bootstrap: &str, protocol: &str, arguments: &Arguments) -> Result<(), Box
         done.store(true, Relaxed);
         measured.and(feeder.join().map_err(|_| "the writer panicked")?)
     })?;
-    keys().try_for_each(|key| count(&instances[0], key, |n| n == sent).map(drop))
+    keys().try_for_each(|key| wait_for_count(&instances[0], key, |n| n == sent).map(drop))
 }
 
 /// Returns the number of records written for each key.
@@ -139,8 +145,8 @@ fn fail_over(
     signal: Signal,
     replace: impl Fn(u16) -> Result<Instance, BoxError>,
 ) -> Result<[f64; 4], BoxError> {
-    keys().try_for_each(|key| count(&instances[0], key, |n| n > 0).map(drop))?;
-    settle(instances)?;
+    keys().try_for_each(|key| wait_for_count(&instances[0], key, |n| n > 0).map(drop))?;
+    wait_for_assignment(instances)?;
     // Give the instances time to learn each other's addresses, and to stop avoiding the address that failed last round.
     std::thread::sleep(seconds(2));
     let victim = instances.pop().ok_or("no instance")?;
@@ -148,7 +154,7 @@ fn fail_over(
     victim.signal(signal)?;
     for survivor in &*instances {
         for key in keys() {
-            let row = until("a read succeeds", || survivor.query(&format!("/{key}?{BOUNDED}")))?;
+            let row = wait_until("a read succeeds", || survivor.query(&format!("/{key}?{ALLOW_STALE}")))?;
             staleness_ms = staleness_ms.max(row["copy_behind_ms"].as_f64().unwrap_or(0.0));
         }
     }
@@ -156,15 +162,15 @@ fn fail_over(
     drop(victim);
     let started = Instant::now();
     let replacement = replace(port)?;
-    until("the replacement has its tasks", || {
-        (replacement.partitions("") >= SHARE).then_some(())
+    wait_until("the replacement has its tasks", || {
+        (replacement.partitions("") >= TASKS_PER_INSTANCE).then_some(())
     })?;
     let tasks = started.elapsed().as_secs_f64();
     let before = keys()
-        .map(|key| count(&replacement, key, |_| true))
+        .map(|key| wait_for_count(&replacement, key, |_| true))
         .collect::<Result<Vec<_>, _>>()?;
     for (key, before) in keys().zip(before) {
-        count(&replacement, key, |n| n > before)?;
+        wait_for_count(&replacement, key, |n| n > before)?;
     }
     instances.push(replacement);
     Ok([reads, staleness_ms / 1e3, tasks, started.elapsed().as_secs_f64()])

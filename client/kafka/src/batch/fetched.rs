@@ -283,8 +283,9 @@ impl Records {
     /// Returns whether the records of `open` can be added to this list. They must be in the same buffer, which rules
     /// out another decompressed batch, and their offsets must fit into a 32-bit delta from `base_offset`.
     fn can_append(&self, open: &OpenBatch) -> bool {
-        let reach = open.header.next_offset().checked_sub(self.base_offset);
-        std::ptr::eq(&*self.buffer, &*open.buffer) && reach.is_some_and(|reach| (0..i64::from(NULL)).contains(&reach))
+        let offset_span = open.header.next_offset().checked_sub(self.base_offset);
+        std::ptr::eq(&*self.buffer, &*open.buffer)
+            && offset_span.is_some_and(|offset_span| (0..i64::from(NULL)).contains(&offset_span))
     }
 
     /// Adds records until there are `max`. After an error, the batch is positioned at the malformed record.

@@ -11,7 +11,7 @@ use super::{
 use crate::replay::decode_everything;
 
 /// A test record: its offset delta, its key, its value, and the value of its only header, if it has a header.
-type Line = (i64, Option<&'static str>, Option<String>, Option<&'static str>);
+type TestRecord = (i64, Option<&'static str>, Option<String>, Option<&'static str>);
 
 /// The description of a test batch.
 #[derive(Clone)]
@@ -20,7 +20,7 @@ pub(crate) struct Batch {
     attributes: i16,
     producer: i64,
     codec: Codec,
-    records: Vec<Line>,
+    records: Vec<TestRecord>,
     /// The number of offsets that the batch spans.
     covers: i32,
 }
@@ -91,13 +91,13 @@ impl Batch {
         out.put_i32(0);
         out.put_i32(self.records.len() as i32);
         out.extend(compressed);
-        checked(&mut out);
+        fix_checksum(&mut out);
         out
     }
 }
 
 /// Corrects the checksum of the first batch.
-fn checked(bytes: &mut [u8]) {
+fn fix_checksum(bytes: &mut [u8]) {
     let Ok(Some(header)) = Header::read(bytes) else { return };
     let checksum = crc32c::crc32c(&bytes[CHECKSUMMED_FROM..header.bytes]);
     bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
@@ -259,9 +259,9 @@ fn aborted_transactions_and_markers_are_skipped() {
         )
     );
     let bytes: Vec<u8> = batches.iter().flat_map(Batch::bytes).collect();
-    let reach = summarize(&bytes);
+    let summary = summarize(&bytes);
     assert_eq!(
-        (reach.next, reach.leader_epoch, reach.is_corrupt),
+        (summary.next, summary.leader_epoch, summary.is_corrupt),
         (Some(8), 5, false),
         "markers have offsets, too"
     );
@@ -295,7 +295,7 @@ fn corruption_is_reported_with_its_offset_after_earlier_records() {
     let mut bytes = batch(0, &["a", "b"]).bytes();
     let second = bytes.len() - 8;
     bytes[second] = 0x7e;
-    checked(&mut bytes);
+    fix_checksum(&mut bytes);
     let mut chunk = Chunk::new(bytes.into(), 0, Vec::new());
     assert_eq!(chunk.take(10, &mut Decompressor::default()).unwrap().unwrap().len(), 1);
     assert!(chunk.take(10, &mut Decompressor::default()).err().unwrap().is_permanent);
@@ -312,13 +312,13 @@ fn corruption_is_reported_with_its_offset_after_earlier_records() {
 fn batch_decoder_never_panics() {
     decode_everything("record-batches", |bytes| {
         let mut repaired = bytes.to_vec();
-        checked(&mut repaired);
+        fix_checksum(&mut repaired);
         for bytes in [bytes.to_vec(), repaired] {
-            let reach = summarize(&bytes);
+            let summary = summarize(&bytes);
             let mut chunk = Chunk::new(Bytes::from(bytes), 0, Vec::new());
             let mut decompressor = Decompressor::default();
             while let Ok(Some(records)) = chunk.take(3, &mut decompressor) {
-                assert!(records.len() <= 3 && reach.next.is_some());
+                assert!(records.len() <= 3 && summary.next.is_some());
                 for index in 0..records.len() {
                     let record = records.get(index);
                     record.headers.read_into(&Headers::new());

@@ -58,7 +58,7 @@ impl Properties {
     /// `Fatal`, listing each unusable name with its alternative. The message contains no values.
     pub(crate) fn read(properties: &[(String, String)]) -> Result<Self> {
         let mut read = Vec::with_capacity(properties.len());
-        let mut wrong = Vec::new();
+        let mut problems = Vec::new();
         for (name, value) in properties {
             let prefix = ["consumer.", "producer."]
                 .into_iter()
@@ -71,16 +71,16 @@ impl Properties {
                         .into_iter()
                         .map(|(name, value)| (format!("{prefix}{name}"), value)),
                 ),
-                Err(why) => wrong.push(format!("{name}: {why}")),
+                Err(why) => problems.push(format!("{name}: {why}")),
             }
         }
-        if wrong.is_empty() {
+        if problems.is_empty() {
             return Ok(Self {
                 pairs: read.into(),
                 used: Arc::default(),
             });
         }
-        let message = format!("these properties cannot be used: {}", wrong.join("; "));
+        let message = format!("these properties cannot be used: {}", problems.join("; "));
         Err(fatal(0, message))
     }
 

@@ -60,9 +60,9 @@ fn starts_with_any(name: &str, starts: &[&str]) -> bool {
 /// # Errors
 /// `Fatal`, with the name of every such setting and without values.
 pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, authenticated: bool) -> Result<()> {
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     if !encrypted && bootstrap.to_ascii_uppercase().contains("SSL://") {
-        wrong.push(
+        problems.push(
             "the scheme of a bootstrap server does not enable TLS: set security.protocol to SSL or SASL_SSL".into(),
         );
     }
@@ -73,7 +73,7 @@ pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, a
         let (value, shown) = (properties.get(name).unwrap_or_default(), name_with_java_source(name));
         if name != unprefixed_name(name) {
             if !repeats_common_value(properties, unprefixed_name(name), value) {
-                wrong.push(format!(
+                problems.push(format!(
                     "{shown} would apply to some connections only: set it without the prefix"
                 ));
             }
@@ -82,12 +82,12 @@ pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, a
         let unused =
             !encrypted && starts_with_any(name, &TLS_PREFIXES) || !authenticated && SASL_CREDENTIALS.contains(&name);
         if unused && !value.trim().is_empty() && properties.get("security.protocol").is_none() {
-            wrong.push(format!(
+            problems.push(format!(
                 "{shown} has no effect because security.protocol is not set: set it"
             ));
         }
         if name == policy::SUITES && policy::entries(value).any(policy::is_expression) {
-            wrong.push(format!(
+            problems.push(format!(
                 "an OpenSSL expression in {name} is understood by Client::Rdkafka only, and would not apply to group and \
                  admin connections: list the suites by name"
             ));
@@ -95,14 +95,14 @@ pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, a
         if let Some((_, harmless, instead)) = UNSUPPORTED.iter().find(|(known, ..)| encrypted && *known == name)
             && !policy::entries(value).all(|entry| harmless.contains(&entry))
         {
-            wrong.push(format!(
+            problems.push(format!(
                 "{name} cannot be enforced on every connection: remove it, and {instead}"
             ));
         }
     }
-    match wrong.is_empty() {
+    match problems.is_empty() {
         true => Ok(()),
-        false => Err(fatal(0, format!("invalid security settings: {}", wrong.join("; ")))),
+        false => Err(fatal(0, format!("invalid security settings: {}", problems.join("; ")))),
     }
 }
 

@@ -151,7 +151,7 @@ fn millis(properties: &Properties, name: &str) -> Result<Option<Duration>> {
 }
 
 fn mechanism(properties: &Properties, host: &str, tokens: Option<SaslTokens>) -> Result<Mechanism> {
-    let wrong = |message: &str| Err(fatal(0, message.into()));
+    let config_error = |message: &str| Err(fatal(0, message.into()));
     let name = properties.get("sasl.mechanism");
     let name = name.unwrap_or_default().trim().to_ascii_uppercase();
     let hash = match name.as_str() {
@@ -164,17 +164,19 @@ fn mechanism(properties: &Properties, host: &str, tokens: Option<SaslTokens>) ->
         }
         "GSSAPI" => return kerberos(properties),
         _ => {
-            return wrong("SASL needs sasl.mechanism: one of SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER, GSSAPI");
+            return config_error(
+                "SASL needs sasl.mechanism: one of SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER, GSSAPI",
+            );
         }
     };
     let (Some(user), Some(password)) = (properties.get("sasl.username"), properties.get("sasl.password")) else {
-        return wrong("SASL needs sasl.username and sasl.password, or sasl.jaas.config");
+        return config_error("SASL needs sasl.username and sasl.password, or sasl.jaas.config");
     };
     let (user, password) = (user.to_owned(), password.to_owned());
     Ok(match hash {
         Some(hash) => Mechanism::Scram(Credentials::new(hash, &user, &password)),
         None if user.contains('\0') || password.contains('\0') => {
-            return wrong("SASL PLAIN credentials must not contain null characters");
+            return config_error("SASL PLAIN credentials must not contain null characters");
         }
         None => Mechanism::Plain { user, password },
     })

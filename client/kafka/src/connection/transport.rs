@@ -48,7 +48,7 @@ impl Transport {
     }
 
     async fn secure(settings: &Settings, tls: &Tls, stream: TcpStream, host: &str, port: u16) -> cluster::Result<Self> {
-        let broken = match timeout(settings.connect_timeout, tls.secure(host, stream)).await {
+        let handshake_error = match timeout(settings.connect_timeout, tls.secure(host, stream)).await {
             Ok(Ok(stream)) => return Ok(Self::Tls(Box::new(stream), Counted::new())),
             Ok(Err(error)) => error,
             Err(_) => {
@@ -58,7 +58,7 @@ impl Transport {
                 return Err(retry(NOT_SENT, message));
             }
         };
-        if let Some(why) = explain_tls_error(&broken) {
+        if let Some(why) = explain_tls_error(&handshake_error) {
             return Err(fatal(TLS, format!("the broker at {host}:{port} {why}")));
         }
         // The broker closed the connection. Either the listener is plaintext, or the broker is shutting down. Probe it.
@@ -69,7 +69,7 @@ impl Transport {
             );
             return Err(fatal(TLS, message));
         }
-        let message = format!("the broker at {host}:{port} aborted the TLS handshake: {broken}");
+        let message = format!("the broker at {host}:{port} aborted the TLS handshake: {handshake_error}");
         Err(retry(NOT_SENT, message))
     }
 
@@ -85,8 +85,8 @@ impl Transport {
 
 pub(super) async fn dial(settings: &Settings, host: &str, port: u16) -> cluster::Result<TcpStream> {
     let unreachable = |why: String| {
-        let given = settings.bootstrap.iter().any(|(own, at)| own == host && *at == port);
-        let advice = match given {
+        let is_bootstrap_server = settings.bootstrap.iter().any(|(own, at)| own == host && *at == port);
+        let advice = match is_bootstrap_server {
             true => "",
             false => "; the cluster itself gave this address (advertised.listeners), it must be reachable from here",
         };

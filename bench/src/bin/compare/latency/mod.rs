@@ -51,7 +51,7 @@ impl Case {
     }
 }
 
-struct Measured {
+struct CaseResult {
     case: Case,
     /// The median, the 99th percentile and the maximum.
     ms: [f64; 3],
@@ -76,7 +76,9 @@ pub(crate) fn run() -> Result<(), BoxError> {
     for &brokers in &options.brokers {
         // Kafka Streams keeps its JVM from one cluster to the next, to stay warm.
         let jvms = previous.map(|harness| harness.jvms).unwrap_or_default();
-        let broker = Broker::start(PARTITIONS, brokers.into(), |config| tuned(config, brokers, &options))?;
+        let broker = Broker::start(PARTITIONS, brokers.into(), |config| {
+            tune_broker(config, brokers, &options)
+        })?;
         let mut harness = Harness::start(&common, &[], broker)?;
         harness.jvms = jvms;
         let mut runner = Runner {
@@ -103,7 +105,7 @@ pub(crate) fn run() -> Result<(), BoxError> {
     backlog.map_or(Ok(()), |report| report.print(&common))
 }
 
-fn tuned(config: ServerConfig, brokers: u16, options: &Options) -> ServerConfig {
+fn tune_broker(config: ServerConfig, brokers: u16, options: &Options) -> ServerConfig {
     // With its initial heap, a broker pauses for 30 ms or more every second, which alone would decide the 99th percentile.
     let heap = ["-Xms2g", "-Xmx2g", "-Xmn1536m", "-XX:+AlwaysPreTouch"];
     // The optimising compilers of several brokers would occupy a small machine for the whole run.
@@ -145,7 +147,7 @@ impl Runner<'_, '_> {
             if options.engines.contains(&Engine::KafkaStreams) && !row.is_ordered() {
                 let all = intervals.iter().map(|ms| self.measure(case(Some(*ms))));
                 let all = all.collect::<Result<Vec<_>, _>>()?;
-                let cost = |measured: &Measured| measured.ms[0] * measured.ms[1];
+                let cost = |measured: &CaseResult| measured.ms[0] * measured.ms[1];
                 if let Some(best) = all.into_iter().min_by(|a, b| cost(a).total_cmp(&cost(b))) {
                     intervals = best.case.commit_ms.into_iter().collect();
                     lines.push(best.line);
@@ -158,7 +160,7 @@ impl Runner<'_, '_> {
         Ok(lines)
     }
 
-    fn measure(&mut self, case: Case) -> Result<Measured, BoxError> {
+    fn measure(&mut self, case: Case) -> Result<CaseResult, BoxError> {
         let (engine, topology, mut common) = (case.engine(), case.row.topology(), self.common.clone());
         common.commit_ms = case.commit_ms.unwrap_or(common.commit_ms);
         common.commit_when_idle = case.commit_ms.is_none();
@@ -175,7 +177,7 @@ impl Runner<'_, '_> {
              {broker_cores} |"
         );
         println!("{line} {}", sample.note);
-        Ok(Measured { case, ms, line })
+        Ok(CaseResult { case, ms, line })
     }
 }
 

@@ -9,7 +9,7 @@ use clap::Parser;
 use millstream_bench::BoxError;
 
 use self::{
-    options::{Mode, Options, chosen, name},
+    options::{Mode, Options, name, selected_or_all},
     report::Round,
 };
 use crate::{
@@ -36,7 +36,7 @@ pub(crate) fn run() -> Result<(), BoxError> {
     }
     let mut common = common_options(options.partitions);
     common.warm_up_seconds = options.warm_up_seconds;
-    let rows = chosen(&options.workload).iter();
+    let rows = selected_or_all(&options.workload).iter();
     let workloads: Vec<_> = rows.map(|row| row.workload(options.records, options.keys)).collect();
     let is_backlog = |workload: &&Workload| matches!(workload.measure, Measure::Processing | Measure::Restoration);
     let backlogs: Vec<_> = workloads.iter().filter(is_backlog).collect();
@@ -45,7 +45,7 @@ pub(crate) fn run() -> Result<(), BoxError> {
     harness.warm_up(&backlogs);
     let mut rounds = Vec::new();
     for workload in &workloads {
-        for &mode in chosen(&options.mode) {
+        for &mode in selected_or_all(&options.mode) {
             let mut round = Round::new(format!("{} {}", workload.name, name(mode)), workload.measure);
             println!("\n-- {}", round.title);
             let mut common = common.clone();
@@ -90,7 +90,7 @@ fn columns(options: &Options, common: &Common, workload: &Workload) -> Vec<(Stri
         (ours.client, ours.program, ours.bare) = (client, program, bare);
         columns.push((title, Engine::Millstream, ours));
     };
-    for &client in chosen(&options.client) {
+    for &client in selected_or_all(&options.client) {
         for build in [None].into_iter().chain(options.compare.iter().map(Some)) {
             let title = match (build, client) {
                 (None, Client::Native) => "Millstream".to_owned(),

@@ -134,6 +134,6 @@ pub(super) fn name(value: impl ValueEnum) -> String {
 }
 
 /// Returns the `values` from the command line, or all variants of `T` if the option was not given.
-pub(super) fn chosen<T: ValueEnum>(values: &[T]) -> &[T] {
+pub(super) fn selected_or_all<T: ValueEnum>(values: &[T]) -> &[T] {
     if values.is_empty() { T::value_variants() } else { values }
 }

@@ -35,7 +35,7 @@ pub(super) fn build(app: &App<'_>) -> Result<(), String> {
 }
 
 /// Splits a value around its second field, the amount: `17,1234,pad` becomes `("17,", 1234, ",pad")`.
-fn parts(value: &str) -> Option<(&str, i32, &str)> {
+fn split_at_amount(value: &str) -> Option<(&str, i32, &str)> {
     let commas = value.bytes().enumerate().filter(|(_, byte)| *byte == b',');
     let mut commas = commas.map(|(at, _)| at);
     let (from, to) = (commas.next()? + 1, commas.next()?);
@@ -44,12 +44,12 @@ fn parts(value: &str) -> Option<(&str, i32, &str)> {
 
 /// Returns whether the record passes the filter.
 pub(crate) fn passes(value: &str) -> bool {
-    parts(value).is_some_and(|(_, amount, _)| amount % 10 != 0)
+    split_at_amount(value).is_some_and(|(_, amount, _)| amount % 10 != 0)
 }
 
 /// The same text with the amount multiplied by three.
 pub(crate) fn triple(value: &str) -> String {
-    let Some((before, amount, behind)) = parts(value) else {
+    let Some((before, amount, after)) = split_at_amount(value) else {
         return String::new();
     };
     // The result has at most one more digit, so it is allocated once, as in Java.
@@ -57,7 +57,7 @@ pub(crate) fn triple(value: &str) -> String {
     tripled.push_str(before);
     // Writing to a string does not fail.
     let _ = write!(tripled, "{}", amount * 3);
-    tripled.push_str(behind);
+    tripled.push_str(after);
     tripled
 }
 

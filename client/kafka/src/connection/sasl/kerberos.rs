@@ -24,7 +24,7 @@ pub(in crate::connection) struct Kerberos {
 
 const TICKET: &str = "the ticket: its principal may be unknown there";
 /// The bit that selects no GSSAPI security layer, which is what Kafka uses.
-const UNPROTECTED: u8 = 1;
+const NO_SECURITY_LAYER: u8 = 1;
 
 /// Runs the GSSAPI exchange and returns the final response.
 pub(super) async fn authenticate(
@@ -54,10 +54,10 @@ pub(super) async fn authenticate(
     let (offered, choice) = call_gssapi(kerberos, connection.host(), move || {
         let offered = context.unwrap(&offer)?.first().copied();
         // Without a security layer, the maximum message size is zero.
-        Ok((offered, context.wrap(false, &[UNPROTECTED, 0, 0, 0])?))
+        Ok((offered, context.wrap(false, &[NO_SECURITY_LAYER, 0, 0, 0])?))
     })
     .await?;
-    if offered.is_none_or(|layers| layers & UNPROTECTED == 0) {
+    if offered.is_none_or(|layers| layers & NO_SECURITY_LAYER == 0) {
         let what = "a demand to encrypt by Kerberos (sasl.qop); SASL_SSL encrypts";
         return Err(protocol_violation(connection.address(), what));
     }

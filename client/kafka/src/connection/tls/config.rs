@@ -18,8 +18,8 @@ use super::{
 use crate::connection::Properties;
 
 pub(super) fn load(properties: &Properties) -> Result<Arc<ClientConfig>, String> {
-    let (check, revoked) = (check(properties), properties.non_empty("ssl.crl.location"));
-    if revoked.is_some() && check == Verification::Nothing {
+    let (check, crl_path) = (check(properties), properties.non_empty("ssl.crl.location"));
+    if crl_path.is_some() && check == Verification::Nothing {
         return Err("ssl.crl.location has no effect with enable.ssl.certificate.verification=false: remove one".into());
     }
     let mut provider = Arc::unwrap_or_clone(provider::provider().map_err(|error| error.message)?);
@@ -32,7 +32,7 @@ pub(super) fn load(properties: &Properties) -> Result<Arc<ClientConfig>, String>
     };
     let revocation = |path| Revocation::new(path, Arc::new(roots.clone()), provider.clone());
     let verifier = Verifier {
-        revocation: revoked.map(revocation).transpose()?,
+        revocation: crl_path.map(revocation).transpose()?,
         roots,
         trusted,
         algorithms: provider.signature_verification_algorithms,
@@ -45,9 +45,9 @@ pub(super) fn load(properties: &Properties) -> Result<Arc<ClientConfig>, String>
         .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = match identity {
         None => config.with_no_client_auth(),
-        Some(identity) => config.with_client_cert_resolver(Arc::new(certified(identity, &provider)?)),
+        Some(identity) => config.with_client_cert_resolver(Arc::new(client_cert_resolver(identity, &provider)?)),
     };
-    if revoked.is_some() {
+    if crl_path.is_some() {
         // A resumed TLS session skips certificate verification, so it would not detect a revoked certificate.
         config.resumption = Resumption::disabled();
     }
@@ -67,7 +67,7 @@ fn check(properties: &Properties) -> Verification {
     }
 }
 
-fn certified((chain, key): Identity, provider: &CryptoProvider) -> Result<SingleCertAndKey, String> {
+fn client_cert_resolver((chain, key): Identity, provider: &CryptoProvider) -> Result<SingleCertAndKey, String> {
     let key = provider.key_provider.load_private_key(key).map_err(|error| {
         format!("the client key is not supported ({error}); use RSA with 2048 bits or more, or ECDSA P-256 or P-384")
     })?;

@@ -48,7 +48,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    fn named(self, what: &str) -> String {
+    fn error_message(self, what: &str) -> String {
         match self {
             Self::Text(property, _) => format!("{property}: {what}"),
             Self::File(property, path) => format!("{}: {path} holds {what}", name_with_java_source(property)),
@@ -88,7 +88,7 @@ pub(crate) fn trusted(
             read_store(&bytes, Password { name, properties }, None).and_then(|store| at_least_one(store.trusted))
         }
     };
-    found.map(Some).map_err(|what| source.named(&what))
+    found.map(Some).map_err(|what| source.error_message(&what))
 }
 
 /// Reads the client's certificate chain and key.
@@ -108,15 +108,16 @@ pub(super) fn identity(properties: &Properties) -> Result<Option<Identity>, Stri
         ["ssl.keystore.password", "ssl.key.password"].map(|name| Password { name, properties });
     match (chain.read()?, key.read()?) {
         (Content::Pem(chain_pem), Content::Pem(key_pem)) => Ok(Some((
-            certificates(&chain_pem).map_err(|what| chain.named(&what))?,
-            private_key(&key_pem, key_password).map_err(|what| key.named(&what))?,
+            certificates(&chain_pem).map_err(|what| chain.error_message(&what))?,
+            private_key(&key_pem, key_password).map_err(|what| key.error_message(&what))?,
         ))),
         (Content::Store(bytes), Content::Store(same)) if bytes == same => {
-            let mut store = read_store(&bytes, password, Some(key_password)).map_err(|what| key.named(&what))?;
+            let mut store =
+                read_store(&bytes, password, Some(key_password)).map_err(|what| key.error_message(&what))?;
             match store.identities.len() {
-                0 => Err(key.named("no private key")),
+                0 => Err(key.error_message("no private key")),
                 1 => Ok(store.identities.pop()),
-                _ => Err(key.named(
+                _ => Err(key.error_message(
                     "several private keys; extract one with `keytool -importkeystore -srckeystore OLD -srcalias \
                      ALIAS -destkeystore NEW`",
                 )),

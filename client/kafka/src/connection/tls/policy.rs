@@ -36,7 +36,7 @@ fn list<'a>(properties: &'a Properties, name: &str) -> Option<&'a str> {
     properties.get(name).map(str::trim).filter(|list| !list.is_empty())
 }
 
-fn has(list: &str, name: &str) -> bool {
+fn list_contains(list: &str, name: &str) -> bool {
     entries(list).any(|entry| entry.eq_ignore_ascii_case(name))
 }
 
@@ -49,8 +49,11 @@ fn allows(properties: &Properties, name: &str, version: &SupportedProtocolVersio
         return true;
     };
     // As in Java, ssl.protocol names the highest version.
-    let any = name == HIGHEST && ["TLS", "SSL", "Default", "TLSv1.3"].iter().any(|word| has(list, word));
-    any || has(list, if *version == TLS13 { "TLSv1.3" } else { "TLSv1.2" })
+    let any = name == HIGHEST
+        && ["TLS", "SSL", "Default", "TLSv1.3"]
+            .iter()
+            .any(|word| list_contains(list, word));
+    any || list_contains(list, if *version == TLS13 { "TLSv1.3" } else { "TLSv1.2" })
 }
 
 /// Removes from the provider what the settings do not allow, and returns the versions that remain.
@@ -63,7 +66,9 @@ pub(super) fn restrict(
 ) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
     let suites = &mut provider.cipher_suites;
     if let Some(list) = list(properties, SUITES) {
-        let listed = |suite: &SupportedCipherSuite| has(list, &iana_name(suite)) || has(list, &openssl_name(suite));
+        let listed = |suite: &SupportedCipherSuite| {
+            list_contains(list, &iana_name(suite)) || list_contains(list, &openssl_name(suite))
+        };
         if !suites.iter().any(listed) {
             let supported: Vec<_> = suites.iter().map(iana_name).collect();
             return Err(format!(
@@ -84,10 +89,10 @@ pub(super) fn restrict(
     }
     if let Some(list) = list(properties, CURVES) {
         provider.kx_groups.retain(|group| match group.name() {
-            NamedGroup::secp256r1 if has(list, "P-256") || has(list, "prime256v1") => true,
-            NamedGroup::secp384r1 if has(list, "P-384") => true,
-            NamedGroup::secp521r1 if has(list, "P-521") => true,
-            other => has(list, &format!("{other:?}")),
+            NamedGroup::secp256r1 if list_contains(list, "P-256") || list_contains(list, "prime256v1") => true,
+            NamedGroup::secp384r1 if list_contains(list, "P-384") => true,
+            NamedGroup::secp521r1 if list_contains(list, "P-521") => true,
+            other => list_contains(list, &format!("{other:?}")),
         });
         if provider.kx_groups.is_empty() {
             return Err(format!(

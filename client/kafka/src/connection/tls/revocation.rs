@@ -46,17 +46,18 @@ fn load(
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<WebPkiServerVerifier>, String> {
-    let wrong = |why: String| format!("ssl.crl.location: {path} is not a PEM file with version 2 CRLs: {why}");
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
-    let mut lists = blocks(&text).map_err(wrong)?;
+    let invalid_crl_error =
+        |why: String| format!("ssl.crl.location: {path} is not a PEM file with version 2 CRLs: {why}");
+    let text = std::fs::read_to_string(path).map_err(|error| invalid_crl_error(error.to_string()))?;
+    let mut lists = blocks(&text).map_err(invalid_crl_error)?;
     lists.retain(|block| block.label == "X509 CRL");
     if lists.is_empty() {
-        return Err(wrong("it contains no CRL".into()));
+        return Err(invalid_crl_error("it contains no CRL".into()));
     }
     WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
         .with_crls(lists.into_iter().map(|block| block.der.into()))
         .only_check_end_entity_revocation()
         .enforce_revocation_expiration()
         .build()
-        .map_err(|error| wrong(error.to_string()))
+        .map_err(|error| invalid_crl_error(error.to_string()))
 }

@@ -78,7 +78,7 @@ impl CryptoProvider for System {
     }
 
     fn hmac_sha1(&self, key: &[u8], input: &[u8]) -> Result<[u8; 20]> {
-        Ok(keyed::<Hmac<Sha1>>(key)?
+        Ok(new_hmac::<Hmac<Sha1>>(key)?
             .chain_update(input)
             .finalize()
             .into_bytes()
@@ -86,7 +86,7 @@ impl CryptoProvider for System {
     }
 
     fn hmac_sha256(&self, key: &[u8], input: &[u8]) -> Result<[u8; 32]> {
-        Ok(keyed::<Hmac<Sha256>>(key)?
+        Ok(new_hmac::<Hmac<Sha256>>(key)?
             .chain_update(input)
             .finalize()
             .into_bytes()
@@ -94,6 +94,6 @@ impl CryptoProvider for System {
     }
 }
 
-fn keyed<M: KeyInit>(key: &[u8]) -> Result<M> {
+fn new_hmac<M: KeyInit>(key: &[u8]) -> Result<M> {
     M::new_from_slice(key).map_err(|_| Error::unexpected("invalid HMAC key length"))
 }
