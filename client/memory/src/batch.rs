@@ -25,6 +25,7 @@ struct RecordLocation {
     key_len: u32,
     value_len: u32,
     offset_delta: u32,
+    /// The index in `Batch::headers`, or `NULL` if the record has no headers.
     headers: u32,
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct Broker {
     pub(crate) transactions: Transactions,
     pub(crate) groups: Groups,
     watchers: FxHashMap<TopicPartition, Vec<Watcher>>,
-    /// The wakers that the dispatcher calls after it has released the lock.
+    /// The wakers that `MemoryCluster::with_broker` calls after it has released the lock on this state.
     pub(crate) to_wake: Vec<Arc<dyn Waker>>,
     /// The number of requests of each kind.
     pub(crate) requests: FxHashMap<RequestKind, u64>,
@@ -111,7 +111,8 @@ impl Broker {
         }
     }
 
-    /// Wakes the consumers that wait for the partition. `read_committed` consumers are woken only if `stable` is set.
+    /// Wakes the consumers that wait for the partition. `stable` says whether the last stable offset may have
+    /// changed. If it is false, `read_committed` consumers have nothing new to read and are not woken.
     pub(crate) fn wake_consumers(&mut self, partition: &TopicPartition, stable: bool) {
         let Some(watchers) = self.watchers.get_mut(partition) else {
             return;

@@ -81,7 +81,8 @@ impl PendingRequest {
                 let response = self.promise.take()?;
                 self.call = Some(link.call(DelayedDelivery(response)));
             } else {
-                // The clock may have advanced since any client's last request.
+                // Timers normally run when a request arrives, but all members may be waiting. Run them here, so that a
+                // timeout can complete the rebalance.
                 link.cluster.run_timers();
                 return self.promise.take();
             }
@@ -151,7 +152,8 @@ impl Request for MemberRequest {
     }
 }
 
-/// Carries a delayed response, so that it crosses the network like any other.
+/// A dummy request that returns the response from a `Promise`. Sending it exposes that response to the delays and
+/// losses of the simulated network, like any other response.
 #[derive(Clone)]
 struct DelayedDelivery(Result<ClassicResponse>);
 

@@ -60,8 +60,8 @@ fn cleanable_end(log: &PartitionLog, lag_ms: i64, now_ms: i64) -> i64 {
     recent.map_or(stable_end, |entry| entry.base_offset.min(stable_end))
 }
 
-/// Keeps the last record of each key below `end`. Removes aborted records, and tombstones and markers after
-/// `delete.retention.ms`.
+/// Compacts the log below `end`: keeps the last record of each key, and removes aborted records. Tombstones and
+/// transaction markers are removed `delete.retention.ms` after the first compaction that saw them.
 fn compact(log: &mut PartitionLog, end: i64, delete_retention_ms: i64, now_ms: i64) {
     let mut last: HashMap<Vec<u8>, i64, FxBuildHasher> = HashMap::default();
     for entry in log.entries.iter().take_while(|e| e.last_offset < end) {

@@ -21,7 +21,7 @@ struct Position {
     next: StartOffset,
     /// The end of the log, if the last read reached it.
     reached_end: Option<i64>,
-    /// The last end that was reported. Like PARTITION_EOF, each end is reported once.
+    /// The last offset returned as `Fetched::End`. Like librdkafka's PARTITION_EOF, each end offset is reported once.
     reported_end: Option<i64>,
     /// Where the log ended at the last read.
     log_end: Option<i64>,
@@ -167,7 +167,8 @@ impl Consumer for MemoryConsumer {
                 .is_some_and(|network| network.fetches_former_end())
         {
             position.reported_end = Some(end);
-            // The next fetch returns the records.
+            // Simulate librdkafka, which can report an earlier end of the log although more records have been appended.
+            // The position does not advance, so the next fetch returns those records.
             self.waker.wake();
             return Ok(Fetched::End { position: end });
         }
@@ -208,7 +209,7 @@ impl Consumer for MemoryConsumer {
         self.assigned.get(partition)?.log_identity.truncated_at
     }
 
-    /// Returns the number of truncations, because each one begins a leader epoch.
+    /// Returns the number of truncations. In this cluster, only a truncation begins a new leader epoch.
     fn leader_epoch(&self, partition: &TopicPartition, _position: i64) -> Option<i32> {
         self.assigned.get(partition)?.log_identity.truncations?.try_into().ok()
     }

@@ -46,8 +46,8 @@ impl MemoryCluster {
     /// Creates a cluster with the given settings and clock.
     #[must_use]
     pub fn with(config: MemoryClusterConfig, clock: Arc<dyn Clock>) -> Self {
-        // Topic IDs must differ between clusters: the external system of a sink outlives the cluster, and identifies
-        // records by topic ID and offset.
+        // Start the topic IDs at a random number, so that they differ between clusters. A sink's target, such as a
+        // database, can outlive this cluster, and it identifies records by topic ID and offset.
         Self::with_topic_ids_after(uuid::Uuid::new_v4().as_u64_pair().1 >> 1, config, clock)
     }
 
@@ -179,7 +179,8 @@ impl MemoryCluster {
         self.with_broker(|broker| broker.clean_logs(now_ms));
     }
 
-    /// Cleans the logs as if the time were at most `latest_ms`, for records with old timestamps.
+    /// Like `clean_logs`, but uses `latest_ms` as the time if it is earlier than the clock. Retention then does not
+    /// delete records only because their timestamps are far behind the clock.
     #[doc(hidden)]
     pub fn clean_logs_as_of(&self, latest_ms: i64) {
         let now_ms = self.now_ms().min(latest_ms);

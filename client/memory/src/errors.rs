@@ -19,8 +19,8 @@ impl ToError for ErrorCode {
             // A sequence error leaves the partition usable, but not this transaction.
             OUT_OF_ORDER_SEQUENCE_NUMBER => ErrorClass::AbortTransaction,
             // A newer producer or member owns the transactional ID or the tasks. A producer whose transaction has timed
-            // out also gets INVALID_PRODUCER_EPOCH; it cannot distinguish the two, and must abandon its work either
-            // way.
+            // out also receives INVALID_PRODUCER_EPOCH. It cannot distinguish a timeout from fencing, and must abandon
+            // its work in both cases.
             INVALID_PRODUCER_EPOCH
             | PRODUCER_FENCED
             | INVALID_PRODUCER_ID_MAPPING

@@ -202,7 +202,8 @@ impl PartitionLog {
         })
     }
 
-    /// Advances the start offset. Only whole batches are freed; the start offset hides the rest.
+    /// Advances the start offset. An `offset` of -1 means the end of the log. A batch that spans the new start offset
+    /// stays in memory, but its records below that offset can no longer be read.
     pub(crate) fn delete_below(&mut self, offset: i64) -> Result<()> {
         let offset = if offset == -1 { self.end_offset } else { offset };
         if offset < 0 || offset > self.end_offset {
@@ -222,7 +223,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Removes everything from `end` on. Producers keep their sequence numbers, and transactions their outcome.
+    /// Removes everything from `end` on. The sequence numbers of producers are not rolled back. Records stay committed
+    /// or aborted even if their transaction marker is removed.
     pub(crate) fn truncate(&mut self, end: i64) -> Result<()> {
         if !(self.start_offset..=self.end_offset).contains(&end) {
             return Err(OFFSET_OUT_OF_RANGE.error(format!(

@@ -131,7 +131,7 @@ impl MemoryProducer {
         }
     }
 
-    /// Stores any error other than `Retry`, which makes the producer unusable.
+    /// Returns `outcome` unchanged. An error of any class but `Retry` is also stored, and makes the producer unusable.
     fn store_failure<T>(&mut self, outcome: Result<T>) -> Result<T> {
         if let Err(error) = &outcome
             && error.class != ErrorClass::Retry
@@ -262,7 +262,7 @@ impl MemoryProducer {
                         self.may_have_duplicate = true;
                         Some(EndStep::Flush(offsets, group))
                     }
-                    // After a retry, the original request could add these offsets to a later transaction.
+                    // Do not retry: the original request could still arrive and add its offsets to a later transaction.
                     CallState::Lost(Some(cause)) => return Err(cause.error(ErrorClass::AbortTransaction)),
                 },
                 Some(EndStep::End(mut call)) => match poll_call(&mut self.link, &mut call)? {
@@ -271,8 +271,8 @@ impl MemoryProducer {
                         return Ok(Step::Pending);
                     }
                     CallState::Done(()) => None,
-                    // Retry only after an error response. A request without a response may still take effect, so after
-                    // a retry the original could end a later transaction.
+                    // A retry after an error response is safe. A request without a response could still arrive and end
+                    // a later transaction, so it is retried only if the simulation imitates librdkafka.
                     CallState::Lost(None) => self.send_end_transaction(transactional_id.clone(), producer, commit),
                     CallState::Lost(Some(_)) if self.retries_lost_request(RequestKind::EndTransaction) => {
                         self.may_have_duplicate = true;
@@ -297,7 +297,8 @@ impl MemoryProducer {
             let Some((_, call)) = &mut buffer.sending else { continue };
             match poll_call(&mut self.link, call) {
                 Ok(CallState::Pending) => step = Step::Pending,
-                // The next producer ends the transaction under a new epoch, which fences the late records.
+                // The batch may still arrive, so an abort is unsafe. The next producer ends the transaction under a new
+                // epoch, and the cluster then rejects the late batch.
                 Ok(CallState::Lost(Some(cause))) => return Err(cause.error(ErrorClass::Unknown)),
                 Ok(CallState::Done(_) | CallState::Lost(None)) | Err(_) => buffer.sending = None,
             }

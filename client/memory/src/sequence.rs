@@ -81,7 +81,7 @@ impl ProducerState {
         }
     }
 
-    /// Applies a transaction marker. One with a newer epoch fences all older epochs and restarts the sequence.
+    /// Applies a transaction marker. A marker with a newer epoch fences all older epochs and restarts the sequence.
     pub(crate) fn apply_marker(&mut self, epoch: i16) {
         if epoch > self.epoch {
             self.epoch = epoch;

@@ -10,7 +10,7 @@ use crate::dispatch::MemoryCluster;
 const MAX_SLEEP_MS: i64 = 20;
 
 impl MemoryCluster {
-    /// Starts the timer thread if a request is waiting. The thread stops when no request is waiting.
+    /// Starts the timer thread if a JoinGroup or SyncGroup request is waiting. It stops when no such request is left.
     pub(crate) fn start_timer_thread(&self) {
         if !self.is_in_real_time() {
             return;

@@ -44,7 +44,7 @@ const KNOWN_CONFIGS: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// The settings of a topic. Only the parsed ones take effect; the rest are stored and reported.
+/// The settings of a topic. `raw` holds all of them, but only those with their own field below have an effect.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicConfig {
     pub(crate) raw: BTreeMap<String, String>,

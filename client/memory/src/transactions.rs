@@ -16,7 +16,8 @@ struct Transaction {
     producer: ProducerIdentity,
     timeout_ms: i64,
     open: Option<OpenTransaction>,
-    /// Whether the last transaction was committed, kept until the next begins so that a retried EndTxn succeeds.
+    /// `Some(true)` after a commit and `Some(false)` after an abort, until the next transaction begins. A retried
+    /// EndTxn succeeds if it requests the same outcome.
     last_committed: Option<bool>,
 }
 
@@ -85,8 +86,9 @@ impl Transactions {
 }
 
 impl Broker {
-    /// Implements InitProducerId. An idempotent producer gets a new ID, a transactional one the next epoch. Any open
-    /// transaction is aborted under that epoch, which fences the previous producer in each of its partitions.
+    /// Implements InitProducerId. An idempotent producer receives a new producer ID. A known transactional ID receives
+    /// the next epoch. Its open transaction, if any, is aborted under that epoch, which fences the previous producer in
+    /// each partition of the transaction.
     pub(crate) fn init_producer(
         &mut self,
         transactional_id: Option<&str>,
@@ -174,7 +176,7 @@ impl Broker {
             _ => error,
         })?;
         for offset in offsets {
-            // A real client retries until the transaction is about to time out; this one fails immediately.
+            // An unknown partition fails immediately. A real client would retry until the transaction nearly times out.
             let log = self.topics.log(&offset.partition);
             log.map_err(|e| e.of_class(ErrorClass::AbortTransaction))?;
         }

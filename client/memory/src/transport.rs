@@ -23,8 +23,8 @@ pub trait Network: Send + Sync {
     fn clients_ask_again(&self, kind: RequestKind) -> bool;
     /// Returns how many records one fetch may return, up to `max_records`.
     fn fetch_limit(&self, max_records: usize) -> usize;
-    /// Returns whether a fetch reports an earlier end of the log instead of the records appended since, as librdkafka's
-    /// prefetched responses do.
+    /// Returns whether a fetch should report an outdated end of the log, although more records have been appended.
+    /// librdkafka does this when it has prefetched a response before those records were written.
     fn fetches_former_end(&self) -> bool;
 }
 

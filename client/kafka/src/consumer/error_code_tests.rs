@@ -28,7 +28,8 @@ enum Action {
     Fail,
 }
 
-/// The errors (empty matches all others), the Java client's action, and this client's action and reason if it differs.
+/// A table row: the errors, the Java client's action, and this client's action with a reason if it differs from Java's.
+/// An empty list of errors matches every error that no earlier row lists.
 type Row = (&'static [ResponseError], Action, Option<(Action, &'static str)>);
 
 const PERMANENT: Option<(Action, &str)> = Some((Fail, "the same request would fail forever"));
@@ -82,8 +83,8 @@ const LIST_OFFSETS: &[Row] = &[
     (&[], Refresh, None),
 ];
 
-/// The Metadata errors, if they persist. Java's actions are from `Metadata.handleMetadataResponse`. A retry of this
-/// request is itself a refresh.
+/// The Metadata errors, if they persist. Java's actions are from `Metadata.handleMetadataResponse`. No row has `Retry`,
+/// because retrying a Metadata request is the same as refreshing the metadata.
 const METADATA: &[Row] = &[
     (&[TopicAuthorizationFailed, InvalidTopicException], Fail, None),
     (

@@ -26,7 +26,7 @@ pub(super) fn error_action(code: impl Into<ErrorCode>) -> ErrorAction {
         }
         // NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH and UNKNOWN_TOPIC_ID
         6 | 9 | 74 | 100 => ErrorAction::RefreshMetadata,
-        // A broker with a failed disk keeps its connections, but not its partitions.
+        // A broker with a failed disk stays connected, but its partitions get new leaders.
         KAFKA_STORAGE_ERROR | OFFSET_NOT_AVAILABLE => ErrorAction::RefreshMetadata,
         TOPIC_AUTHORIZATION_FAILED
         | CLUSTER_AUTHORIZATION_FAILED

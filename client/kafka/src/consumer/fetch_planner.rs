@@ -1,7 +1,8 @@
 //! Plans Fetch and ListOffsets requests: which partitions, to which broker, and when.
 //!
 //! A *lane* is one of several fetch connections to the same broker. A broker serves one request per connection at a
-//! time, and a fetch of caught-up partitions waits there for new records. Other partitions use another lane meanwhile.
+//! time. A fetch of caught-up partitions therefore blocks its lane for up to `fetch.wait.max.ms`, while the broker
+//! waits for new records. Partitions that need a fetch during that time use another lane.
 use std::time::{Duration, Instant};
 
 use kafka_protocol::{messages::FetchRequest, protocol::StrBytes};
@@ -21,13 +22,13 @@ use crate::{
 /// The number of lanes per broker.
 const LANES: u8 = 3;
 const LAST_LANE: u8 = LANES - 1;
-/// The minimum fetch size per partition, however many there are. Brokers return the first batch whole, whatever its
-/// size.
+/// The minimum fetch size per partition, however many partitions are assigned. A larger batch can still be read,
+/// because brokers return the first batch of a response whole.
 const MIN_PARTITION_BYTES: usize = 64 << 10;
 /// How long a request may be in flight before the next lane is used.
 const LANE_DELAY: Duration = Duration::from_millis(10);
-/// The delay between two planning passes, per assigned partition. A pass visits every partition, so running one
-/// whenever any buffer runs low would take quadratic time.
+/// With at least `MANY_PARTITIONS`, `send_requests` runs at most once per this delay times the partition count. Each
+/// run visits every partition, so a run whenever any partition's buffer is low would take quadratic time.
 const PLANNING_DELAY_PER_PARTITION: Duration = Duration::from_micros(5);
 const MANY_PARTITIONS: u32 = 64;
 
@@ -43,7 +44,7 @@ impl NativeConsumer {
             self.plan_at = now + PLANNING_DELAY_PER_PARTITION * partitions;
         }
         let mut wanted = self.partitions_to_request(now);
-        // Group by broker, with the least served partitions first.
+        // Group by broker and request type. Partitions that have received records least often come first in a group.
         wanted.sort_by_key(|(node, needs_list_offsets, served_count, _)| (*node, *needs_list_offsets, *served_count));
         let mut any = false;
         for group in wanted.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
@@ -168,8 +169,8 @@ impl NativeConsumer {
         for lane in 0..LANES {
             let is_busy = self.brokers.channel(node, Purpose::Fetch(lane), now)?.in_flight() > 0;
             // The request on a busy lane may complete shortly, and the lane's next request could then include these
-            // partitions. So wait a little before trying the next lane. For the same reason, partitions that are all
-            // caught up wait between two uses of the last lane.
+            // partitions. So wait a little before trying the next lane. If all partitions of this fetch are caught up,
+            // also wait between two uses of the last lane, so that an earlier lane can become free and fetch them.
             let pause = match is_busy {
                 true => Some(LANE_DELAY),
                 false if lane == LAST_LANE && all_at_end => Some(LANE_DELAY * 2),
@@ -189,9 +190,9 @@ impl NativeConsumer {
 
     /// Returns how long the broker may wait for records.
     ///
-    /// The first lane waits for the full `fetch.wait.max.ms`. A fetch on the middle lane ends at the same time, so that
-    /// the partitions of both merge into the next request of the first lane. The last lane waits only briefly, to stay
-    /// available for partitions with a backlog.
+    /// The first lane waits for the full `fetch.wait.max.ms`. A fetch on the middle lane ends together with the
+    /// fetch on the first lane, so that the first lane's next request can include the partitions of both fetches. The
+    /// last lane waits only briefly, to stay available for partitions with a backlog.
     fn max_wait(&self, node: i32, lane: u8, now: Instant) -> Duration {
         let longest = self.settings.max_wait();
         let first = self.lane_last_used.get(&(node, 0)).copied().unwrap_or(now);

@@ -47,7 +47,7 @@ pub(super) struct Partition {
     /// The preferred read replica (KIP-392).
     pub(super) replica: Option<i32>,
     pub(super) records: Bytes,
-    /// The end offset of the last fetched epoch. Records that were read beyond it have been truncated.
+    /// The end offset of the diverging epoch (KIP-595). The broker's log lacks the records read from this offset on.
     pub(super) diverges_at: Option<i64>,
 }
 

@@ -1,7 +1,8 @@
-//! The native consumer. It fetches from several leaders concurrently, at the rate at which records are taken.
+//! The native consumer. It fetches from several leaders concurrently, as fast as the caller reads the records.
 //!
-//! Records stay in their response frame and are decoded on demand; the next fetch is sent before that. The only flow
-//! control is that requests omit partitions with enough buffered data.
+//! Records stay in the buffer of their Fetch response, and are decoded only when the caller reads them. The next Fetch
+//! request is sent before the caller processes them. A request omits partitions that have enough data buffered, and
+//! there is no other flow control.
 #[cfg(test)]
 mod error_code_tests;
 pub(crate) mod errors;
@@ -47,6 +48,7 @@ pub(crate) struct NativeConsumer {
     settings: Settings,
     partitions: FxHashMap<TopicPartition, AssignedPartition>,
     decompressor: Decompressor,
+    /// A partition receives a new *assignment ID* at each `assign` or `seek`. Responses for an older ID are ignored.
     last_assignment_id: u64,
     /// Whether some partition may need a request.
     needs_requests: bool,
@@ -55,9 +57,9 @@ pub(crate) struct NativeConsumer {
     waker: Arc<dyn Waker>,
     /// The assignment ID of the partition that the caller is fetching.
     fetching: Option<u64>,
-    /// Whether data has arrived for other partitions, so that the caller must be woken to fetch them.
+    /// Whether data has arrived for a partition other than `fetching`. The caller must then be woken to read it.
     others_ready: bool,
-    /// When each fetch connection was last used, by broker and lane. `fetch_planner` explains lanes.
+    /// When each fetch connection was last used. The key is the broker ID and the connection's index, or *lane*.
     lane_last_used: FxHashMap<(i32, u8), Instant>,
     /// The admin client for `bounds`, which blocks. It connects on first use.
     admin: Box<dyn Admin>,
@@ -190,7 +192,7 @@ impl Consumer for NativeConsumer {
     }
 
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
-        // Offsets above the last stable offset are also in range.
+        // Request the high watermark, because a position above the last stable offset is still a valid position.
         let partitions = std::slice::from_ref(partition);
         Ok(self
             .admin

@@ -30,8 +30,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_CORRUPT_FETCHES: u32 = 3;
 /// How long a preferred read replica is used before the leader is consulted again.
 const READ_REPLICA_TTL: Duration = Duration::from_secs(300);
-/// How long to read from the leader after a follower has failed. The leader keeps recommending that follower while it
-/// is in sync.
+/// How long to read from the leader after a follower has failed. Without this delay, the leader would immediately name
+/// the same follower as the preferred read replica again, as long as the follower is in sync.
 const LEADER_ONLY_FOR: Duration = Duration::from_secs(15);
 /// How long a new topic may take to propagate to all brokers.
 const TOPIC_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,7 +44,7 @@ const RESPONSE_OVERDUE: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextFetch {
     At(i64),
-    /// The start or end of the log, which must be looked up. Holds the ListOffsets timestamp that selects it.
+    /// The start or end of the log, to be looked up with this ListOffsets timestamp: -2 for earliest, -1 for latest.
     Find(i64),
 }
 
@@ -82,12 +82,14 @@ pub(super) struct AssignedPartition {
     /// The last error since the last successful response.
     pub(super) last_error: Option<String>,
     leader_only_until: Option<Instant>,
+    /// The broker ID of the preferred read replica, and when the preference expires.
     replica: Option<(i32, Instant)>,
     backoff: Backoff,
-    /// The offset after the last record that was taken.
+    /// The offset after the last record that was returned to the caller.
     position: i64,
+    /// The buffered records, with one chunk per Fetch response.
     chunks: VecDeque<Chunk>,
-    /// The end of the buffered records, if it was also the end of the log.
+    /// The offset to report as `Fetched::End` after the buffered records, if the last fetch reached the end of the log.
     end: Option<i64>,
     reported_end: Option<i64>,
     /// The end of the log under this isolation level, as of the last response.
@@ -184,7 +186,7 @@ impl AssignedPartition {
         }
     }
 
-    /// Whether a follower has failed recently, so that the leader should not recommend one.
+    /// Returns whether a follower has failed recently. Fetches then omit the rack ID, so the leader serves them itself.
     pub(super) fn avoids_followers(&self, now: Instant) -> bool {
         self.leader_only_until.is_some_and(|until| now < until)
     }
@@ -224,7 +226,7 @@ impl AssignedPartition {
             return Ok(false);
         }
         self.missing_since = None;
-        // During a rolling upgrade some brokers know the ID and others do not.
+        // During a rolling upgrade only some brokers report topic IDs, so a missing ID does not mean a recreated topic.
         match (self.topic_id, TopicId::new(topic.id.as_u128()), self.next) {
             (Some(known), Some(id), NextFetch::At(offset)) if known != id => return Err(recreated(key, offset)),
             (known, id, _) => self.topic_id = id.or(known),
@@ -334,13 +336,14 @@ impl AssignedPartition {
     /// Handles a diverging epoch reported for a fetch at `offset`. The log matches the fetched records up to `end`.
     fn handle_divergence(&mut self, key: &TopicPartition, offset: i64, end: i64, now: Instant) {
         if self.replica.is_some() {
-            // A follower that is only lagging responds in the same way.
+            // A follower that is only lagging also reports a diverging epoch, so repeat the fetch at the leader.
             self.retry(format!("the log of the follower diverges at offset {end}"), now);
         } else if (0..offset).contains(&end) {
             self.truncated_at = Some(end);
             self.fail(truncated(key, offset, end));
         } else {
-            // Nothing is lost: ListOffsets named an epoch in which no record was written.
+            // No fetched record was truncated. `last_epoch` came from ListOffsets, which can return an epoch in which
+            // no record was written. Fetch again without an epoch.
             self.last_epoch = -1;
         }
     }
@@ -357,7 +360,7 @@ impl AssignedPartition {
         let error = describe("Fetch", response.error);
         self.retry(error.clone(), now);
         match error_action(response.error) {
-            // A follower may lag, or have a later log start offset.
+            // A follower may lag, or have a later log start offset, so the offset may still exist on the leader.
             ErrorAction::OutOfRange if from_replica => false,
             // A leader that cannot look up the last fetched epoch also returns this error, even if the offset exists.
             ErrorAction::OutOfRange if self.last_epoch >= 0 => {

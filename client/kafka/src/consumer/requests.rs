@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::{Settings, fetch_response::FIRST_VERSION_WITH_TOPIC_IDS};
 use crate::connection::metadata::topic_name;
 
-/// Version 13 and later identify topics by ID.
+/// The lowest and highest supported version of Fetch. Version 13 and later identify topics by ID.
 const FETCH: (i16, i16) = (4, 17);
 /// The first version in which the broker detects log divergence.
 pub(super) const FIRST_VERSION_WITH_DIVERGENCE: i16 = 12;
@@ -38,8 +38,8 @@ fn by_topic(requested: &[FetchPosition]) -> impl Iterator<Item = &[FetchPosition
     requested.chunk_by(|a, b| a.partition.topic == b.partition.topic)
 }
 
-/// Returns the versions of Fetch that can name these topics. Brokers offer Fetch by ID even while their
-/// `inter.broker.protocol.version` is too old for topics to have one.
+/// Returns the lowest and highest usable Fetch version. If a topic has no ID, the versions that need topic IDs are
+/// excluded. Brokers offer those versions even while their `inter.broker.protocol.version` is too old for topic IDs.
 pub(super) fn fetch_versions(requested: &[FetchPosition]) -> (i16, i16) {
     if requested.iter().any(|requested| requested.topic_id.is_nil()) {
         (FETCH.0, FIRST_VERSION_WITH_TOPIC_IDS - 1)

@@ -74,7 +74,8 @@ impl NativeConsumer {
                     };
                     is_topic && partition.index == requested.partition.partition
                 };
-                // A request may have thousands of partitions, and the response usually keeps their order.
+                // A request may have thousands of partitions, so a search is slow. The response usually keeps their
+                // order, so first try the partition that follows the previous match.
                 let at = Some(next).filter(|at| requested.get(*at).is_some_and(is_of));
                 let Some(at) = at.or_else(|| requested.iter().position(is_of)) else {
                     continue;

@@ -70,7 +70,7 @@ impl Reader {
             .handle_response(&key(), Isolation::ReadCommitted, response, self.now)
     }
 
-    /// Returns the number of records, the negated end offset, or `None`.
+    /// Returns `Some(2)` for two records, `Some(-5)` for the end of the log at offset 5, and `None` for nothing.
     fn take(&mut self, max: usize) -> Result<Option<i64>, ClusterError> {
         let taken = self.assigned.take(&key(), max, &mut Decompressor::default())?;
         Ok(match taken {

@@ -1,7 +1,8 @@
 //! The client of one classic group member, on its own connection.
 //!
-//! A task on the I/O thread serves the member. A new request cancels the one in flight, because the broker delays a
-//! JoinGroup response until all members have joined, and serves nothing else on that connection meanwhile.
+//! A tokio task on the I/O thread sends the member's requests. The broker delays a JoinGroup response until all members
+//! have joined, and serves nothing else on that connection meanwhile. A new request therefore cancels the request in
+//! flight, and is sent on a new connection.
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex, PoisonError},
@@ -22,7 +23,8 @@ use crate::{
 
 /// The time allowed for a join or sync beyond the rebalance timeout.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long a cancelled first join waits for its member ID, which the broker returns immediately.
+/// How long to wait for the response to a member's first JoinGroup before cancelling the request. The broker sends that
+/// response immediately, and it contains the member ID.
 const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The queued responses, each with the sequence number of its request.

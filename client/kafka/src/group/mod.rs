@@ -1,7 +1,7 @@
 //! The group client: sends heartbeats and offset requests to the coordinator, and completes each exactly once.
 //!
-//! A task on the I/O thread serves the requests in order. The code of an error shows whether the request may have taken
-//! effect: not after `NOT_SENT`, but possibly after `LOST` or `TIMED_OUT`.
+//! A tokio task on the I/O thread sends the requests in order. A request that fails with `NOT_SENT` has had no effect.
+//! A request that fails with `LOST` or `TIMED_OUT` may have taken effect.
 pub(crate) mod classic;
 
 use std::{
@@ -172,8 +172,9 @@ async fn send_heartbeat(
     }
 }
 
-/// Returns an error if the member may not create the internal topics. The coordinator creates them with the member's
-/// principal and reports a missing ACL only in the status of a successful response, so the group would wait forever.
+/// Returns an error if the member lacks the ACL to create the internal topics. The coordinator creates these topics
+/// with the member's principal. It reports a missing ACL only in the status field of a successful heartbeat response.
+/// Without this check, the group would wait for the topics forever.
 fn missing_create_acl(group_id: &str, response: &HeartbeatResponse) -> Option<ClusterError> {
     const UNAUTHORIZED: &str = "Unauthorized to CREATE on topics ";
     let detail = response
@@ -190,7 +191,7 @@ fn missing_create_acl(group_id: &str, response: &HeartbeatResponse) -> Option<Cl
     ))
 }
 
-/// Lists the topics of the topology, for errors that do not name the affected one.
+/// Lists the topics of the topology for an error message, because the broker's error may not name the affected topic.
 fn topics_of(request: &HeartbeatRequest) -> String {
     match request.topology.as_ref().map(|topology| topology.topic_names()) {
         Some(names) if !names.is_empty() => format!(" with the topics {}", Vec::from_iter(names).join(", ")),

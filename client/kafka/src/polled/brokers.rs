@@ -1,6 +1,9 @@
 //! One client's view of the cluster: leaders, coordinators, and channels to the brokers.
 //!
 //! All I/O happens in [`Brokers::poll`]. The client's waker signals when to call it, including when a timer expires.
+//!
+//! A `Channel` is one open connection. A `Link` holds the channel for one broker and purpose, and reconnects after a
+//! failure. `Control` sends the Metadata and FindCoordinator requests on its own link.
 use std::{
     sync::{
         Arc,
@@ -184,8 +187,8 @@ impl<T> Brokers<T> {
     /// Performs pending I/O and returns the next response. Call it until it returns `None`; only then is the waker
     /// registered.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<BrokerResponse<T>> {
-        // tokio allows a task only a limited number of socket operations until it yields. The caller may be a tokio
-        // task that blocks and never yields, for which every socket would soon appear not ready. So lift that limit.
+        // tokio limits the socket operations of a task between two yields. The caller may be a tokio task that never
+        // yields. Every socket would then soon appear not ready, so `unconstrained` removes the limit.
         let poll = tokio::task::unconstrained(async { self.poll_links(now) });
         futures::FutureExt::now_or_never(poll).flatten()
     }
@@ -228,8 +231,8 @@ impl<T> Brokers<T> {
         self.frames.referenced_bytes()
     }
 
-    /// Takes an error that is fatal, or that means that no broker is reachable. Individual connections are reopened
-    /// automatically.
+    /// Returns and clears the latest error, if it is fatal or no broker is reachable. The failure of a single
+    /// connection is not reported, because the connection is reopened automatically.
     pub(crate) fn take_error(&mut self) -> Option<ClusterError> {
         self.control.take_error()
     }

@@ -23,9 +23,9 @@ use super::{
 };
 use crate::connection::{ApiVersions, ConnectionParts, Frame, Request, errors::retry};
 
-/// How long before its SASL session expires a connection stops taking requests, up to a quarter of the session.
+/// A connection is replaced this long before its SASL session expires. The margin is at most a quarter of the session.
 const SESSION_EXPIRY_MARGIN: Duration = Duration::from_secs(30);
-/// The polling interval for a large frame that is arriving without wake-ups.
+/// While a large response arrives, the socket is read at this interval instead of waking the thread for each packet.
 const COALESCE_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A request that awaits its response.
@@ -35,8 +35,8 @@ struct InFlight<T> {
     frame: Frame,
     queued: Instant,
     timeout: Duration,
-    /// The position of the request in the byte stream. It cannot have taken effect until the write has passed this
-    /// position.
+    /// The number of bytes that precede the request on this connection. Until more bytes than this have been written to
+    /// the socket, the request cannot have taken effect.
     start_position: u64,
 }
 
@@ -46,8 +46,8 @@ pub(crate) struct Response<T> {
     pub(crate) tag: T,
     /// The API version of the request and the response.
     pub(crate) version: i16,
-    /// The response body, as a slice of its frame. An error's code shows whether the request may have taken effect: no
-    /// for `NOT_SENT`, possibly for `LOST` and `TIMED_OUT`.
+    /// The response body, as a slice of its frame. After the error `NOT_SENT`, the request has had no effect. After
+    /// `LOST` or `TIMED_OUT`, the request may have taken effect.
     pub(crate) body: Result<Bytes>,
 }
 
@@ -62,7 +62,8 @@ pub(crate) struct Channel<T> {
     retire_at: Option<Instant>,
     /// The end of the broker's quota throttling.
     throttled_until: Option<Instant>,
-    /// The earliest start of any request timeout. Neither throttling nor a frame in transit counts towards a timeout.
+    /// Request timeouts are measured from this time at the earliest. It moves forward while the broker throttles the
+    /// client or the oldest request is being written, so that neither delay causes a timeout.
     timeouts_from: Instant,
     polled: Instant,
     /// The error that closed the connection.

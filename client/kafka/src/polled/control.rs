@@ -24,7 +24,7 @@ use crate::{
     protocol::coordinator,
 };
 
-/// Version 10 and later include topic IDs.
+/// The lowest and highest supported version of Metadata. Version 10 and later include topic IDs.
 const METADATA: (i16, i16) = (4, 13);
 /// The first version whose leader epochs are reliable.
 const FIRST_VERSION_WITH_EPOCHS: i16 = 9;
@@ -57,8 +57,9 @@ enum RequestTag {
 
 /// Keeps metadata and coordinators current, trying one broker after another until one responds.
 pub(super) struct Control {
+    /// The addresses of the known brokers and bootstrap servers, shared by all clients of the cluster.
     directory: Arc<Directory>,
-    /// The value of `Directory::rebootstrap_count` that the connections and the metadata belong to.
+    /// The last seen `Directory::rebootstrap_count`. When that count changes, the known brokers are forgotten.
     rebootstrap_count: u64,
     link: Link<RequestTag>,
     /// The address that `link` connects to.
@@ -247,7 +248,7 @@ impl Control {
                 } else {
                     self.backoff.failed()
                 };
-                // A topic that was added meanwhile has already scheduled a refresh.
+                // `track_topic` may have scheduled an earlier refresh while this request was in flight. Keep it.
                 self.refresh_at = Some(self.refresh_at.map_or(now + delay, |at| at.min(now + delay)));
                 known.map(drop)
             }

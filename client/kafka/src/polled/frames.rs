@@ -62,7 +62,7 @@ impl FramePool {
                 buffer
             }
             None => {
-                // Frames have outgrown the pooled buffers.
+                // Every free buffer is too small. Drop them all, to make room in the pool for larger buffers.
                 free.clear();
                 BytesMut::new()
             }

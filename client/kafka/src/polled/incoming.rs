@@ -12,8 +12,8 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::frames::FramePool;
 
-/// A larger response indicates a corrupt stream or a server that is not Kafka. Batches can be larger only if a topic is
-/// configured to allow it.
+/// The maximum response size. A larger length prefix indicates a corrupt stream or a server that is not Kafka. A record
+/// batch can exceed this size only if its topic is configured to allow that.
 const MAX_FRAME_BYTES: usize = 128 << 20;
 /// The largest allocation made for a declared length. Beyond this, the buffer grows as bytes arrive.
 const MAX_PREALLOCATION: usize = 1 << 20;
@@ -21,8 +21,8 @@ const MAX_PREALLOCATION: usize = 1 << 20;
 /// While more than this is missing from a frame, reads are coalesced: the socket is polled on a timer instead of waking
 /// the thread for each packet.
 const COALESCE_ABOVE: usize = 64 << 10;
-/// Reads of this size arrive so fast that the socket buffer would fill between polls and stall the broker, so they are
-/// not coalesced.
+/// A read of at least this size shows that data is arriving fast. The socket buffer would then fill between two timed
+/// polls and stall the broker, so the next read is not coalesced.
 const LARGE_READ: usize = 32 << 10;
 /// After this long without data, coalescing stops and the waker is used again.
 const COALESCE_TIMEOUT: Duration = Duration::from_millis(5);
@@ -52,7 +52,7 @@ impl Incoming {
         }
     }
 
-    /// Returns whether a large frame is arriving without wake-ups.
+    /// Returns whether reads are being coalesced. New data then does not wake the caller, which must poll on a timer.
     pub(super) fn is_coalescing(&self) -> bool {
         self.is_coalescing
     }

@@ -1,4 +1,5 @@
-//! Reconnecting links, one for each broker and purpose. A link connects on demand, and backs off after a failure.
+//! A *link* is a broker connection that opens on demand, and reopens after a failure and a backoff. While it is open,
+//! it holds a `Channel`, which sends the requests. A client has one link per broker and purpose, such as producing.
 use std::{
     pin::Pin,
     sync::Arc,

@@ -19,7 +19,7 @@ const MAX_SLICES: usize = 32;
 /// A request that is being encoded.
 pub(crate) struct Body {
     small: BytesMut,
-    /// Shared buffers, each with the position in `small` at which it belongs.
+    /// The large fields, which are not copied. Each has the position in the small fields at which it must be inserted.
     shared: Vec<(usize, Bytes)>,
 }
 

@@ -40,7 +40,7 @@ enum Reply {
 }
 
 /// Starts a broker that leads partition 0 of every topic and is every coordinator, and returns its port. `reply`
-/// receives the number of each request.
+/// chooses the reaction to each request that needs a `Reply`. Its argument counts those requests, starting at 0.
 fn broker(reply: impl Fn(usize) -> Reply + Send + Sync + 'static) -> u16 {
     let count = AtomicUsize::new(0);
     listen(move |stream, port| serve(stream, port, || reply(count.fetch_add(1, SeqCst))))

@@ -19,7 +19,7 @@ impl Timer {
         }
     }
 
-    /// Schedules a wake-up, unless an earlier one is pending. The client sets its next timer when that one fires.
+    /// Schedules a wake-up. Does nothing if an earlier wake-up is pending: the client calls `set` again once woken.
     pub(crate) fn set(&mut self, at: Instant, now: Instant) {
         if self.deadline.is_some_and(|set| now < set && set <= at) {
             return;

@@ -77,8 +77,8 @@ impl Coordinator {
         }
     }
 
-    /// Discards the address or connection that an error invalidates, and backs off. An error that persists may become
-    /// `Fatal`.
+    /// Handles the result of a request. If the connection failed or the coordinator may have moved, the next request
+    /// looks up the coordinator again after a backoff. A persistent UNKNOWN_SERVER_ERROR is changed to `Fatal`.
     pub(crate) fn handle_result<T>(&mut self, response: &mut Result<T>) {
         self.limit_retries(response);
         let code = match response {

@@ -36,12 +36,13 @@ pub(crate) enum Call {
 pub(crate) fn classify(call: Call, code: impl Into<ErrorCode>) -> ErrorClass {
     let code = code.into();
     match (call, code) {
-        // In other requests, this error means only that the leader or coordinator has stale metadata.
+        // In these requests, the error means that the topic does not exist. In other requests it is retried, because
+        // it means only that the leader or coordinator has stale metadata.
         (
             Call::DescribeTopics | Call::CreateTopics | Call::AlterTopics | Call::DeleteTopics,
             UNKNOWN_TOPIC_OR_PARTITION,
         ) => ErrorClass::Fatal,
-        // Each of these requests is safe to repeat, as after a lost connection.
+        // Every group or admin request is safe to repeat, even if the first attempt took effect.
         _ if codes::is_transient(code) => ErrorClass::Retry,
         (Call::Heartbeat, UNKNOWN_MEMBER_ID | FENCED_MEMBER_EPOCH) => ErrorClass::Migrated,
         (Call::Membership, UNKNOWN_MEMBER_ID) => ErrorClass::Migrated,
@@ -99,7 +100,8 @@ fn advice(call: Call, code: ErrorCode) -> Option<&'static str> {
     })
 }
 
-/// Builds the error for an error code in a response. `what` names the topic or group, unless `with_partition` adds it.
+/// Builds the error for an error code in a response. `what` describes the failed operation. It should name the topic or
+/// group, unless the caller adds the partition afterwards with `with_partition`.
 pub(crate) fn broker_error(call: Call, code: impl Into<ErrorCode>, what: &str, detail: Option<&str>) -> ClusterError {
     let code = code.into();
     let class = classify(call, code);

@@ -96,13 +96,13 @@ impl Pool {
         self.brokers.node(node).cloned().ok_or_else(unknown)
     }
 
-    /// Returns the address of the controller. ZooKeeper-based brokers do not forward requests to it; KRaft brokers name
-    /// a broker that does.
+    /// Returns the address of the controller. With ZooKeeper, other brokers do not forward requests to the controller.
+    /// With KRaft, the metadata names an ordinary broker as the controller, and that broker forwards the requests.
     pub(crate) async fn controller(&mut self) -> Result<Address> {
         let controller = self.metadata([]).await?.controller_id.0;
         match self.brokers.node(controller) {
             Some(address) => Ok(address.clone()),
-            // During an election the response is NOT_CONTROLLER, which is retried.
+            // During an election there is no controller. The broker then returns NOT_CONTROLLER, which is retried.
             None => self.any_broker().await,
         }
     }

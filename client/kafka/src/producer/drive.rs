@@ -1,4 +1,7 @@
-//! Drives the producer's state machines: sends the requests that are due.
+//! Sends the requests that the producer's two state machines, `RecordAccumulator` and `Transaction`, have ready.
+//!
+//! A transaction is *implicit* under `transaction.version` 2 (KIP-890), where a Produce request adds its partitions to
+//! the transaction. Otherwise it is *explicit*, and the producer must send AddPartitionsToTxn first.
 use std::time::{Duration, Instant};
 
 use millstream_cluster::{ClusterError, ErrorClass, Result};
@@ -136,7 +139,7 @@ impl NativeProducer {
         self.transaction.as_ref()?.due(self.accumulator_state(), now)
     }
 
-    /// Requests a producer ID. Any broker can serve this, so it uses one that will receive records.
+    /// Requests a producer ID. Any broker can assign it, so the request goes to a leader that has records waiting.
     fn request_producer_id(&mut self, now: Instant) -> Result<bool> {
         let Some(node) = self.accumulator.any_leader() else {
             return Ok(false);
@@ -212,7 +215,8 @@ impl NativeProducer {
             return Ok(false);
         };
         if call == Call::Initialise && transaction.identity().is_none() {
-            // Unless the broker reports support, add partitions explicitly, which works with every version.
+            // Implicit transactions need recent versions of Produce (API key 0), EndTxn (26) and TxnOffsetCommit (28).
+            // Unless the broker reports support, use explicit transactions, which work with every broker.
             let api_versions = channel.api_versions();
             let versions = api_versions.version(0, requests::PRODUCE_IMPLICIT).is_some()
                 && api_versions.version(26, requests::END_IMPLICIT).is_some()

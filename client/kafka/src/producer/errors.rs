@@ -59,7 +59,8 @@ pub(crate) fn error_action(call: Call, code: impl Into<ErrorCode>) -> ErrorActio
         // In a Produce response, these refer to the transaction coordinator, which the leader contacts itself.
         (C::Produce, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) => Retry,
         (_, COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR) | (C::CommitOffsets, REQUEST_TIMED_OUT) => Rediscover,
-        // After UNKNOWN_SERVER_ERROR the callers take the same precautions as after a lost response.
+        // This includes UNKNOWN_SERVER_ERROR. The request may then have taken effect, so the callers of this function
+        // treat that error like a lost response.
         _ if codes::is_transient(code) => Retry,
         // Another partition of the request failed.
         (C::AddPartitions, OPERATION_NOT_ATTEMPTED) => Retry,
@@ -90,8 +91,8 @@ pub(crate) fn error_action(call: Call, code: impl Into<ErrorCode>) -> ErrorActio
         // UNSUPPORTED_COMPRESSION_TYPE
         (_, 21 | 43 | 44 | 54 | 76) => Failed(Fatal),
         (C::Initialise, _) => Retry,
-        // This request or an earlier copy may have committed, or the transaction has timed out (INVALID_TXN_STATE). The
-        // committed offsets show which.
+        // The outcome is unknown. This EndTxn or an earlier attempt may have committed the transaction, or the
+        // transaction may have timed out (INVALID_TXN_STATE). The caller reads the committed offsets to find out.
         (C::End, _) => Failed(Unknown),
         // UNKNOWN_PRODUCER_ID, a real sequence gap, TRANSACTION_ABORTABLE or an unknown code: the input must be
         // reprocessed.
@@ -99,7 +100,7 @@ pub(crate) fn error_action(call: Call, code: impl Into<ErrorCode>) -> ErrorActio
     }
 }
 
-/// Whether this error of a topic in a Metadata response ends the wait for its partitions immediately.
+/// Returns whether a topic's error code in a Metadata response is permanent, so that waiting for the topic is useless.
 pub(crate) fn is_fatal_for_topic(code: i16) -> bool {
     !codes::is_transient(code)
 }

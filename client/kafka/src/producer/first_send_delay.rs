@@ -26,7 +26,7 @@ impl FirstSendDelay {
         }
     }
 
-    /// Records the end of a transaction, and returns when the next one may send.
+    /// Records the end of a transaction. Returns the earliest time at which the next transaction may send records.
     pub(super) fn ended(&mut self, now: Instant) -> Instant {
         self.first_sent = None;
         self.has_response = false;

@@ -1,8 +1,8 @@
 //! The native producer, which is transactional if it has a transactional ID.
 //!
-//! `accumulator` decides which batches to send, and `transaction` which coordinator requests; both are sans-I/O.
-//! `drive` sends their requests and `response_handler` feeds them the responses. All of this runs on the thread that
-//! owns the producer.
+//! `accumulator` decides which batches to send, and `transaction` decides which coordinator requests to send. Both
+//! modules are sans-I/O. `drive` sends their requests, and `response_handler` passes the responses back to them. All of
+//! this runs on the thread that owns the producer.
 mod accumulator;
 mod drive;
 pub(crate) mod errors;
@@ -66,8 +66,9 @@ pub(crate) struct NativeProducer {
     request_bytes: usize,
     sizer: RecordSizer,
     check_delivery_at: Instant,
-    /// The partitions of the AddPartitionsToTxn request in flight.
+    /// The partitions of the AddPartitionsToTxn request in flight, as (index in `topic_names`, partition).
     partitions_being_added: Vec<(u32, i32)>,
+    /// The result of a completed initialization, commit or abort, until the caller polls it.
     ended: Option<OperationResult>,
     /// The rejected records that caused `failed`.
     refused: Vec<RefusedRecord>,
@@ -237,14 +238,15 @@ impl Producer for NativeProducer {
             _ => {}
         }
         if self.accumulator.is_empty() {
-            // An idle producer may not have been served for longer than the delivery timeout.
+            // The accumulator's clock stops while the producer is not polled. Update it, or the record would receive
+            // an old arrival time and could exceed the delivery timeout immediately.
             self.accumulator.set_now(Instant::now());
         }
         let timestamp = record.timestamp.unwrap_or_else(wall_ms);
         match self.accumulator.push(record, timestamp) {
             PushResult::Appended => Ok(Sent::Queued),
             PushResult::BatchReady => {
-                // The record was accepted, so `serve` reports any error.
+                // The record was accepted, so this call succeeds even if sending fails. `serve` reports that error.
                 self.advance(Instant::now());
                 Ok(Sent::Queued)
             }

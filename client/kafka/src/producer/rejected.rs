@@ -1,5 +1,7 @@
-//! Fingerprints the records that a broker rejected for their content, so that they are recognized when their input is
-//! reprocessed.
+//! Identifies the records that a broker has rejected for their content, for example as too large.
+//!
+//! After a rejection, the input is reprocessed and produces the same records again. To recognize them then, the caller
+//! needs a *fingerprint* (`RecordPrint`) of each record, which is computed from its key, value and timestamp.
 use millstream_cluster::{RecordPrint, RefusedRecord, TopicPartition};
 
 use crate::batch::{
@@ -7,8 +9,8 @@ use crate::batch::{
     decompress_batch,
 };
 
-/// Returns the records that may have caused a batch to be rejected: those whose indexes the broker `named`, or else all
-/// of them.
+/// Returns the records that may have caused a batch to be rejected. `named` holds the indexes of the records that the
+/// broker reported as invalid. If the broker reported no index, every record of the batch is returned.
 pub(super) fn rejected_records(
     batch: &[u8],
     limit: usize,

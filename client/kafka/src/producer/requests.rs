@@ -1,4 +1,7 @@
 //! Encodes the producer's requests and decodes their responses.
+//!
+//! Each `(i16, i16)` constant is the lowest and highest version of a request. `_IMPLICIT` ranges are used with
+//! `transaction.version` 2 (KIP-890). `_EXPLICIT` ranges are used with AddPartitionsToTxn and AddOffsetsToTxn.
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::{
     messages::{
@@ -262,7 +265,8 @@ pub(super) fn decode_coordinator_response(
     response.map_err(|_| malformed(&format!("{call:?}")))
 }
 
-/// Returns the first error code, preferring the cause to the OPERATION_NOT_ATTEMPTED of the other partitions.
+/// Returns the first error code, or 0. OPERATION_NOT_ATTEMPTED only means that another partition failed, so any other
+/// error code is preferred.
 fn primary_error_code(codes: impl Iterator<Item = i16>) -> i16 {
     codes
         .filter(|code| *code != 0)

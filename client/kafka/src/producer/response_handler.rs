@@ -126,7 +126,8 @@ impl NativeProducer {
         }
     }
 
-    /// Handles a request that was rejected for its producer epoch.
+    /// Handles INVALID_PRODUCER_EPOCH in a Produce response. A transactional producer aborts its transaction. The
+    /// response to the abort shows whether the transaction has timed out or the producer was fenced.
     fn check_fencing(&mut self) {
         match &mut self.transaction {
             Some(transaction) => {
@@ -218,8 +219,8 @@ impl NativeProducer {
                 .mark_in_transaction(&std::mem::take(&mut self.partitions_being_added)),
             (Call::CommitOffsets, RequestOutcome::Succeeded(_)) => {
                 fail_point("commit.offsets_sent");
-                // The coordinator accepts offsets only once the previous transaction is complete. The broker will
-                // therefore not delay the records, and `first_send_delay` need not be waited for.
+                // `first_send_delay` holds records back until the previous transaction is probably complete. The
+                // coordinator accepts offsets only once that transaction is complete, so end the delay now.
                 self.accumulator.hold_until(now);
             }
             (_, RequestOutcome::Rejected(ErrorAction::Ambiguous)) => self.accumulator.discard(),

@@ -145,10 +145,10 @@ impl Settings {
         })
     }
 
-    /// Returns the limits for a producer with this transaction timeout, if any.
+    /// Returns the limits for a producer. The argument is its transaction timeout, or `None` without transactions.
     ///
-    /// The timeout also caps the delivery timeout, because the coordinator aborts the transaction then. Transactional
-    /// records linger longer, since they are invisible until the commit anyway.
+    /// The transaction timeout caps the delivery timeout, because the coordinator aborts a transaction that times out.
+    /// Transactional records linger longer by default, since they are invisible until the commit anyway.
     pub(super) fn limits(&self, transaction: Option<Duration>) -> Limits {
         let linger_ms = if transaction.is_some() { 50 } else { 5 };
         Limits {

@@ -20,7 +20,7 @@ use crate::{
     protocol::text,
 };
 
-// Each range starts at the first version with `group.instance.id`.
+// The lowest and highest version of each request. The lowest is the first version that has `group.instance.id`.
 pub(crate) const JOIN: (i16, i16) = (5, 9);
 pub(crate) const SYNC: (i16, i16) = (3, 5);
 pub(crate) const HEARTBEAT: (i16, i16) = (3, 4);

@@ -78,7 +78,7 @@ fn put_subtopology(out: &mut BytesMut, part: &SubtopologyDescription) {
 
 fn put_copartition_group(out: &mut BytesMut, group: &CopartitionGroup) {
     put_array(out, &group.source_topics, |out, index| out.put_i16(*index));
-    put_varint(out, 1);
+    put_varint(out, 1); // source topic patterns: an empty array
     put_array(out, &group.repartition_source_topics, |out, index| out.put_i16(*index));
     put_tags(out);
 }
@@ -97,7 +97,7 @@ fn put_pair(out: &mut BytesMut, (key, value): &(String, String)) {
     put_tags(out);
 }
 
-/// Writes all three lists or none, as the broker requires.
+/// Writes the active, standby and warm-up tasks. The broker requires all three lists to be present, or all to be null.
 fn put_task_lists(out: &mut BytesMut, lists: Option<&TaskLists>) {
     let Some(lists) = lists else {
         out.put_slice(&[0, 0, 0]);

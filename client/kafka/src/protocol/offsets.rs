@@ -1,4 +1,5 @@
-//! OffsetCommit and OffsetFetch, by topic name, with the member ID and the member epoch or classic generation.
+//! Builds OffsetCommit and OffsetFetch requests, and reads their responses. The requests identify topics by name. They
+//! identify the member by its ID and its member epoch, which in a classic group is the generation.
 use std::collections::BTreeMap;
 
 use kafka_protocol::messages::{
@@ -15,7 +16,8 @@ use crate::{
     protocol::text,
 };
 
-/// Streams groups reject commits before version 9, and later versions need topic IDs. Version 7 adds `require_stable`.
+/// The lowest and highest version of both requests. Version 7 adds `require_stable`. Streams groups reject commits
+/// below version 9, and versions above 9 need topic IDs.
 pub(crate) const VERSIONS: (i16, i16) = (7, 9);
 /// The first OffsetFetch version that takes a list of groups.
 const FIRST_VERSION_WITH_GROUPS: i16 = 8;

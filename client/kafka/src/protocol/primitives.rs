@@ -31,7 +31,7 @@ pub(crate) fn put_array<T>(out: &mut BytesMut, items: &[T], mut put: impl FnMut(
     items.iter().for_each(|item| put(out, item));
 }
 
-/// Writes an empty tagged field section. Version 0 of these messages defines no tags.
+/// Writes an empty tagged field section. No hand-encoded request needs a tagged field.
 pub(crate) fn put_tags(out: &mut BytesMut) {
     out.put_u8(0);
 }

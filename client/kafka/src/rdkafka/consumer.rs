@@ -1,4 +1,8 @@
-//! The librdkafka consumer. Each partition has its own queue, so pausing one does not block the others.
+//! The librdkafka consumer. Each partition has its own queue, so a paused partition does not block the others.
+//!
+//! librdkafka can miss a recreated topic or a truncated log. `LogChecks` detects both with its own lookups, and records
+//! wait until those lookups are done. Its *generation* is a counter that increases with each assignment and each
+//! Metadata response. It shows whether a lookup began after some records arrived.
 use std::{collections::VecDeque, sync::Arc, time::Instant};
 
 use millstream_cluster::{
@@ -31,8 +35,8 @@ struct Assigned {
     /// The leader epoch of the last delivered record, and the offset after that record. Before a record of a later
     /// epoch is delivered, the leader must confirm that this epoch reaches that offset.
     unvalidated: Option<(i32, i64)>,
-    /// The end of the partition after the buffered records, kept until it is delivered, because librdkafka reports each
-    /// end only once.
+    /// The offset of the end-of-partition event that follows the buffered records. librdkafka emits each such event
+    /// only once, so the offset is kept here until it is returned to the caller.
     end: Option<i64>,
     /// The offset after the last record that has arrived, or the start offset.
     next: i64,
@@ -53,8 +57,9 @@ enum QueueItem {
 impl Assigned {
     /// Moves messages from librdkafka's queue into `undelivered`, split at errors. Returns whether there were any.
     ///
-    /// `spare` is empty before and after. An end-of-partition event is dropped if records follow it: while the
-    /// partition is paused, every fetch that catches up adds one.
+    /// `spare` is a scratch buffer, which is empty before and after the call. While the partition is paused, librdkafka
+    /// queues an end-of-partition event each time it catches up. An event that is followed by records is outdated, and
+    /// is dropped.
     fn refill(&mut self, max: usize, spare: &mut Vec<Message>) -> std::result::Result<bool, RawError> {
         self.queue.take(max, spare)?;
         let any = !spare.is_empty();

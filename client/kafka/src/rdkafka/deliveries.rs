@@ -11,15 +11,15 @@ pub(super) struct Undelivered {
     pub(super) topic: u32,
     pub(super) partition: i32,
     pub(super) code: i32,
-    /// How many records failed since the last call, this one included.
+    /// How many records have failed since the last `take_failure`, including this record.
     pub(super) count: u64,
 }
 
-/// The accumulated delivery reports. There is one per record, so recording it neither hashes nor, for a known
-/// partition, allocates.
+/// The accumulated delivery reports. librdkafka makes one report per record, so `report` must be cheap. It uses no hash
+/// map, and does not allocate for a partition that it has seen before.
 #[derive(Debug, Default)]
 pub(super) struct Deliveries {
-    /// Indexed by topic number and partition; -1 if unchanged.
+    /// The highest acknowledged offset since the last `take_highest`, or -1. Indexed by topic number and partition.
     highest: Vec<Vec<i64>>,
     /// The partitions that have a new offset.
     changed: Vec<(u32, i32)>,

@@ -19,8 +19,9 @@ pub(super) enum Call {
     SendOffsets,
     Commit,
     Abort,
-    /// An error event that belongs to no call. It is never fatal: the client retries automatically, and a lasting
-    /// failure shows in the calls. A connection that breaks during the handshake is reported like a wrong password.
+    /// An error event that belongs to no call. It is never fatal, because librdkafka retries automatically, and a
+    /// lasting failure also makes the calls fail. Even an authentication error may be transient here: librdkafka
+    /// reports a connection that breaks during the handshake like a wrong password.
     Client,
 }
 
@@ -97,8 +98,8 @@ pub(super) fn classify(call: Call, error: &RawError) -> ErrorClass {
     }
 }
 
-/// Returns the offset at which the log was truncated, if that is the error. librdkafka gives a truncation the same code as an
-/// offset out of range, and the offset only in the text.
+/// Returns the offset at which the log was truncated, or `None` for any other error. librdkafka uses the same code for
+/// a truncation and an offset out of range. Only the error message distinguishes them and contains the offset.
 pub(super) fn truncation_offset(error: &RawError) -> Option<i64> {
     let (_, rest) = error.message.split_once("log truncation detected at ")?;
     let (_, rest) = rest.split_once("broker end offset is ")?;

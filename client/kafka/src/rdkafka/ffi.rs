@@ -2,7 +2,7 @@
 //!
 //! The safety comments refer to these rules:
 //! - **Owner**: everything created from a client (queue, topic, message) holds an `Arc` of its [`Handle`], so the
-//!   client outlives it. librdkafka's handles may be used from any thread.
+//!   client outlives these objects. librdkafka's handles may be used from any thread.
 //! - **Callbacks**: the wake-up, log, error and request callbacks may run on librdkafka's threads, and touch only
 //!   `Sync` state. While a [`ProducerHandle`] exists, delivery reports run only inside `rd_kafka_poll`, `flush` and the
 //!   transaction calls of the thread that owns it, and have exclusive access to [`Deliveries`] during those calls.
@@ -300,8 +300,8 @@ extern "C" fn on_wake(_: *mut sys::rd_kafka_t, opaque: *mut c_void) {
 
 extern "C" fn on_delivery(_: *mut sys::rd_kafka_t, message: *const sys::rd_kafka_message_t, opaque: *mut c_void) {
     // SAFETY: the message is valid during the call, and its error code is read as an integer (rule "Codes"). Access to
-    // `deliveries` is exclusive: this runs inside a call by the owning thread, which holds no reference to it (rule
-    // "Callbacks").
+    // `deliveries` is exclusive: this callback runs inside a call by the thread that owns the producer, and that thread
+    // holds no reference to `deliveries` meanwhile (rule "Callbacks").
     unsafe {
         let code = ptr::addr_of!((*message).err).cast::<i32>().read();
         let deliveries = &mut *(*opaque.cast::<Shared>()).deliveries.get();
@@ -500,8 +500,8 @@ impl ConsumerHandle {
         (result == 0 && end >= 0).then_some(end)
     }
 
-    /// Runs callbacks and drains the main queue without blocking. It holds no records, because every partition is
-    /// detached.
+    /// Runs callbacks and drains the main queue without blocking. The main queue holds no records, because every
+    /// partition has its own detached queue.
     pub(super) fn serve(&self) -> Option<RawError> {
         // SAFETY: the client is live, and we own any returned message.
         while let Some(message) = NonNull::new(unsafe { sys::rd_kafka_consumer_poll(self.0.raw(), 0) }) {
@@ -757,8 +757,8 @@ impl ProducerHandle {
         }
     }
 
-    /// Queues a copy of a record with this `timestamp`, for which 0 means the time of sending. Fails with
-    /// `_QUEUE_FULL` if there is no room.
+    /// Queues a copy of a record. If `timestamp` is 0, librdkafka uses the current time. Fails with `_QUEUE_FULL` if
+    /// the producer's queue has no room.
     pub(super) fn produce(&mut self, record: &ProducerRecord<'_>, timestamp: i64) -> Result<()> {
         use sys::rd_kafka_vtype_t as tag;
         let number = record.topic.0 as usize;
@@ -847,8 +847,8 @@ impl ProducerHandle {
     }
 }
 
-/// A handle for sending offsets to a transaction, the only call that may block forever. It can move to another thread,
-/// and keeps the client alive.
+/// A handle for sending offsets to a transaction. That is the only librdkafka call that may block forever, so the
+/// handle can be moved to another thread. It keeps the client alive.
 pub(super) struct OffsetsSender(Arc<Handle>);
 
 impl OffsetsSender {

@@ -1,11 +1,13 @@
-//! Checks for recreated topics, truncated logs and stalled fetches, which librdkafka omits. They use the `wire` client.
+//! Detects recreated topics, truncated logs and stalled fetches, which librdkafka does not reliably report. The checks
+//! send their own requests through the native `WireClient`.
 //!
-//! - librdkafka continues at the old offset in a recreated topic. It needs a Metadata response to learn the new ID, so
-//!   records that arrive after such a response are held until a later lookup has confirmed the ID.
-//! - It does not validate the leader epoch of an assigned position, and can miss a truncation when the leader changes.
-//!   Records of a new epoch are therefore held until the previous epoch is validated.
-//! - It retries most fetch errors without reporting them. A partition that delivers nothing is therefore probed: its
-//!   end offset is looked up and compared with the position.
+//! - If a topic is recreated, librdkafka continues at the old offset. It can fetch from the new topic only after a
+//!   Metadata response has given it the new topic ID. Records that arrive after any Metadata response are therefore
+//!   held until a later lookup has confirmed that the topic ID is unchanged.
+//! - librdkafka does not validate the leader epoch of an assigned position, and can miss a truncation when the leader
+//!   changes. Records of a new epoch are therefore held until the previous epoch is validated.
+//! - librdkafka retries most fetch errors without reporting them. A partition that delivers nothing is therefore
+//!   *probed*: its end offset is looked up and compared with the position.
 //!
 //! A *generation* is a counter that increases with each assignment and with each Metadata response that librdkafka
 //! receives. Comparing generations shows whether a lookup began after some records arrived.
@@ -52,6 +54,7 @@ pub(super) struct Log {
     /// Whether the caller has polled the partition since the last probe. Each probe also resets `has_delivered`.
     was_polled: bool,
     has_delivered: bool,
+    /// Why the partition delivers nothing, and when a probe first found it stalled.
     stalled: Option<(String, Instant)>,
 }
 
@@ -185,8 +188,8 @@ impl LogChecks {
         }
     }
 
-    /// Applies the lookups that deliveries wait for, and starts those that are due. A lookup does not apply to
-    /// partitions that were assigned after it began.
+    /// Applies the results of finished topic ID and leader epoch lookups, and starts new lookups if they are needed. A
+    /// result is ignored for a partition that was assigned after the lookup began.
     pub(super) fn poll(&mut self, metadata_responses: u64) {
         let generation = self.generation(metadata_responses);
         let mut has_failed = false;
@@ -230,7 +233,8 @@ impl LogChecks {
         self.report_at = now + REPORT_INTERVAL;
         for ((partition, _), end) in self.probes.take() {
             if let Some(log) = self.logs.get_mut(&partition) {
-                // A position beyond the end is not a stall, but its fetches may keep failing.
+                // Report a recovery only if the position is exactly the end offset. A position beyond the end is not
+                // a stall either, but fetches at that position may keep failing.
                 let is_at_end = end.as_ref().is_ok_and(|end| *end == log.position);
                 log.probed(end, now);
                 if is_at_end {

@@ -1,8 +1,9 @@
 //! Sends the offsets of a transaction on a separate thread.
 //!
-//! librdkafka's call can block forever: its timeout applies only to individual requests, and one can be lost, for
-//! example when coordinators move during a broker restart. The stream thread must not block, so it polls for the
-//! result. A call that never returns is abandoned together with its client, which the next producer fences.
+//! `rd_kafka_send_offsets_to_transaction` can block forever. Its timeout applies only to individual requests, and a
+//! request can be lost, for example when coordinators move during a broker restart. The stream thread must not block,
+//! so it polls for the result. If the call never returns, it is abandoned together with its librdkafka producer. The
+//! next producer with the same transactional ID fences the abandoned producer.
 
 use std::{
     sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel},

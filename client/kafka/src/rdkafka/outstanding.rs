@@ -1,17 +1,17 @@
 //! Detects transaction requests that may still take effect.
 //!
 //! After a lost connection or a timeout, librdkafka retries requests automatically under the same epoch. The call then
-//! succeeds with the response to the retry, while the original may still be in a network buffer. If it arrives during
-//! the next transaction, it ends that transaction (EndTxn) or replaces its offsets (TxnOffsetCommit). The only proof
-//! that no such request exists is that every request has had a response, so both are counted.
+//! succeeds with the response to the retry, while the original request may still be in a network buffer. If that
+//! request arrives during the next transaction, it ends that transaction (EndTxn) or replaces its offsets
+//! (TxnOffsetCommit). This module counts requests and responses. Only equal counts prove that no such request exists.
 
 use std::{
     cell::Cell,
     sync::atomic::{AtomicU64, Ordering},
 };
 
-/// AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and TxnOffsetCommit. Retried record batches are safe, because the broker
-/// deduplicates them by sequence number.
+/// The API keys of AddPartitionsToTxn, AddOffsetsToTxn, EndTxn and TxnOffsetCommit. Produce requests are not counted,
+/// because the broker deduplicates retried batches by sequence number.
 const TRANSACTION_APIS: [i16; 4] = [24, 25, 26, 28];
 
 thread_local! {

@@ -1,8 +1,9 @@
 //! The librdkafka producer, which is transactional if it has a transactional ID.
 //!
-//! librdkafka's transaction calls block, some for as long as no broker responds. Each is given a short timeout and
-//! resumed by the next poll; the one that ignores its timeout runs on a separate thread (`offsets.rs`). The offsets and
-//! the commit are sent only after all records are acknowledged, so that those calls wait only for the coordinators.
+//! librdkafka's transaction calls block, some for as long as no broker responds. Such a call is given a short timeout,
+//! and the next poll resumes it. The call that sends offsets ignores its timeout, so it runs on a separate thread
+//! (`offsets.rs`). The offsets and the commit are sent only after all records are acknowledged, so that those two calls
+//! wait only for the coordinators.
 use std::{
     sync::{Arc, Once},
     time::Duration,
@@ -31,8 +32,8 @@ const INIT_STEP_MS: i32 = 100;
 /// The longest wait for a commit inside one poll. Commits normally take milliseconds; the next poll resumes a slow one.
 const COMMIT_STEP_MS: i32 = 200;
 const METADATA_TIMEOUT_MS: i32 = 10_000;
-/// The timeout value that waits until the transaction times out. A shorter one would leave librdkafka in an
-/// intermediate state.
+/// The timeout of an abort. The value -1 makes librdkafka wait for the rest of `transaction.timeout.ms`. A shorter
+/// timeout would leave librdkafka in an intermediate state.
 const REST_OF_TRANSACTION: i32 = -1;
 
 pub(super) struct RdProducer {
@@ -236,7 +237,8 @@ impl Producer for RdProducer {
             let partition = TopicPartition::new(self.topic_name(one.topic), one.partition);
             let record = RefusedRecord::new(partition, one.print, with_code(&describe(one.code), one.code));
             // A batch is rejected as a whole. If the broker names the offending record, librdkafka fails the others
-            // with a different code.
+            // with a different code, and they are not listed here. A record is therefore certainly the cause only if it
+            // is the only listed record of its partition.
             if counts.get(&(one.topic, one.partition)) == Some(&1) {
                 record
             } else {

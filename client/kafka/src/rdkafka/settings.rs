@@ -98,7 +98,7 @@ pub(super) fn consumer(
 ) -> Vec<(String, String)> {
     let mut settings = base(bootstrap, &config.client_id);
     settings.extend(owned(&[
-        // How long a full partition waits before checking for room again. This limits throughput.
+        // How long librdkafka waits before it checks a full partition queue again. A long wait limits throughput.
         ("fetch.queue.backoff.ms", "5"),
         // These limits apply to each partition's queue, in which a small message takes about 600 bytes.
         ("queued.min.messages", "4000"),
@@ -139,7 +139,8 @@ pub(super) fn producer(bootstrap: &str, config: &ProducerConfig, properties: &Pr
         ("linger.ms", linger_ms),
         // The default of `max.request.size` in Java.
         ("message.max.bytes", "1048576"),
-        // Enough messages for a busy thread during one linger period, and the `buffer.memory` of Kafka Streams.
+        // The message limit suffices for a busy thread during one linger period. The size limit equals the default
+        // `buffer.memory` of Kafka Streams.
         ("queue.buffering.max.messages", "40000"),
         ("queue.buffering.max.kbytes", "32768"),
     ]));

@@ -1,6 +1,7 @@
 //! The action for every error code of each API, compared with the Java client (kafka-clients 4.3.1).
 //!
-//! Each comparison names the Java class that its rules describe, and lists every deliberate difference with its reason.
+//! Each call of `compare` lists the Java client's rules, and then every deliberate difference with its reason. A class
+//! name in a comment, such as `TransactionManager`, is the Java class from which those rules are taken.
 //! The consumer's Fetch and ListOffsets are not covered here. Codes that are results rather than failures, such as
 //! TOPIC_ALREADY_EXISTS or MEMBER_ID_REQUIRED, are handled before the functions under test are called.
 use Action::{Abort, Done, Fail, Fenced, Reroute, Resolve, Retry, Split};
@@ -104,8 +105,8 @@ fn of_member(call: Call) -> impl Fn(i16) -> Action {
 }
 
 /// Compares with `Sender` and `TransactionManager`, for the oldest batch of a transactional producer. Java retries
-/// UNKNOWN_PRODUCER_ID if retention explains it, and without transactions also OUT_OF_ORDER_SEQUENCE_NUMBER. Millstream
-/// reprocesses with a new producer instead.
+/// UNKNOWN_PRODUCER_ID if retention has deleted the producer's records. Without transactions, Java also retries
+/// OUT_OF_ORDER_SEQUENCE_NUMBER. In both cases, Millstream reprocesses the input with a new producer instead.
 #[test]
 fn produce() {
     compare(
@@ -253,7 +254,8 @@ fn groups_and_offsets() {
         &[MOVED, (&[14], Retry), (&[25, 110], Fenced)],
         &[ours(&[]), vec![ANY_RETRIABLE]].concat(),
     );
-    // `AbstractCoordinator`: JoinGroup, SyncGroup and Heartbeat. Only JoinGroup expects 14, and it does not expect 22.
+    // `AbstractCoordinator`: JoinGroup, SyncGroup and Heartbeat. The rules combine all three: Java handles
+    // COORDINATOR_LOAD_IN_PROGRESS (14) only for JoinGroup, and ILLEGAL_GENERATION (22) only for the other two.
     let classic = ours(&[
         (&[22], Fenced, Retry, "the next assignment decides which tasks are lost"),
         (&[23], Fail, Retry, "members of another kind may be about to expire"),
@@ -263,7 +265,8 @@ fn groups_and_offsets() {
         &[MOVED, (&[14, 27], Retry), (&[22, 25], Fenced)],
         &[classic, vec![ANY_RETRIABLE]].concat(),
     );
-    // `CommitRequestManager`, with 22, 27 and 82 from `ConsumerCoordinator`. The callers retry 113 if the epoch has moved.
+    // `CommitRequestManager`. The rules for the codes 22, 27 and 82 are from `ConsumerCoordinator`. The callers retry
+    // STALE_MEMBER_EPOCH (113) if the member epoch has changed since the request was sent.
     compare(
         of_member(Call::CommitOffsets),
         &[

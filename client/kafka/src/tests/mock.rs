@@ -32,7 +32,7 @@ pub(super) enum Fault {
 #[derive(Default)]
 pub(super) struct State {
     ports: Vec<u16>,
-    /// The controller, the coordinator and the leader of every partition.
+    /// The broker (0 or 1) that is the controller, the coordinator and the leader of every partition.
     pub(super) leader: usize,
     /// The broker that closes every connection.
     pub(super) dead: Option<usize>,

@@ -1,4 +1,4 @@
-//! Security settings that cannot apply to every connection are rejected by name.
+//! Tests that a security setting is rejected if some connection would ignore it, and that the error names the setting.
 use super::owned;
 use crate::cluster::{Client, KafkaCluster};
 
@@ -10,7 +10,8 @@ const LOGIN: [(&str, &str); 4] = [
     ("sasl.password", "canary"),
 ];
 
-/// Whether the last property is rejected by its name and without a value. No connection is opened.
+/// Returns whether creating the client fails with an error that names the last property. The error must not contain
+/// "canary", which stands for a secret value. No connection is opened.
 fn is_rejected(client: Client, properties: &[(&str, &str)]) -> bool {
     let (name, _) = properties.last().unwrap();
     let opened = KafkaCluster::connect_with(client, "127.0.0.1:1", &owned(properties));

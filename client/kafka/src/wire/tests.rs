@@ -26,7 +26,9 @@ use super::{WireClient, WireConfig};
 use crate::tests::{listen, read_request, wait};
 
 /// Starts a broker and returns its port. It offers `apis` in versions 0 to 9, coordinates every group, accepts
-/// LeaveGroup, never responds to JoinGroup, and closes the connection on any other request.
+/// LeaveGroup, never responds to JoinGroup, and closes the connection on any other request. The API keys in these tests
+/// are FindCoordinator (10), JoinGroup (11), Heartbeat (12), LeaveGroup (13), ApiVersions (18) and
+/// StreamsGroupHeartbeat (88).
 fn broker(apis: &'static [i16], streams: bool) -> u16 {
     listen(move |stream, port| serve(stream, apis, streams, port))
 }

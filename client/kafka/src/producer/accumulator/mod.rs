@@ -2,8 +2,11 @@
 //!
 //! Each partition collects records in a batch until it is full or has lingered long enough.
 //! [`RecordAccumulator::next_request`] drains the ready batches for one broker, and
-//! [`RecordAccumulator::handle_response`] accepts responses in any order. Every accepted record is either acknowledged,
-//! once and in order, or covered by the single failure that is reported.
+//! [`RecordAccumulator::handle_response`] accepts responses in any order. Accepted records are acknowledged once and
+//! in order. If a record cannot be delivered, the accumulator reports one `Failure` and sends nothing more.
+//!
+//! A batch is *open* while it accepts records, and *closed* once it is sealed for sending. A partition is identified by
+//! a `(u32, i32)`: the topic's index from `add_topic`, and the partition number.
 mod queue;
 #[cfg(test)]
 mod tests;
@@ -116,7 +119,7 @@ pub(super) struct RecordAccumulator {
     held_until: Option<Instant>,
     /// Batches that were opened by this time do not linger.
     flushed_at: Option<Instant>,
-    /// Whether a response was lost and some records have been unacknowledged ever since.
+    /// Whether a Produce response was lost. It is cleared when all records are acknowledged or the identity changes.
     has_lost_response: bool,
     /// Whether any partition has an offset for `take_acknowledged`. A commit calls that method once per task, and this
     /// flag saves most of those calls a scan of all partitions.
@@ -222,7 +225,7 @@ impl RecordAccumulator {
         }
         let used = self.open_bytes + self.closed_bytes;
         if used > 0 && used + size > self.limits.memory_bytes {
-            // A caller that waits for memory must not also wait for the linger time.
+            // The caller must wait for memory. If open batches hold most of the memory, send them without lingering.
             if self.closed_bytes < used / 2 {
                 self.close_all();
             }
@@ -287,8 +290,9 @@ impl RecordAccumulator {
         self.in_flight.iter().all(|(_, requests)| *requests == 0)
     }
 
-    /// Returns whether a request whose response was lost may still write records that have been discarded. Batches that
-    /// were acknowledged since then are safe, because the broker deduplicates them.
+    /// Returns whether discarded records could still be written. A Produce request whose response was lost may reach
+    /// the broker late. That is harmless only if its batches have since been resent and acknowledged, because the
+    /// broker then recognizes them as duplicates.
     pub(super) fn may_be_written_late(&self) -> bool {
         self.has_lost_response
     }
@@ -420,7 +424,8 @@ impl RecordAccumulator {
         queue.request_completed();
         let (action, code) = match reply {
             Reply::Lost => (ErrorAction::Retry, 0),
-            // An earlier batch was rejected, or is still in flight on another connection.
+            // An earlier batch was unacknowledged when this batch was sent. The gap only means that the earlier
+            // batch was rejected, or is still in flight on another connection.
             Reply::Code(code, _) if i32::from(code) == OUT_OF_ORDER_SEQUENCE_NUMBER && !flight.first => {
                 (ErrorAction::Retry, 0)
             }
@@ -435,7 +440,8 @@ impl RecordAccumulator {
                     self.has_lost_response &= !self.is_empty();
                 }
             }
-            // Only the oldest unacknowledged batch is handled. A later one fails again when it reaches the front.
+            // Split or fail only the oldest unacknowledged batch. A later batch is resent, and receives the same error
+            // again once it is the oldest.
             (ErrorAction::Split, _) if queue.is_front(flight) => self.split_rejected_batch(flight),
             (ErrorAction::Failed(_), _) if queue.is_front(flight) => {
                 self.fail(flight.topic, flight.partition, code.into(), None)
@@ -487,7 +493,7 @@ impl RecordAccumulator {
         }
     }
 
-    /// Splits the next batch of a partition if it was closed before the limit of its topic was known.
+    /// Splits the next batch of a partition if it exceeds `size_limit`, which was lowered after the batch was filled.
     fn split_oversized(&mut self, topic: u32, partition: i32) {
         while let Some(at) = self.queue(topic, partition).and_then(PartitionQueue::oversized)
             && self.split(topic, partition, at).is_some()
@@ -560,8 +566,8 @@ impl RecordAccumulator {
         }
     }
 
-    /// Returns the next deadline after `now`. Earlier deadlines need no timer: the work that they made due is waiting
-    /// for a response, and the response wakes the producer.
+    /// Returns the next deadline after `now`. A deadline that has passed needs no timer. If its batch is still unsent,
+    /// the batch is waiting for a broker's response, and that response wakes the producer.
     pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
         let times = self.non_empty.iter().flat_map(|&(topic, partition)| {
             self.queue(topic, partition).map_or([None; 3], |queue| {

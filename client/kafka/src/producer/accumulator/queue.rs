@@ -83,9 +83,10 @@ pub(in crate::producer) struct InFlightBatch {
     pub(in crate::producer) topic: u32,
     pub(in crate::producer) partition: i32,
     pub(super) sequence: i32,
-    /// Whether all earlier batches were acknowledged when it was sent, so that a sequence gap is a real error.
+    /// Whether all earlier batches were acknowledged when this batch was sent. Only then is
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER a real error, and not a consequence of an earlier batch that must be resent.
     pub(super) first: bool,
-    /// The accumulator's count of aborts when the batch was sent. Responses for discarded batches have an older one.
+    /// The accumulator's `discard_count` when the batch was sent. If that count has changed, the batch was discarded.
     pub(super) discard_count: u32,
 }
 
@@ -93,7 +94,7 @@ pub(in crate::producer) struct InFlightBatch {
 pub(super) struct PartitionQueue {
     /// The batch that accepts records, and when it was opened.
     pub(super) open: Option<(Builder, Instant)>,
-    /// The largest batch to send: half of the smallest one that the topic has rejected for its size.
+    /// The maximum batch size. When a broker rejects a batch of this topic as too large, it drops to half that size.
     pub(super) size_limit: usize,
     batches: VecDeque<Batch>,
     /// The number of batches at the front of the queue that have been sent.
@@ -289,8 +290,8 @@ impl PartitionQueue {
         waiting.sum::<u64>() + u64::from(open.unsigned_abs())
     }
 
-    /// Discards all unacknowledged batches; their responses are ignored. If any was sent, the next batch needs a new
-    /// identity.
+    /// Discards all unacknowledged batches. Their responses will be ignored. If any of them was sent, the broker's next
+    /// expected sequence number is unknown, so the next batch needs a new producer ID or epoch.
     pub(super) fn discard(&mut self) {
         self.open = None;
         self.batches.clear();

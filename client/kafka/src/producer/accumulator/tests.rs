@@ -140,7 +140,7 @@ impl World {
         (0..records).for_each(|number| self.push(number));
     }
 
-    /// Pushes records, runs fewer than `steps` steps after each, and then runs until none is pending.
+    /// Pushes records, with a random number of steps below `steps` after each record. Then calls `settle`.
     fn deliver(&mut self, records: u64, steps: u64) {
         for number in 0..records {
             self.push(number);
@@ -305,7 +305,7 @@ fn records_are_written_once_and_in_order_despite_faults() {
 fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reported() {
     for seed in 0..100 {
         let mut world = World::new(seed);
-        // Each single record fits.
+        // The limit allows a batch header of 61 bytes and any single record.
         world.largest = 61 + 140;
         world.deliver(100, 6);
         assert_eq!(world.accumulator.failure(), None, "seed {seed}");

@@ -5,7 +5,8 @@
 //! retried.
 //!
 //! In earlier versions, partitions are added explicitly and the epoch does not change, so a late duplicate could take
-//! effect in the next transaction. Retries are therefore recorded for [`Transaction::is_settled`].
+//! effect in the next transaction. After a lost response, [`Transaction::is_settled`] therefore returns `false`, and
+//! the caller must replace the producer before it begins another transaction.
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +20,7 @@ use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit};
 use super::errors::{Call, ErrorAction};
 use crate::{batch::encode::ProducerIdentity, connection::backoff::exponential};
 
-/// The initial backoff. The coordinator can complete the previous transaction within a millisecond.
+/// The initial backoff. It is short because the coordinator can complete the previous transaction within a millisecond.
 const INITIAL_BACKOFF: Duration = Duration::from_micros(500);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
@@ -160,8 +161,8 @@ impl Transaction {
     /// A transaction is *short* if its commit began before any of its requests was sent. It sends no batches until its
     /// offsets have been accepted, for two reasons.
     ///
-    /// First, a broker asks the coordinator about each partition that is new to the transaction. If it has two such
-    /// checks queued, it fails the first. Sending offsets and records together would cause that.
+    /// First, a broker verifies each new partition of a transaction with the coordinator. If two verifications are
+    /// queued on the broker, the first fails. Sending offsets and records together would queue two verifications.
     ///
     /// Second, the previous transaction may not be complete yet. Offsets are then rejected immediately and can be
     /// retried, whereas the broker would delay records for 20 ms.
@@ -237,7 +238,7 @@ impl Transaction {
         self.failures = 0;
     }
 
-    /// Returns the next request that does not have to wait for another. Call [`Self::request_sent`] after sending it.
+    /// Returns the coordinator request to send now, if there is one. Call [`Self::request_sent`] after sending it.
     pub(super) fn due(&self, records: AccumulatorState, now: Instant) -> Option<Call> {
         match self.phase {
             Phase::New | Phase::Ready => None,
@@ -275,8 +276,9 @@ impl Transaction {
     ///
     /// A Produce request whose response was lost may still arrive. Without `transaction.version` 2, EndTxn keeps the
     /// epoch, so those records would be written after the marker and become part of the next transaction. The
-    /// transaction is left to the next producer instead: its InitProducerId ends it under a new epoch in every
-    /// partition, and the broker rejects the late request. With `transaction.version` 2, EndTxn itself bumps the epoch.
+    /// transaction is left to the next producer instead: that producer's InitProducerId aborts the transaction and
+    /// bumps the epoch in every partition, so the broker rejects the late request. With `transaction.version` 2, EndTxn
+    /// itself bumps the epoch, so ending is always safe.
     fn is_unsafe_to_end(&self, records: AccumulatorState) -> bool {
         records.has_lost_response && !self.implicit
     }
@@ -375,7 +377,8 @@ impl Transaction {
                 }
                 let timed_out = self.phase == Phase::CheckingFencing;
                 if self.phase == Phase::Aborting && !self.implicit {
-                    // It is unknown how many discarded records were written, so the sequence numbers need a new epoch.
+                    // Some discarded batches may have been written, so the next sequence numbers are unknown. Request
+                    // a new epoch, which restarts them at 0.
                     self.enter(Phase::Initialising);
                     return None;
                 }

@@ -1,4 +1,7 @@
 //! Tests the transaction state machine against each kind of coordinator response.
+//!
+//! `implicit` is true for `transaction.version` 2, and false for an older cluster. The error codes are
+//! UNKNOWN_MEMBER_ID (25), CONCURRENT_TRANSACTIONS (51) and PRODUCER_FENCED (90).
 use std::time::{Duration, Instant};
 
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, TopicPartition};
@@ -226,7 +229,7 @@ fn abort_on_an_older_cluster_requests_a_new_epoch() {
     assert_eq!(harness.transaction.identity(), Some(epoch(1)));
 }
 
-/// A batch that arrives late would have the transaction's epoch, and would be committed with the next transaction.
+/// On an older cluster, EndTxn keeps the epoch. A batch that arrived after it would join the next transaction.
 #[test]
 fn lost_produce_response_abandons_the_transaction_on_an_older_cluster() {
     let lost = AccumulatorState {
