@@ -211,9 +211,9 @@ struct Part {
     batch: Arc<Batch>,
     base_offset: i64,
     /// The index of the part's first record within its batch.
-    skip: usize,
+    index_in_batch: usize,
     /// The index of the part's first record within the fetch result.
-    first: usize,
+    index_in_result: usize,
 }
 
 /// The result of one fetch: parts of shared batches, in offset order.
@@ -226,39 +226,39 @@ pub(crate) struct FetchedBatch {
 }
 
 impl FetchedBatch {
-    /// Adds up to `room` records of `batch` from `position` onwards, and returns the offset after the last one.
+    /// Adds up to `max_records` records of `batch` from `position` onwards, and returns the offset after the last one.
     pub(crate) fn append_from(
         &mut self,
         batch: &Arc<Batch>,
         base_offset: i64,
         position: i64,
-        room: usize,
+        max_records: usize,
     ) -> Option<i64> {
-        let skip = batch.index_of(position - base_offset);
-        let count = room.min(batch.len().saturating_sub(skip));
+        let index_in_batch = batch.index_of(position - base_offset);
+        let count = max_records.min(batch.len().saturating_sub(index_in_batch));
         if count == 0 {
             return None;
         }
         self.parts.push(Part {
             batch: Arc::clone(batch),
             base_offset,
-            skip,
-            first: self.len,
+            index_in_batch,
+            index_in_result: self.len,
         });
         self.len += count;
-        Some(base_offset + batch.offset_delta(skip + count - 1) + 1)
+        Some(base_offset + batch.offset_delta(index_in_batch + count - 1) + 1)
     }
 
     fn part_of(&self, index: usize) -> usize {
         let hint = self.last_part.get();
-        let holds = |at: usize| {
-            self.parts.get(at).is_some_and(|p| p.first <= index)
-                && self.parts.get(at + 1).is_none_or(|next| index < next.first)
+        let contains_index = |at: usize| {
+            self.parts.get(at).is_some_and(|p| p.index_in_result <= index)
+                && self.parts.get(at + 1).is_none_or(|next| index < next.index_in_result)
         };
-        if holds(hint) {
+        if contains_index(hint) {
             return hint;
         }
-        let at = self.parts.partition_point(|p| p.first <= index) - 1;
+        let at = self.parts.partition_point(|p| p.index_in_result <= index) - 1;
         self.last_part.set(at);
         at
     }
@@ -274,6 +274,7 @@ impl RecordBatch for FetchedBatch {
     fn get(&self, index: usize) -> RawRecord<'_> {
         assert!(index < self.len, "record {index} of a batch of {}", self.len);
         let part = &self.parts[self.part_of(index)];
-        part.batch.record(part.skip + index - part.first, part.base_offset)
+        part.batch
+            .record(part.index_in_batch + index - part.index_in_result, part.base_offset)
     }
 }

@@ -28,7 +28,7 @@ fn apply_retention(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
         -1 => 0,
         limit => (log.size_bytes() as i64).saturating_sub(limit),
     };
-    let mut below = log.start_offset();
+    let mut new_start_offset = log.start_offset();
     for entry in log.entries.iter().take_while(|e| e.last_offset < stable_end) {
         // A marker has no timestamp, so it is deleted with the batch that follows it.
         if entry.kind == EntryKind::Marker {
@@ -36,16 +36,16 @@ fn apply_retention(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
         }
         let too_old =
             config.retention_ms >= 0 && now_ms.saturating_sub(entry.batch.max_timestamp()) > config.retention_ms;
-        let too_much = excess > 0 && excess >= entry.batch.size_bytes() as i64;
-        if !(too_old || too_much) {
+        let exceeds_size_limit = excess > 0 && excess >= entry.batch.size_bytes() as i64;
+        if !(too_old || exceeds_size_limit) {
             break;
         }
         excess -= entry.batch.size_bytes() as i64;
-        below = entry.last_offset + 1;
+        new_start_offset = entry.last_offset + 1;
     }
-    if below > log.start_offset() {
-        // `below` is at most the end of the log, so this cannot fail.
-        let _in_range = log.delete_below(below);
+    if new_start_offset > log.start_offset() {
+        // `new_start_offset` is at most the end of the log, so this cannot fail.
+        let _in_range = log.delete_below(new_start_offset);
     }
 }
 
@@ -63,12 +63,12 @@ fn cleanable_end(log: &PartitionLog, lag_ms: i64, now_ms: i64) -> i64 {
 /// Compacts the log below `end`: keeps the last record of each key, and removes aborted records. Tombstones and
 /// transaction markers are removed `delete.retention.ms` after the first compaction that saw them.
 fn compact(log: &mut PartitionLog, end: i64, delete_retention_ms: i64, now_ms: i64) {
-    let mut last: HashMap<Vec<u8>, i64, FxBuildHasher> = HashMap::default();
+    let mut last_offset_by_key: HashMap<Vec<u8>, i64, FxBuildHasher> = HashMap::default();
     for entry in log.entries.iter().take_while(|e| e.last_offset < end) {
         if entry.kind == EntryKind::Stable {
             for index in 0..entry.batch.len() {
                 if let Some(key) = entry.batch.key(index) {
-                    last.insert(key.to_vec(), entry.base_offset + entry.batch.offset_delta(index));
+                    last_offset_by_key.insert(key.to_vec(), entry.base_offset + entry.batch.offset_delta(index));
                 }
             }
         }
@@ -81,7 +81,7 @@ fn compact(log: &mut PartitionLog, end: i64, delete_retention_ms: i64, now_ms: i
         let keep = |index: usize| {
             entry.kind == EntryKind::Stable
                 && (batch.has_value(index) || !expired)
-                && batch.key(index).and_then(|k| last.get(k)) == Some(&(base + batch.offset_delta(index)))
+                && batch.key(index).and_then(|k| last_offset_by_key.get(k)) == Some(&(base + batch.offset_delta(index)))
         };
         if !(0..batch.len()).all(keep) {
             entry.batch = Arc::new(batch.retain(keep));

@@ -68,19 +68,22 @@ impl Position {
             StartOffset::Latest => log.end_offset(isolation),
         };
         let TopicPartition { topic, partition } = key;
-        let (known, id) = (&mut self.log_identity, topics.id(topic));
-        known.topic_id = known.topic_id.or(id);
-        if known.topic_id != id {
+        let (identity, id) = (&mut self.log_identity, topics.id(topic));
+        identity.topic_id = identity.topic_id.or(id);
+        if identity.topic_id != id {
             let message = format!("topic {topic} was deleted and recreated");
             return Err(INCONSISTENT_TOPIC_ID.on(key, message));
         }
-        let unseen = log.truncations().iter().skip(known.truncations.unwrap_or(usize::MAX));
-        known.truncated_at = unseen
+        let unseen = log
+            .truncations()
+            .iter()
+            .skip(identity.truncations.unwrap_or(usize::MAX));
+        identity.truncated_at = unseen
             .copied()
-            .chain(known.truncations.map(|_| log.end_offset(Isolation::ReadUncommitted)))
+            .chain(identity.truncations.map(|_| log.end_offset(Isolation::ReadUncommitted)))
             .min()
             .filter(|end| *end < from && self.next == StartOffset::At(from));
-        if let Some(end) = known.truncated_at {
+        if let Some(end) = identity.truncated_at {
             let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
             return Err(LOG_TRUNCATED.on(key, message));
         }
@@ -88,7 +91,7 @@ impl Position {
             error.message = format!("{topic}-{partition}: {}", error.message);
             error.at(key.clone())
         })?;
-        known.truncations = Some(log.truncations().len());
+        identity.truncations = Some(log.truncations().len());
         Ok(read)
     }
 }

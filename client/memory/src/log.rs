@@ -81,8 +81,8 @@ impl PartitionLog {
             let times = entry.batch.offsets_and_timestamps();
             times.map(|(delta, time)| (entry.base_offset + delta, time))
         });
-        let mut alive = offsets.filter(|(offset, _)| *offset >= self.start_offset);
-        alive.find(|(_, time)| *time >= since_ms).map(|(offset, _)| offset)
+        let mut readable = offsets.filter(|(offset, _)| *offset >= self.start_offset);
+        readable.find(|(_, time)| *time >= since_ms).map(|(offset, _)| offset)
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
@@ -132,11 +132,11 @@ impl PartitionLog {
     /// gets a marker, even if it has no records.
     pub(crate) fn write_marker(&mut self, producer_id: i64, epoch: i16, commit: bool) {
         if let Some(first) = self.open.remove(&producer_id) {
-            let verdict = if commit { EntryKind::Stable } else { EntryKind::Aborted };
+            let final_kind = if commit { EntryKind::Stable } else { EntryKind::Aborted };
             let from = self.entries.partition_point(|e| e.last_offset < first);
             for entry in self.entries.range_mut(from..) {
                 if entry.producer_id == producer_id && entry.kind == EntryKind::Open {
-                    entry.kind = verdict;
+                    entry.kind = final_kind;
                 }
             }
         }
@@ -169,10 +169,10 @@ impl PartitionLog {
         let end = self.end_offset(isolation);
         let mut records = FetchedBatch::default();
         let mut next = position;
-        let mut room = max_records;
+        let mut remaining_records = max_records;
         let from = self.entries.partition_point(|e| e.last_offset < position);
         for entry in self.entries.range(from..) {
-            if entry.base_offset >= end || room == 0 {
+            if entry.base_offset >= end || remaining_records == 0 {
                 break;
             }
             let hidden = entry.kind == EntryKind::Marker
@@ -181,16 +181,16 @@ impl PartitionLog {
                 next = entry.last_offset + 1;
                 continue;
             }
-            if let Some(after) = records.append_from(&entry.batch, entry.base_offset, next, room) {
-                room = max_records - records.len();
+            if let Some(after) = records.append_from(&entry.batch, entry.base_offset, next, remaining_records) {
+                remaining_records = max_records - records.len();
                 next = after;
             }
             // Move past the whole batch, because compaction may have removed its last records.
-            if room > 0 {
+            if remaining_records > 0 {
                 next = entry.last_offset + 1;
             }
         }
-        if room > 0 {
+        if remaining_records > 0 {
             // No visible records are left, so skip any gap that compaction left before the end.
             next = next.max(end);
         }

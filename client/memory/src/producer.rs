@@ -28,13 +28,13 @@ pub(crate) struct MemoryProducer {
     timeout_ms: i64,
     identity: Option<ProducerIdentity>,
     /// The InitProducerId request in flight.
-    initialising: Option<Call<ProducerIdentity>>,
+    init_call: Option<Call<ProducerIdentity>>,
     topics: Vec<Topic>,
     in_transaction: bool,
     /// Whether anything was added to the transaction, so that the coordinator may know of it.
     is_known_to_coordinator: bool,
     /// The current step of a commit or abort.
-    ending: Option<EndStep>,
+    end_step: Option<EndStep>,
     /// Whether a transaction request was retried after a lost response, so that the original may still arrive.
     may_have_duplicate: bool,
     /// The error that made this producer unusable.
@@ -52,15 +52,15 @@ struct PartitionBuffer {
     /// The batch that accepts records.
     batch: Batch,
     /// The batch in flight. There is at most one per partition, so that batches cannot be reordered.
-    sending: Option<(Arc<Batch>, Call<i64>)>,
-    added: Added,
+    in_flight: Option<(Arc<Batch>, Call<i64>)>,
+    added: AddedToTransaction,
     sequence: i32,
     acknowledged: Option<i64>,
 }
 
 /// Whether a partition is part of the open transaction.
 #[derive(Default)]
-enum Added {
+enum AddedToTransaction {
     #[default]
     No,
     InFlight(Call<()>),
@@ -81,11 +81,11 @@ impl MemoryProducer {
             transactional_id: config.transactional_id.as_deref().map(Arc::from),
             timeout_ms: i64::try_from(config.transaction_timeout.as_millis()).unwrap_or(i64::MAX),
             identity: None,
-            initialising: None,
+            init_call: None,
             topics: Vec::new(),
             in_transaction: false,
             is_known_to_coordinator: false,
-            ending: None,
+            end_step: None,
             may_have_duplicate: false,
             failed: None,
             refused: Vec::new(),
@@ -95,21 +95,21 @@ impl MemoryProducer {
     /// Requests a producer ID and epoch, retrying until there is a response.
     fn initialise(&mut self) -> Result<Step<()>> {
         while self.identity.is_none() {
-            let Some(call) = &mut self.initialising else {
+            let Some(call) = &mut self.init_call else {
                 let request = InitProducer {
                     transactional_id: self.transactional_id.clone(),
                     timeout_ms: self.timeout_ms,
                 };
-                self.initialising = Some(self.link.call(request));
+                self.init_call = Some(self.link.call(request));
                 continue;
             };
             match poll_call(&mut self.link, call)? {
                 CallState::Done(identity) => self.identity = Some(identity),
                 CallState::Pending => return Ok(Step::Pending),
-                CallState::Lost(_) => self.initialising = None,
+                CallState::Lost(_) => self.init_call = None,
             }
         }
-        self.initialising = None;
+        self.init_call = None;
         Ok(Step::Done(()))
     }
 
@@ -155,16 +155,16 @@ impl MemoryProducer {
         if let Step::Pending = self.ensure_initialised()? {
             return Ok(Step::Pending);
         }
-        let mut all = true;
+        let mut all_acked = true;
         for topic in 0..self.topics.len() {
             for partition in 0..self.topics[topic].partitions.len() {
                 if !self.topics[topic].partitions[partition].is_flushed() {
                     let outcome = self.flush(topic, partition);
-                    all &= self.store_failure(outcome)?;
+                    all_acked &= self.store_failure(outcome)?;
                 }
             }
         }
-        Ok(if all { Step::Done(()) } else { Step::Pending })
+        Ok(if all_acked { Step::Done(()) } else { Step::Pending })
     }
 
     /// Sends the buffered records of one partition, and returns whether all are acknowledged.
@@ -178,7 +178,7 @@ impl MemoryProducer {
         let link = &mut self.link;
         let target = || TopicPartition::new(topic.name.clone(), partition_at as i32);
         while !buffer.is_flushed() {
-            if let Some((batch, call)) = &mut buffer.sending {
+            if let Some((batch, call)) = &mut buffer.in_flight {
                 let count = batch.len() as i64;
                 let response =
                     poll_call(link, call).inspect_err(|e| self.refused.extend(refused_records(batch, &target(), e)));
@@ -187,28 +187,28 @@ impl MemoryProducer {
                     CallState::Done(base_offset) => {
                         buffer.sequence = sequence_after(buffer.sequence, count);
                         buffer.acknowledged = Some(base_offset + count - 1);
-                        buffer.sending = None;
+                        buffer.in_flight = None;
                         continue;
                     }
                     CallState::Lost(_) => {}
                 }
-            } else if let (Some(id), Added::No) = (&self.transactional_id, &buffer.added) {
+            } else if let (Some(id), AddedToTransaction::No) = (&self.transactional_id, &buffer.added) {
                 self.is_known_to_coordinator = true;
-                buffer.added = Added::InFlight(link.call(AddPartition {
+                buffer.added = AddedToTransaction::InFlight(link.call(AddPartition {
                     transactional_id: id.clone(),
                     producer: identity,
                     partition: target(),
                 }));
             }
-            if let Added::InFlight(call) = &mut buffer.added {
+            if let AddedToTransaction::InFlight(call) = &mut buffer.added {
                 buffer.added = match poll_call(link, call)? {
                     CallState::Pending => return Ok(false),
-                    CallState::Done(()) => Added::Yes,
-                    CallState::Lost(_) => Added::No,
+                    CallState::Done(()) => AddedToTransaction::Yes,
+                    CallState::Lost(_) => AddedToTransaction::No,
                 };
                 continue;
             }
-            let batch = match buffer.sending.take() {
+            let batch = match buffer.in_flight.take() {
                 Some((batch, _)) => batch,
                 None => buffer.take_batch(),
             };
@@ -222,20 +222,20 @@ impl MemoryProducer {
                 },
                 batch: batch.clone(),
             });
-            buffer.sending = Some((batch, call));
+            buffer.in_flight = Some((batch, call));
         }
         Ok(true)
     }
 
     /// Advances the commit or abort as far as possible without blocking.
-    fn step_ending(&mut self, commit: bool) -> Result<Step<()>> {
+    fn advance_commit_or_abort(&mut self, commit: bool) -> Result<Step<()>> {
         let (transactional_id, producer) = self.open_transaction()?;
         loop {
-            let next = match self.ending.take() {
+            let next = match self.end_step.take() {
                 None => return Ok(Step::Done(())),
                 Some(EndStep::Flush(offsets, group)) => {
                     if let Step::Pending = self.flush_all()? {
-                        self.ending = Some(EndStep::Flush(offsets, group));
+                        self.end_step = Some(EndStep::Flush(offsets, group));
                         return Ok(Step::Pending);
                     }
                     if offsets.is_empty() {
@@ -253,7 +253,7 @@ impl MemoryProducer {
                 }
                 Some(EndStep::Offsets(offsets, group, mut call)) => match poll_call(&mut self.link, &mut call)? {
                     CallState::Pending => {
-                        self.ending = Some(EndStep::Offsets(offsets, group, call));
+                        self.end_step = Some(EndStep::Offsets(offsets, group, call));
                         return Ok(Step::Pending);
                     }
                     CallState::Done(()) => self.send_end_transaction(transactional_id.clone(), producer, commit),
@@ -267,7 +267,7 @@ impl MemoryProducer {
                 },
                 Some(EndStep::End(mut call)) => match poll_call(&mut self.link, &mut call)? {
                     CallState::Pending => {
-                        self.ending = Some(EndStep::End(call));
+                        self.end_step = Some(EndStep::End(call));
                         return Ok(Step::Pending);
                     }
                     CallState::Done(()) => None,
@@ -281,8 +281,8 @@ impl MemoryProducer {
                     CallState::Lost(Some(cause)) => return Err(cause.error(ErrorClass::Unknown)),
                 },
             };
-            self.ending = next;
-            if self.ending.is_none() {
+            self.end_step = next;
+            if self.end_step.is_none() {
                 self.reset_transaction();
             }
         }
@@ -294,13 +294,15 @@ impl MemoryProducer {
         let mut step = Step::Done(());
         for buffer in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {
             buffer.batch = Batch::default();
-            let Some((_, call)) = &mut buffer.sending else { continue };
+            let Some((_, call)) = &mut buffer.in_flight else {
+                continue;
+            };
             match poll_call(&mut self.link, call) {
                 Ok(CallState::Pending) => step = Step::Pending,
                 // The batch may still arrive, so an abort is unsafe. The next producer ends the transaction under a new
                 // epoch, and the cluster then rejects the late batch.
                 Ok(CallState::Lost(Some(cause))) => return Err(cause.error(ErrorClass::Unknown)),
-                Ok(CallState::Done(_) | CallState::Lost(None)) | Err(_) => buffer.sending = None,
+                Ok(CallState::Done(_) | CallState::Lost(None)) | Err(_) => buffer.in_flight = None,
             }
         }
         Ok(step)
@@ -330,7 +332,7 @@ impl MemoryProducer {
         self.is_known_to_coordinator = false;
         self.in_transaction = false;
         for buffer in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {
-            buffer.added = Added::No;
+            buffer.added = AddedToTransaction::No;
         }
     }
 
@@ -445,11 +447,11 @@ impl Producer for MemoryProducer {
     }
 
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
-        if self.ending.is_none() {
+        if self.end_step.is_none() {
             self.open_transaction()?;
-            self.ending = Some(EndStep::Flush(offsets.into(), group.clone()));
+            self.end_step = Some(EndStep::Flush(offsets.into(), group.clone()));
         }
-        let outcome = self.step_ending(true);
+        let outcome = self.advance_commit_or_abort(true);
         self.store_failure(outcome)
     }
 
@@ -465,17 +467,17 @@ impl Producer for MemoryProducer {
             self.failed = None;
         }
         let (id, producer) = self.open_transaction()?;
-        if !matches!(self.ending, Some(EndStep::End(_))) {
+        if !matches!(self.end_step, Some(EndStep::End(_))) {
             if let Step::Pending = self.discard_records()? {
                 return Ok(Step::Pending);
             }
-            self.ending = self.send_end_transaction(id, producer, false);
-            if self.ending.is_none() {
+            self.end_step = self.send_end_transaction(id, producer, false);
+            if self.end_step.is_none() {
                 self.reset_transaction();
                 return Ok(Step::Done(()));
             }
         }
-        let outcome = self.step_ending(false);
+        let outcome = self.advance_commit_or_abort(false);
         self.store_failure(outcome)
     }
 
@@ -493,7 +495,7 @@ impl Producer for MemoryProducer {
 impl PartitionBuffer {
     /// Returns whether no records are buffered or in flight.
     fn is_flushed(&self) -> bool {
-        self.batch.len() == 0 && self.sending.is_none()
+        self.batch.len() == 0 && self.in_flight.is_none()
     }
 
     fn take_batch(&mut self) -> Arc<Batch> {

@@ -91,18 +91,18 @@ impl TopicConfig {
         Ok(TopicConfig {
             compact: policies.contains(&"compact"),
             delete: policies.contains(&"delete"),
-            retention_ms: number(&raw, "retention.ms", 7 * 24 * 3_600_000)?,
-            retention_bytes: number(&raw, "retention.bytes", -1)?,
-            delete_retention_ms: number(&raw, "delete.retention.ms", 24 * 3_600_000)?,
-            min_compaction_lag_ms: number(&raw, "min.compaction.lag.ms", 0)?,
-            max_message_bytes: number(&raw, "max.message.bytes", i64::MAX)?,
+            retention_ms: parse_number(&raw, "retention.ms", 7 * 24 * 3_600_000)?,
+            retention_bytes: parse_number(&raw, "retention.bytes", -1)?,
+            delete_retention_ms: parse_number(&raw, "delete.retention.ms", 24 * 3_600_000)?,
+            min_compaction_lag_ms: parse_number(&raw, "min.compaction.lag.ms", 0)?,
+            max_message_bytes: parse_number(&raw, "max.message.bytes", i64::MAX)?,
             log_append_time,
             raw,
         })
     }
 }
 
-fn number(raw: &BTreeMap<String, String>, name: &str, default: i64) -> Result<i64> {
+fn parse_number(raw: &BTreeMap<String, String>, name: &str, default: i64) -> Result<i64> {
     raw.get(name).map_or(Ok(default), |text| {
         text.parse()
             .map_err(|_| INVALID_CONFIG.error(format!("Invalid value {text} for configuration {name}: not a number")))
@@ -209,11 +209,11 @@ impl Topics {
     /// Adds partitions to a topic. Fails if `count` is below the current count.
     pub(crate) fn add_partitions(&mut self, name: &str, count: i32) -> Result<()> {
         let topic = self.existing(name)?;
-        let wanted = usize::try_from(count).unwrap_or(0);
-        if wanted < topic.partitions.len() {
+        let new_count = usize::try_from(count).unwrap_or(0);
+        if new_count < topic.partitions.len() {
             return Err(INVALID_PARTITIONS.error(format!("topic {name} cannot lose partitions")));
         }
-        topic.partitions.resize_with(wanted, PartitionLog::default);
+        topic.partitions.resize_with(new_count, PartitionLog::default);
         Ok(())
     }
 

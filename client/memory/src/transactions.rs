@@ -201,12 +201,12 @@ impl Broker {
         if self.transactions.next_timeout_ms() > now_ms {
             return;
         }
-        let due = |t: &Transaction| t.open.as_ref().is_some_and(|open| open.deadline_ms <= now_ms);
+        let has_timed_out = |t: &Transaction| t.open.as_ref().is_some_and(|open| open.deadline_ms <= now_ms);
         let ids: Vec<String> = self
             .transactions
             .by_id
             .iter()
-            .filter(|(_, t)| due(t))
+            .filter(|(_, t)| has_timed_out(t))
             .map(|(id, _)| id.clone())
             .collect();
         for id in ids {

@@ -47,13 +47,13 @@ fn error(class: ErrorClass, code: i32, message: String, partition: &TopicPartiti
     ClusterError::new(class, code, message).at(partition.clone())
 }
 
-fn label(partition: &TopicPartition) -> String {
+fn partition_name(partition: &TopicPartition) -> String {
     format!("{}-{}", partition.topic, partition.partition)
 }
 
 pub(super) fn rejected(partition: &TopicPartition, code: impl Into<ErrorCode>) -> ClusterError {
     let code = code.into();
-    let message = format!("reading {}: {} ({code})", label(partition), name(code));
+    let message = format!("reading {}: {} ({code})", partition_name(partition), name(code));
     error(ErrorClass::Fatal, code, message, partition)
 }
 
@@ -65,7 +65,7 @@ pub(super) fn out_of_range(partition: &TopicPartition, offset: i64, first: i64, 
     };
     let message = format!(
         "reading {}: offset {offset} does not exist{exist} (OFFSET_OUT_OF_RANGE)",
-        label(partition)
+        partition_name(partition)
     );
     error(ErrorClass::Corrupted, OFFSET_OUT_OF_RANGE, message, partition)
 }
@@ -73,7 +73,7 @@ pub(super) fn out_of_range(partition: &TopicPartition, offset: i64, first: i64, 
 pub(crate) fn truncated(partition: &TopicPartition, offset: i64, end: i64) -> ClusterError {
     let message = format!(
         "reading {}: records up to offset {offset} were read, but the log was cut at {end} when its leader changed",
-        label(partition)
+        partition_name(partition)
     );
     error(ErrorClass::Corrupted, ClusterError::LOG_TRUNCATED, message, partition)
 }
@@ -81,7 +81,7 @@ pub(crate) fn truncated(partition: &TopicPartition, offset: i64, end: i64) -> Cl
 pub(crate) fn recreated(partition: &TopicPartition, offset: i64) -> ClusterError {
     let message = format!(
         "reading {}: the topic was deleted and recreated, so offset {offset} refers to a different record",
-        label(partition)
+        partition_name(partition)
     );
     error(ErrorClass::Corrupted, ClusterError::TOPIC_RECREATED, message, partition)
 }
@@ -90,7 +90,7 @@ pub(super) fn corrupt_batch(partition: &TopicPartition, corruption: &Corruption)
     let message = format!(
         "reading {}: {corruption}. Later records were not read; use a healthy replica, or skip the batch by committing a \
          later offset",
-        label(partition)
+        partition_name(partition)
     );
     error(ErrorClass::Fatal, CORRUPT_MESSAGE, message, partition)
 }

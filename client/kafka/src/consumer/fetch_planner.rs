@@ -43,22 +43,23 @@ impl NativeConsumer {
         if partitions >= MANY_PARTITIONS {
             self.plan_at = now + PLANNING_DELAY_PER_PARTITION * partitions;
         }
-        let mut wanted = self.partitions_to_request(now);
+        let mut partitions_due = self.partitions_to_request(now);
         // Group by broker and request type. Partitions that have received records least often come first in a group.
-        wanted.sort_by_key(|(node, needs_list_offsets, served_count, _)| (*node, *needs_list_offsets, *served_count));
-        let mut any = false;
-        for group in wanted.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
+        partitions_due
+            .sort_by_key(|(node, needs_list_offsets, served_count, _)| (*node, *needs_list_offsets, *served_count));
+        let mut has_queued_request = false;
+        for group in partitions_due.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
             let Some(&(node, needs_list_offsets, ..)) = group.first() else {
                 continue;
             };
             let requested: Vec<FetchPosition> = group.iter().map(|(.., requested)| requested.clone()).collect();
-            any |= if needs_list_offsets {
+            has_queued_request |= if needs_list_offsets {
                 self.send_list_offsets(node, requested, now)
             } else {
                 self.send_fetch(node, requested, now)
             };
         }
-        any
+        has_queued_request
     }
 
     /// Returns the fetch size per partition, which is half of the partition's share of `max_buffered_bytes`. The other
@@ -83,7 +84,7 @@ impl NativeConsumer {
 
     /// Returns the partitions to request, as (broker, needs ListOffsets, responses with records so far, position).
     fn partitions_to_request(&mut self, now: Instant) -> Vec<(i32, bool, u64, FetchPosition)> {
-        let mut wanted = Vec::new();
+        let mut partitions_due = Vec::new();
         let buffer_limit = self.buffer_limit();
         let mut needs_refresh = false;
         for (key, assigned) in &mut self.partitions {
@@ -103,7 +104,7 @@ impl NativeConsumer {
                     self.brokers.wake_at(now + UNREACHABLE_AFTER, now);
                     let needs_list_offsets = matches!(assigned.next, NextFetch::Find(_));
                     let node = assigned.replica(now).filter(|_| !needs_list_offsets).unwrap_or(node);
-                    wanted.push((node, needs_list_offsets, assigned.served_count, requested));
+                    partitions_due.push((node, needs_list_offsets, assigned.served_count, requested));
                 }
                 LeaderLookup::Pending => {}
                 LeaderLookup::RefreshMetadata => {
@@ -112,7 +113,7 @@ impl NativeConsumer {
                 }
                 LeaderLookup::Failed(error) => {
                     assigned.fail(error);
-                    self.others_ready |= self.fetching != Some(assigned.assignment_id);
+                    self.other_partitions_ready |= self.assignment_being_read != Some(assigned.assignment_id);
                 }
             }
         }
@@ -121,7 +122,7 @@ impl NativeConsumer {
             // The metadata request is sent by the next poll.
             self.brokers.wake_at(now + LANE_DELAY, now);
         }
-        wanted
+        partitions_due
     }
 
     fn send_fetch(&mut self, node: i32, requested: Vec<FetchPosition>, now: Instant) -> bool {
@@ -171,12 +172,12 @@ impl NativeConsumer {
             // The request on a busy lane may complete shortly, and the lane's next request could then include these
             // partitions. So wait a little before trying the next lane. If all partitions of this fetch are caught up,
             // also wait between two uses of the last lane, so that an earlier lane can become free and fetch them.
-            let pause = match is_busy {
+            let delay = match is_busy {
                 true => Some(LANE_DELAY),
                 false if lane == LAST_LANE && all_at_end => Some(LANE_DELAY * 2),
                 false => None,
             };
-            let until = pause.and_then(|pause| Some(*self.lane_last_used.get(&(node, lane))? + pause));
+            let until = delay.and_then(|delay| Some(*self.lane_last_used.get(&(node, lane))? + delay));
             if let Some(until) = until.filter(|until| now < *until) {
                 self.brokers.wake_at(until, now);
                 return None;
@@ -194,14 +195,14 @@ impl NativeConsumer {
     /// fetch on the first lane, so that the first lane's next request can include the partitions of both fetches. The
     /// last lane waits only briefly, to stay available for partitions with a backlog.
     fn max_wait(&self, node: i32, lane: u8, now: Instant) -> Duration {
-        let longest = self.settings.max_wait();
+        let configured_wait = self.settings.max_wait();
         let first = self.lane_last_used.get(&(node, 0)).copied().unwrap_or(now);
         let max_wait = match lane {
-            0 => longest,
+            0 => configured_wait,
             LAST_LANE => LANE_DELAY,
-            _ => (first + longest).saturating_duration_since(now).max(LANE_DELAY),
+            _ => (first + configured_wait).saturating_duration_since(now).max(LANE_DELAY),
         };
-        max_wait.min(longest)
+        max_wait.min(configured_wait)
     }
 
     fn send_list_offsets(&mut self, node: i32, requested: Vec<FetchPosition>, now: Instant) -> bool {

@@ -154,15 +154,15 @@ fn skip_tagged_fields(from: &mut Bytes, version: i16) -> Decoded<()> {
 
 /// Reads the tagged fields of a partition, and returns the end offset of the diverging epoch.
 fn diverges_at(from: &mut Bytes) -> Decoded<Option<i64>> {
-    let mut diverges = None;
+    let mut end_offset = None;
     for _ in 0..get_varint(from)? {
         let tag = get_varint(from)?;
         let size = get_varint(from)? as usize;
         let mut field = get_slice(from, size)?;
         if tag == DIVERGING_EPOCH {
             let (epoch, end) = (get_i32(&mut field)?, get_i64(&mut field)?);
-            diverges = (epoch >= 0 || end >= 0).then_some(end);
+            end_offset = (epoch >= 0 || end >= 0).then_some(end);
         }
     }
-    Ok(diverges)
+    Ok(end_offset)
 }

@@ -56,9 +56,9 @@ pub(crate) struct NativeConsumer {
     plan_at: Instant,
     waker: Arc<dyn Waker>,
     /// The assignment ID of the partition that the caller is fetching.
-    fetching: Option<u64>,
-    /// Whether data has arrived for a partition other than `fetching`. The caller must then be woken to read it.
-    others_ready: bool,
+    assignment_being_read: Option<u64>,
+    /// Whether data has arrived for a partition that the caller is not reading. The caller must then be woken.
+    other_partitions_ready: bool,
     /// When each fetch connection was last used. The key is the broker ID and the connection's index, or *lane*.
     lane_last_used: FxHashMap<(i32, u8), Instant>,
     /// The admin client for `bounds`, which blocks. It connects on first use.
@@ -75,8 +75,8 @@ impl NativeConsumer {
             report_at: Instant::now(),
             brokers: Brokers::new(shared, &config.client_id, waker.clone()),
             waker,
-            fetching: None,
-            others_ready: false,
+            assignment_being_read: None,
+            other_partitions_ready: false,
             isolation: config.isolation,
             settings,
             partitions: FxHashMap::default(),
@@ -89,12 +89,12 @@ impl NativeConsumer {
     }
 
     /// Handles responses and sends new requests. Returns immediately if nothing has changed.
-    fn poll_brokers(&mut self, fetching: Option<u64>) {
+    fn poll_brokers(&mut self, assignment_being_read: Option<u64>) {
         if !std::mem::take(&mut self.needs_requests) && !self.brokers.is_notified() {
             return;
         }
         let now = Instant::now();
-        self.fetching = fetching;
+        self.assignment_being_read = assignment_being_read;
         loop {
             while let Some(event) = self.brokers.poll(now) {
                 self.handle_response(event, now);
@@ -103,7 +103,7 @@ impl NativeConsumer {
                 break;
             }
         }
-        if std::mem::take(&mut self.others_ready) {
+        if std::mem::take(&mut self.other_partitions_ready) {
             self.waker.wake();
         }
     }

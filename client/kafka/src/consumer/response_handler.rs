@@ -67,7 +67,7 @@ impl NativeConsumer {
         let (mut needs_refresh, mut next) = (false, 0);
         for topic in response.topics {
             for partition in topic.partitions {
-                let is_of = |requested: &FetchPosition| {
+                let matches_partition = |requested: &FetchPosition| {
                     let is_topic = match &topic.name {
                         Some(name) => **name == *requested.partition.topic,
                         None => topic.id == requested.topic_id,
@@ -76,8 +76,8 @@ impl NativeConsumer {
                 };
                 // A request may have thousands of partitions, so a search is slow. The response usually keeps their
                 // order, so first try the partition that follows the previous match.
-                let at = Some(next).filter(|at| requested.get(*at).is_some_and(is_of));
-                let Some(at) = at.or_else(|| requested.iter().position(is_of)) else {
+                let at = Some(next).filter(|at| requested.get(*at).is_some_and(matches_partition));
+                let Some(at) = at.or_else(|| requested.iter().position(matches_partition)) else {
                     continue;
                 };
                 next = at + 1;
@@ -87,7 +87,8 @@ impl NativeConsumer {
                 };
                 if assigned.next == NextFetch::At(requested.offset) {
                     needs_refresh |= assigned.handle_response(&requested.partition, self.isolation, partition, now);
-                    self.others_ready |= assigned.is_ready() && self.fetching != Some(assigned.assignment_id);
+                    self.other_partitions_ready |=
+                        assigned.is_ready() && self.assignment_being_read != Some(assigned.assignment_id);
                 } else {
                     assigned.is_in_flight = false;
                 }
@@ -102,11 +103,11 @@ impl NativeConsumer {
     fn handle_list_offsets(&mut self, requested: &[FetchPosition], response: &ListOffsetsResponse, now: Instant) {
         for topic in &response.topics {
             for partition in &topic.partitions {
-                let of = |requested: &&FetchPosition| {
+                let is_same_partition = |requested: &&FetchPosition| {
                     *topic.name.0 == *requested.partition.topic
                         && partition.partition_index == requested.partition.partition
                 };
-                let Some(requested) = requested.iter().find(of) else {
+                let Some(requested) = requested.iter().find(is_same_partition) else {
                     continue;
                 };
                 let Some(assigned) = current_assignment(&mut self.partitions, requested) else {
@@ -115,7 +116,7 @@ impl NativeConsumer {
                 if assigned.handle_list_offsets(&requested.partition, partition, now) {
                     self.brokers.refresh(now);
                 }
-                self.others_ready |= assigned.is_ready();
+                self.other_partitions_ready |= assigned.is_ready();
             }
         }
     }

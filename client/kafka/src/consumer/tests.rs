@@ -181,11 +181,11 @@ fn missing_offsets_are_reported_to_the_caller() {
 #[test]
 fn preferred_replica_is_used_until_it_fails() {
     let mut reader = Reader::at(7);
-    let nearer = Partition {
+    let redirect_to_follower = Partition {
         replica: Some(2),
         ..partition_response(&[], 50)
     };
-    reader.handle_response(nearer);
+    reader.handle_response(redirect_to_follower);
     assert_eq!(reader.assigned.replica(reader.now), Some(2));
     assert_eq!(
         reader.assigned.replica(reader.now + Duration::from_secs(301)),
@@ -354,7 +354,7 @@ fn a_follower_without_a_connection_is_avoided_for_a_while() {
 }
 
 #[test]
-fn an_epoch_that_the_leader_cannot_look_up_does_not_put_the_offset_out_of_range() {
+fn out_of_range_error_is_retried_without_the_leader_epoch() {
     let mut reader = Reader::at(7);
     reader.assigned.validate(2, 4);
     for epoch_of_the_retry in [4, -1] {

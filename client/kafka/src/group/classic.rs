@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The time allowed for a join or sync beyond the rebalance timeout.
-const GRACE: Duration = Duration::from_secs(5);
+const REBALANCE_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 /// How long to wait for the response to a member's first JoinGroup before cancelling the request. The broker sends that
 /// response immediately, and it contains the member ID.
 const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub(crate) struct WireMember {
     requests: mpsc::UnboundedSender<(u64, ClassicRequest)>,
     responses: Responses,
     /// The number of the latest request. Responses to earlier ones are discarded.
-    number: u64,
+    request_number: u64,
     // Keeps the I/O thread alive.
     _shared: Arc<Shared>,
 }
@@ -46,37 +46,37 @@ impl WireMember {
         let responses = Responses::default();
         let member = Member {
             coordinator: Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id),
-            rebalance_timeout: GRACE,
+            rebalance_timeout: REBALANCE_TIMEOUT_MARGIN,
             member_id: String::new(),
         };
         shared.spawn(serve(member, inbox, responses.clone(), waker));
         Self {
             requests,
             responses,
-            number: 0,
+            request_number: 0,
             _shared: shared,
         }
     }
 }
 
-fn deliver(responses: &Responses, number: u64, response: Result<ClassicResponse>) {
+fn deliver(responses: &Responses, request_number: u64, response: Result<ClassicResponse>) {
     let mut responses = responses.lock().unwrap_or_else(PoisonError::into_inner);
-    responses.push_back((number, response));
+    responses.push_back((request_number, response));
 }
 
 impl ClassicMember for WireMember {
     fn send(&mut self, request: ClassicRequest) {
-        self.number += 1;
-        if self.requests.send((self.number, request)).is_err() {
+        self.request_number += 1;
+        if self.requests.send((self.request_number, request)).is_err() {
             let error = fatal(0, "the Kafka client thread has stopped".into());
-            deliver(&self.responses, self.number, Err(error));
+            deliver(&self.responses, self.request_number, Err(error));
         }
     }
 
     fn poll(&mut self) -> Option<Result<ClassicResponse>> {
         let mut responses = self.responses.lock().unwrap_or_else(PoisonError::into_inner);
-        while let Some((number, response)) = responses.pop_front() {
-            if number == self.number {
+        while let Some((request_number, response)) = responses.pop_front() {
+            if request_number == self.request_number {
                 return Some(response);
             }
         }
@@ -91,35 +91,35 @@ async fn serve(
     waker: Arc<dyn Waker>,
 ) {
     let mut next = inbox.recv().await;
-    while let Some((number, request)) = next {
+    while let Some((request_number, request)) = next {
         // A LeaveGroup request is never cancelled, not even when the client is dropped.
-        let leaves = matches!(request, ClassicRequest::Leave(_));
+        let is_leave = matches!(request, ClassicRequest::Leave(_));
         let is_first_join = is_first_join(&request);
-        let mut preempting = None;
+        let mut cancelled_by = None;
         let response = {
             let response = member.respond(request);
             tokio::pin!(response);
             select! {
                 biased;
                 response = &mut response => Some(response),
-                other = inbox.recv(), if !leaves => {
+                new_request = inbox.recv(), if !is_leave => {
                     // The broker is about to assign a member ID, without which the member cannot leave the group.
-                    if is_first_join && other.is_some() {
+                    if is_first_join && new_request.is_some() {
                         let _ = timeout(MEMBER_ID_TIMEOUT, response).await;
                     }
-                    preempting = Some(other);
+                    cancelled_by = Some(new_request);
                     None
                 }
             }
         };
         if let Some(response) = response {
-            deliver(&responses, number, response);
+            deliver(&responses, request_number, response);
             waker.wake();
         }
-        next = match preempting {
-            Some(other) => {
+        next = match cancelled_by {
+            Some(new_request) => {
                 member.coordinator.disconnect();
-                other
+                new_request
             }
             None => inbox.recv().await,
         };
@@ -127,10 +127,10 @@ async fn serve(
 }
 
 fn is_first_join(request: &ClassicRequest) -> bool {
-    matches!(request, ClassicRequest::Join(join) if is_anonymous(&join.identity))
+    matches!(request, ClassicRequest::Join(join) if lacks_member_and_instance_id(&join.identity))
 }
 
-fn is_anonymous(identity: &ClassicIdentity) -> bool {
+fn lacks_member_and_instance_id(identity: &ClassicIdentity) -> bool {
     identity.member_id.is_empty() && identity.instance_id.is_none()
 }
 
@@ -145,7 +145,7 @@ struct Member {
 
 impl Member {
     async fn respond(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
-        let mut response = self.attempt(request).await;
+        let mut response = self.send_request(request).await;
         self.coordinator.handle_result(&mut response);
         match &response {
             Ok(ClassicResponse::Named(id)) => self.member_id.clone_from(id),
@@ -156,18 +156,18 @@ impl Member {
         response
     }
 
-    async fn attempt(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
+    async fn send_request(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
         let group_id = self.coordinator.group_id.clone();
         match request {
             ClassicRequest::Join(join) => {
                 let rebalance = u64::try_from(join.rebalance_timeout_ms).unwrap_or_default();
-                self.rebalance_timeout = Duration::from_millis(rebalance) + GRACE;
+                self.rebalance_timeout = Duration::from_millis(rebalance) + REBALANCE_TIMEOUT_MARGIN;
                 let request = codec::join_request(&group_id, &join);
                 let connection = self.coordinator.connection().await?;
                 let response = connection
                     .request_within(self.rebalance_timeout, &request, codec::JOIN)
                     .await?;
-                codec::joined(&group_id, &join, response)
+                codec::join_response(&group_id, &join, response)
             }
             ClassicRequest::Sync(sync) => {
                 let request = codec::sync_request(&group_id, &sync);
@@ -175,7 +175,7 @@ impl Member {
                 let response = connection
                     .request_within(self.rebalance_timeout, &request, codec::SYNC)
                     .await?;
-                codec::synced(&group_id, &sync, &response)
+                codec::sync_response(&group_id, &sync, &response)
             }
             ClassicRequest::Beat(identity) => {
                 let request = codec::heartbeat_request(&group_id, &identity);
@@ -184,16 +184,16 @@ impl Member {
                 codec::heartbeat_response(&group_id, &identity, &response)
             }
             ClassicRequest::Leave(mut identity) => {
-                if is_anonymous(&identity) {
+                if lacks_member_and_instance_id(&identity) {
                     identity.member_id.clone_from(&self.member_id);
                 }
-                if is_anonymous(&identity) {
+                if lacks_member_and_instance_id(&identity) {
                     return Ok(ClassicResponse::Left);
                 }
                 let request = codec::leave_request(&group_id, &identity);
                 let connection = self.coordinator.connection().await?;
                 let response = connection.request(&request, codec::LEAVE).await?;
-                codec::left(&group_id, &identity, &response)
+                codec::leave_response(&group_id, &identity, &response)
             }
             _ => Err(fatal(0, "unsupported classic group request".into())),
         }

@@ -48,15 +48,15 @@ impl WireGroup {
     pub(crate) fn start(shared: Arc<Shared>, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Self {
         let (requests, mut inbox) = mpsc::unbounded_channel();
         let responses = Responses::default();
-        let completed = responses.clone();
+        let response_queue = responses.clone();
         let endpoints = Endpoints::default();
         let latest_endpoints = endpoints.clone();
         let mut coordinator = Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id);
         shared.spawn(async move {
             while let Some((id, request)) = inbox.recv().await {
-                let mut response = attempt(&mut coordinator, request, &latest_endpoints).await;
+                let mut response = send_request(&mut coordinator, request, &latest_endpoints).await;
                 coordinator.handle_result(&mut response);
-                completed
+                response_queue
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner)
                     .push_back((id, response));
@@ -99,7 +99,7 @@ impl GroupClient for WireGroup {
     }
 }
 
-async fn attempt(
+async fn send_request(
     coordinator: &mut Coordinator,
     request: GroupRequest,
     latest_endpoints: &Endpoints,
@@ -164,7 +164,7 @@ async fn send_heartbeat(
             let what = format!(
                 "heartbeat of member {} of group {group_id}{}",
                 request.member_id,
-                topics_of(request)
+                describe_topics(request)
             );
             let detail = response.error_message.as_deref();
             Err(broker_error(Call::Heartbeat, code, &what, detail))
@@ -192,7 +192,7 @@ fn missing_create_acl(group_id: &str, response: &HeartbeatResponse) -> Option<Cl
 }
 
 /// Lists the topics of the topology for an error message, because the broker's error may not name the affected topic.
-fn topics_of(request: &HeartbeatRequest) -> String {
+fn describe_topics(request: &HeartbeatRequest) -> String {
     match request.topology.as_ref().map(|topology| topology.topic_names()) {
         Some(names) if !names.is_empty() => format!(" with the topics {}", Vec::from_iter(names).join(", ")),
         _ => String::new(),

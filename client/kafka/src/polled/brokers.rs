@@ -136,8 +136,8 @@ impl<T> Brokers<T> {
     }
 
     /// Returns the coordinator of a group or transactional ID, or `None` while it is being looked up.
-    pub(crate) fn coordinator(&mut self, of: CoordinatorType, key: &str) -> Option<i32> {
-        self.control.coordinator(of, key)
+    pub(crate) fn coordinator(&mut self, key_type: CoordinatorType, key: &str) -> Option<i32> {
+        self.control.coordinator(key_type, key)
     }
 
     /// Takes the error of a coordinator lookup that failed permanently.
@@ -146,8 +146,8 @@ impl<T> Brokers<T> {
     }
 
     /// Discards a coordinator that has moved or is not ready. It is looked up again after a backoff.
-    pub(crate) fn forget_coordinator(&mut self, of: CoordinatorType, key: &str, now: Instant) {
-        self.control.forget_coordinator(of, key, now);
+    pub(crate) fn forget_coordinator(&mut self, key_type: CoordinatorType, key: &str, now: Instant) {
+        self.control.forget_coordinator(key_type, key, now);
     }
 
     /// Returns an open channel to a broker, or `None` while it is connecting or backing off. Requests queued on it are

@@ -33,7 +33,7 @@ struct InFlight<T> {
     tag: T,
     correlation: i32,
     frame: Frame,
-    queued: Instant,
+    queued_at: Instant,
     timeout: Duration,
     /// The number of bytes that precede the request on this connection. Until more bytes than this have been written to
     /// the socket, the request cannot have taken effect.
@@ -146,13 +146,13 @@ impl<T> Channel<T> {
         self.correlation = self.correlation.wrapping_add(1);
         let mut body = Body::begin(frame, self.correlation, &self.parts.client_id)?;
         write(&mut body)?;
-        let queued = Instant::now();
+        let queued_at = Instant::now();
         self.pending.push_back(InFlight {
             tag,
             correlation: self.correlation,
             frame,
-            queued,
-            timeout: deadline.saturating_duration_since(queued),
+            queued_at,
+            timeout: deadline.saturating_duration_since(queued_at),
             start_position: self.outgoing.push(body)?,
         });
         Ok(())
@@ -194,9 +194,9 @@ impl<T> Channel<T> {
 
     /// Returns when the channel must be polled even if nothing arrives.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        let resumes = self.throttled_until.filter(|_| self.outgoing.waiting() > 0);
+        let throttle_end = self.throttled_until.filter(|_| self.outgoing.waiting() > 0);
         let next_read = self.incoming.is_coalescing().then(|| self.polled + COALESCE_INTERVAL);
-        [self.deadline(), resumes, next_read].into_iter().flatten().min()
+        [self.deadline(), throttle_end, next_read].into_iter().flatten().min()
     }
 
     fn deadline(&self) -> Option<Instant> {
@@ -206,7 +206,7 @@ impl<T> Channel<T> {
             .map_or(self.timeouts_from, |last_read_at| last_read_at.max(self.timeouts_from));
         self.pending
             .iter()
-            .map(|request| request.queued.max(from) + request.timeout)
+            .map(|request| request.queued_at.max(from) + request.timeout)
             .min()
     }
 

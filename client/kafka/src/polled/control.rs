@@ -42,7 +42,7 @@ pub(crate) enum CoordinatorType {
 }
 
 struct Coordinator {
-    of: CoordinatorType,
+    key_type: CoordinatorType,
     key: Arc<str>,
     node: Option<i32>,
     in_flight: bool,
@@ -127,14 +127,14 @@ impl Control {
 
     /// Returns the coordinator's node ID, or `None` while it is being looked up. A coordinator that has left the
     /// cluster is looked up again.
-    pub(super) fn coordinator(&mut self, of: CoordinatorType, key: &str) -> Option<i32> {
+    pub(super) fn coordinator(&mut self, key_type: CoordinatorType, key: &str) -> Option<i32> {
         let known = self
             .coordinators
             .iter_mut()
-            .find(|known| known.of == of && *known.key == *key);
+            .find(|known| known.key_type == key_type && *known.key == *key);
         let Some(known) = known else {
             self.coordinators.push(Coordinator {
-                of,
+                key_type,
                 key: key.into(),
                 node: None,
                 in_flight: false,
@@ -153,12 +153,12 @@ impl Control {
         self.refresh(now);
     }
 
-    pub(super) fn forget_coordinator(&mut self, of: CoordinatorType, key: &str, now: Instant) {
-        self.forget_coordinators_if(|known| known.of == of && *known.key == *key, now);
+    pub(super) fn forget_coordinator(&mut self, key_type: CoordinatorType, key: &str, now: Instant) {
+        self.forget_coordinators_if(|known| known.key_type == key_type && *known.key == *key, now);
     }
 
-    fn forget_coordinators_if(&mut self, which: impl Fn(&Coordinator) -> bool, now: Instant) {
-        for known in self.coordinators.iter_mut().filter(|known| which(known)) {
+    fn forget_coordinators_if(&mut self, should_forget: impl Fn(&Coordinator) -> bool, now: Instant) {
+        for known in self.coordinators.iter_mut().filter(|known| should_forget(known)) {
             if known.node.take().is_some() {
                 known.not_before = Some(now + known.backoff.failed());
             }
@@ -224,11 +224,11 @@ impl Control {
             self.last_refresh = Some(now);
             channel.request(&request, METADATA, RequestTag::Metadata, now)?;
         }
-        for wanted in self.coordinators.iter_mut().filter(|c| needs_lookup(c)) {
+        for lookup in self.coordinators.iter_mut().filter(|c| needs_lookup(c)) {
             let version = channel.frame::<coordinator::Request>(FIND_COORDINATOR)?.version;
-            let request = coordinator::request(version, wanted.of as i8, &wanted.key);
-            wanted.in_flight = true;
-            let tag = RequestTag::Coordinator(wanted.of, wanted.key.clone());
+            let request = coordinator::request(version, lookup.key_type as i8, &lookup.key);
+            lookup.in_flight = true;
+            let tag = RequestTag::Coordinator(lookup.key_type, lookup.key.clone());
             channel.request(&request, (version, version), tag, now)?;
         }
         Ok(())
@@ -252,13 +252,13 @@ impl Control {
                 self.refresh_at = Some(self.refresh_at.map_or(now + delay, |at| at.min(now + delay)));
                 known.map(drop)
             }
-            RequestTag::Coordinator(of, key) => {
+            RequestTag::Coordinator(key_type, key) => {
                 let found = body.and_then(|mut body| {
                     let response = coordinator::Response::decode(&mut body, version);
                     let found = response.map(|response| coordinator::found(version, response));
                     found.map_err(|_| malformed("FindCoordinator"))
                 });
-                self.handle_find_coordinator(of, &key, found, now)
+                self.handle_find_coordinator(key_type, &key, found, now)
             }
         };
         match outcome {
@@ -269,15 +269,15 @@ impl Control {
 
     fn handle_find_coordinator(
         &mut self,
-        of: CoordinatorType,
+        key_type: CoordinatorType,
         key: &str,
-        response: Result<Option<coordinator::Found>>,
+        response: Result<Option<coordinator::CoordinatorInfo>>,
         now: Instant,
     ) -> Result<()> {
         let known = self
             .coordinators
             .iter_mut()
-            .find(|known| known.of == of && *known.key == *key);
+            .find(|known| known.key_type == key_type && *known.key == *key);
         let Some(known) = known else { return Ok(()) };
         known.in_flight = false;
         let response = response.inspect_err(|_| known.not_before = Some(now + known.backoff.failed()))?;
@@ -291,7 +291,7 @@ impl Control {
             found => {
                 known.not_before = Some(now + known.backoff.failed());
                 let code = found.map_or(-1, |found| found.error_code);
-                let mut error = lookup_error(of, key, code);
+                let mut error = lookup_error(key_type, key, code);
                 if i32::from(code) == UNKNOWN_SERVER_ERROR {
                     self.retry_budget.failed(&mut error, now);
                 }
@@ -330,8 +330,8 @@ fn decode_metadata(mut body: Bytes, version: i16) -> Result<MetadataResponse> {
     Ok(response)
 }
 
-pub(crate) fn lookup_error(of: CoordinatorType, key: &str, code: i16) -> ClusterError {
-    let what = match of {
+pub(crate) fn lookup_error(key_type: CoordinatorType, key: &str, code: i16) -> ClusterError {
+    let what = match key_type {
         CoordinatorType::Group => "group",
         CoordinatorType::Transaction => "transactional id",
     };

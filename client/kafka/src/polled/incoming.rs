@@ -79,7 +79,7 @@ impl Incoming {
             };
             self.length_prefix_bytes += count;
             if self.length_prefix_bytes == self.length_prefix.len() {
-                self.begin()?;
+                self.begin_frame()?;
             }
         }
         let mut quiet = Context::from_waker(Waker::noop());
@@ -108,7 +108,7 @@ impl Incoming {
         Ok(Some(self.frames.freeze(std::mem::take(&mut self.frame))))
     }
 
-    fn begin(&mut self) -> std::io::Result<()> {
+    fn begin_frame(&mut self) -> std::io::Result<()> {
         let length = usize::try_from(i32::from_be_bytes(self.length_prefix)).unwrap_or(usize::MAX);
         if length > MAX_FRAME_BYTES {
             let why = "a response of impossible length: is this Kafka, and without TLS?";
@@ -179,9 +179,9 @@ mod tests {
     }
 
     /// A stream that yields zeros in reads of the given sizes. A size of 0 is a pending read.
-    struct Pieces(Vec<usize>);
+    struct ChunkedStream(Vec<usize>);
 
-    impl AsyncRead for Pieces {
+    impl AsyncRead for ChunkedStream {
         fn poll_read(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -208,7 +208,7 @@ mod tests {
             let mut incoming = Incoming::new(Default::default());
             incoming.length = 1 << 20;
             incoming.length_prefix_bytes = incoming.length_prefix.len();
-            let mut stream = Pieces(vec![0, piece, piece]);
+            let mut stream = ChunkedStream(vec![0, piece, piece]);
             let mut context = Context::from_waker(Waker::noop());
             let read = incoming.read(&mut stream, &mut context, Instant::now());
             assert!(read.unwrap().is_none());
@@ -223,15 +223,15 @@ mod tests {
     fn declared_length_does_not_cause_a_large_allocation() {
         let mut context = Context::from_waker(Waker::noop());
         let mut incoming = Incoming::new(Default::default());
-        let claim = (MAX_FRAME_BYTES as u32).to_be_bytes();
+        let prefix = (MAX_FRAME_BYTES as u32).to_be_bytes();
         assert!(
-            incoming.read(&mut &claim[..], &mut context, Instant::now()).is_err(),
+            incoming.read(&mut &prefix[..], &mut context, Instant::now()).is_err(),
             "the end of the stream"
         );
         assert!(incoming.frame.capacity() <= 2 * MAX_PREALLOCATION);
-        for claim in [MAX_FRAME_BYTES as u32 + 1, u32::MAX, u32::from_be_bytes(*b"HTTP")] {
+        for prefix in [MAX_FRAME_BYTES as u32 + 1, u32::MAX, u32::from_be_bytes(*b"HTTP")] {
             let read =
-                Incoming::new(Default::default()).read(&mut &claim.to_be_bytes()[..], &mut context, Instant::now());
+                Incoming::new(Default::default()).read(&mut &prefix.to_be_bytes()[..], &mut context, Instant::now());
             assert!(read.unwrap_err().to_string().contains("is this Kafka"));
         }
     }

@@ -66,11 +66,11 @@ impl<T> Link<T> {
         {
             self.expiring = Some(channel);
         }
-        let begins = matches!(self.state, State::Closed { until } if until.is_none_or(|until| until <= now));
-        if begins {
+        let should_connect = matches!(self.state, State::Closed { until } if until.is_none_or(|until| until <= now));
+        if should_connect {
             self.state = State::Opening(open(shared, client_id, address));
         }
-        begins
+        should_connect
     }
 
     pub(super) fn channel(&mut self) -> Option<&mut Channel<T>> {
@@ -146,12 +146,12 @@ impl<T> Link<T> {
     /// Returns when the link must be polled even if nothing arrives.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let expiring = self.expiring.as_ref().and_then(|channel| channel.wake_at());
-        let own = match &self.state {
+        let current = match &self.state {
             State::Closed { until } => *until,
             State::Opening(_) => None,
             State::Open(channel) => channel.wake_at(),
         };
-        [expiring, own].into_iter().flatten().min()
+        [expiring, current].into_iter().flatten().min()
     }
 }
 

@@ -18,34 +18,34 @@ const MAX_SLICES: usize = 32;
 
 /// A request that is being encoded.
 pub(crate) struct Body {
-    small: BytesMut,
+    small_fields: BytesMut,
     /// The large fields, which are not copied. Each has the position in the small fields at which it must be inserted.
-    shared: Vec<(usize, Bytes)>,
+    large_fields: Vec<(usize, Bytes)>,
 }
 
 impl Body {
     /// Starts a request with a placeholder for its length, and its header.
     pub(crate) fn begin(frame: Frame, correlation: i32, client_id: &StrBytes) -> Result<Self> {
         Ok(Self {
-            small: frame::begin(frame, correlation, client_id)?,
-            shared: Vec::new(),
+            small_fields: frame::begin(frame, correlation, client_id)?,
+            large_fields: Vec::new(),
         })
     }
 
     /// Appends a `kafka-protocol` message.
     pub(crate) fn encode(&mut self, value: &impl Encodable, version: i16) -> Result<()> {
-        frame::encode(value, &mut self.small, version)
+        frame::encode(value, &mut self.small_fields, version)
     }
 
     /// Returns the buffer for encoding small fields directly.
-    pub(crate) fn small(&mut self) -> &mut BytesMut {
-        &mut self.small
+    pub(crate) fn small_fields(&mut self) -> &mut BytesMut {
+        &mut self.small_fields
     }
 
     /// Appends bytes without copying them.
     pub(crate) fn push_shared(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
-            self.shared.push((self.small.len(), bytes));
+            self.large_fields.push((self.small_fields.len(), bytes));
         }
     }
 }
@@ -74,23 +74,26 @@ impl Outgoing {
 
     /// Appends a complete request, and returns its position in the byte stream.
     pub(crate) fn push(&mut self, body: Body) -> Result<u64> {
-        let Body { mut small, shared } = body;
-        let total = small.len() + shared.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
+        let Body {
+            mut small_fields,
+            large_fields,
+        } = body;
+        let total = small_fields.len() + large_fields.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
         let length = i32::try_from(total - 4).map_err(|_| fatal(MESSAGE_TOO_LARGE, "a request is too large".into()))?;
-        small[..4].copy_from_slice(&length.to_be_bytes());
+        small_fields[..4].copy_from_slice(&length.to_be_bytes());
         let start_position = self.written + self.waiting as u64;
         self.waiting += total;
-        let mut small = small.freeze();
+        let mut small_fields = small_fields.freeze();
         let mut taken = 0;
-        for (position, bytes) in shared {
+        for (position, bytes) in large_fields {
             if position > taken {
-                self.pieces.push_back(small.split_to(position - taken));
+                self.pieces.push_back(small_fields.split_to(position - taken));
                 taken = position;
             }
             self.pieces.push_back(bytes);
         }
-        if !small.is_empty() {
-            self.pieces.push_back(small);
+        if !small_fields.is_empty() {
+            self.pieces.push_back(small_fields);
         }
         Ok(start_position)
     }

@@ -143,24 +143,24 @@ impl Client {
     }
 
     /// Pipelines one request per timeout (in milliseconds), and returns the length or error code of each response.
-    fn send_requests(&mut self, limits_ms: &[u64]) -> Vec<(u32, Result<usize, i32>)> {
+    fn send_requests(&mut self, timeouts_ms: &[u64]) -> Vec<(u32, Result<usize, i32>)> {
         let node = self.leader();
         self.until(|brokers, _| {
             let now = Instant::now();
             let channel = brokers.channel(node, Purpose::ListOffsets, now)?;
             let frame = channel.frame::<ListOffsetsRequest>((6, 7)).unwrap();
-            for (tag, limit) in limits_ms.iter().enumerate() {
+            for (tag, limit) in timeouts_ms.iter().enumerate() {
                 let deadline = now + Duration::from_millis(*limit);
                 let written = channel.write(frame, tag as u32, deadline, |body| {
-                    body.small().extend_from_slice(b"small");
+                    body.small_fields().extend_from_slice(b"small");
                     body.push_shared(vec![0; 100_000].into());
-                    body.small().extend_from_slice(b"and small again");
+                    body.small_fields().extend_from_slice(b"and small again");
                     Ok(())
                 });
                 written.unwrap();
             }
-            assert_eq!(channel.in_flight(), limits_ms.len());
-            assert!(channel.waiting_bytes() > 100_000 * limits_ms.len());
+            assert_eq!(channel.in_flight(), timeouts_ms.len());
+            assert!(channel.waiting_bytes() > 100_000 * timeouts_ms.len());
             Some(())
         });
         let mut responses = Vec::new();
@@ -170,7 +170,7 @@ impl Client {
                 let body = event.response.body.map(|body| body.len()).map_err(|error| error.code);
                 responses.push((event.response.tag, body));
             }
-            (responses.len() == limits_ms.len()).then_some(())
+            (responses.len() == timeouts_ms.len()).then_some(())
         });
         responses
     }
@@ -178,7 +178,7 @@ impl Client {
 
 #[test]
 fn pipelined_requests_complete_in_order() {
-    let port = broker(|number| Reply::Bytes(number * 300_000));
+    let port = broker(|index| Reply::Bytes(index * 300_000));
     let responses = Client::new(&[port]).send_requests(&[10_000; 4]);
     let expected = [(0, Ok(0)), (1, Ok(300_000)), (2, Ok(600_000)), (3, Ok(900_000))];
     assert_eq!(responses, expected);
@@ -186,7 +186,7 @@ fn pipelined_requests_complete_in_order() {
 
 #[test]
 fn lost_connection_fails_pending_requests_and_reconnects() {
-    let port = broker(|number| if number == 1 { Reply::HangUp } else { Reply::Bytes(1) });
+    let port = broker(|index| if index == 1 { Reply::HangUp } else { Reply::Bytes(1) });
     let mut client = Client::new(&[port]);
     let responses = client.send_requests(&[10_000; 3]);
     assert_eq!(responses[0], (0, Ok(1)));
@@ -207,14 +207,14 @@ fn unresponsive_broker_times_out_at_the_earliest_deadline() {
 
 #[test]
 fn dead_bootstrap_server_is_reported_only_if_there_is_no_other() {
-    let dead = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let closed_port = || TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let port = broker(|_| Reply::Bytes(0));
-    let mut client = Client::new(&[dead(), port]);
+    let mut client = Client::new(&[closed_port(), port]);
     assert_eq!(client.leader(), 7);
     assert!(client.brokers.take_error().is_none());
-    let dead = dead();
-    let error = Client::new(&[dead]).until(|brokers, _| brokers.take_error());
-    assert!(error.message.contains(&dead.to_string()), "{error}");
+    let closed_port = closed_port();
+    let error = Client::new(&[closed_port]).until(|brokers, _| brokers.take_error());
+    assert!(error.message.contains(&closed_port.to_string()), "{error}");
 }
 
 #[test]

@@ -117,9 +117,9 @@ fn as_not_sent(error: ClusterError) -> ClusterError {
 
 /// Returns the address of a group's coordinator.
 pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<Address> {
-    let any = pool.any_broker().await?;
-    let response = request_coordinator(pool.connection_to(&any).await?, group_id).await;
-    let found = response.inspect_err(|_| pool.close_connection(&any))?;
+    let broker_address = pool.any_broker().await?;
+    let response = request_coordinator(pool.connection_to(&broker_address).await?, group_id).await;
+    let found = response.inspect_err(|_| pool.close_connection(&broker_address))?;
     if found.error_code != 0 {
         let what = format!("finding the coordinator of group {group_id}");
         return Err(broker_error(
@@ -133,7 +133,7 @@ pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<
     Ok((found.host.to_string(), port))
 }
 
-async fn request_coordinator(connection: &mut Connection, group_id: &str) -> Result<coordinator::Found> {
+async fn request_coordinator(connection: &mut Connection, group_id: &str) -> Result<coordinator::CoordinatorInfo> {
     let version = connection.version::<coordinator::Request>(coordinator::VERSIONS)?;
     let request = coordinator::request(version, coordinator::GROUP, group_id);
     let response = connection.request(&request, (version, version)).await?;

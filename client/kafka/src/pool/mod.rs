@@ -69,16 +69,16 @@ impl Pool {
         self.open.retain(|_, connection| connection.is_reusable());
         let mut candidates = self.directory().candidates();
         candidates.sort_by_key(|address| !self.open.contains_key(address));
-        let mut last = None;
+        let mut last_error = None;
         for address in &candidates {
             match self.connection_to(address).await {
                 Ok(_) => return Ok(address.clone()),
                 // Another address will not help with wrong credentials or a rejected handshake.
                 Err(error) if error.class == millstream_cluster::ErrorClass::Fatal => return Err(error),
-                Err(error) => last = Some(error),
+                Err(error) => last_error = Some(error),
             }
         }
-        Err(last.unwrap_or_else(|| retry(NOT_SENT, "no broker is known".into())))
+        Err(last_error.unwrap_or_else(|| retry(NOT_SENT, "no broker is known".into())))
     }
 
     pub(crate) fn close_connection(&mut self, address: &Address) {

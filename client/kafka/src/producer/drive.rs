@@ -53,8 +53,8 @@ impl NativeProducer {
             self.report_failure(None);
         }
         let backoffs = self.transaction.as_ref().and_then(Transaction::wake_at);
-        let identify = (!self.accumulator.is_empty()).then_some(self.request_producer_id_at);
-        let times = [backoffs, identify, self.accumulator.wake_at(now)];
+        let producer_id_retry = (!self.accumulator.is_empty()).then_some(self.request_producer_id_at);
+        let times = [backoffs, producer_id_retry, self.accumulator.wake_at(now)];
         let at = times.into_iter().flatten().filter(|at| *at > now).min();
         if let Some(at) = at {
             self.timer.set(at, now);
@@ -67,16 +67,16 @@ impl NativeProducer {
             return;
         }
         self.applied_metadata_version = self.brokers.metadata_version();
-        for (number, name) in (0..).zip(&self.topic_names) {
+        for (topic_index, name) in (0..).zip(&self.topic_names) {
             let Some(topic) = self.brokers.topic(name) else {
                 continue;
             };
             self.accumulator
-                .set_leader(number, topic.leaders.iter().map(|leader| leader.node));
-            let gone = topic
+                .set_leader(topic_index, topic.leaders.iter().map(|leader| leader.node));
+            let is_deleted = topic
                 .unknown_since
                 .is_some_and(|since| now >= since + DELETED_TOPIC_TIMEOUT);
-            if gone && self.accumulator.has_records_for(number) {
+            if is_deleted && self.accumulator.has_records_for(topic_index) {
                 let message = format!("records for topic {name} cannot be delivered: it does not exist any more");
                 self.failed
                     .get_or_insert(ClusterError::new(ErrorClass::Fatal, 3, message));
@@ -91,7 +91,7 @@ impl NativeProducer {
         }
         let mut queued = false;
         if self.transaction.is_some() {
-            while let Some(call) = self.due(now) {
+            while let Some(call) = self.next_call(now) {
                 if !self.send_to_coordinator(call, now)? {
                     break;
                 }
@@ -101,7 +101,7 @@ impl NativeProducer {
             if let Some(transaction) = &mut self.transaction
                 && transaction.end_locally(records)
             {
-                self.ended = Some(OperationResult::Completed);
+                self.operation_result = Some(OperationResult::Completed);
             }
             if let Some(transaction) = &mut self.transaction
                 && transaction.abandon_if_unsafe(records)
@@ -135,8 +135,8 @@ impl NativeProducer {
         }
     }
 
-    fn due(&self, now: Instant) -> Option<Call> {
-        self.transaction.as_ref()?.due(self.accumulator_state(), now)
+    fn next_call(&self, now: Instant) -> Option<Call> {
+        self.transaction.as_ref()?.next_call(self.accumulator_state(), now)
     }
 
     /// Requests a producer ID. Any broker can assign it, so the request goes to a leader that has records waiting.
@@ -170,10 +170,10 @@ impl NativeProducer {
             let Some(request) = request else {
                 return Ok(queued);
             };
-            let flights: Vec<InFlightBatch> = request.batches.iter().map(|(flight, _)| *flight).collect();
+            let sent_batches: Vec<InFlightBatch> = request.batches.iter().map(|(sent_batch, _)| *sent_batch).collect();
             let Some(channel) = self.brokers.channel(request.node, Purpose::Produce, now) else {
-                for flight in flights {
-                    self.accumulator.handle_response(flight, Reply::Lost, now);
+                for sent_batch in sent_batches {
+                    self.accumulator.handle_response(sent_batch, Reply::Lost, now);
                 }
                 self.accumulator.request_completed(request.node);
                 return Ok(queued);
@@ -184,7 +184,7 @@ impl NativeProducer {
             // The broker's replication timeout is slightly shorter, so that its error arrives before the client times
             // out.
             let replication_ms = i32::try_from(timeout.as_millis() * 5 / 6).unwrap_or(i32::MAX);
-            channel.write(frame, Tag::Produce(flights), now + timeout, |body| {
+            channel.write(frame, Tag::Produce(sent_batches), now + timeout, |body| {
                 let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
                 requests::produce(body, frame.version, id, replication_ms, &request.batches, name);
                 Ok(())
@@ -204,11 +204,11 @@ impl NativeProducer {
         };
         let group = transaction.offsets().map(|(_, group)| group.group_id.clone());
         let group = group.as_deref().unwrap_or_default();
-        let (of, key, purpose) = match call {
+        let (key_type, key, purpose) = match call {
             Call::CommitOffsets => (CoordinatorType::Group, group, Purpose::Group),
             _ => (CoordinatorType::Transaction, id, Purpose::Transaction),
         };
-        let Some(node) = self.brokers.coordinator(of, key) else {
+        let Some(node) = self.brokers.coordinator(key_type, key) else {
             return Ok(false);
         };
         let Some(channel) = self.brokers.channel(node, purpose, now) else {
@@ -224,11 +224,11 @@ impl NativeProducer {
             transaction.set_implicit(versions && api_versions.finalized("transaction.version") >= Some(2));
         }
         let (implicit, tag) = (transaction.is_implicit(), Tag::Coordinator(call, transaction.number()));
-        let either = |new, old| if implicit { new } else { old };
+        let choose_versions = |new, old| if implicit { new } else { old };
         let identity = transaction.identity();
         match (call, identity) {
-            (Call::Initialise, known) => {
-                let request = requests::initialise(Some(id), self.transaction_timeout_ms, known);
+            (Call::Initialise, current_identity) => {
+                let request = requests::initialise(Some(id), self.transaction_timeout_ms, current_identity);
                 channel.request(&request, requests::INITIALISE, tag, now)?;
             }
             (Call::AddPartitions, Some(producer)) => {
@@ -247,12 +247,12 @@ impl NativeProducer {
                     return Ok(false);
                 };
                 let request = requests::commit_offsets(id, producer, offsets, group);
-                let versions = either(requests::COMMIT_OFFSETS_IMPLICIT, requests::COMMIT_OFFSETS_EXPLICIT);
+                let versions = choose_versions(requests::COMMIT_OFFSETS_IMPLICIT, requests::COMMIT_OFFSETS_EXPLICIT);
                 channel.request(&request, versions, tag, now)?;
             }
             (Call::End, Some(producer)) => {
                 let request = requests::end(id, producer, transaction.is_committing());
-                let versions = either(requests::END_IMPLICIT, requests::END_EXPLICIT);
+                let versions = choose_versions(requests::END_IMPLICIT, requests::END_EXPLICIT);
                 channel.request(&request, versions, tag, now)?;
             }
             (Call::Produce, _) | (_, None) => return Ok(false),

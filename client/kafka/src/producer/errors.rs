@@ -131,7 +131,7 @@ mod tests {
     use super::{Call, ErrorAction, error_action};
 
     #[test]
-    fn each_code_of_each_call_maps_to_its_verdict() {
+    fn each_code_of_each_call_maps_to_its_action() {
         use ErrorAction::{Ambiguous, Done, Failed, Rediscover, Retry, Split};
         use ErrorClass::{AbortTransaction, Fatal, Migrated, Unknown};
         let table = [

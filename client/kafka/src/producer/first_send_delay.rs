@@ -27,7 +27,7 @@ impl FirstSendDelay {
     }
 
     /// Records the end of a transaction. Returns the earliest time at which the next transaction may send records.
-    pub(super) fn ended(&mut self, now: Instant) -> Instant {
+    pub(super) fn transaction_ended(&mut self, now: Instant) -> Instant {
         self.first_sent = None;
         self.has_response = false;
         now + self.delay
@@ -59,25 +59,25 @@ mod tests {
     #[test]
     fn delay_grows_after_a_parked_request_and_shrinks_slowly() {
         let (start, ms) = (Instant::now(), Duration::from_millis);
-        let mut hold = FirstSendDelay::new();
-        let mut after = |took: u64| {
-            hold.sent(start);
+        let mut send_delay = FirstSendDelay::new();
+        let mut delay_after = |latency_ms: u64| {
+            send_delay.sent(start);
             // Later requests are ignored.
-            hold.sent(start + ms(500));
-            hold.handle_response(start + ms(took));
-            hold.handle_response(start + ms(900));
-            hold.ended(start) - start
+            send_delay.sent(start + ms(500));
+            send_delay.handle_response(start + ms(latency_ms));
+            send_delay.handle_response(start + ms(900));
+            send_delay.transaction_ended(start) - start
         };
-        assert!(after(1) < ms(2));
-        let longer = after(22);
+        assert!(delay_after(1) < ms(2));
+        let longer = delay_after(22);
         assert!(longer > ms(3));
-        assert!(after(25) > ms(7));
+        assert!(delay_after(25) > ms(7));
         for _ in 0..10 {
-            assert!(after(30) <= ms(16));
+            assert!(delay_after(30) <= ms(16));
         }
         for _ in 0..200 {
-            after(2);
+            delay_after(2);
         }
-        assert_eq!(after(2), ms(1));
+        assert_eq!(delay_after(2), ms(1));
     }
 }

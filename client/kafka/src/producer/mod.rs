@@ -69,7 +69,7 @@ pub(crate) struct NativeProducer {
     /// The partitions of the AddPartitionsToTxn request in flight, as (index in `topic_names`, partition).
     partitions_being_added: Vec<(u32, i32)>,
     /// The result of a completed initialization, commit or abort, until the caller polls it.
-    ended: Option<OperationResult>,
+    operation_result: Option<OperationResult>,
     /// The rejected records that caused `failed`.
     refused: Vec<RefusedRecord>,
     /// The error that made this producer unusable.
@@ -108,7 +108,7 @@ impl NativeProducer {
             sizer: RecordSizer::native(limits.request_bytes, limits.codec, limits.level),
             check_delivery_at: now,
             partitions_being_added: Vec::new(),
-            ended: None,
+            operation_result: None,
             refused: Vec::new(),
             failed: None,
         }
@@ -137,7 +137,7 @@ impl NativeProducer {
     }
 
     fn transaction(&mut self) -> Result<&mut Transaction> {
-        let none = || wrong_state("this producer has no transactional id");
+        let none = || state_error("this producer has no transactional id");
         self.transaction.as_mut().ok_or_else(none)
     }
 
@@ -145,7 +145,7 @@ impl NativeProducer {
     fn count_partitions(&mut self, topic: TopicHandle, outdated: Option<u64>) -> Result<i32> {
         let start = Instant::now();
         let Some(name) = self.topic_names.get(topic.0 as usize).cloned() else {
-            return Err(wrong_state("a topic handle of another producer"));
+            return Err(state_error("a topic handle of another producer"));
         };
         loop {
             let now = Instant::now();
@@ -155,20 +155,20 @@ impl NativeProducer {
             if count > 0 && outdated != Some(self.brokers.metadata_version()) {
                 return Ok(i32::try_from(count).unwrap_or(i32::MAX));
             }
-            let refused = known.map(|known| (known.error, known.unknown_since));
-            let transient = refused.map(|(code, _)| i32::from(code)).filter(|code| *code != 0);
-            let refused = refused.filter(|(code, unknown_since)| match code {
+            let topic_error = known.map(|known| (known.error, known.unknown_since));
+            let transient_code = topic_error.map(|(code, _)| i32::from(code)).filter(|code| *code != 0);
+            let topic_error = topic_error.filter(|(code, unknown_since)| match code {
                 0 => false,
                 3 => unknown_since.is_some_and(|since| now >= since + UNKNOWN_TOPIC_TIMEOUT),
                 _ => errors::is_fatal_for_topic(*code),
             });
-            let (class, code, why) = match (refused, self.brokers.take_error()) {
+            let (class, code, why) = match (topic_error, self.brokers.take_error()) {
                 (Some((code, _)), _) => (ErrorClass::Fatal, i32::from(code), describe(code.into())),
                 (None, Some(failure)) if failure.class == ErrorClass::Fatal => {
                     (failure.class, failure.code, failure.message)
                 }
                 (None, failure) if now >= start + METADATA_TIMEOUT => {
-                    let why = failure.map(|failure| failure.message).or(transient.map(describe));
+                    let why = failure.map(|failure| failure.message).or(transient_code.map(describe));
                     let why = why.unwrap_or_else(|| "no broker has responded".into());
                     (ErrorClass::Retry, DELIVERY_TIMED_OUT, why)
                 }
@@ -199,7 +199,7 @@ impl NativeProducer {
     }
 }
 
-fn wrong_state(message: &str) -> ClusterError {
+fn state_error(message: &str) -> ClusterError {
     ClusterError::new(ErrorClass::Fatal, INVALID_TXN_STATE, message)
 }
 
@@ -234,7 +234,7 @@ impl Producer for NativeProducer {
         self.check_usable()?;
         match &self.transaction {
             Some(transaction) if transaction.is_checking_fencing() => return Ok(Sent::Full),
-            Some(transaction) if !transaction.is_open() => return Err(wrong_state("no transaction has been begun")),
+            Some(transaction) if !transaction.is_open() => return Err(state_error("no transaction has been begun")),
             _ => {}
         }
         if self.accumulator.is_empty() {
@@ -256,10 +256,10 @@ impl Producer for NativeProducer {
                 match self.accumulator.push(record, timestamp) {
                     PushResult::Appended | PushResult::BatchReady => Ok(Sent::Queued),
                     PushResult::Full => Ok(Sent::Full),
-                    refused => Err(self.rejection_error(record, refused)),
+                    rejection => Err(self.rejection_error(record, rejection)),
                 }
             }
-            refused => Err(self.rejection_error(record, refused)),
+            rejection => Err(self.rejection_error(record, rejection)),
         }
     }
 
@@ -276,12 +276,12 @@ impl Producer for NativeProducer {
     }
 
     fn poll_init_transactions(&mut self) -> Result<Step<()>> {
-        if self.ended.take().is_some() {
+        if self.operation_result.take().is_some() {
             return Ok(Step::Done(()));
         }
         let transaction = self.transaction()?;
         if !transaction.is_new() && !transaction.is_initialising() {
-            return Err(wrong_state("transactions have been initialised before"));
+            return Err(state_error("transactions have been initialised before"));
         }
         transaction.initialise();
         self.step()?;
@@ -292,13 +292,13 @@ impl Producer for NativeProducer {
         self.check_usable()?;
         let transaction = self.transaction()?;
         if !transaction.is_ready() {
-            return Err(wrong_state(
+            return Err(state_error(
                 "a transaction cannot be begun: one is open, or the producer is not initialised",
             ));
         }
         transaction.begin();
         self.accumulator.clear_transaction_partitions();
-        self.ended = None;
+        self.operation_result = None;
         Ok(())
     }
 
@@ -314,12 +314,12 @@ impl Producer for NativeProducer {
 
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
         self.check_usable()?;
-        if self.ended.take().is_some() {
+        if self.operation_result.take().is_some() {
             return Ok(Step::Done(()));
         }
         let transaction = self.transaction()?;
         if transaction.is_ready() || transaction.is_new() {
-            return Err(wrong_state("no transaction has been begun"));
+            return Err(state_error("no transaction has been begun"));
         }
         transaction.commit(offsets, group);
         self.accumulator.close_all();

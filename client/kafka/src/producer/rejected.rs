@@ -9,22 +9,22 @@ use crate::batch::{
     decompress_batch,
 };
 
-/// Returns the records that may have caused a batch to be rejected. `named` holds the indexes of the records that the
+/// Returns the records that may have caused a batch to be rejected. `invalid_indexes` lists the records that the
 /// broker reported as invalid. If the broker reported no index, every record of the batch is returned.
 pub(super) fn rejected_records(
     batch: &[u8],
     limit: usize,
-    named: &[i32],
+    invalid_indexes: &[i32],
     partition: &TopicPartition,
     message: &str,
 ) -> Vec<RefusedRecord> {
     let fingerprints = fingerprints(batch, limit).unwrap_or_default();
-    let alone = fingerprints.len() == 1;
-    let is_named = |at: &i32| named.is_empty() || named.contains(at);
-    let records = (0..).zip(fingerprints).filter(|(at, _)| alone || is_named(at));
-    let records = records.map(|(_, print)| {
-        let record = RefusedRecord::new(partition.clone(), print, message);
-        if alone || !named.is_empty() {
+    let is_single = fingerprints.len() == 1;
+    let is_suspect = |at: &i32| invalid_indexes.is_empty() || invalid_indexes.contains(at);
+    let records = (0..).zip(fingerprints).filter(|(at, _)| is_single || is_suspect(at));
+    let records = records.map(|(_, fingerprint)| {
+        let record = RefusedRecord::new(partition.clone(), fingerprint, message);
+        if is_single || !invalid_indexes.is_empty() {
             record
         } else {
             record.in_a_batch()
@@ -62,14 +62,14 @@ mod tests {
     type Record<'a> = (i64, Option<&'a [u8]>, Option<&'a [u8]>);
 
     /// Returns the index of each suspected record, and whether it is certainly the cause.
-    fn suspects(records: &[Record<'_>], named: &[i32]) -> Vec<(usize, bool)> {
+    fn suspects(records: &[Record<'_>], invalid_indexes: &[i32]) -> Vec<(usize, bool)> {
         let mut builder = Builder::new(Vec::new());
         for (timestamp, key, value) in records {
             builder.push(*timestamp, *key, *value, None);
         }
         let batch = builder.seal(&mut Compressor::new(Codec::Lz4, None), &mut Vec::new());
         let partition = TopicPartition::new("t", 0);
-        let found = rejected_records(&batch.bytes, 1 << 20, named, &partition, "why");
+        let found = rejected_records(&batch.bytes, 1 << 20, invalid_indexes, &partition, "why");
         let index_of = |print| {
             let is_it = |(timestamp, key, value): &Record<'_>| RecordPrint::of(*key, *value, Some(*timestamp)) == print;
             records.iter().position(is_it).unwrap()
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn named_records_are_certain_and_otherwise_the_whole_batch_is_suspected() {
+    fn whole_batch_is_suspected_unless_the_broker_reports_the_invalid_records() {
         let records: [Record<'_>; 3] = [
             (5, Some(b"a"), Some(b"value value value value value value")),
             (3, None, Some(b"value value value value value value")),

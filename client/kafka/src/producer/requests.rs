@@ -61,7 +61,7 @@ pub(super) fn produce<'a>(
     batches: &[(InFlightBatch, Bytes)],
     name: impl Fn(u32) -> &'a str,
 ) {
-    let out = body.small();
+    let out = body.small_fields();
     put_name(out, version, transactional_id);
     out.put_i16(ALL_REPLICAS);
     out.put_i32(timeout_ms);
@@ -69,17 +69,17 @@ pub(super) fn produce<'a>(
     put_length(out, version, topics.clone().count());
     for topic in topics {
         let Some((first, _)) = topic.first() else { continue };
-        put_name(body.small(), version, Some(name(first.topic)));
-        put_length(body.small(), version, topic.len());
-        for (flight, batch) in topic {
-            body.small().put_i32(flight.partition);
-            put_length(body.small(), version, batch.len());
+        put_name(body.small_fields(), version, Some(name(first.topic)));
+        put_length(body.small_fields(), version, topic.len());
+        for (sent_batch, batch) in topic {
+            body.small_fields().put_i32(sent_batch.partition);
+            put_length(body.small_fields(), version, batch.len());
             body.push_shared(batch.clone());
-            put_end(body.small(), version);
+            put_tagged_fields(body.small_fields(), version);
         }
-        put_end(body.small(), version);
+        put_tagged_fields(body.small_fields(), version);
     }
-    put_end(body.small(), version);
+    put_tagged_fields(body.small_fields(), version);
 }
 
 fn put_name(out: &mut BytesMut, version: i16, name: Option<&str>) {
@@ -102,7 +102,7 @@ fn put_length(out: &mut BytesMut, version: i16, length: usize) {
 }
 
 /// Writes the tagged fields at the end of a struct.
-fn put_end(out: &mut BytesMut, version: i16) {
+fn put_tagged_fields(out: &mut BytesMut, version: i16) {
     if version >= FIRST_FLEXIBLE_VERSION {
         put_tags(out);
     }
@@ -121,7 +121,7 @@ pub(super) struct ErrorDetail {
 pub(super) fn decode_produce<'a>(
     mut body: Bytes,
     version: i16,
-    flights: &[InFlightBatch],
+    sent_batches: &[InFlightBatch],
     name: impl Fn(u32) -> &'a str,
     mut each: impl FnMut(InFlightBatch, Reply, Option<ErrorDetail>),
 ) -> Result<i32> {
@@ -133,11 +133,11 @@ pub(super) fn decode_produce<'a>(
     // The response may list partitions in any order.
     let mut responses: Vec<_> = responses.collect();
     responses.sort_unstable_by_key(|(key, _)| *key);
-    for flight in flights {
-        let key = (name(flight.topic), flight.partition);
-        let own = responses.binary_search_by_key(&key, |(key, _)| *key).ok();
-        let own = own.and_then(|at| responses.get(at));
-        match own {
+    for sent_batch in sent_batches {
+        let key = (name(sent_batch.topic), sent_batch.partition);
+        let matching_response = responses.binary_search_by_key(&key, |(key, _)| *key).ok();
+        let matching_response = matching_response.and_then(|at| responses.get(at));
+        match matching_response {
             Some((_, partition)) => {
                 let reply = Reply::Code(partition.error_code, partition.base_offset);
                 let detail = (partition.error_code != 0).then(|| ErrorDetail {
@@ -148,9 +148,9 @@ pub(super) fn decode_produce<'a>(
                         .map(|record| record.batch_index)
                         .collect(),
                 });
-                each(*flight, reply, detail);
+                each(*sent_batch, reply, detail);
             }
-            None => each(*flight, Reply::Lost, None),
+            None => each(*sent_batch, Reply::Lost, None),
         }
     }
     Ok(response.throttle_time_ms)

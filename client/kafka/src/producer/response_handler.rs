@@ -32,7 +32,7 @@ impl NativeProducer {
         let BrokerResponse { node, response, .. } = event;
         let Response { tag, version, body } = response;
         match tag {
-            Tag::Produce(flights) => self.handle_produce_response(node, &flights, version, body, now),
+            Tag::Produce(sent_batches) => self.handle_produce_response(node, &sent_batches, version, body, now),
             Tag::InitProducerId => {
                 self.is_requesting_producer_id = false;
                 self.request_producer_id_at = now + INIT_BACKOFF;
@@ -74,7 +74,7 @@ impl NativeProducer {
     fn handle_produce_response(
         &mut self,
         node: i32,
-        flights: &[InFlightBatch],
+        sent_batches: &[InFlightBatch],
         version: i16,
         body: Result<bytes::Bytes>,
         now: Instant,
@@ -82,27 +82,27 @@ impl NativeProducer {
         self.first_send_delay.handle_response(now);
         let (names, accumulator) = (&self.topic_names, &mut self.accumulator);
         let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
-        let (mut moved, mut ambiguous, mut explanation) = (false, false, None);
-        let mut each = |flight: InFlightBatch, reply: Reply, detail: Option<ErrorDetail>| {
+        let (mut needs_refresh, mut epoch_was_rejected, mut failure_detail) = (false, false, None);
+        let mut each = |sent_batch: InFlightBatch, reply: Reply, detail: Option<ErrorDetail>| {
             if let Reply::Code(code, _) = reply
                 && i32::from(code) == UNKNOWN_SERVER_ERROR
             {
                 warn_of_retry(&format!(
                     "writing to topic {}: {}",
-                    name(flight.topic),
+                    name(sent_batch.topic),
                     describe(code.into())
                 ));
             }
-            match accumulator.handle_response(flight, reply, now) {
-                Some(ErrorAction::Rediscover) => moved = true,
-                Some(ErrorAction::Ambiguous) => ambiguous = true,
+            match accumulator.handle_response(sent_batch, reply, now) {
+                Some(ErrorAction::Rediscover) => needs_refresh = true,
+                Some(ErrorAction::Ambiguous) => epoch_was_rejected = true,
                 _ => {}
             }
-            if accumulator.failure().is_some() && explanation.is_none() {
-                explanation = detail;
+            if accumulator.failure().is_some() && failure_detail.is_none() {
+                failure_detail = detail;
             }
         };
-        let read = body.and_then(|body| requests::decode_produce(body, version, flights, name, &mut each));
+        let read = body.and_then(|body| requests::decode_produce(body, version, sent_batches, name, &mut each));
         match read {
             Ok(0) => {}
             Ok(throttled_ms) => {
@@ -112,16 +112,18 @@ impl NativeProducer {
                 }
             }
             Err(_) => {
-                flights.iter().for_each(|flight| each(*flight, Reply::Lost, None));
-                moved = true;
+                sent_batches
+                    .iter()
+                    .for_each(|sent_batch| each(*sent_batch, Reply::Lost, None));
+                needs_refresh = true;
             }
         }
         self.accumulator.request_completed(node);
-        if moved {
+        if needs_refresh {
             self.brokers.refresh(now);
         }
-        self.report_failure(explanation);
-        if ambiguous {
+        self.report_failure(failure_detail);
+        if epoch_was_rejected {
             self.check_fencing();
         }
     }
@@ -212,7 +214,7 @@ impl NativeProducer {
                 }
             }
         }
-        let ended = transaction.handle_response(call, transaction_number, response, now);
+        let operation_result = transaction.handle_response(call, transaction_number, response, now);
         match (call, response) {
             (Call::AddPartitions, RequestOutcome::Succeeded(_)) => self
                 .accumulator
@@ -226,21 +228,22 @@ impl NativeProducer {
             (_, RequestOutcome::Rejected(ErrorAction::Ambiguous)) => self.accumulator.discard(),
             _ => {}
         }
-        if let Some(ended) = ended {
-            self.end(call, ended, code, now);
+        if let Some(operation_result) = operation_result {
+            self.finish_operation(call, operation_result, code, now);
         }
     }
 
-    fn end(&mut self, call: Call, ended: OperationResult, code: i16, now: Instant) {
+    fn finish_operation(&mut self, call: Call, operation_result: OperationResult, code: i16, now: Instant) {
         if let Some(identity) = self.transaction.as_ref().and_then(Transaction::identity) {
             self.accumulator.set_identity(identity);
         }
-        match ended {
+        match operation_result {
             OperationResult::Completed => {
                 if call == Call::End {
-                    self.accumulator.hold_until(self.first_send_delay.ended(now));
+                    self.accumulator
+                        .hold_until(self.first_send_delay.transaction_ended(now));
                 }
-                self.ended = Some(ended);
+                self.operation_result = Some(operation_result);
             }
             OperationResult::TimedOut => {
                 let message = "the transaction has timed out (transaction.timeout.ms) and was aborted";
@@ -258,7 +261,7 @@ impl NativeProducer {
 
     /// Returns whether the operation that the caller is polling has completed.
     pub(super) fn poll_operation(&mut self) -> Step<()> {
-        match self.ended.take() {
+        match self.operation_result.take() {
             Some(_) => Step::Done(()),
             None => Step::Pending,
         }

@@ -37,7 +37,7 @@ impl<'a> PropertyReader<'a> {
         };
         let number = text.parse().ok().filter(|number| range.contains(number));
         // Omit the value, which could be a misplaced secret.
-        let wrong = || {
+        let invalid_value = || {
             fatal(
                 0,
                 format!(
@@ -48,7 +48,7 @@ impl<'a> PropertyReader<'a> {
                 ),
             )
         };
-        number.ok_or_else(wrong).map(Some)
+        number.ok_or_else(invalid_value).map(Some)
     }
 
     fn bytes(&self, names: &[&'static str], min: u64, default: usize) -> Result<usize> {
@@ -62,21 +62,21 @@ impl<'a> PropertyReader<'a> {
         };
         // librdkafka accepts fractions.
         let ms = text.parse().ok().filter(|ms: &f64| (0.0..=900_000.0).contains(ms));
-        let wrong = || fatal(0, format!("{name} is not a number from 0 to 900000"));
-        Ok(Some(Duration::from_secs_f64(ms.ok_or_else(wrong)? / 1_000.0)))
+        let invalid_value = || fatal(0, format!("{name} is not a number from 0 to 900000"));
+        Ok(Some(Duration::from_secs_f64(ms.ok_or_else(invalid_value)? / 1_000.0)))
     }
 
     fn codec(&self) -> Result<(Codec, Option<i32>)> {
         let Some((name, text)) = self.text(&["compression.type", "compression.codec"]) else {
             return Ok((Codec::None, None));
         };
-        let wrong = || {
+        let invalid_value = || {
             fatal(
                 0,
                 format!("invalid {name}: expected `none`, `gzip`, `snappy`, `lz4` or `zstd`"),
             )
         };
-        let codec = Codec::named(text).ok_or_else(wrong)?;
+        let codec = Codec::named(text).ok_or_else(invalid_value)?;
         let levels = match codec {
             Codec::Gzip => 1..=9,
             Codec::Zstd => -7..=22,

@@ -68,7 +68,7 @@ pub(crate) fn join_request(group_id: &str, join: &JoinGroup) -> JoinGroupRequest
         .with_protocols(protocols.collect())
 }
 
-pub(crate) fn joined(group_id: &str, join: &JoinGroup, response: JoinGroupResponse) -> Result<ClassicResponse> {
+pub(crate) fn join_response(group_id: &str, join: &JoinGroup, response: JoinGroupResponse) -> Result<ClassicResponse> {
     if i32::from(response.error_code) == MEMBER_ID_REQUIRED {
         return Ok(ClassicResponse::Named(response.member_id.to_string()));
     }
@@ -111,7 +111,7 @@ pub(crate) fn sync_request(group_id: &str, sync: &SyncGroup) -> SyncGroupRequest
         .with_assignments(assignments.collect())
 }
 
-pub(crate) fn synced(group_id: &str, sync: &SyncGroup, response: &SyncGroupResponse) -> Result<ClassicResponse> {
+pub(crate) fn sync_response(group_id: &str, sync: &SyncGroup, response: &SyncGroupResponse) -> Result<ClassicResponse> {
     check(response.error_code, || {
         let member = name(&sync.identity);
         format!("fetching the assignment of member {member} of group {group_id}")
@@ -147,7 +147,7 @@ pub(crate) fn leave_request(group_id: &str, identity: &ClassicIdentity) -> Leave
         .with_members(vec![member])
 }
 
-pub(crate) fn left(
+pub(crate) fn leave_response(
     group_id: &str,
     identity: &ClassicIdentity,
     response: &LeaveGroupResponse,
@@ -214,20 +214,20 @@ mod tests {
                 skip_assignment: skips,
             };
             let response = round_trip(&response.clone().with_skip_assignment(skips), version);
-            let read = joined("g", &join, response).unwrap();
+            let read = join_response("g", &join, response).unwrap();
             assert_eq!(read, ClassicResponse::Joined(expected), "{version}");
-            let named = JoinGroupResponse::default()
+            let member_id_required = JoinGroupResponse::default()
                 .with_error_code(79)
                 .with_member_id(text("new"));
-            let read = joined("g", &join, round_trip(&named, version)).unwrap();
+            let read = join_response("g", &join, round_trip(&member_id_required, version)).unwrap();
             assert_eq!(read, ClassicResponse::Named("new".into()));
         }
-        let full = joined("g", &join, JoinGroupResponse::default().with_error_code(81)).unwrap_err();
+        let full = join_response("g", &join, JoinGroupResponse::default().with_error_code(81)).unwrap_err();
         assert!(
             full.message.contains("joining group g as i") && full.message.contains("group.max.size"),
             "{full}"
         );
-        let refused = joined("g", &join, JoinGroupResponse::default().with_error_code(30)).unwrap_err();
+        let refused = join_response("g", &join, JoinGroupResponse::default().with_error_code(30)).unwrap_err();
         assert!(refused.message.contains("READ on the group"), "{refused}");
     }
 
@@ -246,7 +246,7 @@ mod tests {
             );
             assert_eq!(request.protocol_name.as_deref(), (version >= 5).then_some("p"));
             let response = SyncGroupResponse::default().with_assignment(Bytes::from_static(b"tasks"));
-            let read = synced("g", &sync, &round_trip(&response, version)).unwrap();
+            let read = sync_response("g", &sync, &round_trip(&response, version)).unwrap();
             assert_eq!(read, ClassicResponse::Synced(b"tasks".to_vec()));
         }
         for version in HEARTBEAT.0..=HEARTBEAT.1 {
@@ -256,9 +256,9 @@ mod tests {
         for version in LEAVE.0..=LEAVE.1 {
             let request = leave_request("g", &identity());
             assert_eq!(round_trip(&request, version), request);
-            let gone = MemberResponse::default().with_member_id(text("m")).with_error_code(25);
-            let response = LeaveGroupResponse::default().with_members(vec![gone]);
-            let error = left("g", &identity(), &round_trip(&response, version)).unwrap_err();
+            let unknown_member = MemberResponse::default().with_member_id(text("m")).with_error_code(25);
+            let response = LeaveGroupResponse::default().with_members(vec![unknown_member]);
+            let error = leave_response("g", &identity(), &round_trip(&response, version)).unwrap_err();
             assert_eq!(error.code, 25, "{error}");
         }
     }

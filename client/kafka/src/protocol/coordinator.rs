@@ -1,7 +1,7 @@
 //! FindCoordinator for a single key. Version 4 and later wrap the key in a list.
 pub(crate) use kafka_protocol::messages::{
     FindCoordinatorRequest as Request, FindCoordinatorResponse as Response,
-    find_coordinator_response::Coordinator as Found,
+    find_coordinator_response::Coordinator as CoordinatorInfo,
 };
 
 use super::text;
@@ -20,11 +20,11 @@ pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
 }
 
 /// Returns the coordinator in a response of any version, or `None` if it lists none.
-pub(crate) fn found(version: i16, response: Response) -> Option<Found> {
+pub(crate) fn found(version: i16, response: Response) -> Option<CoordinatorInfo> {
     if version >= FIRST_VERSION_WITH_LISTS {
         return response.coordinators.into_iter().next();
     }
-    let only = Found::default()
+    let only = CoordinatorInfo::default()
         .with_node_id(response.node_id)
         .with_host(response.host)
         .with_port(response.port)
@@ -46,7 +46,7 @@ mod tests {
             assert_eq!(keys.filter(|key| **key == *"key").count(), 1, "{version}");
             assert_eq!(read.key_type, 1);
 
-            let here = Found::default()
+            let here = CoordinatorInfo::default()
                 .with_node_id(7.into())
                 .with_host(text("host"))
                 .with_port(9092);

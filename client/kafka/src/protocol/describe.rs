@@ -3,7 +3,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use millstream_cluster::{MemberDescription, SubtopologyDescription, TaskLists, TopicInfo, TopologyDescription};
 
 use super::{
-    heartbeat::{flat, get_tasks},
+    heartbeat::{flatten_tasks, get_tasks},
     primitives::{
         Decoded, Malformed, get_array, get_i8, get_i16, get_i32, get_i64, get_nullable, get_nullable_array,
         get_nullable_string, get_string, get_u16, put_array, put_string, put_tags, skip_tags,
@@ -133,7 +133,7 @@ fn skip_task_offset(from: &mut Bytes) -> Decoded<()> {
 }
 
 fn get_assignment(from: &mut Bytes) -> Decoded<TaskLists> {
-    let mut tasks = || get_array(from, get_tasks).map(|lists| flat(Some(lists)));
+    let mut tasks = || get_array(from, get_tasks).map(|lists| flatten_tasks(Some(lists)));
     let lists = TaskLists {
         active: tasks()?,
         standby: tasks()?,

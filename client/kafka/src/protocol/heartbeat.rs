@@ -148,9 +148,9 @@ pub(crate) fn decode_response(from: &mut Bytes) -> Result<Response, Malformed> {
     let endpoints = get_nullable_array(from, get_endpoint)?;
     skip_tags(from)?;
     let assigned = (active.is_some() || standby.is_some() || warmup.is_some()).then(|| TaskLists {
-        active: flat(active),
-        standby: flat(standby),
-        warmup: flat(warmup),
+        active: flatten_tasks(active),
+        standby: flatten_tasks(standby),
+        warmup: flatten_tasks(warmup),
     });
     let heartbeat = HeartbeatResponse {
         member_epoch,
@@ -203,6 +203,6 @@ fn get_topic_partitions(from: &mut Bytes) -> Decoded<Vec<TopicPartition>> {
     Ok(partitions)
 }
 
-pub(super) fn flat(lists: Option<Vec<Vec<TaskId>>>) -> Vec<TaskId> {
+pub(super) fn flatten_tasks(lists: Option<Vec<Vec<TaskId>>>) -> Vec<TaskId> {
     lists.unwrap_or_default().into_iter().flatten().collect()
 }

@@ -90,7 +90,7 @@ fn active(subtopologies: &[u32]) -> TaskLists {
     TaskLists::of_active(tasks)
 }
 
-fn plain(member_epoch: i32) -> HeartbeatRequest {
+fn minimal_request(member_epoch: i32) -> HeartbeatRequest {
     HeartbeatRequest {
         member_id: "m".into(),
         member_epoch,
@@ -99,10 +99,10 @@ fn plain(member_epoch: i32) -> HeartbeatRequest {
     }
 }
 
-fn owning(tasks: TaskLists) -> HeartbeatRequest {
+fn request_with_tasks(tasks: TaskLists) -> HeartbeatRequest {
     HeartbeatRequest {
         owned: Some(tasks),
-        ..plain(2)
+        ..minimal_request(2)
     }
 }
 
@@ -114,7 +114,7 @@ fn join(subtopologies: Vec<SubtopologyDescription>) -> HeartbeatRequest {
         owned: Some(TaskLists::default()),
         process_id: Some("p".into()),
         client_tags: Some(Vec::new()),
-        ..plain(0)
+        ..minimal_request(0)
     }
 }
 
@@ -152,13 +152,13 @@ fn join_response_has_the_tasks() {
 }
 
 #[test]
-fn an_acknowledgement_carries_the_lists_and_nothing_else() {
-    check_request(2, "c", "g", &owning(active(&[0])), ACK);
+fn acknowledgement_of_an_assignment_contains_only_the_owned_tasks() {
+    check_request(2, "c", "g", &request_with_tasks(active(&[0])), ACK);
 }
 
 #[test]
 fn steady_state_heartbeat_reports_no_changes() {
-    check_request(3, "c", "g", &plain(2), HEARTBEAT);
+    check_request(3, "c", "g", &minimal_request(2), HEARTBEAT);
     let response = decode(3, HEARTBEAT_RESPONSE);
     assert_eq!(
         (
@@ -172,7 +172,7 @@ fn steady_state_heartbeat_reports_no_changes() {
 
 #[test]
 fn second_leave_gets_unknown_member_id() {
-    check_request(4, "c", "g", &plain(-1), LEAVE);
+    check_request(4, "c", "g", &minimal_request(-1), LEAVE);
     assert_eq!(decode(4, LEAVE_RESPONSE).heartbeat.member_epoch, -1);
     let twice = decode(5, UNKNOWN_MEMBER_RESPONSE);
     assert_eq!(twice.error_code, 25);
@@ -225,7 +225,7 @@ fn responses_before_and_after_the_first_assignment() {
 }
 
 #[test]
-fn the_join_of_the_java_client() {
+fn join_is_encoded_like_that_of_the_java_client() {
     let counting = SubtopologyDescription {
         id: "1".into(),
         state_changelog_topics: vec![topic(
@@ -259,7 +259,7 @@ fn the_join_of_the_java_client() {
 fn tasks_are_grouped_by_subtopology_in_order() {
     let owned = TaskLists::of_active([TaskId::new(1, 0), TaskId::new(0, 1), TaskId::new(0, 0)]);
     let mut body = bytes::BytesMut::new();
-    encode_request("g", &owning(owned), &mut body);
+    encode_request("g", &request_with_tasks(owned), &mut body);
     let lists = from_hex("03 0230 03 00000000 00000001 00 0231 02 00000000 00 01 01");
     assert!(body.windows(lists.len()).any(|window| window == lists));
 }

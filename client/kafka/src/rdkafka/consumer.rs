@@ -24,17 +24,17 @@ const LATEST: i64 = -1;
 const BOUNDS_MS: i32 = 1_000;
 
 /// An assigned partition.
-struct Assigned {
+struct AssignedPartition {
     queue: PartitionQueue,
     /// Records and errors that have arrived but have not been delivered.
     undelivered: VecDeque<QueueItem>,
     /// The generation of [`LogChecks`] when the contents of `undelivered` and `end` arrived. They are delivered only
     /// after a lookup that began in this generation or later has confirmed the topic ID.
-    arrived: u64,
+    arrival_generation: u64,
     epochs: LeaderEpochs,
     /// The leader epoch of the last delivered record, and the offset after that record. Before a record of a later
     /// epoch is delivered, the leader must confirm that this epoch reaches that offset.
-    unvalidated: Option<(i32, i64)>,
+    unvalidated_epoch: Option<(i32, i64)>,
     /// The offset of the end-of-partition event that follows the buffered records. librdkafka emits each such event
     /// only once, so the offset is kept here until it is returned to the caller.
     end: Option<i64>,
@@ -45,7 +45,7 @@ struct Assigned {
 }
 
 /// How many times a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
-const MAX_ATTEMPTS: u32 = 3;
+const MAX_CORRUPT_FETCHES: u32 = 3;
 
 enum QueueItem {
     Records(Vec<Message>),
@@ -54,7 +54,7 @@ enum QueueItem {
     Corrupt(i64, RawError),
 }
 
-impl Assigned {
+impl AssignedPartition {
     /// Moves messages from librdkafka's queue into `undelivered`, split at errors. Returns whether there were any.
     ///
     /// `spare` is a scratch buffer, which is empty before and after the call. While the partition is paused, librdkafka
@@ -93,7 +93,7 @@ impl Assigned {
         Ok(any)
     }
 
-    /// Keeps only the records of the first leader epoch in `records`, and remembers that epoch as `unvalidated`. The
+    /// Keeps only the records of the first leader epoch in `records`, and stores that epoch in `unvalidated_epoch`. The
     /// other records go back to the front of `undelivered`.
     fn keep_one_epoch(&mut self, records: &mut Vec<Message>) {
         let Some(first) = records.first() else { return };
@@ -105,14 +105,14 @@ impl Assigned {
         }
         let end = records.last().map_or(start, |last| last.offset() + 1);
         self.epochs.record(start..end, epoch);
-        self.unvalidated = Some((epoch, end));
+        self.unvalidated_epoch = Some((epoch, end));
     }
 }
 
 /// A consumer of assigned partitions.
 pub(super) struct RdConsumer {
     // Declared before `handle`, so that the queues are dropped before their client.
-    partitions: FxHashMap<TopicPartition, Assigned>,
+    partitions: FxHashMap<TopicPartition, AssignedPartition>,
     handle: ConsumerHandle,
     checks: LogChecks,
     /// A reusable buffer, so that an idle poll does not allocate.
@@ -137,16 +137,16 @@ impl RdConsumer {
         })
     }
 
-    fn start(&mut self, partition: &TopicPartition, offset: i64) -> std::result::Result<Assigned, RawError> {
-        let queue = self.handle.split(&partition.topic, partition.partition)?;
+    fn start(&mut self, partition: &TopicPartition, offset: i64) -> std::result::Result<AssignedPartition, RawError> {
+        let queue = self.handle.detach_queue(&partition.topic, partition.partition)?;
         let list = PartitionList::new([(&*partition.topic, partition.partition, offset, "")])?;
         self.handle.assign(&list)?;
-        Ok(Assigned {
+        Ok(AssignedPartition {
             queue,
             undelivered: VecDeque::new(),
-            arrived: 0,
+            arrival_generation: 0,
             epochs: LeaderEpochs::default(),
-            unvalidated: None,
+            unvalidated_epoch: None,
             end: None,
             next: offset,
             corrupt: None,
@@ -154,20 +154,20 @@ impl RdConsumer {
     }
 
     /// Fetches a corrupt batch again instead of skipping it, and fails if the corruption persists.
-    fn read_again(&mut self, partition: &TopicPartition, offset: i64, error: RawError) -> Result<Fetched> {
+    fn refetch_corrupt_batch(&mut self, partition: &TopicPartition, offset: i64, error: RawError) -> Result<Fetched> {
         let corrupt = self.partitions.get(partition).and_then(|assigned| assigned.corrupt);
-        let times = corrupt
+        let fetch_count = corrupt
             .filter(|(at, _)| *at == offset)
-            .map_or(1, |(_, times)| times + 1);
+            .map_or(1, |(_, fetch_count)| fetch_count + 1);
         let what = format!("the batch at offset {offset} of the partition is corrupt");
         let error = cluster_error(Call::Fetch, error, &what, Some(partition.clone()));
-        if times >= MAX_ATTEMPTS {
+        if fetch_count >= MAX_CORRUPT_FETCHES {
             return Err(error);
         }
         tracing::warn!(%error, topic = %partition.topic, partition = partition.partition, "fetching a corrupt batch again");
         self.restart(partition, offset)?;
         if let Some(assigned) = self.partitions.get_mut(partition) {
-            assigned.corrupt = Some((offset, times));
+            assigned.corrupt = Some((offset, fetch_count));
         }
         Ok(Fetched::Nothing)
     }
@@ -188,33 +188,35 @@ impl RdConsumer {
         let failed = |error| cluster_error(Call::Fetch, error, "reading a partition", Some(partition.clone()));
         loop {
             if assigned.undelivered.is_empty() && assigned.refill(max_records, &mut self.spare).map_err(failed)? {
-                assigned.arrived = self.checks.generation(self.handle.metadata_responses());
+                assigned.arrival_generation = self.checks.generation(self.handle.metadata_responses());
             }
             self.checks.poll(self.handle.metadata_responses());
             let Some(log) = self.checks.logs.get_mut(partition) else {
                 return Ok(Fetched::Nothing);
             };
-            if !log.admits(partition, assigned.arrived)? {
+            if !log.may_deliver(partition, assigned.arrival_generation)? {
                 return Ok(Fetched::Nothing);
             }
             match assigned.undelivered.pop_front() {
                 None => {
-                    let end = assigned.end.take().inspect(|end| log.delivered(*end));
+                    let end = assigned.end.take().inspect(|end| log.record_delivery(*end));
                     return Ok(end.map_or(Fetched::Nothing, |position| Fetched::End { position }));
                 }
                 Some(QueueItem::Records(mut records)) => {
                     let first = records.first().map_or(-1, Message::leader_epoch);
-                    if let Some((epoch, end)) = assigned.unvalidated.take_if(|(epoch, _)| (0..first).contains(&*epoch))
+                    if let Some((epoch, end)) = assigned
+                        .unvalidated_epoch
+                        .take_if(|(epoch, _)| (0..first).contains(&*epoch))
                     {
                         assigned.undelivered.push_front(QueueItem::Records(records));
                         self.checks.validate(partition, epoch, end);
                         continue;
                     }
                     assigned.keep_one_epoch(&mut records);
-                    log.delivered(records.last().map_or(log.position, |last| last.offset() + 1));
+                    log.record_delivery(records.last().map_or(log.position, |last| last.offset() + 1));
                     return Ok(Fetched::Records(Box::new(assigned.queue.batch(records))));
                 }
-                Some(QueueItem::Corrupt(offset, error)) => return self.read_again(partition, offset, error),
+                Some(QueueItem::Corrupt(offset, error)) => return self.refetch_corrupt_batch(partition, offset, error),
                 Some(QueueItem::Failed(error)) => {
                     log.truncated_at = truncation_offset(&error);
                     if let Some(end) = log.truncated_at {
@@ -291,7 +293,7 @@ impl Consumer for RdConsumer {
     fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
         if let Some(assigned) = self.partitions.get_mut(partition).filter(|assigned| assigned.next > 0) {
             assigned.epochs.record(assigned.next - 1..assigned.next, leader_epoch);
-            assigned.unvalidated = Some((leader_epoch, assigned.next));
+            assigned.unvalidated_epoch = Some((leader_epoch, assigned.next));
             self.checks.validate(partition, leader_epoch, assigned.next);
         }
     }

@@ -85,7 +85,7 @@ fn check(error: *mut sys::rd_kafka_error_t) -> Result<()> {
     // exactly once, here, after its string is copied.
     unsafe {
         let raw = error.as_ptr();
-        let described = RawError {
+        let raw_error = RawError {
             code: error_code(raw),
             message: text(sys::rd_kafka_error_string(raw)),
             fatal: sys::rd_kafka_error_is_fatal(raw) != 0,
@@ -93,7 +93,7 @@ fn check(error: *mut sys::rd_kafka_error_t) -> Result<()> {
             requires_abort: sys::rd_kafka_error_txn_requires_abort(raw) != 0,
         };
         sys::rd_kafka_error_destroy(raw);
-        Err(described)
+        Err(raw_error)
     }
 }
 
@@ -440,7 +440,7 @@ impl ConsumerHandle {
 
     /// Detaches a partition's queue from the main queue. Call it before assigning the partition, so that no record
     /// reaches the main queue. The waker is called whenever the queue becomes non-empty.
-    pub(super) fn split(&self, topic: &str, partition: i32) -> Result<PartitionQueue> {
+    pub(super) fn detach_queue(&self, topic: &str, partition: i32) -> Result<PartitionQueue> {
         let topic = c_string(topic)?;
         // SAFETY: the client is live, and we own the returned queue. `Shared` outlives the client, and the callback is
         // disabled before the queue is destroyed.
@@ -530,11 +530,11 @@ impl PartitionQueue {
         // SAFETY: the queue is live; the spare capacity holds `max` pointers, and `Message` is a transparent non-null
         // pointer. librdkafka returns the number of valid messages that it wrote, and we own them.
         unsafe {
-            let room = messages
+            let spare_capacity = messages
                 .as_mut_ptr()
                 .add(messages.len())
                 .cast::<*mut sys::rd_kafka_message_t>();
-            let taken = sys::rd_kafka_consume_batch_queue(self.queue.as_ptr(), 0, room, max);
+            let taken = sys::rd_kafka_consume_batch_queue(self.queue.as_ptr(), 0, spare_capacity, max);
             match usize::try_from(taken) {
                 Ok(taken) => messages.set_len(messages.len() + taken),
                 Err(_) => return Err(RawError::local(INVALID_ARG, "the partition's queue could not be read")),
@@ -769,7 +769,7 @@ impl ProducerHandle {
         };
         let opaque = (number + 1) as *mut c_void;
         let flags = sys::RD_KAFKA_MSG_F_COPY;
-        let (key, value) = (memory(record.key), memory(record.value));
+        let (key, value) = (memory_argument(record.key), memory_argument(record.value));
         let raw_headers = headers.as_ref().map_or(ptr::null_mut(), |headers| headers.0.as_ptr());
         type Value = sys::rd_kafka_vu_s__bindgen_ty_1;
         let argument = |vtype, u| sys::rd_kafka_vu_t { vtype, u };
@@ -864,7 +864,7 @@ fn unknown_topic() -> RawError {
     RawError::local(-188, "unknown topic")
 }
 
-fn memory(data: Option<&[u8]>) -> sys::rd_kafka_vu_s__bindgen_ty_1__bindgen_ty_1 {
+fn memory_argument(data: Option<&[u8]>) -> sys::rd_kafka_vu_s__bindgen_ty_1__bindgen_ty_1 {
     // An empty slice has a non-null pointer, so it stays distinct from null.
     let (ptr, size) = data.map_or((ptr::null(), 0), |data| (data.as_ptr(), data.len()));
     sys::rd_kafka_vu_s__bindgen_ty_1__bindgen_ty_1 {

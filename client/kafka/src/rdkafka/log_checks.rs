@@ -30,11 +30,11 @@ use crate::{
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a new topic may take to propagate to all brokers.
-const PROPAGATION: Duration = Duration::from_secs(3);
+const TOPIC_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of the checks of one partition.
 #[derive(Default)]
-pub(super) struct Log {
+pub(super) struct PartitionChecks {
     pub(super) topic_id: Option<TopicId>,
     pub(super) truncated_at: Option<i64>,
     /// The last error since the last delivery.
@@ -42,12 +42,12 @@ pub(super) struct Log {
     /// The offset after the delivered records; negative until the start is resolved.
     pub(super) position: i64,
     /// The generation in which the partition was assigned.
-    assigned: u64,
+    assigned_generation: u64,
     /// The generation up to which the topic ID is confirmed.
-    confirmed: u64,
+    confirmed_generation: u64,
     is_recreated: bool,
     /// A lookup error that a retry is unlikely to fix, and when it first occurred.
-    rejected: Option<(ClusterError, Instant)>,
+    lookup_error: Option<(ClusterError, Instant)>,
     epoch_to_validate: Option<i32>,
     /// The offset up to which `epoch_to_validate` was read.
     epoch_end: i64,
@@ -58,50 +58,50 @@ pub(super) struct Log {
     stalled: Option<(String, Instant)>,
 }
 
-impl Log {
+impl PartitionChecks {
     /// Returns whether records that arrived by this generation may be delivered.
-    pub(super) fn admits(&mut self, key: &TopicPartition, generation: u64) -> Result<bool> {
+    pub(super) fn may_deliver(&mut self, key: &TopicPartition, generation: u64) -> Result<bool> {
         self.was_polled = true;
         if self.is_recreated {
             return Err(recreated(key, self.position));
         }
         if let Some((error, _)) = self
-            .rejected
+            .lookup_error
             .as_ref()
-            .filter(|(_, since)| since.elapsed() >= PROPAGATION)
+            .filter(|(_, since)| since.elapsed() >= TOPIC_PROPAGATION_TIMEOUT)
         {
             return Err(error.clone().of_class(ErrorClass::Fatal).at(key.clone()));
         }
-        if self.confirmed < generation.max(self.assigned) || self.epoch_to_validate.is_some() {
+        if self.confirmed_generation < generation.max(self.assigned_generation) || self.epoch_to_validate.is_some() {
             return Ok(false);
         }
         self.truncated_at
             .map_or(Ok(true), |end| Err(truncated(key, self.position, end)))
     }
 
-    pub(super) fn delivered(&mut self, position: i64) {
+    pub(super) fn record_delivery(&mut self, position: i64) {
         self.position = position;
         self.has_delivered = true;
         self.last_error = None;
         self.stalled = None;
     }
 
-    fn identified(&mut self, id: Result<Option<TopicId>>, generation: u64) {
+    fn apply_topic_id(&mut self, id: Result<Option<TopicId>>, generation: u64) {
         match id {
             Ok(id) => {
                 self.is_recreated |= self.topic_id.zip(id).is_some_and(|(known, id)| known != id);
                 self.topic_id = self.topic_id.or(id);
-                self.confirmed = generation;
-                self.rejected = None;
+                self.confirmed_generation = generation;
+                self.lookup_error = None;
             }
             Err(error) if error.class == ErrorClass::Fatal || error.is_unknown_topic() => {
-                self.rejected.get_or_insert_with(|| (error, Instant::now()));
+                self.lookup_error.get_or_insert_with(|| (error, Instant::now()));
             }
             Err(error) => self.last_error = Some(error.message),
         }
     }
 
-    fn validated(&mut self, end: Result<i64>) {
+    fn apply_epoch_end(&mut self, end: Result<i64>) {
         match end {
             Err(error) if error.code != UNSUPPORTED_VERSION => self.last_error = Some(error.message),
             end => {
@@ -111,7 +111,7 @@ impl Log {
         }
     }
 
-    fn probed(&mut self, end: Result<i64>, now: Instant) {
+    fn apply_probe(&mut self, end: Result<i64>, now: Instant) {
         let since = self.stalled.take().map_or(now, |(_, since)| since);
         let reason = match end {
             _ if self.has_delivered => return,
@@ -127,15 +127,15 @@ impl Log {
 
 /// The checks of one consumer.
 pub(super) struct LogChecks {
-    pub(super) logs: FxHashMap<TopicPartition, Log>,
+    pub(super) logs: FxHashMap<TopicPartition, PartitionChecks>,
     pub(super) failures: ReadFailures,
     isolation: Isolation,
     assignments: u64,
-    ids: IdLookup,
-    /// The generation in which `ids` was last started.
-    ids_started: u64,
-    epochs: EndLookup,
-    epochs_started: u64,
+    id_lookup: IdLookup,
+    /// The generation in which `id_lookup` was last started.
+    id_lookup_generation: u64,
+    epoch_lookup: EndLookup,
+    epoch_lookup_generation: u64,
     has_unvalidated: bool,
     probes: EndLookup,
     probe_at: Instant,
@@ -149,10 +149,10 @@ impl LogChecks {
             failures: ReadFailures::default(),
             isolation: config.isolation,
             assignments: 0,
-            ids: IdLookup::new(wire, &config.client_id, waker.clone()),
-            ids_started: 0,
-            epochs: EndLookup::new(wire, &config.client_id, waker.clone()),
-            epochs_started: 0,
+            id_lookup: IdLookup::new(wire, &config.client_id, waker.clone()),
+            id_lookup_generation: 0,
+            epoch_lookup: EndLookup::new(wire, &config.client_id, waker.clone()),
+            epoch_lookup_generation: 0,
             has_unvalidated: false,
             probes: EndLookup::new(wire, &config.client_id, waker.clone()),
             probe_at: Instant::now() + PROBE_INTERVAL,
@@ -166,10 +166,10 @@ impl LogChecks {
 
     pub(super) fn assign(&mut self, partition: &TopicPartition, position: i64, metadata_responses: u64) {
         self.assignments += 1;
-        let log = Log {
+        let log = PartitionChecks {
             position,
-            assigned: self.generation(metadata_responses),
-            ..Log::default()
+            assigned_generation: self.generation(metadata_responses),
+            ..PartitionChecks::default()
         };
         self.logs.insert(partition.clone(), log);
     }
@@ -193,35 +193,35 @@ impl LogChecks {
     pub(super) fn poll(&mut self, metadata_responses: u64) {
         let generation = self.generation(metadata_responses);
         let mut has_failed = false;
-        for (partition, id) in self.ids.take() {
+        for (partition, id) in self.id_lookup.take() {
             if let Some(log) = self
                 .logs
                 .get_mut(&partition)
-                .filter(|log| log.assigned <= self.ids_started)
+                .filter(|log| log.assigned_generation <= self.id_lookup_generation)
             {
                 has_failed |= id.is_err();
-                log.identified(id, self.ids_started);
+                log.apply_topic_id(id, self.id_lookup_generation);
             }
         }
-        if (has_failed || self.ids_started < generation) && self.ids.is_idle() && !self.logs.is_empty() {
-            self.ids_started = generation;
-            self.ids.start(self.logs.keys().cloned().collect());
+        if (has_failed || self.id_lookup_generation < generation) && self.id_lookup.is_idle() && !self.logs.is_empty() {
+            self.id_lookup_generation = generation;
+            self.id_lookup.start(self.logs.keys().cloned().collect());
         }
-        for ((partition, _), end) in self.epochs.take() {
+        for ((partition, _), end) in self.epoch_lookup.take() {
             if let Some(log) = self
                 .logs
                 .get_mut(&partition)
-                .filter(|log| log.assigned <= self.epochs_started)
+                .filter(|log| log.assigned_generation <= self.epoch_lookup_generation)
             {
-                log.validated(end);
+                log.apply_epoch_end(end);
             }
         }
-        if self.has_unvalidated && self.epochs.is_idle() {
+        if self.has_unvalidated && self.epoch_lookup.is_idle() {
             let logs = self.logs.iter();
-            let wanted = logs.filter_map(|(key, log)| Some((key.clone(), EndOf::Epoch(log.epoch_to_validate?))));
-            self.epochs_started = generation;
-            self.epochs.start(wanted.collect());
-            self.has_unvalidated = !self.epochs.is_idle();
+            let epoch_ends = logs.filter_map(|(key, log)| Some((key.clone(), EndOf::Epoch(log.epoch_to_validate?))));
+            self.epoch_lookup_generation = generation;
+            self.epoch_lookup.start(epoch_ends.collect());
+            self.has_unvalidated = !self.epoch_lookup.is_idle();
         }
     }
 
@@ -236,7 +236,7 @@ impl LogChecks {
                 // Report a recovery only if the position is exactly the end offset. A position beyond the end is not
                 // a stall either, but fetches at that position may keep failing.
                 let is_at_end = end.as_ref().is_ok_and(|end| *end == log.position);
-                log.probed(end, now);
+                log.apply_probe(end, now);
                 if is_at_end {
                     self.failures.recovered(&partition);
                 }
@@ -251,17 +251,17 @@ impl LogChecks {
         }
         if now >= self.probe_at && self.probes.is_idle() {
             self.probe_at = now + PROBE_INTERVAL;
-            let mut quiet = Vec::new();
+            let mut partitions_to_probe = Vec::new();
             for (partition, log) in &mut self.logs {
                 match (
                     std::mem::take(&mut log.was_polled),
                     std::mem::take(&mut log.has_delivered),
                 ) {
-                    (true, false) => quiet.push((partition.clone(), EndOf::Log(self.isolation))),
+                    (true, false) => partitions_to_probe.push((partition.clone(), EndOf::Log(self.isolation))),
                     _ => log.stalled = None,
                 }
             }
-            self.probes.start(quiet);
+            self.probes.start(partitions_to_probe);
         }
     }
 }

@@ -13,13 +13,13 @@ use std::{
 use super::ffi::RawError;
 
 /// Runs blocking calls one at a time on a worker thread.
-pub(super) struct Calls<J> {
+pub(super) struct CallWorker<J> {
     jobs: Sender<J>,
     results: Receiver<Result<(), RawError>>,
     in_progress: bool,
 }
 
-impl<J: Send + 'static> Calls<J> {
+impl<J: Send + 'static> CallWorker<J> {
     pub(super) fn new(call: impl Fn(J) -> Result<(), RawError> + Send + 'static) -> Result<Self, RawError> {
         let (jobs, job_receiver) = channel::<J>();
         let (result, results) = channel();
@@ -57,21 +57,21 @@ impl<J: Send + 'static> Calls<J> {
                 Err(e) => return Some(Err(e)),
             };
             if self.jobs.send(job).is_err() {
-                return Some(Err(ended()));
+                return Some(Err(worker_stopped_error()));
             }
             self.in_progress = true;
         }
         let result = match self.results.recv_timeout(wait) {
             Ok(result) => result,
             Err(RecvTimeoutError::Timeout) => return None,
-            Err(RecvTimeoutError::Disconnected) => Err(ended()),
+            Err(RecvTimeoutError::Disconnected) => Err(worker_stopped_error()),
         };
         self.in_progress = false;
         Some(result)
     }
 }
 
-impl<J> Drop for Calls<J> {
+impl<J> Drop for CallWorker<J> {
     fn drop(&mut self) {
         if self.in_progress {
             tracing::warn!("a call to librdkafka has not returned; abandoning it and its client");
@@ -82,7 +82,7 @@ impl<J> Drop for Calls<J> {
 /// librdkafka's `_FAIL`.
 const FAILED: i32 = -196;
 
-fn ended() -> RawError {
+fn worker_stopped_error() -> RawError {
     RawError::local(FAILED, "the thread of the transaction has ended")
 }
 
@@ -96,25 +96,25 @@ mod tests {
     fn call_that_never_returns_does_not_block_the_caller() {
         let (_never, waits) = channel::<()>();
         let waits = std::sync::Mutex::new(waits);
-        let mut calls = Calls::new(move |()| {
+        let mut calls = CallWorker::new(move |()| {
             let _ = waits.lock().map(|w| w.recv());
             Ok(())
         })
         .unwrap();
-        let mut begun = 0;
+        let mut start_count = 0;
         for _ in 0..3 {
             let result = calls.poll(SHORT, || {
-                begun += 1;
+                start_count += 1;
                 Ok(())
             });
             assert!(result.is_none());
         }
-        assert_eq!(begun, 1, "the call is polled, not repeated");
+        assert_eq!(start_count, 1, "the call is polled, not repeated");
     }
 
     #[test]
     fn results_match_their_calls() {
-        let mut calls = Calls::new(|code| {
+        let mut calls = CallWorker::new(|code| {
             if code == 0 {
                 Ok(())
             } else {

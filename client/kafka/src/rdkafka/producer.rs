@@ -19,7 +19,7 @@ use super::{
     deliveries::{Refused, Undelivered},
     errors::{Call, cluster_error, with_code},
     ffi::{GroupMetadata, PartitionList, ProducerHandle, RawError, describe},
-    offsets::Calls,
+    offsets::CallWorker,
 };
 use crate::batch::size::RecordSizer;
 
@@ -43,14 +43,14 @@ pub(super) struct RdProducer {
     names: Vec<Arc<str>>,
     numbers: FxHashMap<Arc<str>, u32>,
     partition_counts: FxHashMap<u32, i32>,
-    since_served: u32,
+    records_since_poll: u32,
     was_full: bool,
     sizer: RecordSizer,
     offsets_timeout_ms: i32,
     /// Whether the offsets of the current commit have been sent.
     offsets_sent: bool,
     /// The worker thread that sends offsets. It is started on first use.
-    offsets_calls: Option<Calls<(PartitionList, GroupMetadata)>>,
+    offsets_calls: Option<CallWorker<(PartitionList, GroupMetadata)>>,
 }
 
 impl RdProducer {
@@ -63,7 +63,7 @@ impl RdProducer {
             names: Vec::new(),
             numbers: FxHashMap::default(),
             partition_counts: FxHashMap::default(),
-            since_served: 0,
+            records_since_poll: 0,
             was_full: false,
             sizer: RecordSizer::librdkafka(settings),
             offsets_sent: false,
@@ -76,7 +76,7 @@ impl RdProducer {
         self.names.get(topic as usize).cloned().unwrap_or_else(|| "?".into())
     }
 
-    fn undelivered(&self, failure: Undelivered) -> ClusterError {
+    fn delivery_error(&self, failure: Undelivered) -> ClusterError {
         let partition = TopicPartition::new(self.topic_name(failure.topic), failure.partition);
         let what = format!(
             "{} record(s) for {}-{} could not be delivered",
@@ -91,11 +91,11 @@ impl RdProducer {
     }
 
     /// Runs delivery reports, and returns any error since the last call.
-    fn check(&mut self, wait_ms: i32) -> Result<()> {
-        self.since_served = 0;
+    fn poll_reports(&mut self, wait_ms: i32) -> Result<()> {
+        self.records_since_poll = 0;
         let client_error = self.handle.poll(wait_ms);
         if let Some(failure) = self.handle.deliveries().take_failure() {
-            return Err(self.undelivered(failure));
+            return Err(self.delivery_error(failure));
         }
         match client_error.map(|error| cluster_error(Call::Client, error, "producer", None)) {
             Some(error) if error.class != millstream_cluster::ErrorClass::Retry => Err(error),
@@ -118,8 +118,8 @@ impl RdProducer {
             Some(calls) => calls,
             none => {
                 let (sender, timeout_ms) = (self.handle.offsets_sender(), self.offsets_timeout_ms);
-                let made = Calls::new(move |(offsets, group)| sender.send(&offsets, &group, timeout_ms));
-                match made {
+                let new_worker = CallWorker::new(move |(offsets, group)| sender.send(&offsets, &group, timeout_ms));
+                match new_worker {
                     Ok(calls) => none.insert(calls),
                     Err(e) => return Some(Err(e)),
                 }
@@ -205,9 +205,9 @@ impl Producer for RdProducer {
         let timestamp = record.timestamp.map_or(0, nonzero_timestamp);
         match self.handle.produce(record, timestamp) {
             Ok(()) => {
-                self.since_served += 1;
-                if self.since_served >= SERVE_EVERY {
-                    self.check(0)?;
+                self.records_since_poll += 1;
+                if self.records_since_poll >= SERVE_EVERY {
+                    self.poll_reports(0)?;
                 }
                 Ok(Sent::Queued)
             }
@@ -230,28 +230,28 @@ impl Producer for RdProducer {
     fn take_refused(&mut self) -> Vec<RefusedRecord> {
         let refused = self.handle.deliveries().take_refused();
         let mut counts = FxHashMap::default();
-        for one in &refused {
-            *counts.entry((one.topic, one.partition)).or_insert(0) += 1;
+        for report in &refused {
+            *counts.entry((report.topic, report.partition)).or_insert(0) += 1;
         }
-        let known = |one: &Refused| {
-            let partition = TopicPartition::new(self.topic_name(one.topic), one.partition);
-            let record = RefusedRecord::new(partition, one.print, with_code(&describe(one.code), one.code));
+        let to_refused_record = |report: &Refused| {
+            let partition = TopicPartition::new(self.topic_name(report.topic), report.partition);
+            let record = RefusedRecord::new(partition, report.print, with_code(&describe(report.code), report.code));
             // A batch is rejected as a whole. If the broker names the offending record, librdkafka fails the others
             // with a different code, and they are not listed here. A record is therefore certainly the cause only if it
             // is the only listed record of its partition.
-            if counts.get(&(one.topic, one.partition)) == Some(&1) {
+            if counts.get(&(report.topic, report.partition)) == Some(&1) {
                 record
             } else {
                 record.in_a_batch()
             }
         };
-        refused.iter().map(known).collect()
+        refused.iter().map(to_refused_record).collect()
     }
 
     fn serve(&mut self) -> Result<()> {
         // A caller that found the queue full retries immediately, so wait briefly for a report instead of spinning.
         let wait_ms = i32::from(std::mem::take(&mut self.was_full));
-        self.check(wait_ms)
+        self.poll_reports(wait_ms)
     }
 
     fn poll_init_transactions(&mut self) -> Result<Step<()>> {
@@ -259,7 +259,7 @@ impl Producer for RdProducer {
             Ok(()) => Ok(Step::Done(())),
             // Initialization continues in the background, and the next call resumes waiting.
             Err(error) if error.retriable && !error.fatal => {
-                self.check(0)?;
+                self.poll_reports(0)?;
                 Ok(Step::Pending)
             }
             Err(error) => {
@@ -276,7 +276,7 @@ impl Producer for RdProducer {
 
     fn poll_flush(&mut self) -> Result<Step<()>> {
         let done = self.handle.flush(STEP_MS);
-        self.check(0)?;
+        self.poll_reports(0)?;
         Ok(if done { Step::Done(()) } else { Step::Pending })
     }
 

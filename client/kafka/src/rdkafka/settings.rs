@@ -24,11 +24,11 @@ impl Properties {
         Ok(Self(properties.to_vec()))
     }
 
-    fn apply(&self, prefix: &str, other: &str, settings: &mut Vec<(String, String)>) {
+    fn apply(&self, prefix: &str, other_prefix: &str, settings: &mut Vec<(String, String)>) {
         let common = self
             .0
             .iter()
-            .filter(|(name, _)| !name.starts_with(other) && !name.starts_with(prefix));
+            .filter(|(name, _)| !name.starts_with(other_prefix) && !name.starts_with(prefix));
         let common = common.map(|(name, value)| (name.as_str(), value));
         let own = self
             .0

@@ -92,7 +92,7 @@ fn a_transaction_survives_an_unknown_server_error_at_each_step() {
 }
 
 #[test]
-fn an_unexpected_response_to_a_commit_is_not_taken_for_an_abort() {
+fn an_unexpected_end_txn_error_is_reported_as_an_unknown_outcome() {
     let error = transact(&with_fault(ApiKey::EndTxn, Fault::Code(999)).1).err().unwrap();
     assert_eq!(error.class, ErrorClass::Unknown);
 }

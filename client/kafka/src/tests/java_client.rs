@@ -37,7 +37,7 @@ type Difference = (&'static [i16], Action, Action, &'static str);
 
 const OTHERS: &[i16] = &[];
 /// Subclasses of `InvalidMetadataException`.
-const STALE: &[i16] = &[3, 5, 6, 9, 13, 56, 72, 74, 80, 83, 84, 100, 103];
+const STALE_METADATA: &[i16] = &[3, 5, 6, 9, 13, 56, 72, 74, 80, 83, 84, 100, 103];
 /// Subclasses of `RetriableException`.
 const RETRIABLE: &[i16] = &[
     2, 3, 5, 6, 7, 9, 13, 14, 15, 16, 19, 20, 41, 51, 56, 70, 71, 72, 74, 75, 78, 80, 83, 84, 88, 89, 100, 103, 106,
@@ -50,24 +50,24 @@ const MOVED: Rule = (&[15, 16], Reroute);
 const TRANSIENT: &str = "usually transient, and the request can be repeated safely";
 const SERVER_ERROR: Difference = (&[-1, 8], Fail, Retry, TRANSIENT);
 const ANY_RETRIABLE: Difference = (RETRIABLE, Fail, Retry, "retriable by the protocol; proxies may send it");
-const NO_LOOP: Difference = (PERMANENT, Abort, Fail, "reprocessing would meet the same error");
+const FAIL_FAST: Difference = (PERMANENT, Abort, Fail, "reprocessing would meet the same error");
 const EXPIRED_ID: Difference = (&[49], Fail, Fenced, "a new producer recovers from an expired ID");
 const OLD_EPOCH: Difference = (&[47], Fenced, Resolve, "a timed-out transaction needs no rebalance");
 
 #[track_caller]
 fn compare(ours: impl Fn(i16) -> Action, java: &[Rule], differences: &[Difference]) {
     let has = |codes: &[i16], code| codes.is_empty() || codes.contains(&code);
-    let (mut unused, mut wrong) = (differences.to_vec(), Vec::new());
+    let (mut unused, mut mismatches) = (differences.to_vec(), Vec::new());
     // 133 is the highest code that this Java client knows.
     for code in (-1..=140).filter(|code| *code != 0) {
         let java = java.iter().find(|rule| has(rule.0, code)).map_or(Fail, |rule| rule.1);
         let difference = differences.iter().find(|d| has(d.0, code) && d.1 == java);
         unused.retain(|other| Some(other) != difference);
         if ours(code) != difference.map_or(java, |d| d.2) {
-            wrong.push((code, java, ours(code)));
+            mismatches.push((code, java, ours(code)));
         }
     }
-    assert_eq!(wrong, [], "code, Java's action, ours");
+    assert_eq!(mismatches, [], "code, Java's action, ours");
     assert_eq!(unused, [], "differences that do not exist");
 }
 
@@ -114,7 +114,7 @@ fn produce() {
         &[
             (&[46], Done),
             (&[10], Split),
-            (STALE, Reroute),
+            (STALE_METADATA, Reroute),
             (RETRIABLE, Retry),
             (&[90], Fenced),
             (&[31, 35, 49, 53], Fail),
@@ -126,7 +126,7 @@ fn produce() {
             (&[47], Abort, Resolve, "tells a timeout from fencing"),
             (&[75], Retry, Reroute, "fresh metadata does no harm"),
             EXPIRED_ID,
-            NO_LOOP,
+            FAIL_FAST,
         ],
     );
 }
@@ -136,23 +136,23 @@ fn produce() {
 fn transactions() {
     use producer::Call::{AddOffsets, AddPartitions, CommitOffsets, End, Initialise};
     let java = |own: &[Rule]| [own, &[MOVED, (RETRIABLE, Retry), (&[47, 90], Fenced), (&[120], Abort)]].concat();
-    let same: Difference = (PERMANENT, Fail, Fail, "an exception to the next difference");
+    let both_fail: Difference = (PERMANENT, Fail, Fail, "an exception to the next difference");
     let reprocess: Difference = (
         OTHERS,
         Fail,
         Abort,
         "nothing is committed yet; a new producer reprocesses",
     );
-    let harmless = "no transaction is open; retried for a limited time";
+    let retry_reason = "no transaction is open; retried for a limited time";
     compare(
         of_producer(Initialise),
         &java(&[(&[31, 53], Abort)]),
         &[
             EXPIRED_ID,
-            NO_LOOP,
-            same,
-            (OTHERS, Fail, Retry, harmless),
-            (&[120], Abort, Retry, harmless),
+            FAIL_FAST,
+            both_fail,
+            (OTHERS, Fail, Retry, retry_reason),
+            (&[120], Abort, Retry, retry_reason),
         ],
     );
     compare(
@@ -162,15 +162,15 @@ fn transactions() {
             (&[-1, 8, 55], Abort, Retry, TRANSIENT),
             OLD_EPOCH,
             EXPIRED_ID,
-            NO_LOOP,
-            same,
+            FAIL_FAST,
+            both_fail,
             reprocess,
         ],
     );
     compare(
         of_producer(AddOffsets),
         &java(&[(&[30, 59], Abort)]),
-        &[SERVER_ERROR, OLD_EPOCH, EXPIRED_ID, NO_LOOP, same, reprocess],
+        &[SERVER_ERROR, OLD_EPOCH, EXPIRED_ID, FAIL_FAST, both_fail, reprocess],
     );
     compare(
         of_producer(CommitOffsets),
@@ -181,9 +181,9 @@ fn transactions() {
             SERVER_ERROR,
             OLD_EPOCH,
             EXPIRED_ID,
-            NO_LOOP,
-            (&[28], Fail, Fail, same.3),
-            same,
+            FAIL_FAST,
+            (&[28], Fail, Fail, both_fail.3),
+            both_fail,
             reprocess,
         ],
     );
@@ -194,7 +194,7 @@ fn transactions() {
         &[
             SERVER_ERROR,
             EXPIRED_ID,
-            same,
+            both_fail,
             (OTHERS, Fail, Resolve, in_doubt),
             (OTHERS, Abort, Resolve, in_doubt),
         ],
@@ -207,7 +207,7 @@ fn find_coordinator() {
     compare(
         |code| of_class(control::lookup_error(CoordinatorType::Transaction, "id", code).class),
         &[(RETRIABLE, Retry), (&[30, 120], Abort)],
-        &[SERVER_ERROR, (OTHERS, Abort, Fail, NO_LOOP.3)],
+        &[SERVER_ERROR, (OTHERS, Abort, Fail, FAIL_FAST.3)],
     );
     // `AbstractCoordinator`
     compare(of_admin(Call::FindCoordinator), &[(RETRIABLE, Retry)], &[SERVER_ERROR]);
@@ -247,7 +247,7 @@ fn metadata() {
 #[test]
 fn groups_and_offsets() {
     let ours = |own: &[Difference]| [own, &[(&[-1, 7], Fail, Reroute, TRANSIENT), SERVER_ERROR]].concat();
-    let lost = "the member rejoins instead of ending the application";
+    let rejoin_reason = "the member rejoins instead of ending the application";
     // `StreamsGroupHeartbeatRequestManager`. The membership state machines also rejoin after GROUP_ID_NOT_FOUND.
     compare(
         of_member(Call::Heartbeat),
@@ -275,13 +275,13 @@ fn groups_and_offsets() {
             (&[3, 14, 27, 100], Retry),
             (&[22, 25, 113], Fenced),
         ],
-        &ours(&[(&[69, 82, 110], Fail, Fenced, lost), ANY_RETRIABLE]),
+        &ours(&[(&[69, 82, 110], Fail, Fenced, rejoin_reason), ANY_RETRIABLE]),
     );
     compare(
         of_member(Call::FetchOffsets),
         &[MOVED, (RETRIABLE, Retry), (&[25, 113], Fenced)],
         &ours(&[
-            (&[22, 69, 82, 110], Fail, Fenced, lost),
+            (&[22, 69, 82, 110], Fail, Fenced, rejoin_reason),
             (&[7], Retry, Reroute, "as for commits"),
         ]),
     );

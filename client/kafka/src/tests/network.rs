@@ -24,7 +24,7 @@ fn topics_are_created_and_deleted_at_the_controller_wherever_it_moves() {
 }
 
 #[test]
-fn old_and_new_clients_outlive_the_only_bootstrap_server() {
+fn existing_and_new_clients_work_after_the_only_bootstrap_server_dies() {
     let mock = Mock::start(0);
     let cluster = mock.connect(&[0], &[]);
     let mut group = group(&cluster);

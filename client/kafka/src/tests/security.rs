@@ -59,7 +59,7 @@ fn a_restriction_that_would_be_ignored_is_rejected_with_either_client() {
 }
 
 #[test]
-fn a_prefixed_setting_is_accepted_only_where_it_holds() {
+fn a_prefixed_security_setting_is_accepted_only_if_the_client_can_apply_it() {
     let with = |property| [&LOGIN[..], &[property]].concat();
     let connect = |client, property| KafkaCluster::connect_with(client, "127.0.0.1:1", &owned(&with(property)));
     assert!(connect(Client::Native, ("producer.security.protocol", "sasl_plaintext")).is_ok());

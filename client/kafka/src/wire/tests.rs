@@ -109,9 +109,9 @@ fn a_broker_without_streams_groups_is_fatal_and_says_which_version_is_needed() {
 
 #[test]
 fn lost_connection_is_distinguished_from_a_failed_connect() {
-    let mut group_of_hangups = group(broker(&[10, 18, 88], true));
+    let mut disconnected_group = group(broker(&[10, 18, 88], true));
     for _ in 0..3 {
-        let error = heartbeat(&mut group_of_hangups).expect_err("hangs up");
+        let error = heartbeat(&mut disconnected_group).expect_err("hangs up");
         assert_eq!((error.class, error.code), (ErrorClass::Retry, LOST), "{error}");
     }
     let closed = TcpListener::bind("127.0.0.1:0")

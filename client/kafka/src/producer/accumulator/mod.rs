@@ -47,7 +47,7 @@ impl Limits {
     ///
     /// A `request_bytes` below Kafka's default usually comes from a service such as Event Hubs, which applies the limit
     /// to the whole request. In that case some room is left for the request's own fields.
-    fn combined_bytes(&self) -> usize {
+    fn max_total_batch_bytes(&self) -> usize {
         match self.request_bytes {
             bytes if bytes < 1 << 20 => bytes - bytes / 32,
             bytes => bytes,
@@ -101,7 +101,7 @@ pub(super) struct RecordAccumulator {
     transactional: bool,
     compressor: Compressor,
     /// A scratch buffer for the compressor.
-    spare: Vec<u8>,
+    compression_buffer: Vec<u8>,
     /// Indexed by topic and partition.
     topics: Vec<Vec<PartitionQueue>>,
     /// The partitions that have unacknowledged records.
@@ -110,7 +110,7 @@ pub(super) struct RecordAccumulator {
     next_start: usize,
     /// The number of requests in flight, by broker.
     in_flight: Vec<(i32, usize)>,
-    buffers: Vec<Vec<u8>>,
+    free_buffers: Vec<Vec<u8>>,
     /// The total size of the open batches. `closed_bytes` is the total size of the closed ones.
     open_bytes: usize,
     closed_bytes: usize,
@@ -136,12 +136,12 @@ impl RecordAccumulator {
             limits,
             transactional,
             compressor: Compressor::new(limits.codec, limits.level),
-            spare: Vec::new(),
+            compression_buffer: Vec::new(),
             topics: Vec::new(),
             non_empty: Vec::new(),
             next_start: 0,
             in_flight: Vec::new(),
-            buffers: Vec::new(),
+            free_buffers: Vec::new(),
             open_bytes: 0,
             closed_bytes: 0,
             identity: None,
@@ -223,16 +223,16 @@ impl RecordAccumulator {
         if size > self.limits.request_bytes {
             return PushResult::TooLarge(size);
         }
-        let used = self.open_bytes + self.closed_bytes;
-        if used > 0 && used + size > self.limits.memory_bytes {
+        let used_bytes = self.open_bytes + self.closed_bytes;
+        if used_bytes > 0 && used_bytes + size > self.limits.memory_bytes {
             // The caller must wait for memory. If open batches hold most of the memory, send them without lingering.
-            if self.closed_bytes < used / 2 {
+            if self.closed_bytes < used_bytes / 2 {
                 self.close_all();
             }
             return PushResult::Full;
         }
         let closed_batch = self.close(record.topic.0, record.partition);
-        let mut builder = Builder::new(self.buffers.pop().unwrap_or_default());
+        let mut builder = Builder::new(self.free_buffers.pop().unwrap_or_default());
         builder.push(timestamp, record.key, record.value, record.headers);
         self.open_bytes += builder.len();
         let now = self.now;
@@ -258,7 +258,7 @@ impl RecordAccumulator {
             return false;
         };
         self.open_bytes -= builder.len();
-        let sealed = builder.seal(&mut self.compressor, &mut self.spare);
+        let sealed = builder.seal(&mut self.compressor, &mut self.compression_buffer);
         self.closed_bytes += sealed.bytes.len();
         queue.enqueue(Batch::new(sealed, since));
         true
@@ -306,16 +306,16 @@ impl RecordAccumulator {
 
     /// Returns whether a topic has unacknowledged records.
     pub(super) fn has_records_for(&self, topic: u32) -> bool {
-        self.non_empty.iter().any(|(busy, _)| *busy == topic)
+        self.non_empty.iter().any(|(listed_topic, _)| *listed_topic == topic)
     }
 
     /// Returns the partitions that have records but have not been added to the transaction.
     pub(super) fn partitions_to_add(&self) -> Vec<(u32, i32)> {
-        let missing = |&(topic, partition): &(u32, i32)| {
+        let needs_adding = |&(topic, partition): &(u32, i32)| {
             self.queue(topic, partition)
                 .is_some_and(|queue| !queue.is_in_transaction && !queue.is_empty())
         };
-        self.non_empty.iter().copied().filter(missing).collect()
+        self.non_empty.iter().copied().filter(needs_adding).collect()
     }
 
     pub(super) fn mark_in_transaction(&mut self, partitions: &[(u32, i32)]) {
@@ -359,18 +359,18 @@ impl RecordAccumulator {
                 continue;
             };
             let Some(leader) = queue.leader else { continue };
-            let other = request.as_ref().is_some_and(|request| request.node != leader);
-            if other
+            let is_for_other_broker = request.as_ref().is_some_and(|request| request.node != leader);
+            if is_for_other_broker
                 || !queue.may_send(now)
                 || added_only && !queue.is_in_transaction
-                || is_full(&self.in_flight, leader)
+                || has_max_in_flight(&self.in_flight, leader)
             {
                 continue;
             }
-            let waited =
+            let has_lingered =
                 |(_, since): &(Builder, Instant)| now >= *since + self.limits.linger || Some(*since) <= self.flushed_at;
             let has_closed = queue.next_length().is_some();
-            let is_ready = has_closed || queue.open.as_ref().is_some_and(waited);
+            let is_ready = has_closed || queue.open.as_ref().is_some_and(has_lingered);
             if !is_ready || (request.is_none() && !reachable(leader)) {
                 continue;
             }
@@ -382,30 +382,30 @@ impl RecordAccumulator {
                 continue;
             };
             let length = queue.next_length().unwrap_or(0);
-            if total > 0 && total + length > self.limits.combined_bytes() {
+            if total > 0 && total + length > self.limits.max_total_batch_bytes() {
                 continue;
             }
-            let Some((bytes, sequence, first)) = queue.send(identity, self.transactional) else {
+            let Some((bytes, sequence, was_oldest)) = queue.send(identity, self.transactional) else {
                 continue;
             };
             total += length;
-            let flight = InFlightBatch {
+            let sent_batch = InFlightBatch {
                 topic,
                 partition,
                 sequence,
-                first,
+                was_oldest,
                 discard_count: self.discard_count,
             };
             let request = request.get_or_insert_with(|| Request {
                 node: leader,
                 batches: Vec::new(),
             });
-            request.batches.push((flight, bytes));
+            request.batches.push((sent_batch, bytes));
         }
         let mut request = request?;
         request
             .batches
-            .sort_unstable_by_key(|(flight, _)| (flight.topic, flight.partition));
+            .sort_unstable_by_key(|(sent_batch, _)| (sent_batch.topic, sent_batch.partition));
         match self.in_flight.iter_mut().find(|(node, _)| *node == request.node) {
             Some((_, requests)) => *requests += 1,
             None => self.in_flight.push((request.node, 1)),
@@ -414,26 +414,31 @@ impl RecordAccumulator {
     }
 
     /// Applies the response for one batch. Returns the action if it affects more than this partition.
-    pub(super) fn handle_response(&mut self, flight: InFlightBatch, reply: Reply, now: Instant) -> Option<ErrorAction> {
+    pub(super) fn handle_response(
+        &mut self,
+        sent_batch: InFlightBatch,
+        reply: Reply,
+        now: Instant,
+    ) -> Option<ErrorAction> {
         self.has_lost_response |= matches!(reply, Reply::Lost)
             || matches!(reply, Reply::Code(code, _) if i32::from(code) == UNKNOWN_SERVER_ERROR);
-        if flight.discard_count != self.discard_count {
+        if sent_batch.discard_count != self.discard_count {
             return None;
         }
-        let queue = queue_mut(&mut self.topics, flight.topic, flight.partition)?;
+        let queue = queue_mut(&mut self.topics, sent_batch.topic, sent_batch.partition)?;
         queue.request_completed();
         let (action, code) = match reply {
             Reply::Lost => (ErrorAction::Retry, 0),
             // An earlier batch was unacknowledged when this batch was sent. The gap only means that the earlier
             // batch was rejected, or is still in flight on another connection.
-            Reply::Code(code, _) if i32::from(code) == OUT_OF_ORDER_SEQUENCE_NUMBER && !flight.first => {
+            Reply::Code(code, _) if i32::from(code) == OUT_OF_ORDER_SEQUENCE_NUMBER && !sent_batch.was_oldest => {
                 (ErrorAction::Retry, 0)
             }
             Reply::Code(code, _) => (error_action(Call::Produce, code), code),
         };
         match (action, reply) {
             (ErrorAction::Done, Reply::Code(_, offset)) => {
-                if let Some(batch) = queue.acknowledge(flight, (offset >= 0).then_some(offset)) {
+                if let Some(batch) = queue.acknowledge(sent_batch, (offset >= 0).then_some(offset)) {
                     self.closed_bytes -= batch.length();
                     self.has_acknowledged = true;
                     self.recycle(batch);
@@ -442,16 +447,16 @@ impl RecordAccumulator {
             }
             // Split or fail only the oldest unacknowledged batch. A later batch is resent, and receives the same error
             // again once it is the oldest.
-            (ErrorAction::Split, _) if queue.is_front(flight) => self.split_rejected_batch(flight),
-            (ErrorAction::Failed(_), _) if queue.is_front(flight) => {
-                self.fail(flight.topic, flight.partition, code.into(), None)
+            (ErrorAction::Split, _) if queue.is_front(sent_batch) => self.split_rejected_batch(sent_batch),
+            (ErrorAction::Failed(_), _) if queue.is_front(sent_batch) => {
+                self.fail(sent_batch.topic, sent_batch.partition, code.into(), None)
             }
             _ => {
                 queue.last_error_code = Some(code);
                 queue.rewind();
             }
         }
-        if let Some(queue) = queue_mut(&mut self.topics, flight.topic, flight.partition) {
+        if let Some(queue) = queue_mut(&mut self.topics, sent_batch.topic, sent_batch.partition) {
             queue.finish_rewind(now);
         }
         matches!(action, ErrorAction::Rediscover | ErrorAction::Ambiguous).then_some(action)
@@ -474,8 +479,8 @@ impl RecordAccumulator {
     }
 
     /// Splits the oldest unacknowledged batch, which exceeds its topic's size limit. Fails if it cannot.
-    fn split_rejected_batch(&mut self, flight: InFlightBatch) {
-        let InFlightBatch { topic, partition, .. } = flight;
+    fn split_rejected_batch(&mut self, sent_batch: InFlightBatch) {
+        let InFlightBatch { topic, partition, .. } = sent_batch;
         let Some(front) = self.queue(topic, partition).and_then(PartitionQueue::front) else {
             return;
         };
@@ -495,19 +500,19 @@ impl RecordAccumulator {
 
     /// Splits the next batch of a partition if it exceeds `size_limit`, which was lowered after the batch was filled.
     fn split_oversized(&mut self, topic: u32, partition: i32) {
-        while let Some(at) = self.queue(topic, partition).and_then(PartitionQueue::oversized)
+        while let Some(at) = self.queue(topic, partition).and_then(PartitionQueue::oversized_index)
             && self.split(topic, partition, at).is_some()
         {}
     }
 
     /// Halves a queued batch. Returns `None` if it cannot be split.
     fn split(&mut self, topic: u32, partition: i32, at: usize) -> Option<()> {
-        let (identity, most) = (self.identity?, self.largest_batch());
+        let (identity, max_batch_bytes) = (self.identity?, self.largest_batch());
         let queue = queue_mut(&mut self.topics, topic, partition)?;
         let whole = queue.batch(at)?;
-        let parts = split(whole.bytes(), most, &mut self.compressor)?;
-        let after: usize = parts.iter().map(|part| part.bytes.len()).sum();
-        self.closed_bytes = self.closed_bytes + after - whole.length();
+        let parts = split(whole.bytes(), max_batch_bytes, &mut self.compressor)?;
+        let bytes_after_split: usize = parts.iter().map(|part| part.bytes.len()).sum();
+        self.closed_bytes = self.closed_bytes + bytes_after_split - whole.length();
         queue.replace(at, identity, self.transactional, parts);
         Some(())
     }
@@ -549,19 +554,19 @@ impl RecordAccumulator {
         // Reusing oversized buffers would waste memory on low-volume partitions.
         if let Some(buffer) = batch.into_buffer()
             && buffer.capacity() <= length.saturating_mul(4)
-            && self.buffers.len() * self.limits.batch_bytes < self.limits.memory_bytes
+            && self.free_buffers.len() * self.limits.batch_bytes < self.limits.memory_bytes
         {
-            self.buffers.push(buffer);
+            self.free_buffers.push(buffer);
         }
     }
 
     /// Fails a partition whose oldest record has exceeded the delivery timeout.
     pub(super) fn expire(&mut self, now: Instant) {
-        let late = self.non_empty.iter().copied().find(|&(topic, partition)| {
+        let expired_partition = self.non_empty.iter().copied().find(|&(topic, partition)| {
             let oldest = self.queue(topic, partition).and_then(PartitionQueue::oldest);
             oldest.is_some_and(|since| now >= since + self.limits.delivery_timeout)
         });
-        if let Some((topic, partition)) = late {
+        if let Some((topic, partition)) = expired_partition {
             self.fail(topic, partition, DELIVERY_TIMED_OUT, None);
         }
     }
@@ -572,12 +577,12 @@ impl RecordAccumulator {
         let times = self.non_empty.iter().flat_map(|&(topic, partition)| {
             self.queue(topic, partition).map_or([None; 3], |queue| {
                 let linger_end = queue.open.as_ref().map(|(_, since)| *since + self.limits.linger);
-                let late = queue.oldest().map(|since| since + self.limits.delivery_timeout);
-                [linger_end, late, queue.resumes_at()]
+                let delivery_deadline = queue.oldest().map(|since| since + self.limits.delivery_timeout);
+                [linger_end, delivery_deadline, queue.resumes_at()]
             })
         });
-        let held = self.held_until.filter(|_| !self.is_empty());
-        times.chain([held]).flatten().filter(|at| *at > now).min()
+        let hold_end = self.held_until.filter(|_| !self.is_empty());
+        times.chain([hold_end]).flatten().filter(|at| *at > now).min()
     }
 
     /// Discards all unacknowledged records and clears the failure.
@@ -617,7 +622,7 @@ fn queue_mut(topics: &mut [Vec<PartitionQueue>], topic: u32, partition: i32) -> 
 }
 
 /// Returns whether a broker has the maximum number of requests in flight.
-fn is_full(in_flight: &[(i32, usize)], node: i32) -> bool {
+fn has_max_in_flight(in_flight: &[(i32, usize)], node: i32) -> bool {
     in_flight
         .iter()
         .any(|(known, requests)| *known == node && *requests >= MAX_IN_FLIGHT)

@@ -85,7 +85,7 @@ pub(in crate::producer) struct InFlightBatch {
     pub(super) sequence: i32,
     /// Whether all earlier batches were acknowledged when this batch was sent. Only then is
     /// OUT_OF_ORDER_SEQUENCE_NUMBER a real error, and not a consequence of an earlier batch that must be resent.
-    pub(super) first: bool,
+    pub(super) was_oldest: bool,
     /// The accumulator's `discard_count` when the batch was sent. If that count has changed, the batch was discarded.
     pub(super) discard_count: u32,
 }
@@ -156,8 +156,8 @@ impl PartitionQueue {
 
     /// Returns whether another batch may be sent.
     pub(super) fn may_send(&self, now: Instant) -> bool {
-        let most = if self.is_known_to_broker { MAX_IN_FLIGHT } else { 1 };
-        !self.rewinding && self.in_flight < most && self.not_before.is_none_or(|at| at <= now)
+        let max_in_flight = if self.is_known_to_broker { MAX_IN_FLIGHT } else { 1 };
+        !self.rewinding && self.in_flight < max_in_flight && self.not_before.is_none_or(|at| at <= now)
     }
 
     /// Stamps the next batch and marks it as sent. Returns its bytes, its base sequence, and whether it is the first
@@ -180,10 +180,10 @@ impl PartitionQueue {
         let Content::Stamped(bytes) = &batch.content else {
             return None;
         };
-        let first = self.sent == 0;
+        let was_oldest = self.sent == 0;
         self.sent += 1;
         self.in_flight += 1;
-        Some((bytes.clone(), batch.sequence, first))
+        Some((bytes.clone(), batch.sequence, was_oldest))
     }
 
     /// Counts a request as completed, whatever its result.
@@ -195,14 +195,14 @@ impl PartitionQueue {
     /// omits.
     ///
     /// Returns the batch if it was the first unacknowledged one. Any other batch is resent.
-    pub(super) fn acknowledge(&mut self, flight: InFlightBatch, offset: Option<i64>) -> Option<Batch> {
+    pub(super) fn acknowledge(&mut self, sent_batch: InFlightBatch, offset: Option<i64>) -> Option<Batch> {
         self.is_known_to_broker = true;
         self.failures = 0;
         self.last_error_code = None;
         if self.rewinding {
             return None;
         }
-        if !self.is_front(flight) {
+        if !self.is_front(sent_batch) {
             self.rewind();
             return None;
         }
@@ -215,9 +215,9 @@ impl PartitionQueue {
         Some(batch)
     }
 
-    /// Returns whether `flight` is the oldest unacknowledged batch.
-    pub(super) fn is_front(&self, flight: InFlightBatch) -> bool {
-        self.sent > 0 && self.front().is_some_and(|batch| batch.sequence == flight.sequence)
+    /// Returns whether `sent_batch` is the oldest unacknowledged batch.
+    pub(super) fn is_front(&self, sent_batch: InFlightBatch) -> bool {
+        self.sent > 0 && self.front().is_some_and(|batch| batch.sequence == sent_batch.sequence)
     }
 
     pub(super) fn front(&self) -> Option<&Batch> {
@@ -229,7 +229,7 @@ impl PartitionQueue {
     }
 
     /// Returns the position of the next batch to send, if it must be split first.
-    pub(super) fn oversized(&self) -> Option<usize> {
+    pub(super) fn oversized_index(&self) -> Option<usize> {
         let next = self.batches.get(self.sent)?;
         (next.length > self.size_limit && next.count > 1 && !next.was_sent).then_some(self.sent)
     }

@@ -55,8 +55,8 @@ struct Log {
 
 impl Log {
     /// Appends a batch. As on a broker, an unknown producer may start at any sequence number.
-    fn append(&mut self, batch: &Bytes, largest: usize) -> Reply {
-        if batch.len() > largest {
+    fn append(&mut self, batch: &Bytes, max_batch_bytes: usize) -> Reply {
+        if batch.len() > max_batch_bytes {
             return Reply::Code(10, -1);
         }
         let read = RecordBatchDecoder::decode(&mut batch.clone()).unwrap().records;
@@ -95,8 +95,8 @@ struct World {
     logs: Vec<Log>,
     connections: Vec<Connection>,
     pushed: Vec<Vec<u64>>,
-    faults: bool,
-    largest: usize,
+    injects_faults: bool,
+    max_batch_bytes: usize,
 }
 
 impl World {
@@ -112,8 +112,8 @@ impl World {
             logs: (0..PARTITIONS).map(|_| Log::default()).collect(),
             connections: Vec::new(),
             pushed: vec![Vec::new(); PARTITIONS as usize],
-            faults: true,
-            largest: 10_000,
+            injects_faults: true,
+            max_batch_bytes: 10_000,
         };
         world.update_leaders();
         world
@@ -163,7 +163,7 @@ impl World {
                 .rposition(|c| c.node == request.node && !c.broken);
             // Sometimes a second connection takes over while the first still has requests.
             let at = open
-                .filter(|_| !self.faults || !self.rng.one_in(15))
+                .filter(|_| !self.injects_faults || !self.rng.one_in(15))
                 .unwrap_or_else(|| {
                     self.connections.push(Connection {
                         node: request.node,
@@ -178,7 +178,7 @@ impl World {
     }
 
     /// Delivers the next request of a connection to its broker.
-    fn arrive(&mut self, at: usize) {
+    fn deliver_request(&mut self, at: usize) {
         let connection = &mut self.connections[at];
         let Some(request) = connection.requests.pop_front() else {
             return;
@@ -186,13 +186,13 @@ impl World {
         let mut response = Vec::new();
         for (flight, batch) in request {
             let log = &mut self.logs[flight.partition as usize];
-            let fault = if self.faults { self.rng.below(20) } else { 99 };
+            let fault = if self.injects_faults { self.rng.below(20) } else { 99 };
             let reply = match fault {
                 _ if log.leader != connection.node => Reply::Code(6, -1),
                 0 => Reply::Code(19, -1),
                 // The batch was written, but not replicated in time.
-                1 if matches!(log.append(&batch, self.largest), Reply::Code(0, _)) => Reply::Code(20, -1),
-                _ => log.append(&batch, self.largest),
+                1 if matches!(log.append(&batch, self.max_batch_bytes), Reply::Code(0, _)) => Reply::Code(20, -1),
+                _ => log.append(&batch, self.max_batch_bytes),
             };
             response.push((flight, reply));
         }
@@ -246,14 +246,14 @@ impl World {
         }
         let at = self.rng.below(self.connections.len() as u64) as usize;
         match self.rng.below(40) {
-            0 if self.faults => self.disconnect(at),
-            1 if self.faults => {
+            0 if self.injects_faults => self.disconnect(at),
+            1 if self.injects_faults => {
                 let moved = self.rng.below(PARTITIONS as u64) as usize;
                 self.logs[moved].leader = self.rng.below(NODES as u64) as i32;
             }
             // Metadata updates arrive late.
             2 | 3 => self.update_leaders(),
-            n if n % 2 == 0 => self.arrive(at),
+            n if n % 2 == 0 => self.deliver_request(at),
             _ => self.respond(at),
         }
         if self.accumulator.nothing_in_flight() {
@@ -263,7 +263,7 @@ impl World {
 
     /// Runs without new faults until all records are acknowledged or have failed.
     fn settle(&mut self) {
-        self.faults = false;
+        self.injects_faults = false;
         for _ in 0..200_000 {
             if self.accumulator.failure().is_some() || self.accumulator.is_empty() {
                 return;
@@ -306,12 +306,12 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
     for seed in 0..100 {
         let mut world = World::new(seed);
         // The limit allows a batch header of 61 bytes and any single record.
-        world.largest = 61 + 140;
+        world.max_batch_bytes = 61 + 140;
         world.deliver(100, 6);
         assert_eq!(world.accumulator.failure(), None, "seed {seed}");
         assert_eq!(world.written(), world.pushed, "seed {seed}");
 
-        world.largest = 61 + 5;
+        world.max_batch_bytes = 61 + 5;
         world.push(1_000);
         world.settle();
         let Some(Failure {

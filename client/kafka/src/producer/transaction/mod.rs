@@ -239,29 +239,29 @@ impl Transaction {
     }
 
     /// Returns the coordinator request to send now, if there is one. Call [`Self::request_sent`] after sending it.
-    pub(super) fn due(&self, records: AccumulatorState, now: Instant) -> Option<Call> {
+    pub(super) fn next_call(&self, accumulator: AccumulatorState, now: Instant) -> Option<Call> {
         match self.phase {
             Phase::New | Phase::Ready => None,
             Phase::Initialising => self.final_request.is_due(now).then_some(Call::Initialise),
             Phase::Open | Phase::Committing => {
-                if !self.implicit && records.has_partitions_to_add && self.adding_partitions.is_due(now) {
+                if !self.implicit && accumulator.has_partitions_to_add && self.adding_partitions.is_due(now) {
                     return Some(Call::AddPartitions);
                 }
                 if self.phase == Phase::Open {
                     return None;
                 }
-                self.due_for_commit(records, now)
+                self.next_commit_call(accumulator, now)
             }
             // A Produce request still in flight could write after the transaction marker.
             Phase::Aborting | Phase::CheckingFencing => (self.has_sent_request
-                && records.nothing_in_flight
-                && !self.is_unsafe_to_end(records)
+                && accumulator.nothing_in_flight
+                && !self.is_unsafe_to_end(accumulator)
                 && self.final_request.is_due(now))
             .then_some(Call::End),
         }
     }
 
-    fn due_for_commit(&self, records: AccumulatorState, now: Instant) -> Option<Call> {
+    fn next_commit_call(&self, accumulator: AccumulatorState, now: Instant) -> Option<Call> {
         if self.has_uncommitted_offsets() {
             if !self.implicit && self.adding_offsets != Progress::Done {
                 return self.adding_offsets.is_due(now).then_some(Call::AddOffsets);
@@ -269,7 +269,7 @@ impl Transaction {
             // In a long transaction, the offsets are sent concurrently with the last batches.
             return self.committing_offsets.is_due(now).then_some(Call::CommitOffsets);
         }
-        (self.has_sent_request && records.all_acknowledged && self.final_request.is_due(now)).then_some(Call::End)
+        (self.has_sent_request && accumulator.all_acknowledged && self.final_request.is_due(now)).then_some(Call::End)
     }
 
     /// Returns whether ending the transaction is unsafe.
@@ -279,16 +279,16 @@ impl Transaction {
     /// transaction is left to the next producer instead: that producer's InitProducerId aborts the transaction and
     /// bumps the epoch in every partition, so the broker rejects the late request. With `transaction.version` 2, EndTxn
     /// itself bumps the epoch, so ending is always safe.
-    fn is_unsafe_to_end(&self, records: AccumulatorState) -> bool {
-        records.has_lost_response && !self.implicit
+    fn is_unsafe_to_end(&self, accumulator: AccumulatorState) -> bool {
+        accumulator.has_lost_response && !self.implicit
     }
 
     /// Abandons the transaction if only the next producer can end it safely. Returns whether it did.
-    pub(super) fn abandon_if_unsafe(&mut self, records: AccumulatorState) -> bool {
-        let ends = matches!(self.phase, Phase::Aborting | Phase::CheckingFencing)
+    pub(super) fn abandon_if_unsafe(&mut self, accumulator: AccumulatorState) -> bool {
+        let is_ready_to_abort = matches!(self.phase, Phase::Aborting | Phase::CheckingFencing)
             && self.has_sent_request
-            && records.nothing_in_flight;
-        let abandoned = ends && self.is_unsafe_to_end(records);
+            && accumulator.nothing_in_flight;
+        let abandoned = is_ready_to_abort && self.is_unsafe_to_end(accumulator);
         if abandoned {
             self.enter(Phase::New);
         }
@@ -296,17 +296,17 @@ impl Transaction {
     }
 
     /// Ends the transaction without a request if the coordinator does not know of it. Returns whether it did.
-    pub(super) fn end_locally(&mut self, records: AccumulatorState) -> bool {
+    pub(super) fn end_locally(&mut self, accumulator: AccumulatorState) -> bool {
         let done = match self.phase {
-            Phase::Committing => records.all_acknowledged && self.offsets.is_none(),
-            Phase::Aborting => records.nothing_in_flight,
+            Phase::Committing => accumulator.all_acknowledged && self.offsets.is_none(),
+            Phase::Aborting => accumulator.nothing_in_flight,
             _ => false,
         };
-        let ends = done && !self.has_sent_request;
-        if ends {
+        let can_end_locally = done && !self.has_sent_request;
+        if can_end_locally {
             self.enter(Phase::Ready);
         }
-        ends
+        can_end_locally
     }
 
     /// Returns whether EndTxn must commit instead of abort.
@@ -336,8 +336,8 @@ impl Transaction {
         response: RequestOutcome,
         now: Instant,
     ) -> Option<OperationResult> {
-        let ends = matches!(call, Call::Initialise | Call::End);
-        if transaction_number != self.number || !ends && !self.is_active() {
+        let is_final_request = matches!(call, Call::Initialise | Call::End);
+        if transaction_number != self.number || !is_final_request && !self.is_active() {
             // The response belongs to a transaction that was aborted or has ended.
             return None;
         }
@@ -345,7 +345,7 @@ impl Transaction {
             RequestOutcome::Succeeded(identity) => return self.succeeded(call, identity),
             RequestOutcome::Rejected(ErrorAction::Failed(class)) => {
                 *self.progress(call) = Progress::Due;
-                if ends {
+                if is_final_request {
                     // The state of the transaction is unknown, so the next producer must end it.
                     self.enter(Phase::New);
                 }

@@ -46,8 +46,8 @@ impl Harness {
     }
 
     /// Sends the request that is due.
-    fn send_due(&mut self, records: AccumulatorState) -> Option<Call> {
-        let call = self.transaction.due(records, self.now);
+    fn send_due(&mut self, accumulator: AccumulatorState) -> Option<Call> {
+        let call = self.transaction.next_call(accumulator, self.now);
         if let Some(call) = call {
             self.transaction.request_sent(call);
         }
@@ -55,11 +55,11 @@ impl Harness {
     }
 
     fn respond(&mut self, call: Call, response: RequestOutcome) -> Option<OperationResult> {
-        let ended = self
+        let operation_result = self
             .transaction
             .handle_response(call, self.transaction.number(), response, self.now);
         self.now += Duration::from_secs(1);
-        ended
+        operation_result
     }
 
     fn succeed(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<OperationResult> {
@@ -128,9 +128,9 @@ fn a_short_transaction_sends_its_offsets_then_its_records_and_only_then_end_txn(
     assert_eq!(harness.send_due(unsent), Some(Call::CommitOffsets));
     assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
     assert!(harness.transaction.may_send());
-    for records in [unsent, IN_FLIGHT] {
-        assert_eq!(harness.send_due(records), None);
-        assert!(!harness.transaction.end_locally(records));
+    for accumulator in [unsent, IN_FLIGHT] {
+        assert_eq!(harness.send_due(accumulator), None);
+        assert!(!harness.transaction.end_locally(accumulator));
     }
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
 }
@@ -154,7 +154,7 @@ fn retried_end_txn_is_settled_only_with_an_epoch_bump() {
 
 #[test]
 fn abort_distinguishes_a_timeout_from_fencing() {
-    for (code, ended) in [
+    for (code, operation_result) in [
         (0, OperationResult::TimedOut),
         (90, OperationResult::Failed(ErrorClass::Migrated)),
     ] {
@@ -167,11 +167,11 @@ fn abort_distinguishes_a_timeout_from_fencing() {
         // The fencing producer's transaction is being completed.
         assert_eq!(harness.code(Call::End, 51), None);
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
-        let seen = match code {
+        let actual_result = match code {
             0 => harness.succeed(Call::End, Some(epoch(2))),
             code => harness.code(Call::End, code),
         };
-        assert_eq!(seen, Some(ended));
+        assert_eq!(actual_result, Some(operation_result));
         assert_eq!(harness.transaction.is_ready(), code == 0);
     }
 }
@@ -251,7 +251,7 @@ fn fenced_member_can_abort_and_stale_responses_are_ignored() {
     let mut harness = Harness::new(true);
     harness.commit(1);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::CommitOffsets));
-    let former = harness.transaction.number();
+    let old_transaction_number = harness.transaction.number();
     assert_eq!(
         harness.code(Call::CommitOffsets, 25),
         Some(OperationResult::Failed(ErrorClass::Migrated))
@@ -264,7 +264,7 @@ fn fenced_member_can_abort_and_stale_responses_are_ignored() {
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::CommitOffsets));
     let late = harness.transaction.handle_response(
         Call::CommitOffsets,
-        former,
+        old_transaction_number,
         RequestOutcome::Succeeded(None),
         harness.now,
     );
