@@ -3,7 +3,7 @@
 use log::Level;
 use millstream::connect::ConnectError;
 
-/// Fails if `level` is enabled for the `module` of a client, which then dumps what it sends or receives.
+/// Fails if the log target `module` is enabled at `level`. At that level, the client crate logs its raw traffic.
 pub(crate) fn require_disabled(module: &str, level: Level) -> Result<(), ConnectError> {
     let highest = if level == Level::Trace { "debug" } else { "info" };
     match log::log_enabled!(target: module, level) {

@@ -98,7 +98,7 @@ pub(crate) fn is_tls_failure(error: &(dyn Error + 'static)) -> bool {
     if let Some(error) = error.downcast_ref::<rustls::Error>() {
         return *error != rustls::Error::DecryptError;
     }
-    // The `source` of these wrappers skips the error that they wrap.
+    // For an `io::Error` or an `Arc`, `source()` skips the wrapped error and returns its cause. So unwrap both here.
     let cause: Option<&(dyn Error + 'static)> = if let Some(io) = error.downcast_ref::<io::Error>() {
         io.get_ref().map(|inner| inner as _)
     } else if let Some(shared) = error.downcast_ref::<Arc<dyn Error + Send + Sync>>() {

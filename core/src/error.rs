@@ -45,8 +45,9 @@ pub enum ErrorKind {
     /// Another version of the application is running, a change would lose data, or the stored manifest cannot be read.
     /// The message names the change and its remedy.
     TopologyChanged,
-    /// A committed offset is missing or no longer in its log, so input could be applied twice or skipped. Set the offsets
-    /// (`kafka-consumer-groups --reset-offsets --from-file FILE --execute`), or start over: delete the application's changelog and repartition topics.
+    /// A committed offset is missing or no longer in its log, so input could be applied twice or skipped. Either set
+    /// the offsets (`kafka-consumer-groups --reset-offsets --from-file FILE --execute`), or reset the application by
+    /// deleting its changelog and repartition topics.
     OffsetsLost,
     /// A record cannot be processed: correct the topology or the record, or install a handler that skips it.
     #[doc(alias = "StreamsException")]
@@ -334,7 +335,7 @@ impl From<ClusterError> for Error {
         if AUTHORIZATION_FAILED.contains(&error.code) {
             own = own.advised("grant the user of the application the ACL that the message names, then start again");
         }
-        // Another group protocol does not help if the broker lacks some other API.
+        // The default advice is to use the classic group protocol. That does not help if a different API is missing.
         if kind == ErrorKind::UnsupportedBroker && error.message.contains("no common version") {
             own = own.advised("use a broker or service tier that supports this API");
         }

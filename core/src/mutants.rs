@@ -1,8 +1,10 @@
 //! Bugs that mutation tests inject to verify that the simulator detects them.
 //!
-//! Only bugs of the runtime itself are injected in place. Client bugs come from `testing::client_bugs`, which sits between
-//! the runtime and the cluster, and serde bugs from a test serde. Without the `mutants` feature no bug can be active,
-//! and the checks compile to nothing.
+//! A runtime bug is injected by an `is_injected` check in the runtime's own code. Client bugs are injected by
+//! `testing::client_bugs`, which sits between the runtime and the cluster. Serde bugs are injected by a test serde.
+//! Without the `mutants` feature no bug can be active, and the checks compile to nothing.
+//!
+//! In an ordered repartition topic, a writer's *promise* is a watermark: the writer will send no earlier record.
 
 /// An injectable bug in the runtime or the cluster. Each has occurred in a comparable system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +49,7 @@ pub enum Mutant {
     TombstonesNotRestored,
     /// A restoring store is checkpointed as complete after the first batch.
     RestoredTooHigh,
-    /// Two restorations in one process can share a ticket, so cancelling one cancels the other.
+    /// Two restorations in one process can have the same ID (ticket), so cancelling one cancels the other.
     SharedTickets,
     /// Records that are fetched but unprocessed at shutdown are committed as processed.
     LastBatchDropped,

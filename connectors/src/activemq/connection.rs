@@ -23,8 +23,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Queue {
     endpoint: Endpoint,
     pub(super) name: String,
-    /// The configured size limit. ActiveMQ Classic does not announce its own, and closes the connection on a larger
-    /// message.
+    /// The message size limit, initially from the URL. ActiveMQ Classic does not announce the broker's limit. It simply
+    /// closes the connection when a message exceeds that limit.
     pub(super) max_message_bytes: Option<u64>,
 }
 

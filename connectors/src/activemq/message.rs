@@ -7,8 +7,8 @@ use millstream::connect::{Message, SinkPartition, SinkRecord};
 
 pub(super) type AmqpMessage = messaging::Message<Body<Value>>;
 
-/// The property for a key that is not text, and so cannot be the message group. It is Base64, because the conversion
-/// to JMS turns a binary property into escaped text.
+/// The message property for a record key that is not UTF-8. Other keys are sent only as the `group_id`, which must be
+/// text. The property is Base64, because the broker's conversion to JMS turns a binary property into escaped text.
 const KEY: &str = "millstream_key";
 
 pub(super) fn incoming(amqp: AmqpMessage) -> Message {
@@ -115,7 +115,7 @@ pub(super) fn outgoing(record: &SinkRecord, partition: &SinkPartition, text: boo
         properties: Some(Properties {
             message_id: Some(MessageId::String(partition.message_id(record))),
             creation_time: Some(Timestamp::from_milliseconds(record.timestamp)),
-            // A group goes to one consumer, which keeps the order of a key.
+            // The broker delivers all messages of a group to one consumer, so records with the same key stay in order.
             group_id: record.key.as_deref().map(group),
             ..Properties::default()
         }),

@@ -71,7 +71,7 @@ impl Writer {
         // Nothing is sent before all records are converted, so a rejection causes no duplicates.
         let messages: Result<Vec<_>, _> = records.iter().map(|record| self.convert(record)).collect();
         let messages = messages?;
-        // The client never resolves the outcomes that are pending when the connection ends.
+        // If the connection closes, the client never completes the pending sends. So also wait for the close.
         tokio::select! {
             biased;
             sent = send(&self.queue, &mut self.sender, messages) => sent,

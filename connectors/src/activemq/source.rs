@@ -68,7 +68,7 @@ impl Reader {
 }
 
 impl Link {
-    /// Lets the broker send about one batch ahead. Credit is never withdrawn, because its messages may be in flight.
+    /// Grants credit for about one batch. Never lowers the credit, because the broker may already have used it.
     async fn grant(&mut self, queue: &Queue, limit: Limit, value_bytes: Option<usize>) -> Result<(), ConnectError> {
         let fitting = value_bytes.map_or(FIRST_CREDIT, |bytes| limit.bytes / bytes.max(1));
         let credit = fitting.min(limit.messages).clamp(1, MAX_CREDIT) as u32;
@@ -135,7 +135,8 @@ impl SourceReader for Reader {
         }
         let mut batch = filling.finish();
         if deliveries.is_empty() {
-            // The broker may hold back messages until earlier ones are accepted.
+            // The broker may withhold messages until earlier messages are acknowledged. So an empty read suggests an
+            // empty queue only if all batches are acknowledged.
             if self.unacknowledged.is_empty() {
                 self.quiet_since.get_or_insert_with(Instant::now);
             }

@@ -11,12 +11,12 @@ use super::table::{Column, Kind, Table};
 use super::{KeyFormat, Postgres};
 use crate::json;
 
-/// The JSON of each column of the table, if a record has set it.
+/// The values of one row as JSON text, by column index. A cell is `None` if no record has set that column.
 type Cells<'a> = Vec<Option<Cow<'a, str>>>;
 
 /// The net effect of the records of one key.
 struct Change<'a> {
-    /// The fields of the key's columns.
+    /// The primary key as JSON fields without braces, such as `"c0":"a","c1":"7"`. Field `cN` is column number N.
     key: String,
     deletes: bool,
     /// The columns to upsert after any deletion, or `None` if the last record is a tombstone.
@@ -28,7 +28,7 @@ struct Change<'a> {
 pub(super) struct Changes {
     /// The keys to delete first.
     pub(super) deletions: Option<String>,
-    /// The rows to upsert, by the columns that they set.
+    /// The rows to upsert. Rows that set the same columns share a statement. The map key lists those column indexes.
     pub(super) upserts: BTreeMap<Vec<usize>, String>,
 }
 

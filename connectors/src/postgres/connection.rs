@@ -113,7 +113,7 @@ fn config(endpoint: &Endpoint) -> Result<Config, &'static str> {
 fn tls(endpoint: &Endpoint) -> Result<Option<TlsFiles>, &'static str> {
     let mut files = endpoint.tls.clone().unwrap_or_default();
     let has_files = files != TlsFiles::default();
-    // The name by which libpq selects the system's certificates.
+    // As in libpq, `sslrootcert=system` is not a file name. It selects the system's CA certificates.
     files.ca.take_if(|path| path.as_os_str() == "system");
     let variable = std::env::var("PGSSLMODE").ok().filter(|mode| !mode.is_empty());
     match endpoint.parameter("sslmode").or(variable.as_deref()) {

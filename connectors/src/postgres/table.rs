@@ -1,7 +1,8 @@
 //! The columns of the target table, and the statements that change its rows.
 //!
-//! Only names that the server has quoted enter a statement. Rows are one JSON parameter, in which column `i` is the field
-//! `ci`. PostgreSQL converts each field with the input function of the column's type, so any type works.
+//! To prevent SQL injection, statements contain only table and column names that the server has quoted. All rows are
+//! passed in one parameter, a JSON array of objects with the fields `c0` for column 0, `c1` for column 1, and so on.
+//! PostgreSQL converts each field with the input function of the column's type, so any type works.
 
 use millstream::connect::ConnectError;
 use tokio_postgres::Row;
@@ -20,7 +21,7 @@ const COLUMNS: &str = "SELECT attname::text, quote_ident(attname), format_type(a
         AND (k.is_key OR attgenerated = '' AND attidentity <> 'a')
     ORDER BY k.is_key DESC, attnum";
 
-/// The types whose usual JSON form PostgreSQL cannot read.
+/// The conversion that a column needs. PostgreSQL cannot read `bytea` from a JSON array, or a timestamp from a number.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
     Bytes,

@@ -53,9 +53,8 @@ impl Writer {
         self.connection.query(&sql, &[None; 6]).await.map(drop)
     }
 
-    /// Returns the SQL that advances the offset. It yields a row only if the stored offset was the expected one. `$1`
-    /// is
-    /// reserved for the rows of an upsert.
+    /// Returns the SQL that advances the offset. It yields a row only if no offset is stored, or if the stored topic
+    /// ID and offset equal `$5` and `$6`. The parameters start at `$2`, because `$1` is reserved for an upsert's rows.
     fn offset_statement(&self) -> String {
         format!(
             "INSERT INTO {} AS o (name, topic_id, next_offset) VALUES ($2, $3, $4::bigint) ON CONFLICT (name)

@@ -99,8 +99,8 @@ impl Topic {
         })
     }
 
-    /// Logs in once without the client, and returns the broker's limit for a message. The client discards that limit, and
-    /// reports a wrong token or an untrusted certificate like a lost connection.
+    /// Logs in on a separate connection, and returns the broker's maximum message size. The `pulsar` crate cannot do
+    /// this: it discards that size, and it reports a wrong token or an untrusted certificate as a lost connection.
     async fn handshake(&self, login: Option<&Login>) -> Result<usize, ConnectError> {
         let command = proto::BaseCommand {
             r#type: proto::base_command::Type::Connect as i32,

@@ -67,7 +67,7 @@ pub(super) fn size(message: &producer::Message) -> usize {
     message.payload.len() + message.partition_key.as_ref().map_or(0, String::len) + properties.sum::<usize>() + 48
 }
 
-/// The default hash of the Java producer, so that both send a key to the same partition.
+/// Hashes a key as Pulsar's Java producer does by default, so that this sink chooses the same partition for the key.
 pub(super) fn hash(key: &str) -> usize {
     let units = key.encode_utf16();
     (units.fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into())) & 0x7fff_ffff) as usize

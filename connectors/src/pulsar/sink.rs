@@ -29,7 +29,8 @@ impl Writer {
         };
         let mut producers = Vec::new();
         for name in client.partitions().await? {
-            // Sequence IDs restart at zero, so under a fixed producer name the broker would drop messages as duplicates.
+            // Do not set a producer name. A new producer restarts its sequence IDs at zero, so if it reused a name, the
+            // broker would drop its messages as duplicates.
             let builder = client.pulsar.producer().with_topic(name).with_options(options.clone());
             producers.push(builder.build().await.map_err(|error| client.topic.error(&error))?);
         }
@@ -63,7 +64,7 @@ impl SinkWriter for Writer {
         // Nothing is sent before all records are converted, so a rejection causes no duplicates.
         for record in records {
             let message = self.convert(record)?;
-            // Records without a key keep the order of their partition.
+            // All keyless records of a Kafka partition go to the same Pulsar partition, so they stay in order.
             let route = (message.partition_key.as_deref()).map_or(self.partition.partition as usize, hash);
             routed[route % self.producers.len()].push(message);
         }

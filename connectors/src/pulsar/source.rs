@@ -20,12 +20,13 @@ use super::message::incoming;
 use super::position::Position;
 use crate::batch_builder::BatchBuilder;
 
-/// The flow permits, and the size of the client's queue.
+/// The number of messages that the broker may send in advance (flow permits), and the size of the receiver queue.
 const PREFETCH: u32 = 4000;
-/// The timeout of backlog queries. The client handles none while its queue is full, and only a read empties the queue.
+/// The timeout of backlog queries. The client processes no query while its receiver queue is full. Only a read empties
+/// that queue, so a query without a timeout could wait forever.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// A number of messages and a duration. After a batch of at least that size, reads that return messages skip the
-/// backlog query for that long. The client's queue would probably fill during the query, which would then time out.
+/// After a batch of at least `BURST.0` messages, non-empty reads skip the backlog query for the duration `BURST.1`. In
+/// such a burst, the receiver queue would probably fill during the query, and the query would time out.
 const BURST: (usize, Duration) = (200, Duration::from_secs(5));
 const PARTITIONS_INTERVAL: Duration = Duration::from_secs(60);
 

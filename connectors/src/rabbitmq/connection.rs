@@ -40,8 +40,8 @@ pub(super) struct Connection {
     endpoint: Endpoint,
     /// A second handle of the client's socket.
     socket: Option<Socket>,
-    /// Set on drop if this connection has failed, so that the next consumer uses the relay. `None` unless this is a
-    /// consumer's direct connection.
+    /// A flag shared with the source. `drop` sets it if this connection has failed, so that the next consumer connects
+    /// through the relay (see `for_consumer`). `None` for a connection that is relayed or does not consume.
     has_failed: Option<Arc<AtomicBool>>,
 }
 
@@ -96,7 +96,8 @@ impl Connection {
                 let plain = socket.map_err(|error| failed(error.into()))?;
                 socket = plain.into_rustls(&RustlsConnector::from(tls), &endpoint.host).await;
             }
-            // The client asks for a socket on a thread of its own, where a timeout could not cancel the attempt.
+            // `lapin` calls its connector on a separate thread, where a timeout could not cancel a connection attempt.
+            // So the socket is connected in advance, and the connector only returns it.
             let socket = std::sync::Mutex::new(Some(socket.map_err(|error| failed(error.into()))?));
             let take = async move |_, _| {
                 let socket = socket.lock().ok().and_then(|mut socket| socket.take());
@@ -178,7 +179,7 @@ fn classify(endpoint: &Endpoint, error: &lapin::Error) -> ConnectError {
         _ => return ConnectError::unavailable(format!("{endpoint}: {error}")),
     };
     let text = response.get_message().as_str();
-    // Omit the name of a denied topic, because it is the key of a record.
+    // After "access to topic", the server quotes the routing key. Omit that part, because it may be a record's key.
     let shown = text.split_inclusive("access to topic").next().unwrap_or_default();
     let message = format!("{endpoint} returned {shown}");
     match response.get_id() {

@@ -8,15 +8,13 @@ use serde_json::Value;
 
 use super::relay::UNREADABLE;
 
-/// The header for a time in milliseconds; the property `timestamp` has only seconds. RabbitMQ's own interceptor sets
-/// this
-/// header too.
+/// The header for the timestamp in milliseconds. The AMQP property `timestamp` has only a resolution of seconds.
+/// RabbitMQ's own interceptor sets this header too.
 const TIMESTAMP: &str = "timestamp_in_ms";
 const TOMBSTONE: &str = "tombstone";
 const PERSISTENT: u8 = 2;
-/// A `timestamp` property from this value on is read as milliseconds, which many publishers use. As seconds, it would
-/// be
-/// after the year 5000.
+/// Many publishers put milliseconds into the `timestamp` property. A value of at least this size is read as
+/// milliseconds, because as seconds it would be after the year 5000.
 const MIN_MILLISECOND_TIMESTAMP: u64 = 100_000_000_000;
 /// An upper bound for the size of the frame overhead, the message ID and the other properties.
 const PROPERTY_BYTES: usize = 400;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{RabbitMqQueue, connection::Connection, message};
 
-/// In a backlog, a read collects deliveries until they pause for the first duration, and at most for the second.
+/// While the queue has a backlog, a read waits up to `COLLECT.0` for each delivery, and collects for up to `COLLECT.1`.
 const COLLECT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -28,7 +28,7 @@ pub(super) struct Reader {
     unacknowledged: VecDeque<u64>,
     /// The target batch size. It leaves most of the prefetch free, so the server keeps delivering during a commit.
     target: usize,
-    /// The last count of the queue, minus the deliveries since.
+    /// The estimated number of messages in the queue: the server's last count, minus the deliveries received since.
     waiting: u32,
     counted_at: Instant,
 }
@@ -102,9 +102,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Counts the queue's messages if a count is due. A busy reader counts rarely, because the response is queued
-    /// behind
-    /// all deliveries and acknowledgements in flight.
+    /// Requests the queue's message count if the queue may be empty, or if `COUNT_INTERVAL` has passed. A busy reader
+    /// counts rarely, because the response is queued behind all deliveries and acknowledgements in flight.
     async fn count_if_due(&mut self) -> Result<Option<u32>, ConnectError> {
         let may_be_empty = self.unacknowledged.is_empty() && (self.waiting == 0 || self.received.is_empty());
         if !may_be_empty && self.counted_at.elapsed() < COUNT_INTERVAL {
@@ -112,8 +111,8 @@ impl Reader {
         }
         let count = self.connection.inspect_queue(&self.queue).await?.message_count();
         if count == 0 {
-            // A count of zero can arrive before the last deliveries that have left the queue. The response to a second
-            // request cannot, so wait for that.
+            // A count of zero can overtake the last deliveries, so the reader could report too early that it has caught
+            // up. The response to a second request always arrives after those deliveries, so wait for that response.
             self.connection.inspect_queue(&self.queue).await?;
         }
         self.counted_at = Instant::now();

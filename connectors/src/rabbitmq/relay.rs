@@ -1,7 +1,8 @@
 //! Rewrites the deliveries that the client cannot parse, so that they reach the source as invalid messages.
 //!
-//! RabbitMQ passes on routing keys and properties that are not UTF-8, and the client closes its connection at each one. The
-//! client accepts only TCP sockets, so the rewritten frames reach it through loopback.
+//! RabbitMQ delivers routing keys and properties that are not UTF-8. The client, `lapin`, closes its connection at each
+//! such message. The *relay* is a proxy between the server and the client that rewrites those frames. It listens on a
+//! loopback port, because the client accepts only TCP sockets.
 
 use std::{io, net::Ipv4Addr};
 

@@ -67,7 +67,8 @@ impl Writer {
             let (channel, body) = (&self.connection.channel, record.value.as_deref().unwrap_or_default());
             let sent = channel.basic_publish(self.exchange.clone(), routing_key, MANDATORY, body, properties);
             let mut outcome = Box::pin(MaybeDone::Future(async { sent.await?.await }));
-            // The first poll queues the frames, which fixes their order. Awaiting it would wait for the socket each time.
+            // Poll the future once, which queues the message's frames and so keeps the messages in order. Awaiting the
+            // future here would wait for the socket once per message.
             let _ = outcome.as_mut().now_or_never();
             pending.push(outcome);
         }
@@ -79,9 +80,8 @@ impl Writer {
         outcomes
     }
 
-    /// Returns the failure of a batch, if any. A rejection takes precedence, because it can close the channel and so
-    /// fail
-    /// the other messages.
+    /// Returns the failure of a batch, if any. A rejection takes precedence over an `Unavailable` error, because a
+    /// rejected message can close the channel, which makes the other messages fail too.
     fn failure(&self, outcomes: &[lapin::Result<Confirmation>]) -> Option<ConnectError> {
         let exchange = &self.exchange;
         let errors = outcomes.iter().filter_map(|outcome| match outcome {

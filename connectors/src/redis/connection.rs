@@ -119,7 +119,7 @@ fn classify(endpoint: &Endpoint, error: &RedisError) -> ConnectError {
     let Some(code) = code else {
         return ConnectError::fatal(format!("{endpoint}: {}; is it a Redis server?", error.category()));
     };
-    // Redis quotes keys and arguments, also those of AUTH.
+    // Cut the error text at the first quotation. Redis quotes keys and arguments, including the password of AUTH.
     let detail = detail.unwrap_or_default();
     let quote = [" '", " `", " script:"]
         .iter()

@@ -73,7 +73,7 @@ impl Redis {
 
     fn target(&self) -> Result<Target, ConnectError> {
         let expire_ms = self.expire.map(|after| after.as_millis());
-        // Redis adds the current time, and would refuse an overflow in the middle of a batch.
+        // Redis adds the current time to the expiry. An overflow would fail a command in the middle of a batch.
         if expire_ms.is_some_and(|ms| !(1..1 << 62).contains(&ms)) {
             return Err(ConnectError::fatal(format!(
                 "{}: `expire` must be at least a millisecond, and finite",

@@ -1,6 +1,7 @@
 //! The position in a stream, and the detection of entries that were removed before they were read.
 //!
-//! Entry IDs have gaps, and Redis skips trimmed entries silently. It does count the entries that were ever added, though.
+//! Entry IDs are not consecutive, and Redis skips trimmed entries silently, so the IDs do not reveal a loss. But Redis
+//! counts all entries that were ever added. If 10 were added, 4 were read and only 3 follow the position, 3 are lost.
 
 use std::fmt;
 

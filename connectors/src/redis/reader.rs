@@ -18,7 +18,8 @@ use super::{KEY, Layout, RedisStream, TOMBSTONE};
 /// The size of the first request, before the size of the entries is known.
 const FIRST_COUNT: usize = 16;
 
-/// The minimum request size for read-ahead, which sends the next request before a full response is converted.
+/// When a response is full and has at least this many entries, the reader *reads ahead*: it sends the next request
+/// before it converts the response.
 const READ_AHEAD_COUNT: usize = 1_000;
 
 /// The information on the stream, and its entries.
@@ -70,8 +71,8 @@ impl Reader {
         commands
     }
 
-    /// Returns the read-ahead response if it is full and more entries follow. Any other is discarded, because it is too
-    /// old to show where the stream ends.
+    /// Returns the read-ahead response if it has `count` entries and more entries follow. A response that reached the
+    /// end of the stream is discarded, because the stream may have grown since.
     async fn take_ahead(&mut self, count: usize) -> Option<Response> {
         let (_, request) = self.ahead.take().filter(|(after, _)| *after == self.position.id)?;
         let ((info, entries),) = request.await.ok()??;

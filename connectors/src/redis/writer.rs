@@ -86,7 +86,7 @@ impl Target {
     }
 }
 
-/// Writes only the last record of each key, and uses one command for all keys where Redis has one.
+/// Writes only the last record of each key. All deletions share one `DEL`, and strings without expiry share one `MSET`.
 fn replace_keys(
     records: &[SinkRecord],
     prefix: &str,

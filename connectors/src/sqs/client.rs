@@ -24,8 +24,8 @@ use crate::tls::is_tls_failure;
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// The response size limit: ten messages of 1 MiB, in which JSON may escape every character.
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
-/// The backoffs for retrying throttled requests in the client. Failing instead would make a new writer resend its whole
-/// batch, and be throttled again.
+/// The backoffs between retries of a throttled request. If the write failed instead, the runtime would open a new
+/// writer and resend the whole batch, which would be throttled again.
 const BACKOFFS_MS: [u64; 7] = [25, 50, 100, 200, 400, 800, 1600];
 
 /// A client for one queue. It is cheap to clone.
@@ -260,7 +260,7 @@ fn agent(endpoint: &Endpoint) -> Result<Agent, ConnectError> {
         .user_agent("millstream");
     let is_loopback = endpoint.host == "localhost" || endpoint.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     if endpoint.tls.is_none() || is_loopback {
-        // A proxy could read the session token, and cannot reach a local service.
+        // Use no proxy. Without TLS, a proxy could read the session token. Nor can a proxy reach a loopback address.
         config = config.proxy(None);
     }
     if let Some(files) = &endpoint.tls {

@@ -1,4 +1,5 @@
-//! Receives with concurrent long polls, keeps the messages hidden, and deletes them after their commit.
+//! Receives messages with concurrent long polls. Extends their visibility timeout until Kafka has committed them, and
+//! then deletes them. A response is *full* if it has ten messages, the most that SQS returns.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -79,8 +80,8 @@ impl Reader {
     fn accept(&mut self, poll: Result<Result<Received, ConnectError>, JoinError>) -> Result<bool, ConnectError> {
         let received = poll.map_err(|_| ConnectError::unavailable("a request to SQS was aborted"))??;
         let is_full = received.len() == REQUEST_MESSAGES;
-        // Double the polls that were in flight, which a small `Limit` can keep below `concurrency`. Doubling
-        // `concurrency` itself would then add no polls, and it would only take longer to shrink.
+        // A full response raises `concurrency` to twice the number of polls in flight. A small `Limit` can keep that
+        // number below `concurrency`. Doubling `concurrency` itself would then add no polls, but delay its decrease.
         let doubled = self.concurrency.max(2 * (self.polls.len() + 1));
         let max_concurrency = if self.client.is_fifo() { FIFO_POLLS } else { CONCURRENCY };
         self.concurrency = if is_full { doubled } else { self.concurrency - 1 }.clamp(1, max_concurrency);
@@ -121,9 +122,8 @@ impl Reader {
         Ok(filling.finish())
     }
 
-    /// Sets the batch's backlog from the queue's attributes. An empty poll does not prove an empty queue: the messages
-    /// of
-    /// a crashed reader are hidden, and so are their FIFO groups.
+    /// Sets the batch's backlog from the queue's attributes. An empty poll does not prove that the queue is empty. SQS
+    /// hides the messages that a crashed reader received, and all later messages of their FIFO groups.
     async fn count_backlog(&mut self, batch: &mut Batch) -> Result<(), ConnectError> {
         let attributes = self.client.attributes().await?;
         self.count_at = Instant::now() + COUNT_INTERVAL;
@@ -215,7 +215,7 @@ async fn receive(client: Client, visibility_timeout: Duration, base64: bool) -> 
     Ok(leased.collect())
 }
 
-/// Sets the visibility timeout of messages, or deletes them if there is none.
+/// Sets the visibility timeout of the messages, or deletes the messages if `visibility_timeout` is `None`.
 async fn update(client: &Client, receipts: &[&str], visibility_timeout: Option<Duration>) -> Result<(), ConnectError> {
     let (action, harmless) = match visibility_timeout {
         Some(_) => ("ChangeMessageVisibilityBatch", &EXPIRED[..]),

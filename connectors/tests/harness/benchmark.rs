@@ -52,7 +52,7 @@ pub(crate) async fn source<S: SourceSystem>(name: &str) {
         )
     })
     .await;
-    // Each round is a backlog, so that the publisher does not set the rate.
+    // Publish all messages of a round before the source reads any, so that the publisher does not limit the rate.
     let (mut runtime, mut bare) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let gate = meter.gate.write().await;
@@ -125,6 +125,7 @@ struct Meter {
     gate: tokio::sync::RwLock<()>,
     /// When the round's first reader connected. Connection time is excluded, as it is for the bare loop.
     opened: Mutex<Option<Instant>>,
+    /// The number of messages that were acknowledged or written in this round, and the time of the last one.
     done: Mutex<(usize, Option<Instant>)>,
 }
 

@@ -141,7 +141,7 @@ impl<'a, E: Ends> Run<'a, E> {
         assert!(!is_once || duplicates == 0, "{duplicates} messages are duplicated");
     }
 
-    /// The first owner dies at the failpoint. The other instance takes over, and dies there too.
+    /// Starts two instances that abort at `failpoint`, and sends messages until both have aborted.
     async fn kill_both_at(&mut self, failpoint: &str) {
         let mut instances = self.spawn(Some(&format!("{failpoint}:2")));
         let start = Instant::now();

@@ -1,4 +1,5 @@
-//! The tests that every adapter passes. Its test program describes the system, and gets a module of tests:
+//! The tests that every adapter must pass. An adapter's test program implements the traits of this module for its
+//! external system. The macros `source_tests!` and `sink_tests!` then generate a module of tests:
 //!
 //! ```ignore
 //! #[macro_use]
@@ -51,8 +52,8 @@ pub(crate) trait SourceSystem: Server {
     /// Sends each text as a durable message with a unique ID, in order, and returns once the server has them.
     async fn publish(&mut self, values: Vec<String>);
 
-    /// Reads and acknowledges the `count` waiting messages with the adapter's client alone, and returns the time that it
-    /// took. Without it, the benchmark reports nothing.
+    /// Reads and acknowledges `count` messages directly with the adapter's client library. Returns the elapsed time.
+    /// This is the benchmark's baseline. If the method is not overridden, the benchmark reports nothing.
     async fn bare_read(&mut self, _count: usize) -> Option<Duration> {
         None
     }
@@ -69,8 +70,8 @@ pub(crate) trait SinkSystem: Server {
     /// order, or sorted if it has none. It is called repeatedly, so a client that consumes must keep what it has read.
     async fn read_back(&mut self) -> Vec<u64>;
 
-    /// Writes these keys and values durably with the adapter's client alone, and returns the time that it took. Without
-    /// it, the benchmark reports nothing.
+    /// Writes the records durably, directly with the adapter's client library, and returns the elapsed time. This is
+    /// the benchmark's baseline. If the method is not overridden, the benchmark reports nothing.
     async fn bare_write(&mut self, _records: &[(String, String)]) -> Option<Duration> {
         None
     }

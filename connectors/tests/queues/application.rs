@@ -9,7 +9,8 @@ struct Bridge;
 
 impl log::Log for Bridge {
     fn enabled(&self, metadata: &log::Metadata) -> bool {
-        // The Pulsar source requires this filter. At the level `trace` it is lifted, to test that start-up then fails.
+        // The Pulsar source fails at start-up if this target logs at `debug`, so filter those records out. If the
+        // maximum level is `trace`, nothing is filtered, so that a test can check that failure.
         metadata.target() != "pulsar::consumer::engine"
             || metadata.level() < log::Level::Debug
             || log::max_level() == log::LevelFilter::Trace
@@ -53,7 +54,7 @@ pub(crate) async fn invalid_messages_stop_it_or_become_dead_letters(source: impl
     app.assert_dead_letters(reasons);
 }
 
-/// Publishes the values, of which the sink rejects one for each reason.
+/// Publishes `values` through the sink, and asserts that there is one dead letter for each of `reasons`.
 pub(crate) async fn publishes(sink: impl Sink + Clone, values: &[&str], reasons: &[&str]) {
     let app = application();
     app.write(&values.iter().map(|value| ("card", *value)).collect::<Vec<_>>());

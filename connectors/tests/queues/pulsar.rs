@@ -239,7 +239,7 @@ async fn undecodable_entries_are_never_skipped(broker: &mut Single) {
     }
 }
 
-/// Pulsar gives every message an ID and a time.
+/// There are no cases for a missing ID or timestamp, because Pulsar gives every message both.
 async fn an_application_handles_bad_input(broker: &mut Single) {
     let url = format!("pulsar://app:s3cret@127.0.0.1:{}", broker.0.server.port());
     let wrong = Pulsar::topic(url.replace(SECRET, "s3cret2"), TOPIC).subscription("app");

@@ -87,7 +87,7 @@ impl<const FIFO: bool> Server for ElasticMq<FIFO> {
     }
 
     async fn restart(&mut self) {
-        // Up to here only instances have failed, so a FIFO queue must have dropped what a sink repeated.
+        // The server has not restarted yet, so a FIFO queue must have deduplicated every message that a sink resent.
         let distinct: BTreeSet<_> = self.0.received.iter().collect();
         assert!(
             !FIFO || distinct.len() == self.0.received.len(),
@@ -307,7 +307,7 @@ async fn held_messages_stay_hidden_and_prevent_catching_up(server: &mut Standard
     assert_fails(holder.acknowledge().await, Unavailable, "ReceiptHandleIsInvalid");
 }
 
-/// SQS gives every message an ID and a time.
+/// There are no cases for a missing ID or timestamp, because SQS gives every message both.
 async fn an_application_handles_bad_input(server: &mut Standard) {
     application::fails_to_start(queue(server.url_of("missing")), "create the queue").await;
     let queue = server.create("app.fifo");

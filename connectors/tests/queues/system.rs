@@ -40,7 +40,8 @@ impl System {
         }
     }
 
-    /// The few messages of the contract test share a key, so that a FIFO queue keeps their order.
+    /// Publishes the values. A value `{"n":N}` has the key N modulo 500, and any other value has the key 0. The few
+    /// messages of `check_source` thus share a key, so a FIFO queue keeps their order.
     pub(crate) fn publish(&mut self, queue: &str, values: Vec<String>) {
         let message = |value: String| QueueMessage::new((number_of(&value).unwrap_or(0) % 500).to_string(), value);
         let messages: Vec<_> = values.into_iter().map(message).collect();

@@ -100,6 +100,6 @@ async fn tls_verifies_both_sides() {
         Fatal,
         "`cert_file` and `key_file`",
     );
-    // The server's reset can overtake its alert, so the kind of the error varies.
+    // The client has no certificate. The server's TCP reset can arrive before its TLS alert, so the error kind varies.
     assert!(check(&url("127.0.0.1", &format!("ca_file={ca}"))).await.is_err());
 }

@@ -98,8 +98,8 @@ impl Certificates {
     }
 }
 
-/// Runs a test of this program again with environment variables, which a test cannot set for itself. Returns `true` in that
-/// process, and otherwise asserts that it passes.
+/// Runs the current test again in a child process with these environment variables, because a test cannot set its own.
+/// In the child, returns `true`. In the parent, asserts that the child's test passed, and returns `false`.
 pub(crate) fn is_child_with(variables: &[(&str, &str)]) -> bool {
     if std::env::var_os("MILLSTREAM_TEST_CHILD").is_some() {
         return true;

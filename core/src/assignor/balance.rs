@@ -1,5 +1,5 @@
 //! Balances tasks over processes or threads. A task stays with its owner where the balance allows. An *assignee* is
-//! such a process or thread, given by its index.
+//! such a process or thread, identified by its index. Its *quota* is the number of tasks that it should receive.
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,11 +16,11 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Divisible by all common capacities, so that fractions compare exactly.
+    /// Scales a task count before it is divided by `capacity`. The division is exact for every capacity up to 16.
     const SCALE: usize = 720_720;
 
-    /// Returns a priority: the assignee with the lowest gets the next task. This is the Sainte-Laguë method, under
-    /// which members of large and small processes differ by at most one task.
+    /// Returns a sort key. The assignee with the lowest key receives the next task. This is the Sainte-Laguë method.
+    /// It ensures that the task counts of any two members differ by at most one, whatever the size of their processes.
     pub(super) fn next_task_priority(self) -> usize {
         (2 * self.tasks + 1) * Self::SCALE / self.capacity.max(1)
     }
@@ -52,7 +52,7 @@ pub(super) struct Item {
     pub(super) task: TaskId,
     /// The current assignee.
     pub(super) owner: Option<usize>,
-    /// Indexed by assignee; empty if none has state.
+    /// How much of the task's state each assignee has, by assignee index. A missing entry means no state.
     pub(super) readiness: Vec<Readiness>,
 }
 
@@ -70,7 +70,7 @@ pub(super) fn distribute(loads: &mut [Load], items: &[Item], sticky: bool) -> BT
         items: by_task,
     };
     let mut unassigned = matching.keep_with_owners(items);
-    // Make all assignments to assignees with state before any to assignees without.
+    // Assign first to assignees that have caught up, then to assignees with some state, then to any assignee.
     for min_readiness in [Readiness::Ready, Readiness::Behind(i64::MAX), Readiness::Nothing] {
         let mut exhausted = BTreeSet::new();
         unassigned.retain(|item| !matching.try_assign(item, min_readiness, &mut exhausted));
@@ -91,7 +91,8 @@ struct Assignee {
     /// The number of items that this assignee should get.
     quota: usize,
     tasks: BTreeSet<TaskId>,
-    /// The number of tasks per sub-topology. These tend to cost the same, so expensive ones should be spread out.
+    /// The number of tasks per sub-topology. Tasks of the same sub-topology tend to cost the same, so spreading each
+    /// sub-topology over the assignees also spreads the expensive tasks.
     per_subtopology: BTreeMap<u32, usize>,
 }
 
@@ -151,7 +152,8 @@ fn quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
     }
     let allotted: usize = assignees.iter().map(|assignee| assignee.quota).sum();
     for _ in allotted..items.len() {
-        // On a tie, prefer an assignee that would otherwise lose a task, then one that has caught up on another.
+        // Raise the quota of the least loaded assignee. On a tie, prefer an assignee that would otherwise lose one of
+        // its current tasks. After that, prefer an assignee whose state for an unowned task has caught up.
         let key = |assignee: &&mut Assignee| {
             let load = assignee.load_with_quota().next_task_priority();
             (
@@ -169,8 +171,9 @@ fn quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
 
 /// A bipartite matching of tasks and assignees.
 ///
-/// A task whose candidates are all full may displace a task that has an alternative. Otherwise the result would depend
-/// on the order of tasks: a task revoked for one member could go to another in the next rebalance, and so on forever.
+/// If every suitable assignee of a task has reached its quota, the task may displace another task that can move to a
+/// different assignee. Without displacement, the result would depend on the order of the tasks. A task that was revoked
+/// in order to move it to member A could then be assigned to member B in the next rebalance, and so on forever.
 struct Matching<'a> {
     assignees: Vec<Assignee>,
     items: BTreeMap<TaskId, &'a Item>,
@@ -186,7 +189,8 @@ impl<'a> Matching<'a> {
             in_turn.push((item.owner.is_some().then_some(*per_subtopology), item));
             *per_subtopology += 1;
         }
-        // An owner first loses tasks of the sub-topology of which it has most.
+        // Visit an owner's first task of every sub-topology, then its second, and so on. An owner that exceeds its
+        // quota thus loses tasks from the sub-topology in which it owns the most tasks.
         in_turn.sort_by_key(|(number, item)| (*number, item.task));
         let mut unassigned = Vec::new();
         for (_, item) in in_turn {
@@ -198,8 +202,9 @@ impl<'a> Matching<'a> {
         unassigned
     }
 
-    /// Searches breadth-first for an assignee whose readiness is `min_readiness` or better, for the task itself or for
-    /// one that it displaces. `exhausted` holds the assignees from which earlier searches could move no task.
+    /// Tries to assign `item`, and returns whether it succeeded. The search is breadth-first. It ends when `item`, or a
+    /// displaced task, finds an assignee that is below its quota and has a readiness of `min_readiness` or better.
+    /// Assignees in `exhausted` are skipped, because an earlier search could not move any of their tasks.
     fn try_assign(&mut self, item: &Item, min_readiness: Readiness, exhausted: &mut BTreeSet<usize>) -> bool {
         let mut seen = exhausted.clone();
         let mut displaced_by = BTreeMap::new();
@@ -210,8 +215,8 @@ impl<'a> Matching<'a> {
                 return true;
             }
             for (at, assignee) in self.assignees.iter().enumerate() {
-                // Displace another owner's task only on an assignee that has caught up. An owner may swap its own
-                // tasks.
+                // In the first pass (`Ready`), a task may displace any task from its owner, or from an assignee that
+                // has caught up on its state. In later passes, only tasks of the same owner may displace each other.
                 let ready = min_readiness == Readiness::Ready;
                 let may_push = next.owner == Some(at) || ready && next.readiness(at) <= min_readiness;
                 if may_push && seen.insert(at) {

@@ -1,4 +1,6 @@
 //! The leader's view of the group: the members' subscriptions, and the owners and lag of each task.
+//!
+//! A member *claims* a partition by listing it among the owned partitions of its subscription.
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
@@ -96,8 +98,8 @@ impl<'a> Group<'a> {
         (group, unreadable)
     }
 
-    /// Returns the owners and lag of each task. Topics and tasks that only members report are ignored: they were
-    /// deleted or belong to another version of the application.
+    /// Returns the owners and lag of each task. A member may report topics and tasks that are not in `facts`. These
+    /// are ignored, because they were deleted or belong to another version of the application.
     pub(super) fn tasks<'t>(&self, facts: &'t BTreeMap<TaskId, TaskFacts>) -> Vec<Task<'t>> {
         let claims = self.claims();
         let mut positions = BTreeMap::<TaskId, Vec<(usize, Position)>>::new();
@@ -152,7 +154,7 @@ impl<'a> Group<'a> {
             Position::At(sum) => Some(*sum),
             _ => None,
         });
-        // Without the end offset, replicas can still be compared with each other.
+        // If the changelog end offset is unknown, measure the lag from the most advanced replica instead.
         let end = facts.end.unwrap_or_else(|| furthest.max().unwrap_or(0));
         let mut progress = vec![
             Progress {
@@ -171,7 +173,8 @@ impl<'a> Group<'a> {
                 continue;
             };
             let (lag, on_disk) = match position {
-                // A member that has lost the task without noticing has stopped at an unknown offset.
+                // A running task has no lag, unless another member owns it. In that case this member has lost the task
+                // without noticing, and its state stopped at an unknown offset.
                 Position::Running if owners.is_empty() || owners.contains(at) => (0, true),
                 Position::Running | Position::Unknown => (end, true),
                 Position::At(sum) if *sum <= end => (end - sum, true),
@@ -181,7 +184,8 @@ impl<'a> Group<'a> {
             of_process.lag = of_process.lag.min(lag);
             of_process.on_disk |= on_disk;
         }
-        // Every member of a process reports closed state, but only its holder reports open state.
+        // All members of a process report the position of a closed task. An open task is reported only by the member
+        // that has it open. So if exactly one member of the process reports the task, that member is the holder.
         for (process, progress) in self.processes.iter().zip(&mut progress) {
             let mut listing = reported
                 .iter()

@@ -16,7 +16,8 @@ pub(super) struct Placement {
     pub(super) current: usize,
 }
 
-/// Returns the placement of each task, and the load of each process in the target assignment.
+/// Returns the placement of each task, and the load of each process in the target assignment. If `sticky` is set, a
+/// task that has an owner stays in the owner's process, regardless of the balance.
 pub(super) fn place_tasks(
     group: &Group<'_>,
     tasks: &[Task<'_>],
@@ -74,7 +75,8 @@ pub(super) fn place_tasks(
     (placements, loads)
 }
 
-/// Chooses among the processes that have caught up: the target, else the current owner, else the least loaded.
+/// Chooses the process that runs the task in this generation. Only processes that have caught up qualify. The target
+/// process is preferred, then the current owner, then the least loaded process.
 fn interim_process(
     task: &Task<'_>,
     target: usize,

@@ -19,7 +19,7 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
             .iter_mut()
             .for_each(|assignment| assignment.error = Instructions::SHUTDOWN);
     } else {
-        // Lag is only an estimate unless all changelog end offsets are known, so it must not move any task.
+        // If a changelog end offset is unknown, the lags are only estimates. Every task then stays with its owner.
         let sticky = tasks
             .values()
             .any(|task| task.end.is_none() && !task.changelogs.is_empty());
@@ -61,8 +61,9 @@ fn add_tasks(all: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], me
         if keeps_standby(group, task, *member) {
             assignment.standby.push(inputs(task));
         }
-        // Another member still owns the task. It revokes the task and rejoins, which completes the handover. The
-        // explicit rebalance time covers an owner that restarts in between and receives this assignment.
+        // Another member still owns the task, so the task is withheld in this generation. The owner normally revokes
+        // the task and rejoins, which completes the handover. If the owner restarts first, it receives this assignment
+        // with nothing to revoke, and would not rejoin. So tell the owner explicitly to rejoin immediately.
         for owner in task.owners.iter().filter(|owner| *owner != member) {
             if let Some(owner) = all.get_mut(*owner) {
                 owner.join_again_ms = Some(0);
@@ -100,7 +101,8 @@ fn add_endpoints(all: &mut [Instructions], group: &Group<'_>) {
         .for_each(|assignment| assignment.endpoints.clone_from(&endpoints));
 }
 
-/// Returns whether the member's process has a replica of the task, which it maintains until the task is released.
+/// Returns whether `member` should run the task as a standby while it waits for the owner to revoke the task. This
+/// requires that the member's process has local state for the task, and that no owner is in the same process.
 fn keeps_standby(group: &Group<'_>, task: &Task<'_>, member: usize) -> bool {
     let Some(process) = group.members.get(member).map(|member| member.process) else {
         return false;

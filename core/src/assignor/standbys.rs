@@ -71,7 +71,8 @@ pub(super) fn assign_standbys(
 impl Layout<'_> {
     /// Adds one standby to each task, preferring different tags, then the lowest lag, then the lowest load.
     fn add_standby_per_task(&mut self) {
-        // The tasks of a failed process move to their standbys, so spread those over several processes.
+        // When a process fails, its tasks move to their standbys. To spread that load, count the standbys for each
+        // pair of active process and standby process, and break ties in favour of the least used pair.
         let mut together = BTreeMap::new();
         for replicas in &mut self.entries {
             let target = replicas.placement.target;
@@ -210,8 +211,8 @@ impl Replicas<'_> {
             .collect()
     }
 
-    /// Returns the processes that get a standby now, and those to warm up. Where possible, the configured number of
-    /// standbys stays on processes that have caught up.
+    /// Returns two lists of processes. The first list hosts the standbys in this generation, and the second needs
+    /// warm-up replicas. While a target standby still lags, a process that has caught up substitutes for it, if any.
     fn interim(&self, acceptable_lag: i64) -> (Vec<usize>, Vec<usize>) {
         let Placement { target, current } = self.placement;
         let caught_up = |process: &usize| {
@@ -226,7 +227,8 @@ impl Replicas<'_> {
         let mut wanted = Vec::new();
         for standby in &self.standbys {
             if *standby == current {
-                // This process still runs the task. If no other has the state, the target process serves as a standby.
+                // This process still runs the active task, so it cannot host the standby yet. Use another process that
+                // has caught up, or else the target process of the active task.
                 now.push(others.pop().unwrap_or(target));
             } else if let Some(other) = others.pop_if(|_| !caught_up(standby)) {
                 now.push(other);
@@ -242,7 +244,7 @@ impl Replicas<'_> {
     }
 }
 
-/// Counts the tags of `process` whose value another replica shares.
+/// Counts the client tags for which `process` has the same value as one of the task's other replicas (`others`).
 fn shared_tags(process: &Process, others: &[&[Option<String>]]) -> usize {
     let tags = process.tags.iter().enumerate();
     tags.filter(|(at, value)| others.iter().any(|other| other.get(*at) == Some(*value)))

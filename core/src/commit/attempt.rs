@@ -4,9 +4,10 @@ use crate::{cluster::OffsetToCommit, task::CommittedMetadata};
 
 /// The offsets of one commit.
 ///
-/// Under exactly-once, every attempt is distinguishable. After an aborted transaction, the task's next owner processes
-/// the same records and commits the same offsets. If the previous owner mistook that commit for its own, its state
-/// would reflect changelog records that were rolled back.
+/// Under exactly-once, every attempt has a unique signature in its offset metadata, because the offsets alone do not
+/// identify a commit. After an aborted transaction, the task's next owner processes the same records and commits the
+/// same offsets. If the previous owner mistook that commit for its own, it would keep store writes whose changelog
+/// records were aborted.
 #[derive(Clone, Debug, Default)]
 pub struct Attempt {
     offsets: Vec<OffsetToCommit>,

@@ -13,7 +13,8 @@ pub trait CommitIo {
     fn ensure_begun(&mut self) -> Result<()>;
     fn poll_flush(&mut self) -> Result<Step<()>>;
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<Step<()>>;
-    /// Returns whether, after a successful commit, no request of the transaction can still take effect.
+    /// Returns whether the producer can be reused after a successful commit. Returns `false` if a request of the
+    /// transaction may still reach the broker, such as the original of a retried `EndTxn`.
     fn is_settled(&self) -> bool;
     fn send(&mut self, request: GroupRequest) -> RequestId;
     /// Takes the response to a request, if it has arrived.

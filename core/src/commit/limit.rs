@@ -1,9 +1,11 @@
 //! Limits the size of transactions while brokers accept output more slowly than it is produced, as under a quota.
 //!
-//! The producer buffers what the brokers delay, and a commit waits for that buffer. An unlimited transaction would time
-//! out, and so would its retry. After a slow commit, a transaction therefore gets only a share of what was committed
-//! within the last transaction timeout. Measuring over that whole period averages out the bursts that a quota allows.
-//! Without throttling, each commit raises the limit by that share, so the limit soon has no effect.
+//! When brokers throttle the producer, records accumulate in its buffer, and a commit must wait until they are all
+//! sent. A large transaction would time out, and so would its retry. After a slow commit, each transaction is therefore
+//! limited to a fifth of the records that were committed within the last transaction timeout. For example, if the
+//! timeout is 10 s and 5,000 records were committed in the last 10 s, the limit is 1,000 records. Measuring over the
+//! whole timeout averages out the bursts that a quota allows. Without throttling, each commit raises the limit by a
+//! fifth, so the limit soon has no effect.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -88,8 +90,8 @@ impl TransactionLimit {
         };
         let duration = now.saturating_sub(since);
         self.recent.push_back((now, transaction.size));
-        // The limit never drops below a size that was committed in time. Otherwise a latency that is independent of the
-        // size would shrink transactions indefinitely.
+        // If this commit took at most half the timeout, the new limit is at least the size of this transaction.
+        // Otherwise, commits that are slow because of latency rather than size would shrink the limit indefinitely.
         let safe = if duration <= self.timeout / 2 {
             transaction.size
         } else {
@@ -160,7 +162,7 @@ mod tests {
             }
         }
 
-        /// Runs transactions whose commit takes `millis` of their size. Returns their sizes, with 0 for an abort.
+        /// Runs `count` transactions. Each commit takes `millis(size)` ms. Returns the sizes, with 0 for an abort.
         fn run(&mut self, count: usize, millis: impl Fn(u64) -> u64) -> Vec<u64> {
             let transaction = |_| {
                 let size = FULL.min(self.limit.room() as u64);

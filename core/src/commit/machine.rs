@@ -1,4 +1,7 @@
 //! The state machine that drives one commit to its [`Outcome`].
+//!
+//! To *renew* the producer is to replace it with a new producer, which keeps the transactional ID. A *read-back*
+//! fetches the committed offsets, to learn whether a transaction with an unknown outcome was committed.
 
 use std::time::Duration;
 
@@ -77,7 +80,8 @@ pub struct CommitMachine {
     settings: Settings,
     state: State,
     attempt: Attempt,
-    /// Fixed at the first poll of a commit, because the producer uses the arguments of its first call.
+    /// The group identity of a transactional commit. It is read once, because the producer keeps the arguments of the
+    /// first `poll_commit` call until the commit ends.
     identity: Option<GroupIdentity>,
     pending_outcome: PendingOutcome,
     retry_at: Option<Duration>,
@@ -88,7 +92,8 @@ pub struct CommitMachine {
     generation_retries: u32,
 }
 
-/// The retry limit while waiting for a new generation, which the coordinator announces to all members together.
+/// How often an offset commit is retried after `ILLEGAL_GENERATION`. The coordinator announces a new generation to all
+/// members together, so this member should learn it soon.
 const MAX_GENERATION_RETRIES: u32 = 20;
 
 impl CommitMachine {
@@ -313,7 +318,8 @@ impl CommitMachine {
                 fail_point("commit.answered");
                 Progress::Finish(Outcome::Committed)
             }
-            // The generation of a classic group advances just before its members learn of it. They keep their tasks.
+            // A classic group advances its generation just before the members receive their JoinGroup responses. This
+            // member still owns its tasks, so retry the commit until the member knows the new generation.
             Some(Err(e)) if e.code == ILLEGAL_GENERATION && self.generation_retries < MAX_GENERATION_RETRIES => {
                 self.generation_retries += 1;
                 let class = ErrorClass::Retry;
@@ -324,8 +330,8 @@ impl CommitMachine {
                     State::AwaitOffsets(_, identity) => Some(identity),
                     _ => None,
                 };
-                // The epoch advanced while the request was in flight. The caller would have been notified first of a
-                // change in ownership, so the same offsets are valid under the new epoch.
+                // The member epoch advanced while the request was in flight. If a task had moved, the caller would have
+                // been notified before that. So the member still owns its tasks, and can resend the same offsets.
                 if is_stale_epoch(&e) && !self.refreshed_epoch && io.identity().as_ref() != sent_as {
                     self.refreshed_epoch = true;
                     return Progress::Next(State::SendOffsets);

@@ -5,9 +5,9 @@
 //! writes each store's overlay, which holds its uncommitted writes, to the database.
 //!
 //! Invariants:
-//! - **A transactional producer is reused only after success or a retriable error.** Otherwise a new one with the same
-//!   ID calls `init_transactions`, which resolves what was in flight and fences late requests. Without that, a delayed
-//!   `EndTxn` could end a later transaction.
+//! - **A transactional producer is reused only after success or a retriable error.** Otherwise a new producer with the
+//!   same transactional ID calls `init_transactions`. That completes or aborts the open transaction, and fences late
+//!   requests of the old producer. Without the fencing, a delayed `EndTxn` could end a later transaction.
 //! - **An unknown outcome is never guessed.** Once the new producer is ready, the committed offsets are fetched. They
 //!   equal the attempted ones if and only if the transaction was committed, because each [`Attempt`] is unique.
 //! - **The group identity is read when a request is built**, never earlier.

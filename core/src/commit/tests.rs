@@ -359,7 +359,7 @@ fn exactly_once_endless_retries_end_in_a_read_back() {
     );
 }
 
-/// librdkafka can wait forever after the coordinator has aborted the transaction (chaos scenario R11).
+/// A commit needs its own timeout, because librdkafka can wait forever after the coordinator aborts the transaction.
 #[test]
 fn exactly_once_pending_commit_times_out_into_a_read_back() {
     let mut s = script()

@@ -1,12 +1,12 @@
-//! Schedules the describe requests that verify a member's assignment.
+//! Schedules *audits*: StreamsGroupDescribe requests that compare the member's assignment with the coordinator's view.
 //!
 //! A heartbeat can reach the broker long after its sender timed out or restarted. The response may assign or revoke
-//! tasks, but it is lost, and the broker does not repeat it, even for a full heartbeat. Only the group's description
-//! reveals the difference.
+//! tasks, but the member never receives it. The broker does not send that assignment again, even if a later heartbeat
+//! includes all fields. So the member can detect the missed assignment only by describing the group.
 use super::Timing;
 
-/// The audit schedule: soon after a request may have been orphaned, then at doubling intervals. A request that arrives
-/// with some delay is thus detected within about twice that delay.
+/// The audit schedule. The first audit is soon after a heartbeat may have been abandoned. The interval then doubles.
+/// For example, a heartbeat that reaches the broker 30 s late is detected within about 60 s of being abandoned.
 #[derive(Debug, Default)]
 pub(super) struct Audit {
     /// The current interval, or 0 before the first audit is scheduled.

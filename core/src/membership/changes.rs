@@ -96,8 +96,8 @@ fn missing(of: &Topics<'_>, from: &Topics<'_>) -> Vec<String> {
     names.map(|name| (*name).to_owned()).collect()
 }
 
-/// Clears the partition counts that `new` does not declare. For those, the coordinator of an active group reports the
-/// counts that it has derived.
+/// Sets a topic's partition count in `old` to 0 if `new` declares no count for that topic. The coordinator of an active
+/// group derives such counts and reports them, so they would otherwise look like a change.
 pub fn forget_derived(old: &mut TopologyDescription, new: &TopologyDescription) {
     let (changelogs, repartitions) = (changelogs(new), repartitions(new));
     let is_derived = |topic: &TopicInfo| {
@@ -111,7 +111,8 @@ pub fn forget_derived(old: &mut TopologyDescription, new: &TopologyDescription) 
     }
 }
 
-/// Normalizes a description, because coordinators preserve the order of lists and omit copartition groups.
+/// Sorts all lists and removes the copartition groups, so that equivalent topologies compare equal. A coordinator
+/// returns the lists in the order in which it received them, and omits the copartition groups.
 fn normalized(topology: &TopologyDescription) -> TopologyDescription {
     let mut topology = topology.clone();
     for s in &mut topology.subtopologies {

@@ -1,4 +1,7 @@
-//! The state machine of one member.
+//! The state machine of one member of a streams group.
+//!
+//! The *driver* is the caller, which sends the requests and opens and closes the tasks. An *audit* is a
+//! StreamsGroupDescribe request that checks whether the member has missed an assignment.
 use super::{Action, GroupStatus, MemberConfig, StatusCode, audit::Audit, requests, tasks};
 use crate::{
     cluster::{
@@ -144,8 +147,8 @@ impl Membership {
             if self.phase == Phase::Member {
                 self.phase = Phase::Joining;
                 self.epoch = requests::JOIN;
-                // The response to a heartbeat in flight would restore the old membership without tasks, and the broker
-                // would not resend them.
+                // Ignore the response to a heartbeat that is still in flight. It would restore the old epoch and cancel
+                // the rejoin. The member would then have no tasks, because the broker does not resend an assignment.
                 self.outdated = self.in_flight.is_some() && !is_injected(Mutant::OutdatedHeartbeat);
             }
         }
@@ -365,7 +368,7 @@ impl Membership {
 
     fn start_audit(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
         let idle = self.in_flight.is_none() && !self.audit.is_in_flight();
-        // An audit would mask this mutant.
+        // An audit would repair the effect of this injected bug, so the mutation test could not detect the bug.
         let audits = !is_injected(Mutant::OutdatedHeartbeat);
         if idle && audits && self.may_audit() && now_ms >= self.audit.next_ms() {
             self.audit.begin();
@@ -375,7 +378,7 @@ impl Membership {
 
     fn send_heartbeat(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
         if self.audit.is_in_flight() {
-            // The description must not be older than the last heartbeat response.
+            // Wait for the audit. A heartbeat could change the assignment, and make the audit report a false mismatch.
             return;
         }
         if self.phase == Phase::Leaving && self.pending == Pending::Nothing && self.in_flight.is_none() {

@@ -7,7 +7,7 @@
 //! - an assignment is sent only once, so after a lost response the member no longer knows its tasks (see
 //!   `machine::Membership::on_failure`);
 //! - a response may go to a client that no longer exists, so the member periodically describes the group (see `audit`);
-//! - task lists are authoritative, not epochs: either can change without the other;
+//! - the assignment and the member epoch change independently, so the member compares task lists and not epochs;
 //! - only heartbeats deliver changes, so they are frequent while the group is unsettled (see [`Timing`]).
 mod audit;
 #[doc(hidden)]

@@ -1,4 +1,7 @@
-//! Heartbeat intervals. The broker's interval is advisory, and a shorter one delivers assignments sooner.
+//! Heartbeat intervals. The broker's interval is advisory, and a shorter interval delivers assignments sooner.
+//!
+//! A member sends heartbeats more often while it is *unsettled*: the group reports a status, the member has not had a
+//! task yet, its tasks differ from its assignment, or a heartbeat response may have been lost.
 
 /// Heartbeat intervals, all in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

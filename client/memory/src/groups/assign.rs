@@ -48,7 +48,7 @@ impl Assignor<'_> {
         let floor = tasks.len() / self.candidates.len();
         let mut extra = tasks.len() % self.candidates.len();
         let mut unassigned: BTreeSet<&TaskId> = tasks.iter().collect();
-        // Members keep their tasks up to the even share, and then one more while the remainder lasts.
+        // With 7 tasks and 3 members, each member keeps up to 2 of its previous tasks, and 1 member may keep a third.
         for at in 0..self.candidates.len() {
             self.keep_previous(at, floor, &mut unassigned, |lists| &lists.active);
         }
@@ -110,8 +110,8 @@ impl Assignor<'_> {
         )
     }
 
-    /// Adds one standby of each stateful task, if a process without a replica of it is left. Members keep their
-    /// previous standbys only up to `share`, so that new members get some.
+    /// Adds one standby of each stateful task, in a process that does not host the task yet. A member that hosted the
+    /// task before is preferred until it has `share` standbys. That limit leaves some standbys for new members.
     fn assign_standbys(&mut self, stateful: &BTreeSet<TaskId>, share: usize) {
         for task in stateful {
             let holds = |lists: &TaskLists| lists.active.contains(task) || lists.standby.contains(task);

@@ -165,7 +165,7 @@ impl StreamsGroup {
     ) -> HeartbeatResponse {
         let fingerprint = self.fingerprint(topics);
         if fingerprint != self.topics {
-            // The first fingerprint belongs to the join that created the group, which has already bumped the epoch.
+            // A topic has changed, so bump the group epoch. In a new group, the first join has already bumped it.
             self.epoch += i32::from(!self.topics.is_empty());
             self.topics = fingerprint;
         }
@@ -215,7 +215,7 @@ impl StreamsGroup {
     /// Computes a new target assignment. It is empty while topics are missing or wrongly partitioned.
     fn assign(&mut self, layout: &Layout, config: &MemoryClusterConfig, now_ms: i64) {
         let before = |id: &String, member: &Member| match self.target.get(id) {
-            // The target was empty while topics were missing, so use the tasks that the member still holds.
+            // Start from the previous target. If that is empty, as while topics were missing, use the member's tasks.
             Some(lists) if !lists.active.is_empty() || !lists.standby.is_empty() => lists.clone(),
             _ => member.assigned.lists(),
         };

@@ -100,8 +100,8 @@ impl TaskHolders {
 }
 
 impl Member {
-    /// Returns whether the member may use this epoch. The previous one is accepted if the owned tasks show that the
-    /// member only missed the response with the new epoch.
+    /// Returns whether a heartbeat may use `epoch`. The member may have missed the response with its current epoch. So
+    /// the previous epoch is accepted too, if all tasks that the heartbeat reports in `owned` are still assigned.
     pub(super) fn accepts_epoch(&self, epoch: i32, owned: Option<&TaskLists>) -> bool {
         epoch == self.epoch
             || (epoch == self.previous_epoch && owned.is_some_and(|lists| self.assigned.contains_all(lists)))

@@ -194,7 +194,7 @@ impl Groups {
         self.by_id.keys().cloned().collect()
     }
 
-    /// Returns all offsets, or fails while a transaction holds one.
+    /// Returns all committed offsets. Fails with UNSTABLE_OFFSET_COMMIT while an open transaction has a pending offset.
     pub(crate) fn all_committed(&self, group: &str) -> Result<Vec<OffsetToCommit>> {
         self.by_id.get(group).map_or(Ok(Vec::new()), |g| g.offsets.all_stable())
     }
@@ -242,8 +242,8 @@ impl Groups {
         }
     }
 
-    /// Validates a transactional commit. As on a broker, a stale epoch has a different error code, and a commit without
-    /// an identity is accepted even if the group has members.
+    /// Validates a transactional commit. As on a broker, a stale epoch fails with ILLEGAL_GENERATION instead of
+    /// STALE_MEMBER_EPOCH, and a commit without a member ID is accepted even if the group has members.
     pub(crate) fn check_transactional_commit(
         &self,
         identity: &GroupIdentity,

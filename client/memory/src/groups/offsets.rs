@@ -45,7 +45,7 @@ impl Offsets {
         }
     }
 
-    /// Returns all offsets, or `Retry` while a transaction holds one.
+    /// Returns all committed offsets. Fails with UNSTABLE_OFFSET_COMMIT while an open transaction has a pending offset.
     pub(super) fn all_stable(&self) -> Result<Vec<OffsetToCommit>> {
         let partitions = self
             .committed

@@ -1,5 +1,5 @@
-//! Tests the cluster through its clients, with a manual clock. These tests cover what the shared behaviour suite
-//! cannot, because that suite must also pass with the settings and clocks of real clusters.
+//! Tests the in-process cluster through its clients. These tests need a manual clock or special broker settings, so
+//! they cannot be part of the shared behaviour suite, which also runs against real Kafka.
 mod classic;
 mod cleanup;
 mod groups;

@@ -56,8 +56,8 @@ impl<'a> Reader<'a> {
         text(self.slice(length)?)
     }
 
-    /// Reads a list. The count is untrusted, so memory is allocated only as entries are read, each of which consumes
-    /// input.
+    /// Reads a list with a four-byte count prefix. The count is untrusted, so no memory is reserved in advance. Every
+    /// entry consumes input, so a false count ends in an error when the input runs out.
     pub(super) fn list<T>(&mut self, mut entry: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
         let count = length(self.i32()?)?;
         let mut list = Vec::new();

@@ -1,6 +1,8 @@
-//! The consumer protocol's envelope, from which brokers and tools read topics and partitions.
+//! The *envelope* is the `ConsumerProtocolSubscription` or `ConsumerProtocolAssignment` that wraps the user data of
+//! Kafka Streams. Brokers and tools read the topics and partitions from the envelope.
 //!
-//! `kafka-protocol` only encodes it. Its decoder would allocate as many entries as an untrusted count claims.
+//! The crate `kafka-protocol` is used only for encoding. Its decoder allocates memory for as many entries as a list's
+//! count announces, and that count is untrusted.
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};

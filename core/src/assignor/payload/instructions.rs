@@ -8,16 +8,17 @@ use super::{
 };
 use crate::cluster::{QueryEndpoint, TaskId, TopicPartition};
 
-/// The prefix of Millstream's extension to the format.
+/// The bytes that precede the group status, which Millstream appends to the `AssignmentInfo` of Kafka Streams.
 const STATUS_PREFIX: [u8; 4] = *b"mill";
 
-/// The rebalance time that means that none is scheduled.
+/// The encoded value of `join_again_ms` if no follow-up rebalance is scheduled.
 const NEVER: i64 = i64::MAX;
 
 impl Instructions {
     /// Encodes the assignment, including its envelope. Tasks without partitions are omitted.
     pub fn encode(&self) -> Result<Vec<u8>> {
-        // One entry per partition, in the order in which the receiver sorts the partitions of the envelope.
+        // The receiver sorts the assigned partitions and pairs them with the task IDs by index. So write one task ID
+        // per partition, in sorted partition order.
         let mut active: Vec<(&TopicPartition, TaskId)> = Vec::new();
         for (task, partitions) in &self.active {
             active.extend(partitions.iter().map(|partition| (partition, *task)));

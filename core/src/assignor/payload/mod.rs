@@ -1,7 +1,8 @@
 //! Subscriptions and assignments in version 11 of the Kafka Streams protocol.
 //!
-//! They are the user data of the consumer protocol's envelope. The sender may be another release or another program, so
-//! decoding must not panic on any input. Kafka Streams ignores trailing bytes, which leaves room for extensions.
+//! Both are sent as the user data of a consumer protocol message, which this module calls the *envelope*. The sender
+//! may be another release or another program, so decoding must not panic on any input. Kafka Streams ignores trailing
+//! bytes, so Millstream can append its own fields.
 mod bytes;
 mod envelope;
 mod instructions;

@@ -5,6 +5,7 @@ use super::{
     envelope,
 };
 
+// The sentinel values that replace a task's sum of changelog offsets for `Position::Running` and `Position::Unknown`.
 const RUNNING: i64 = -2;
 const UNKNOWN: i64 = -3;
 

@@ -109,7 +109,8 @@ fn claims() -> impl Strategy<Value = Vec<Claims>> {
     vec(claims, 1..8)
 }
 
-/// Process, generation, owned tasks, positions.
+/// A member's subscription: its process number, its generation, its owned tasks as (sub-topology, partition), and its
+/// local state as (sub-topology, partition, sum of changelog offsets).
 type Claims = (u8, i32, Vec<(u32, i32)>, Vec<(u32, i32, i64)>);
 
 fn joined((at, (process, generation, owned, positions)): (usize, &Claims), world: &World) -> JoinedMember {

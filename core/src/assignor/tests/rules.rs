@@ -1,4 +1,4 @@
-//! The invariants of every assignment, and of every settled group.
+//! Checks the invariants of every assignment, and of every *settled* group: a group with no rebalance scheduled.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::world::{LAG, NOW_MS, World};

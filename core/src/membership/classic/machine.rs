@@ -1,4 +1,7 @@
 //! The state of a classic group member, and the interface for its driver.
+//!
+//! The *driver* is the caller, which sends the requests and opens and closes the tasks. A *plan* is the assignment that
+//! the leader computes. A JoinGroup request *claims* the tasks that it reports as owned.
 use super::{ClassicAction, ClassicConfig, Response};
 use crate::{
     cluster::{ClusterError, ErrorClass, GroupIdentity, TaskLists, classic::JoinedGroup},
@@ -84,12 +87,12 @@ pub struct ClassicMembership {
     /// The last assignment, and its generation.
     pub(super) target: TaskLists,
     pub(super) assigned_in: i32,
-    /// When a join that may still reach the broker was abandoned, if that happened since the last assignment.
+    /// When a join last failed without a response, since the last assignment. That join may still reach the broker.
     pub(super) abandoned_join_ms: Option<i64>,
-    /// The same for a join that was abandoned before the last assignment, and so may claim outdated tasks.
+    /// When a join failed without a response before the last assignment. That join claims an outdated set of tasks.
     pub(super) outdated_join_ms: Option<i64>,
-    /// Set if such a delayed join was accepted in place of a current one, which freed this member's tasks for others.
-    /// Holds the generation in which the tasks were assigned to this member.
+    /// Set if the coordinator has accepted an outdated join in place of the current join. The leader may then have
+    /// reassigned this member's tasks. The value is the generation in which this member received those tasks.
     pub(super) overtaken: Option<i32>,
     /// The tasks that the last join reported as owned. No other member gets them until a later join omits them.
     pub(super) claimed: TaskLists,
@@ -104,7 +107,7 @@ pub struct ClassicMembership {
     pub(super) next_ms: i64,
     /// The number of consecutive failed requests.
     pub(super) failures: u32,
-    /// If a request sent before this time is fenced, the member may have fenced itself.
+    /// FENCED_INSTANCE_ID is not fatal for a request sent before this time. The member's own earlier join may cause it.
     pub(super) in_doubt_until_ms: i64,
     /// The last two times that the member was fenced.
     pub(super) fenced_ms: [i64; 2],
@@ -187,16 +190,17 @@ impl ClassicMembership {
     /// Reports the result of [`ClassicAction::Plan`]: an assignment for each member ID. A result that omits a member is
     /// ignored. Call `step` soon after.
     ///
-    /// After a retriable error the plan is requested again, because a rejoin would only yield the same members and
-    /// claims after another round. If the errors persist, the leader rejoins anyway: the others can commit between two
-    /// rounds, and a leader whose sync is overdue would be removed.
+    /// After a retriable error the plan is requested again. A rejoin would cost another rebalance, and yield the same
+    /// subscriptions. If the errors persist, the leader rejoins anyway. That lets the other members commit between the
+    /// two rebalances, and it keeps the coordinator from removing the leader for an overdue SyncGroup.
     pub fn planned(&mut self, now_ms: i64, generation: i32, plan: Result<Vec<(String, Vec<u8>)>, ClusterError>) {
         let current = self.phase == Phase::Planning && generation == self.generation;
         let Some(planning) = self.planning.as_mut().filter(|_| current) else {
             return;
         };
         match plan {
-            // After a coordinator change a generation number can repeat, with additional members that may own tasks.
+            // A new coordinator can reuse a generation number for a different set of members. Ignore a plan for the
+            // earlier set, because the additional members may own tasks.
             Ok(assignments) if !covers_all_members(&assignments, &planning.group) => {}
             Ok(assignments) => {
                 self.assignments = assignments;
@@ -245,7 +249,7 @@ impl ClassicMembership {
     /// Returns the current identity for commits, or `None` if not a member. Read it when building each commit.
     ///
     /// If the group may have reassigned the tasks without a revocation, this returns the old generation until they are
-    /// dropped. The new one would allow commits that undo those of the new owners.
+    /// dropped. With the new generation, this member could overwrite the offsets that the new owners have committed.
     pub fn identity(&self) -> Option<GroupIdentity> {
         let member = self.phase != Phase::Finished && self.generation >= 0;
         member.then(|| GroupIdentity {

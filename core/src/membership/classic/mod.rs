@@ -1,7 +1,7 @@
 //! A member of a classic group, as a sans-I/O state machine like [`Membership`](super::Membership).
 //!
-//! Rebalances are cooperative. A member reports its tasks when it joins and keeps processing them. They are reassigned
-//! only after it has revoked them and rejoined.
+//! Rebalances are cooperative. A member *claims* its tasks by reporting them in JoinGroup, and keeps processing them. A
+//! task is reassigned only after the member has revoked it and rejoined. The *driver* is the state machine's caller.
 mod machine;
 mod requests;
 mod responses;
@@ -47,8 +47,9 @@ pub struct Assigned {
     pub tasks: TaskLists,
     /// The time of a follow-up rebalance on the clock of `step`, if one is scheduled.
     ///
-    /// A leader that revokes a task must schedule an immediate one for its owner. The owner would rejoin anyway, but if
-    /// it restarts first, it finds a stable group, and only this field shows that a handover is pending.
+    /// When the leader revokes a task, it must schedule an immediate rebalance for the task's owner. The owner normally
+    /// rejoins after the revocation anyway. But an owner that restarts first finds a stable group and has nothing to
+    /// revoke. Only this field then shows that another member is waiting for the task.
     pub join_again_ms: Option<i64>,
 }
 

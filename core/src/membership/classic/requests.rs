@@ -1,4 +1,5 @@
-//! Chooses the next action for the driver and the next request to the coordinator.
+//! Chooses the next request to the coordinator, and the next action for the *driver*: the caller, which opens and
+//! closes the tasks. A JoinGroup request *claims* the tasks that it reports as owned.
 use super::{
     ClassicAction,
     machine::{ClassicMembership, InFlight, Kind, Pending, Phase},
@@ -94,7 +95,8 @@ impl ClassicMembership {
     /// Sends `LeaveGroup` even while a join is pending, because only leaving ends that wait.
     fn send_leave(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
         let kind = self.in_flight.map(|request| request.kind);
-        // The group may know the member before the member knows its ID. The instance ID then identifies it.
+        // While the first join is in flight, the member has no member ID, but the coordinator may already have added
+        // it to the group. LeaveGroup then identifies the member by its instance ID.
         let joined = !self.member_id.is_empty() || kind == Some(Kind::Join);
         if !joined {
             self.finish(actions);

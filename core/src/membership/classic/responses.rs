@@ -1,4 +1,4 @@
-//! Handles the coordinator's responses and errors.
+//! Handles the coordinator's responses and errors. A JoinGroup request *claims* the tasks that it reports as owned.
 use super::{
     Assigned, ClassicAction, Response,
     machine::{ClassicMembership, InFlight, Kind, Pending, Phase},
@@ -26,7 +26,8 @@ impl ClassicMembership {
         actions: &mut Vec<ClassicAction>,
     ) {
         self.failures = 0;
-        // The coordinator renews the session when it receives a heartbeat, but when it responds to a join or a sync.
+        // A heartbeat renews the session when it reaches the coordinator, so count from the time it was sent. A join or
+        // a sync renews the session when the coordinator responds.
         self.session_renewed_ms = match request.kind {
             Kind::Beat => request.since_ms,
             _ => now_ms,
@@ -99,8 +100,8 @@ impl ClassicMembership {
         // Standbys need no handover.
         self.handover_pending = !tasks::minus(&self.claimed, &self.target).active.is_empty();
         if self.overtaken.is_some() {
-            // The tasks have had another owner, whose work a commit would undo. The next `Assign` reopens those that
-            // are still assigned.
+            // Another member may have run these tasks meanwhile, and a commit would overwrite its offsets. So drop the
+            // tasks without committing. The next `Assign` reopens the tasks that are still assigned to this member.
             self.drop_everything(actions);
             self.overtaken = self.overtaken.filter(|_| self.pending == Pending::Drop);
         }
@@ -159,15 +160,17 @@ impl ClassicMembership {
 
     /// Schedules a retry of the request after a backoff.
     fn retry(&mut self, now_ms: i64, request: InFlight, error: &ClusterError) {
-        // The session does not expire while a join or a sync is pending, which may take longer than its timeout. It
-        // resumes when that wait ends, with a broken connection or an error from a coordinator that is moving.
+        // A join or a sync may wait at the coordinator for longer than the session timeout, and the session does not
+        // expire meanwhile. If the wait ends with a broken connection or a broker error, such as NOT_COORDINATOR, the
+        // session timeout therefore counts from now.
         let waited = matches!(request.kind, Kind::Join | Kind::Sync) && (error.code == LOST || error.code > 0);
         if waited && self.failures == 0 {
             self.session_renewed_ms = now_ms;
         }
         if self.assigned_in < 0 && error.code != FENCED_INSTANCE_ID {
-            // A member can fence itself in two ways. An abandoned first join may arrive after its retry and get a newer
-            // ID. Or a new coordinator knows only the former ID, because IDs are persisted only with an assignment.
+            // Before its first assignment, a member can be fenced although no other process uses its instance ID. Its
+            // failed first join may arrive after the retry, and be given a newer member ID. Or a new coordinator may
+            // know only the instance's previous member ID, because member IDs are persisted only with an assignment.
             self.in_doubt_until_ms = now_ms + i64::from(self.config.session_timeout_ms);
         }
         if request.kind == Kind::Join && error.code < 0 && error.code != NOT_SENT {
@@ -226,7 +229,8 @@ impl ClassicMembership {
             self.failure = Some(error);
         }
         if self.phase == Phase::Planning {
-            // The final commit would wait for this rebalance. An empty assignment ends it and makes the others rejoin.
+            // This member is the leader, and its final commit must wait until the rebalance ends. So send SyncGroup
+            // without assignments. That ends the rebalance, and makes the other members rejoin.
             self.planning = None;
             self.phase = Phase::Syncing;
             self.next_ms = i64::MIN;
@@ -265,8 +269,9 @@ impl ClassicMembership {
         self.next_ms = at_ms;
     }
 
-    /// Rejoins, unless the member is leaving: the group then waits for the leave, which saves one rebalance. If the
-    /// final commit is slow the member rejoins anyway, or the group would eventually remove it and reassign its tasks.
+    /// Rejoins at `at_ms`. A leaving member does not rejoin, so that the current rebalance waits for its LeaveGroup and
+    /// no second rebalance is needed. If its final commit outlasts `LEAVE_TIMEOUT_MS`, the member rejoins anyway.
+    /// Otherwise the coordinator would eventually remove the member and reassign its tasks.
     fn join_or_stay(&mut self, now_ms: i64, at_ms: i64) {
         self.join_at(at_ms);
         if self.leaving && now_ms < *self.blocking_since_ms.get_or_insert(now_ms) + LEAVE_TIMEOUT_MS {

@@ -1,4 +1,7 @@
 //! Checks the exact actions of a member against scripted broker responses.
+//!
+//! An expected line such as `11 beat 2 owned [0_0]` shows the time in ms, a heartbeat, its member epoch and the owned
+//! tasks. Upper-case lines are actions for the *driver*: the caller, which opens and closes the tasks.
 mod audit;
 
 use std::{fmt::Write, sync::Arc};
@@ -224,8 +227,8 @@ fn lost_response_causes_revocation_and_rejoin_with_the_same_id() {
     assert!(a.member.is_settled());
 }
 
-/// The stale response would restore the old membership, in which the group believes that the member owns the tasks that
-/// it has dropped.
+/// The member has closed its tasks in order to rejoin. If a stale response cancelled the rejoin, the coordinator would
+/// still believe that the member runs those tasks.
 #[test]
 fn stale_response_does_not_cancel_a_rejoin() {
     let mut a = Script::settled(&[0, 1]);

@@ -85,7 +85,8 @@ impl Member {
         }
     }
 
-    /// Replaces the pending request. A broker drops the earlier one, whose sender then times out.
+    /// Makes `waiting` the member's pending request. An earlier pending request fails with a timeout, because a broker
+    /// would never respond to it. A SyncGroup that a JoinGroup replaces fails with REBALANCE_IN_PROGRESS instead.
     pub(super) fn wait(&mut self, waiting: Waiting) -> Option<Arc<dyn Waker>> {
         let over = match self.waiting {
             Waiting::Sync(_) if matches!(waiting, Waiting::Join(_)) => rebalancing(),

@@ -27,7 +27,7 @@ pub(crate) type DelayedResponse = Promise<ClassicResponse>;
 enum State {
     #[default]
     Empty,
-    /// Members are joining. At `until_ms` the rebalance completes without the rest.
+    /// Members are joining. At `until_ms` the rebalance stops waiting for the members that have not joined.
     PreparingRebalance {
         until_ms: i64,
         /// The initial rebalance delay, if the group was empty before.

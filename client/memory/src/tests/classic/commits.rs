@@ -1,4 +1,7 @@
 //! Offset commits are fenced by generation and member ID, not by partition ownership.
+//!
+//! `commit` returns the error codes of a non-transactional and a transactional commit: 0 is success,
+//! 22 is ILLEGAL_GENERATION, and 25 is UNKNOWN_MEMBER_ID.
 use millstream_cluster::ErrorClass;
 
 use super::{Peer, commit, joined, settle, stable_pair, world};

@@ -1,4 +1,4 @@
-//! A group can change its kind only while it is empty, and keeps its offsets.
+//! A group can change between the classic and the streams protocol only while it is empty. It keeps its offsets.
 use super::{Peer, commit, joined, settle};
 use crate::{
     MemoryClusterConfig,

@@ -1,4 +1,7 @@
 //! Tests the response to each classic group request in each group state.
+//!
+//! A request returns `None` while it waits for other members. The most frequent error codes are 22 ILLEGAL_GENERATION,
+//! 23 INCONSISTENT_GROUP_PROTOCOL, 25 UNKNOWN_MEMBER_ID and 27 REBALANCE_IN_PROGRESS.
 mod commits;
 mod kinds;
 mod network;

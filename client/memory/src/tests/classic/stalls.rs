@@ -22,7 +22,8 @@ fn two_members_on_one_connection_block_each_other() {
         other => panic!("{other:?}"),
     };
     let (first, second) = (named(), named());
-    // The first member of an empty group does not wait. After that, each waits for the other.
+    // The first join of an empty group completes immediately. The second member's join then waits for the first member
+    // to rejoin, but that request is queued behind it on the same connection.
     joined(shared.call(join(&first)));
     shared.client.send(join(&second));
     shared.client.send(join(&first));

@@ -6,6 +6,7 @@ use crate::cluster::{
     classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, JoinedMember, SyncGroup},
 };
 
+/// The correlation ID that matches a response with its request.
 pub(super) type Token = u64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! A simulated process: a state machine and its driver.
+//! A simulated process (`Actor`): a `ClassicMembership`, and the *driver* that performs its actions with random delays.
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
@@ -24,9 +24,9 @@ pub(super) enum Command {
 pub(super) struct Actor {
     pub(super) machine: ClassicMembership,
     pub(super) instance_id: String,
-    /// The running tasks, each with the last commit that it has seen.
+    /// The running tasks. The value is the task's commit count when this process last opened or committed the task.
     pub(super) owns: BTreeMap<u8, u32>,
-    /// Set between the responses to its join and its sync.
+    /// Whether commits are suspended, which they are from the JoinGroup response until the SyncGroup response.
     pub(super) holds_commits: bool,
     pub(super) commands: VecDeque<Command>,
     /// Whether an action is unacknowledged.

@@ -98,8 +98,8 @@ fn a_restarted_leader_leads_again() {
     }
 }
 
-/// The restarted member inherits an assignment without the revoked tasks, and no other member would request a
-/// rebalance.
+/// A static member restarts while it revokes tasks. It inherits an assignment without those tasks, so it has nothing to
+/// revoke. It must still rejoin, because no other member would request the rebalance that reassigns the tasks.
 #[test]
 fn restart_during_revocation_completes_the_handover() {
     let (mut world, members) = group(&["a"]);

@@ -1,4 +1,8 @@
 //! Checks the exact actions of one member against scripted coordinator responses.
+//!
+//! An expected line such as `join a-1 5 [1, 2]` shows the request, the member ID, the generation and the owned tasks.
+//! Upper-case lines are actions for the caller. The error codes are 16 NOT_COORDINATOR, 22 ILLEGAL_GENERATION,
+//! 23 INCONSISTENT_GROUP_PROTOCOL, 25 UNKNOWN_MEMBER_ID, 27 REBALANCE_IN_PROGRESS, -185 timeout and -195 disconnect.
 use super::{
     coordinator::error_of,
     leader::lists,
@@ -163,7 +167,7 @@ fn join_claims_pending_tasks_and_suspends_further_assignment() {
         .check(&["sync a-1 7", "ASSIGN [4]", "join a-1 7 [1, 4]"]);
 }
 
-/// Otherwise the group would rebalance repeatedly while the driver is slow.
+/// If the member rejoined while it was still opening a revoked task, the group would rebalance again and again.
 #[test]
 fn pending_tasks_are_revoked_before_the_next_join() {
     let mut a = Script::new();

@@ -65,7 +65,7 @@ pub(super) struct World {
     pub(super) random: Random,
     pub(super) faults: Faults,
     pub(super) partitions: u8,
-    /// The last commit of each task.
+    /// The number of times that each task has been committed.
     pub(super) commits: BTreeMap<u8, u32>,
     /// Whether an abandoned request has arrived. A task may then briefly run twice, but must not be committed twice.
     pub(super) arrived_late: bool,
