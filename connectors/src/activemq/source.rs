@@ -124,16 +124,16 @@ impl SourceReader for Reader {
         if self.quiet_since.is_some() {
             link.ping(queue).await?;
         }
-        let (mut filling, mut deliveries) = (BatchBuilder::new(limit), Vec::new());
-        while filling.has_room() && link.receiver.credit() > 0 {
-            let Ok(received) = timeout_at(filling.deadline, link.receive(queue)).await else {
+        let (mut batch_builder, mut deliveries) = (BatchBuilder::new(limit), Vec::new());
+        while batch_builder.has_room() && link.receiver.credit() > 0 {
+            let Ok(received) = timeout_at(batch_builder.deadline, link.receive(queue)).await else {
                 break;
             };
             let (delivery, message) = received?;
             deliveries.push(delivery);
-            filling.push(message);
+            batch_builder.push(message);
         }
-        let mut batch = filling.finish();
+        let mut batch = batch_builder.finish();
         if deliveries.is_empty() {
             // The broker may withhold messages until earlier messages are acknowledged. So an empty read suggests an
             // empty queue only if all batches are acknowledged.

@@ -160,7 +160,7 @@ fn key_cell(value: &RawValue, column: &Column) -> Result<String, String> {
 /// Returns the JSON for a column, converting byte arrays and epoch milliseconds to forms that PostgreSQL reads.
 fn cell<'a>(value: &'a RawValue, column: &Column) -> Result<Cow<'a, str>, String> {
     let json = value.get();
-    let unfit = || {
+    let type_mismatch = || {
         format!(
             "a value does not fit the column {} of type {}",
             column.name, column.sql_type
@@ -168,8 +168,8 @@ fn cell<'a>(value: &'a RawValue, column: &Column) -> Result<Cow<'a, str>, String
     };
     Ok(match column.kind {
         _ if json == "null" || json.starts_with('"') => json.into(),
-        Kind::Bytes => hex(&serde_json::from_str::<Vec<u8>>(json).map_err(|_| unfit())?).into(),
-        Kind::Timestamp => timestamp(json.parse().map_err(|_| unfit())?, column)?.into(),
+        Kind::Bytes => hex(&serde_json::from_str::<Vec<u8>>(json).map_err(|_| type_mismatch())?).into(),
+        Kind::Timestamp => timestamp(json.parse().map_err(|_| type_mismatch())?, column)?.into(),
         Kind::Other => json.into(),
     })
 }

@@ -59,12 +59,12 @@ impl Connection {
 
     /// Runs an unnamed statement, which needs one round trip and no state in the session.
     pub(super) async fn query(&self, sql: &str, parameters: &[Option<&str>]) -> Result<Vec<Row>, ConnectError> {
-        let typed: Vec<_> = parameters
+        let text_parameters: Vec<_> = parameters
             .iter()
             .map(|p| (p as &(dyn ToSql + Sync), Type::TEXT))
             .collect();
         self.client
-            .query_typed(sql, &typed)
+            .query_typed(sql, &text_parameters)
             .await
             .map_err(|error| self.classify(&error))
     }

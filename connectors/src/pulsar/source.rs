@@ -39,7 +39,7 @@ pub(super) struct Reader {
     /// Whether the reader has skipped redelivered messages and has not yet seen the one at `position`.
     is_skipping: bool,
     /// The last entry whose messages have all been returned. The broker acknowledges only whole entries.
-    complete: Option<MessageIdData>,
+    last_complete_entry: Option<MessageIdData>,
     unacknowledged: VecDeque<Option<MessageIdData>>,
     burst_began: Option<Instant>,
     partitions: usize,
@@ -71,7 +71,7 @@ impl Reader {
             split: split.into(),
             position,
             is_skipping: false,
-            complete: None,
+            last_complete_entry: None,
             unacknowledged: VecDeque::new(),
             burst_began: None,
             partitions,
@@ -84,7 +84,7 @@ impl Reader {
         let found = Position::new(id, payload.metadata.publish_time);
         let is_new = self.position.is_none_or(|position| found.id() > position.id());
         if is_new && self.is_skipping {
-            return Err(self.foreign_position());
+            return Err(self.unknown_position_error());
         }
         self.is_skipping = !is_new && self.position != Some(found);
         if is_new {
@@ -93,7 +93,7 @@ impl Reader {
         // Skipped messages are acknowledged only after the message at the stored position has arrived. Until then, they
         // could be other messages with lower IDs, from another cluster.
         if found.index + 1 >= payload.metadata.num_messages_in_batch() as u32 && !self.is_skipping {
-            self.complete = Some(MessageIdData {
+            self.last_complete_entry = Some(MessageIdData {
                 batch_index: None,
                 ..id.clone()
             });
@@ -101,7 +101,7 @@ impl Reader {
         Ok(is_new)
     }
 
-    fn foreign_position(&self) -> ConnectError {
+    fn unknown_position_error(&self) -> ConnectError {
         ConnectError::fatal(format!(
             "{} does not have the message at the stored position, but has earlier ones, so it is probably in another \
              cluster now; rename the source or reset the application to read it from the start",
@@ -121,7 +121,7 @@ impl Reader {
             return Ok(true);
         }
         if self.is_skipping && self.position.is_some_and(|position| end.entry < position.entry) {
-            return Err(self.foreign_position());
+            return Err(self.unknown_position_error());
         }
         match self.position {
             Some(position) if position.entry == end.entry => Ok(position.index >= end.index),
@@ -177,9 +177,9 @@ impl SourceReader for Reader {
         if Instant::now() >= self.count_partitions_at {
             self.check_partitions().await?;
         }
-        let mut filling = BatchBuilder::new(limit);
-        while filling.has_room() {
-            let Ok(next) = timeout_at(filling.deadline, self.consumer.next()).await else {
+        let mut builder = BatchBuilder::new(limit);
+        while builder.has_room() {
+            let Ok(next) = timeout_at(builder.deadline, self.consumer.next()).await else {
                 break;
             };
             let next = next.ok_or_else(|| self.client.topic.connection_error("the consumer was closed"))?;
@@ -187,16 +187,16 @@ impl SourceReader for Reader {
             if self.advance(message.message_id(), &message.payload)? {
                 let id = message.message_id();
                 let id = format!("{}:{}:{}", id.ledger_id, id.entry_id, id.batch_index());
-                filling.push(incoming(id, message.payload));
+                builder.push(incoming(id, message.payload));
             }
         }
-        let has_room = filling.has_room();
-        let mut batch = filling.finish();
+        let has_room = builder.has_room();
+        let mut batch = builder.finish();
         if !batch.messages.is_empty() {
             batch.position = self.position.map(|position| position.to_string().into_bytes());
-            self.unacknowledged.push_back(self.complete.take());
+            self.unacknowledged.push_back(self.last_complete_entry.take());
         } else if self.unacknowledged.is_empty() {
-            let skipped = self.complete.take();
+            let skipped = self.last_complete_entry.take();
             self.acknowledge_through(skipped).await?;
         }
         // Skip the backlog query for an empty read during a commit. Such reads are frequent, and the broker's backlog

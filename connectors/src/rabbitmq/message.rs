@@ -111,12 +111,12 @@ pub(super) fn envelope(
         .cloned()
         .or_else(|| ShortString::try_new(str::from_utf8(key.unwrap_or_default()).ok()?).ok());
     let routing_key = routing_key.ok_or("its key is not text of at most 255 bytes; set a `routing_key`")?;
-    let own = record
+    let record_headers = record
         .headers
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_deref()));
     let (mut headers, mut bytes) = (FieldTable::default(), PROPERTY_BYTES);
-    for (name, value) in own.chain(fixed_key.and(key).map(|key| ("key", Some(key)))) {
+    for (name, value) in record_headers.chain(fixed_key.and(key).map(|key| ("key", Some(key)))) {
         if matches!(name, "CC" | "BCC") {
             return Err("RabbitMQ reserves the headers CC and BCC for routing");
         }

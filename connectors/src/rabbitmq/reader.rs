@@ -29,7 +29,7 @@ pub(super) struct Reader {
     /// The target batch size. It leaves most of the prefetch free, so the server keeps delivering during a commit.
     target: usize,
     /// The estimated number of messages in the queue: the server's last count, minus the deliveries received since.
-    waiting: u32,
+    ready_messages: u32,
     counted_at: Instant,
 }
 
@@ -58,7 +58,7 @@ impl Reader {
             received: VecDeque::new(),
             unacknowledged: VecDeque::new(),
             target: usize::from(source.prefetch / 4),
-            waiting: counts.message_count(),
+            ready_messages: counts.message_count(),
             counted_at: Instant::now(),
         })
     }
@@ -81,7 +81,7 @@ impl Reader {
             )));
         }
         self.received.push_back(delivery);
-        self.waiting = self.waiting.saturating_sub(1);
+        self.ready_messages = self.ready_messages.saturating_sub(1);
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl Reader {
             self.receive(next)?;
         }
         let start = Instant::now();
-        while self.waiting > 0
+        while self.ready_messages > 0
             && (1..self.target.min(limit.messages)).contains(&self.received.len())
             && start.elapsed() < COLLECT.1
             && let Ok(next) = timeout(COLLECT.0, self.consumer.next()).await
@@ -105,7 +105,7 @@ impl Reader {
     /// Requests the queue's message count if the queue may be empty, or if `COUNT_INTERVAL` has passed. A busy reader
     /// counts rarely, because the response is queued behind all deliveries and acknowledgements in flight.
     async fn count_if_due(&mut self) -> Result<Option<u32>, ConnectError> {
-        let may_be_empty = self.unacknowledged.is_empty() && (self.waiting == 0 || self.received.is_empty());
+        let may_be_empty = self.unacknowledged.is_empty() && (self.ready_messages == 0 || self.received.is_empty());
         if !may_be_empty && self.counted_at.elapsed() < COUNT_INTERVAL {
             return Ok(None);
         }
@@ -137,8 +137,8 @@ impl SourceReader for Reader {
             batch.messages.push(message::from_delivery(delivery));
         }
         self.unacknowledged.extend(last_tag);
-        self.waiting = count.unwrap_or(self.waiting);
-        let backlog = u64::from(self.waiting) + self.received.len() as u64;
+        self.ready_messages = count.unwrap_or(self.ready_messages);
+        let backlog = u64::from(self.ready_messages) + self.received.len() as u64;
         (batch.backlog, batch.caught_up) = (Some(backlog), backlog == 0 && count.is_some());
         Ok(batch)
     }

@@ -28,13 +28,14 @@ const ONLY_HEADERS: [u8; 2] = [0x20, 0];
 pub(super) async fn start(runtime: &TokioRuntime, server: Box<dyn Socket>) -> io::Result<ClientSocket> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let client = runtime.tcp_connect_addr(listener.local_addr()?).await?;
-    let (mut own, peer) = listener.accept().await?;
+    let (mut relay_socket, peer) = listener.accept().await?;
     if peer != client.get_ref().local_addr()? {
         return Err(io::Error::other("another process connected to the local relay"));
     }
-    client.get_ref().set_nodelay(true).and(own.set_nodelay(true))?;
+    client.get_ref().set_nodelay(true).and(relay_socket.set_nodelay(true))?;
     tokio::spawn(async move {
-        let ((from_server, mut to_server), (mut from_client, to_client)) = (tokio::io::split(server), own.split());
+        let ((from_server, mut to_server), (mut from_client, to_client)) =
+            (tokio::io::split(server), relay_socket.split());
         // The client reports the closed connection.
         tokio::select! {
             _ = tokio::io::copy(&mut from_client, &mut to_server) => {}

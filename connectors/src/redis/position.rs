@@ -69,8 +69,8 @@ impl Position {
     /// Detects lost entries, advances past them and returns a description. `rest` is the number of entries after the
     /// position, if a read reached the end.
     pub(super) fn find_loss(&mut self, extent: Extent, rest: Option<u64>) -> Option<String> {
-        let present = rest.or((extent.first > self.id).then_some(extent.length));
-        let recount = present.map(|present| extent.added.saturating_sub(present));
+        let entries_left = rest.or((extent.first > self.id).then_some(extent.length));
+        let recount = entries_left.map(|entries_left| extent.added.saturating_sub(entries_left));
         let Some(count) = self.count else {
             self.count = recount;
             return None;

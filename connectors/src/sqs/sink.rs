@@ -16,7 +16,7 @@ use super::{CONCURRENCY, REQUEST_MESSAGES};
 /// The limit of a message, and of all messages of a request.
 const MAX_BYTES: usize = 1 << 20;
 /// The size limit of a request with several messages. It is SQS's former limit, which other implementations still have.
-const SHARED_BYTES: usize = 256 << 10;
+const MAX_BATCH_BYTES: usize = 256 << 10;
 
 pub(super) struct Writer {
     client: Client,
@@ -53,7 +53,7 @@ impl Writer {
             let mut bytes = 0;
             let fitting = messages.iter().take(REQUEST_MESSAGES).take_while(|message| {
                 bytes += message.bytes;
-                bytes <= SHARED_BYTES
+                bytes <= MAX_BATCH_BYTES
             });
             let (request, rest) = messages.split_at(fitting.count().max(1));
             self.client.batch("SendMessageBatch", request, &[]).await?;

@@ -50,7 +50,7 @@ pub(super) struct Reader {
     /// too.
     concurrency: usize,
     /// Messages that were received but are not in a batch yet.
-    surplus: VecDeque<(Message, Lease)>,
+    buffered: VecDeque<(Message, Lease)>,
     unacknowledged: VecDeque<Vec<Lease>>,
     count_at: Instant,
 }
@@ -63,7 +63,7 @@ impl Reader {
             base64,
             polls: JoinSet::new(),
             concurrency: 1,
-            surplus: VecDeque::new(),
+            buffered: VecDeque::new(),
             unacknowledged: VecDeque::new(),
             count_at: Instant::now(),
         }
@@ -85,7 +85,7 @@ impl Reader {
         let doubled = self.concurrency.max(2 * (self.polls.len() + 1));
         let max_concurrency = if self.client.is_fifo() { FIFO_POLLS } else { CONCURRENCY };
         self.concurrency = if is_full { doubled } else { self.concurrency - 1 }.clamp(1, max_concurrency);
-        self.surplus.extend(received);
+        self.buffered.extend(received);
         Ok(is_full)
     }
 
@@ -95,31 +95,31 @@ impl Reader {
         if self.client.is_fifo() {
             (limit.messages, collect) = (limit.messages.min(FIFO_BATCH), Duration::ZERO);
         }
-        let mut filling = BatchBuilder::new(limit);
+        let mut builder = BatchBuilder::new(limit);
         let mut collect_until = None;
-        let mut was_full = self.surplus.len() >= REQUEST_MESSAGES;
+        let mut was_full = self.buffered.len() >= REQUEST_MESSAGES;
         loop {
-            while filling.has_room()
-                && let Some((message, lease)) = self.surplus.pop_front()
+            while builder.has_room()
+                && let Some((message, lease)) = self.buffered.pop_front()
                 && let Some(leases) = self.unacknowledged.back_mut()
             {
-                filling.push(message);
+                builder.push(message);
                 leases.push(lease);
             }
-            if !filling.has_room() {
+            if !builder.has_room() {
                 break;
             }
             if was_full {
                 let now = Instant::now();
-                filling.deadline = (now + RESPONSE_GAP).min(*collect_until.get_or_insert(now + collect));
+                builder.deadline = (now + RESPONSE_GAP).min(*collect_until.get_or_insert(now + collect));
             }
             self.start_polls(limit);
-            let Ok(Some(poll)) = timeout_at(filling.deadline, self.polls.join_next()).await else {
+            let Ok(Some(poll)) = timeout_at(builder.deadline, self.polls.join_next()).await else {
                 break;
             };
             was_full = self.accept(poll)?;
         }
-        Ok(filling.finish())
+        Ok(builder.finish())
     }
 
     /// Sets the batch's backlog from the queue's attributes. An empty poll does not prove that the queue is empty. SQS
@@ -130,7 +130,7 @@ impl Reader {
         let counts = ["", "NotVisible", "Delayed"].map(|kind| format!("ApproximateNumberOfMessages{kind}"));
         let stored: u64 = counts.iter().filter_map(|name| attributes.number(name)).sum();
         let read: usize = self.unacknowledged.iter().map(Vec::len).sum();
-        let backlog = stored.saturating_sub(read as u64).max(self.surplus.len() as u64);
+        let backlog = stored.saturating_sub(read as u64).max(self.buffered.len() as u64);
         batch.backlog = Some(backlog);
         // The approximate counts lag behind a burst of messages. A concurrency above 1 reveals such a burst, because it
         // means that recent responses were full.
@@ -155,7 +155,7 @@ impl SourceReader for Reader {
     async fn acknowledge(&mut self) -> Result<(), ConnectError> {
         let leases = self.unacknowledged.pop_front().unwrap_or_default();
         let receipts: Vec<_> = leases.iter().map(|lease| lease.receipt.as_str()).collect();
-        update(&self.client, &receipts, None).await
+        change_visibility_or_delete(&self.client, &receipts, None).await
     }
 
     async fn keep_alive(&mut self) -> Result<(), ConnectError> {
@@ -163,15 +163,15 @@ impl SourceReader for Reader {
             self.accept(poll)?;
         }
         let (now, timeout) = (Instant::now(), self.visibility_timeout);
-        let surplus = self.surplus.iter_mut().map(|(_, lease)| lease);
+        let buffered = self.buffered.iter_mut().map(|(_, lease)| lease);
         let mut receipts = Vec::new();
-        for lease in self.unacknowledged.iter_mut().flatten().chain(surplus) {
+        for lease in self.unacknowledged.iter_mut().flatten().chain(buffered) {
             if now - lease.renewed_at >= timeout / 3 {
                 lease.renewed_at = now;
                 receipts.push(lease.receipt.as_str());
             }
         }
-        update(&self.client, &receipts, Some(timeout)).await
+        change_visibility_or_delete(&self.client, &receipts, Some(timeout)).await
     }
 }
 
@@ -181,7 +181,7 @@ impl Drop for Reader {
         let Ok(runtime) = Handle::try_current() else { return };
         let (client, mut polls) = (self.client.clone(), take(&mut self.polls));
         let mut leases: Vec<_> = self.unacknowledged.drain(..).flatten().collect();
-        leases.extend(self.surplus.drain(..).map(|(_, lease)| lease));
+        leases.extend(self.buffered.drain(..).map(|(_, lease)| lease));
         runtime.spawn(async move {
             // Wait for the pending polls first, because they would receive the released messages again.
             while let Some(poll) = polls.join_next().await {
@@ -189,7 +189,7 @@ impl Drop for Reader {
             }
             let receipts: Vec<_> = leases.iter().map(|lease| lease.receipt.as_str()).collect();
             // If this fails, the messages become visible when their timeout ends.
-            let _ = update(&client, &receipts, Some(Duration::ZERO)).await;
+            let _ = change_visibility_or_delete(&client, &receipts, Some(Duration::ZERO)).await;
         });
     }
 }
@@ -216,7 +216,11 @@ async fn receive(client: Client, visibility_timeout: Duration, base64: bool) -> 
 }
 
 /// Sets the visibility timeout of the messages, or deletes the messages if `visibility_timeout` is `None`.
-async fn update(client: &Client, receipts: &[&str], visibility_timeout: Option<Duration>) -> Result<(), ConnectError> {
+async fn change_visibility_or_delete(
+    client: &Client,
+    receipts: &[&str],
+    visibility_timeout: Option<Duration>,
+) -> Result<(), ConnectError> {
     let (action, harmless) = match visibility_timeout {
         Some(_) => ("ChangeMessageVisibilityBatch", &EXPIRED[..]),
         // No failure of a deletion is harmless. The message may be redelivered only after the whole backlog, and the

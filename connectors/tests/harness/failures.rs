@@ -22,7 +22,7 @@ const SOURCE_FAILPOINTS: &[&str] = &["source-read", "source-sent", "source-commi
 const SINK_FAILPOINTS: &[&str] = &["sink-written", "sink-committed"];
 
 /// The input and the output of the application under test.
-trait Ends {
+trait Pipeline {
     async fn send(&mut self, numbers: Range<u64>);
     async fn arrived(&mut self) -> Vec<u64>;
     fn server(&mut self) -> &mut impl Server;
@@ -34,7 +34,7 @@ struct IntoKafka<S> {
     arrived: Vec<u64>,
 }
 
-impl<S: SourceSystem> Ends for IntoKafka<S> {
+impl<S: SourceSystem> Pipeline for IntoKafka<S> {
     async fn send(&mut self, numbers: Range<u64>) {
         self.system.publish(numbers.map(|n| record(n).1).collect()).await;
     }
@@ -55,7 +55,7 @@ struct OutOfKafka<S> {
     input: Writer<String, String>,
 }
 
-impl<S: SinkSystem> Ends for OutOfKafka<S> {
+impl<S: SinkSystem> Pipeline for OutOfKafka<S> {
     async fn send(&mut self, numbers: Range<u64>) {
         for (key, value) in numbers.map(record) {
             self.input.send(key, value).unwrap();
@@ -77,67 +77,70 @@ pub(crate) async fn source<S: SourceSystem>(test: &str) {
     let kafka = Kafka::start(ServerConfig::new(1), PARTITIONS);
     let key = OptionSerde::new(BytesSerde);
     let output = kafka.client.reader(OUTPUT, key, StringSerde, StartOffset::Earliest);
-    let ends = IntoKafka {
+    let pipeline = IntoKafka {
         system: S::start().await,
         output: output.unwrap(),
         arrived: Vec::new(),
     };
-    Run::new(&kafka, test, ends).all(SOURCE_FAILPOINTS, S::IS_ONCE).await;
+    Run::new(&kafka, test, pipeline)
+        .all(SOURCE_FAILPOINTS, S::IS_ONCE)
+        .await;
 }
 
 pub(crate) async fn sink<S: SinkSystem>(test: &str) {
     serve_if_child(|builder, url| builder.sink(OUTPUT, S::sink(url))).await;
     let kafka = Kafka::start(ServerConfig::new(1), PARTITIONS);
-    let ends = OutOfKafka {
+    let pipeline = OutOfKafka {
         system: S::start().await,
         input: kafka.client.writer(INPUT, StringSerde, StringSerde).unwrap(),
     };
-    Run::new(&kafka, test, ends).all(SINK_FAILPOINTS, S::IS_ONCE).await;
+    Run::new(&kafka, test, pipeline).all(SINK_FAILPOINTS, S::IS_ONCE).await;
 }
 
 struct Run<'a, E> {
     kafka: &'a Kafka,
     test: &'a str,
-    ends: E,
+    pipeline: E,
     sent: u64,
     start: Instant,
 }
 
-impl<'a, E: Ends> Run<'a, E> {
-    fn new(kafka: &'a Kafka, test: &'a str, ends: E) -> Self {
+impl<'a, E: Pipeline> Run<'a, E> {
+    fn new(kafka: &'a Kafka, test: &'a str, pipeline: E) -> Self {
         Self {
             kafka,
             test,
-            ends,
+            pipeline,
             sent: 0,
             start: Instant::now(),
         }
     }
 
     async fn all(mut self, failpoints: &[&str], is_once: bool) {
-        let share = MESSAGES / (failpoints.len() as u64 + 3);
+        let messages_per_step = MESSAGES / (failpoints.len() as u64 + 3);
         for failpoint in failpoints {
-            self.send(share).await;
+            self.send(messages_per_step).await;
             self.kill_both_at(failpoint).await;
         }
         let mut instances = self.spawn(None);
         self.until_all_arrived(&mut instances).await;
         // Restart without waiting, so that the server dies with messages in flight.
-        self.send(share).await;
-        self.ends.server().restart().await;
-        self.note("restarted the server");
-        self.send(MESSAGES.saturating_sub(self.sent).max(share)).await;
+        self.send(messages_per_step).await;
+        self.pipeline.server().restart().await;
+        self.log_event("restarted the server");
+        self.send(MESSAGES.saturating_sub(self.sent).max(messages_per_step))
+            .await;
         self.until_all_arrived(&mut instances).await;
         // Wait for duplicates, which would arrive last.
         sleep(seconds(1)).await;
         for instance in instances {
             instance.close().await;
         }
-        let arrived = self.ends.arrived().await;
+        let arrived = self.pipeline.arrived().await;
         let distinct: BTreeSet<u64> = arrived.iter().copied().collect();
         assert!(distinct.into_iter().eq(0..self.sent), "other messages have arrived");
         let duplicates = arrived.len() as u64 - self.sent;
-        self.note(&format!("{duplicates} duplicates"));
+        self.log_event(&format!("{duplicates} duplicates"));
         assert!(!is_once || duplicates == 0, "{duplicates} messages are duplicated");
     }
 
@@ -151,7 +154,7 @@ impl<'a, E: Ends> Run<'a, E> {
                 assert_eq!(status.signal(), Some(SIGABRT), "an instance failed before {failpoint}");
             }
             if statuses.iter().all(Option::is_some) {
-                return self.note(&format!("both instances died at {failpoint}"));
+                return self.log_event(&format!("both instances died at {failpoint}"));
             }
             assert!(start.elapsed() < TIMEOUT, "an instance never reaches {failpoint}");
             self.send(5).await;
@@ -163,9 +166,9 @@ impl<'a, E: Ends> Run<'a, E> {
         let (mut count, mut progress_at) = (0, Instant::now());
         loop {
             instances.iter_mut().for_each(Instance::assert_running);
-            let arrived: BTreeSet<u64> = self.ends.arrived().await.into_iter().collect();
+            let arrived: BTreeSet<u64> = self.pipeline.arrived().await.into_iter().collect();
             let Some(first) = (0..self.sent).find(|number| !arrived.contains(number)) else {
-                return self.note("all have arrived");
+                return self.log_event("all have arrived");
             };
             if arrived.len() > count {
                 (count, progress_at) = (arrived.len(), Instant::now());
@@ -177,16 +180,16 @@ impl<'a, E: Ends> Run<'a, E> {
     }
 
     fn spawn(&mut self, failpoint: Option<&str>) -> [Instance; 2] {
-        let url = self.ends.server().url();
+        let url = self.pipeline.server().url();
         [0, 1].map(|number| self.kafka.spawn(self.test, number, &url, failpoint))
     }
 
     async fn send(&mut self, count: u64) {
         self.sent += count;
-        self.ends.send(self.sent - count..self.sent).await;
+        self.pipeline.send(self.sent - count..self.sent).await;
     }
 
-    fn note(&self, event: &str) {
+    fn log_event(&self, event: &str) {
         eprintln!("{:5.1?}, {} sent: {event}", self.start.elapsed(), self.sent);
     }
 }

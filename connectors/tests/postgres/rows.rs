@@ -55,7 +55,7 @@ async fn json_values_fit_the_usual_types() {
 }
 
 #[tokio::test]
-async fn rows_do_not_depend_on_the_batches() {
+async fn batch_size_does_not_affect_the_resulting_rows() {
     let table = "(id text PRIMARY KEY, a int, b int DEFAULT 9, twice int GENERATED ALWAYS AS (a * 2) STORED)";
     let (server, url) = start(&format!("CREATE TABLE t {table}"));
     let records = [
@@ -82,7 +82,7 @@ async fn rows_do_not_depend_on_the_batches() {
 }
 
 #[tokio::test]
-async fn names_keys_and_values_stay_data() {
+async fn sql_in_names_keys_and_values_is_not_executed() {
     let table = r#""my schema"."a""; DROP TABLE t; --""#;
     let (server, url) = start(&format!(
         r#"CREATE TABLE t (); CREATE SCHEMA "my schema"; CREATE TABLE {table} ("Key" text PRIMARY KEY, "x"" = $1" text)"#

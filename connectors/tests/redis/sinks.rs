@@ -9,7 +9,7 @@ use super::start;
 use crate::support::{Output, assert_fails};
 
 #[tokio::test]
-async fn keys_have_the_latest_value_and_stay_data() {
+async fn keys_have_the_latest_value_and_are_not_executed_as_commands() {
     let (server, url) = start();
     let mut output = Output::open(&Redis::keys(&url, "k:")).await;
     let odd = "x'] redis.call('FLUSHALL') --\r\nFLUSHALL";
@@ -108,7 +108,7 @@ async fn stream_entries_have_key_value_time_and_headers() {
 }
 
 #[tokio::test]
-async fn a_failed_script_leaves_the_offset() {
+async fn failed_write_does_not_advance_the_stored_offset() {
     let (server, url) = start();
     let mut hashes = Output::open(&Redis::hashes(&url, "h:")).await;
     let mut stream = Output::open(&Redis::stream(&url, "s")).await;

@@ -20,9 +20,9 @@ pub(crate) const MAX_BYTES: usize = 20_000;
 static LOGGED: AtomicUsize = AtomicUsize::new(0);
 static LEAKS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-struct Search;
+struct SecretDetector;
 
-impl std::io::Write for Search {
+impl std::io::Write for SecretDetector {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         let (text, as_numbers) = (String::from_utf8_lossy(line), format!("{:?}", SECRET.as_bytes()));
         if text.contains(SECRET) || text.contains(as_numbers.trim_matches(['[', ']'])) {
@@ -45,7 +45,7 @@ pub(crate) struct Application {
 impl Application {
     pub(crate) fn new() -> Self {
         let log = tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE);
-        let _ = log.with_writer(|| Search).try_init();
+        let _ = log.with_writer(|| SecretDetector).try_init();
         let config = MemoryClusterConfig {
             heartbeat_interval_ms: 50,
             ..MemoryClusterConfig::default()

@@ -75,12 +75,12 @@ pub(super) fn distribute(loads: &mut [Load], items: &[Item], sticky: bool) -> BT
         let mut exhausted = BTreeSet::new();
         unassigned.retain(|item| !matching.try_assign(item, min_readiness, &mut exhausted));
     }
-    let mut given = BTreeMap::new();
+    let mut assignee_by_task = BTreeMap::new();
     for (at, (assignee, load)) in matching.assignees.iter().zip(loads).enumerate() {
         load.tasks += assignee.tasks.len();
-        given.extend(assignee.tasks.iter().map(|task| (*task, at)));
+        assignee_by_task.extend(assignee.tasks.iter().map(|task| (*task, at)));
     }
-    given
+    assignee_by_task
 }
 
 struct Assignee {
@@ -146,8 +146,9 @@ fn quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
             owner.owned += 1;
             owner.quota += usize::from(sticky);
         } else {
-            let near = assignees.iter_mut().zip(&item.readiness);
-            near.for_each(|(assignee, readiness)| assignee.ready += usize::from(*readiness == Readiness::Ready));
+            let with_readiness = assignees.iter_mut().zip(&item.readiness);
+            with_readiness
+                .for_each(|(assignee, readiness)| assignee.ready += usize::from(*readiness == Readiness::Ready));
         }
     }
     let allotted: usize = assignees.iter().map(|assignee| assignee.quota).sum();
@@ -182,18 +183,18 @@ struct Matching<'a> {
 impl<'a> Matching<'a> {
     /// Leaves items with their owners, up to the quota. Returns the rest, unowned items first.
     fn keep_with_owners(&mut self, items: &'a [Item]) -> Vec<&'a Item> {
-        let mut seen = BTreeMap::new();
-        let mut in_turn = Vec::new();
+        let mut task_counts = BTreeMap::new();
+        let mut ranked_items = Vec::new();
         for item in items {
-            let per_subtopology = seen.entry((item.owner, item.task.subtopology)).or_insert(0);
-            in_turn.push((item.owner.is_some().then_some(*per_subtopology), item));
+            let per_subtopology = task_counts.entry((item.owner, item.task.subtopology)).or_insert(0);
+            ranked_items.push((item.owner.is_some().then_some(*per_subtopology), item));
             *per_subtopology += 1;
         }
         // Visit an owner's first task of every sub-topology, then its second, and so on. An owner that exceeds its
         // quota thus loses tasks from the sub-topology in which it owns the most tasks.
-        in_turn.sort_by_key(|(number, item)| (*number, item.task));
+        ranked_items.sort_by_key(|(rank, item)| (*rank, item.task));
         let mut unassigned = Vec::new();
-        for (_, item) in in_turn {
+        for (_, item) in ranked_items {
             match item.owner.and_then(|owner| self.assignees.get_mut(owner)) {
                 Some(owner) if owner.room() > 0 => owner.insert(item.task),
                 _ => unassigned.push(item),
@@ -206,7 +207,7 @@ impl<'a> Matching<'a> {
     /// displaced task, finds an assignee that is below its quota and has a readiness of `min_readiness` or better.
     /// Assignees in `exhausted` are skipped, because an earlier search could not move any of their tasks.
     fn try_assign(&mut self, item: &Item, min_readiness: Readiness, exhausted: &mut BTreeSet<usize>) -> bool {
-        let mut seen = exhausted.clone();
+        let mut visited = exhausted.clone();
         let mut displaced_by = BTreeMap::new();
         let mut queue = VecDeque::from([item]);
         while let Some(next) = queue.pop_front() {
@@ -217,39 +218,40 @@ impl<'a> Matching<'a> {
             for (at, assignee) in self.assignees.iter().enumerate() {
                 // In the first pass (`Ready`), a task may displace any task from its owner, or from an assignee that
                 // has caught up on its state. In later passes, only tasks of the same owner may displace each other.
-                let ready = min_readiness == Readiness::Ready;
-                let may_push = next.owner == Some(at) || ready && next.readiness(at) <= min_readiness;
-                if may_push && seen.insert(at) {
+                let is_first_pass = min_readiness == Readiness::Ready;
+                let may_displace = next.owner == Some(at) || is_first_pass && next.readiness(at) <= min_readiness;
+                if may_displace && visited.insert(at) {
                     let others = assignee.tasks.iter().filter_map(|task| self.items.get(task).copied());
-                    for other in others.filter(|other| ready || other.owner == Some(at)) {
+                    for other in others.filter(|other| is_first_pass || other.owner == Some(at)) {
                         displaced_by.insert(other.task, (next.task, at));
                         queue.push_back(other);
                     }
                 }
             }
         }
-        *exhausted = seen;
+        *exhausted = visited;
         false
     }
 
     fn best_with_room(&self, item: &Item, min_readiness: Readiness) -> Option<usize> {
-        let open = self
+        let candidates = self
             .assignees
             .iter()
             .enumerate()
             .filter(|(at, assignee)| assignee.room() > 0 && item.readiness(*at) <= min_readiness);
-        open.min_by_key(|(at, assignee)| {
-            let room = Load {
-                tasks: assignee.room(),
-                ..assignee.load
-            };
-            (
-                item.readiness(*at),
-                assignee.per_subtopology(item.task).next_task_priority(),
-                Reverse(room.next_task_priority()),
-            )
-        })
-        .map(|(at, _)| at)
+        candidates
+            .min_by_key(|(at, assignee)| {
+                let room = Load {
+                    tasks: assignee.room(),
+                    ..assignee.load
+                };
+                (
+                    item.readiness(*at),
+                    assignee.per_subtopology(item.task).next_task_priority(),
+                    Reverse(room.next_task_priority()),
+                )
+            })
+            .map(|(at, _)| at)
     }
 
     /// Applies an augmenting path: the task moves to `assignee`, the task that displaced it takes its slot, and so on.

@@ -76,16 +76,16 @@ impl<'a> Group<'a> {
             processes: Vec::new(),
         };
         let mut start = 0;
-        for same in readable.chunk_by(|(_, a), (_, b)| a.process_id == b.process_id) {
+        for process_members in readable.chunk_by(|(_, a), (_, b)| a.process_id == b.process_id) {
             let tag = |key: &String| {
-                let mut tags = same.iter().flat_map(|(_, subscription)| &subscription.tags);
+                let mut tags = process_members.iter().flat_map(|(_, subscription)| &subscription.tags);
                 tags.find(|(name, _)| name == key).map(|(_, value)| value.clone())
             };
             group.processes.push(Process {
-                members: start..start + same.len(),
+                members: start..start + process_members.len(),
                 tags: settings.spread_over.iter().map(tag).collect(),
             });
-            start += same.len();
+            start += process_members.len();
         }
         for (process, range) in group.processes.iter().enumerate() {
             let members = readable.drain(..range.members.len());
@@ -187,11 +187,11 @@ impl<'a> Group<'a> {
         // All members of a process report the position of a closed task. An open task is reported only by the member
         // that has it open. So if exactly one member of the process reports the task, that member is the holder.
         for (process, progress) in self.processes.iter().zip(&mut progress) {
-            let mut listing = reported
+            let mut reporting_members = reported
                 .iter()
                 .map(|(at, _)| *at)
                 .filter(|at| process.members.contains(at));
-            progress.holder = listing.next().filter(|_| listing.next().is_none());
+            progress.holder = reporting_members.next().filter(|_| reporting_members.next().is_none());
         }
         progress
     }

@@ -24,11 +24,11 @@ pub(super) fn place_tasks(
     acceptable_lag: i64,
     sticky: bool,
 ) -> (BTreeMap<TaskId, Placement>, Vec<Load>) {
-    let idle = |process: &Process| Load {
+    let empty_load = |process: &Process| Load {
         capacity: process.members.len(),
         tasks: 0,
     };
-    let mut loads: Vec<Load> = group.processes.iter().map(idle).collect();
+    let mut loads: Vec<Load> = group.processes.iter().map(empty_load).collect();
     let owner = |task: &Task<'_>| Some(group.members.get(*task.owners.first()?)?.process);
     let mut targets = BTreeMap::new();
     // Stateful tasks come first, so that they are balanced on their own.
@@ -48,7 +48,7 @@ pub(super) fn place_tasks(
             .collect();
         targets.extend(distribute(&mut loads, &items, sticky));
     }
-    let mut running: Vec<Load> = group.processes.iter().map(idle).collect();
+    let mut running: Vec<Load> = group.processes.iter().map(empty_load).collect();
     let mut placements = BTreeMap::new();
     for task in tasks {
         let Some(target) = targets.get(&task.id).copied() else {
@@ -85,21 +85,21 @@ fn interim_process(
     running: &[Load],
 ) -> usize {
     // If no process has caught up, measure the acceptable lag from the most advanced one.
-    let nearest = task.progress.iter().map(|progress| progress.lag).min().unwrap_or(0);
-    let enough = if nearest <= acceptable_lag {
+    let lowest_lag = task.progress.iter().map(|progress| progress.lag).min().unwrap_or(0);
+    let lag_limit = if lowest_lag <= acceptable_lag {
         acceptable_lag
     } else {
-        nearest.saturating_add(acceptable_lag)
+        lowest_lag.saturating_add(acceptable_lag)
     };
-    let near = |process: &usize| {
+    let is_caught_up = |process: &usize| {
         task.progress
             .get(*process)
-            .is_none_or(|progress| progress.lag <= enough)
+            .is_none_or(|progress| progress.lag <= lag_limit)
     };
-    let busy = |process: &usize| running.get(*process).map(|load| load.next_task_priority());
-    let known = [Some(target), owner].into_iter().flatten().find(near);
-    known
-        .or_else(|| (0..running.len()).filter(near).min_by_key(busy))
+    let load_of = |process: &usize| running.get(*process).map(|load| load.next_task_priority());
+    let preferred = [Some(target), owner].into_iter().flatten().find(is_caught_up);
+    preferred
+        .or_else(|| (0..running.len()).filter(is_caught_up).min_by_key(load_of))
         .unwrap_or(target)
 }
 

@@ -107,6 +107,6 @@ fn keeps_standby(group: &Group<'_>, task: &Task<'_>, member: usize) -> bool {
     let Some(process) = group.members.get(member).map(|member| member.process) else {
         return false;
     };
-    let same = |owner: &usize| group.members.get(*owner).is_some_and(|owner| owner.process == process);
-    task.progress.get(process).is_some_and(|progress| progress.on_disk) && !task.owners.iter().any(same)
+    let is_in_same_process = |owner: &usize| group.members.get(*owner).is_some_and(|owner| owner.process == process);
+    task.progress.get(process).is_some_and(|progress| progress.on_disk) && !task.owners.iter().any(is_in_same_process)
 }

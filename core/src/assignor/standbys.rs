@@ -73,7 +73,7 @@ impl Layout<'_> {
     fn add_standby_per_task(&mut self) {
         // When a process fails, its tasks move to their standbys. To spread that load, count the standbys for each
         // pair of active process and standby process, and break ties in favour of the least used pair.
-        let mut together = BTreeMap::new();
+        let mut pair_counts = BTreeMap::new();
         for replicas in &mut self.entries {
             let target = replicas.placement.target;
             let tags = replicas.tags(self.group, None);
@@ -82,13 +82,13 @@ impl Layout<'_> {
             let next = free.min_by_key(|(at, (process, load))| {
                 let state = replicas.progress(*at).filter(|progress| progress.on_disk);
                 let lag = state.map_or(i64::MAX, |state| state.lag);
-                let together = together.get(&(target, *at)).copied().unwrap_or(0);
-                (shared_tags(process, &tags), lag, load.next_task_priority(), together)
+                let pair_count = pair_counts.get(&(target, *at)).copied().unwrap_or(0);
+                (shared_tags(process, &tags), lag, load.next_task_priority(), pair_count)
             });
             let next = next.map(|(at, _)| at);
             if let Some(next) = next {
                 replicas.standbys.push(next);
-                *together.entry((target, next)).or_insert(0) += 1;
+                *pair_counts.entry((target, next)).or_insert(0) += 1;
                 add_task_to_load(&mut self.loads, next);
             }
         }
@@ -99,13 +99,13 @@ impl Layout<'_> {
         loop {
             let mut any = false;
             // Processes that cannot shed a standby unless another move makes room.
-            let mut stuck = BTreeSet::new();
+            let mut stuck_processes = BTreeSet::new();
             loop {
                 let busy = self
                     .loads
                     .iter()
                     .enumerate()
-                    .filter(|(process, _)| !stuck.contains(process));
+                    .filter(|(process, _)| !stuck_processes.contains(process));
                 let Some((busiest, _)) =
                     busy.max_by_key(|(process, load)| (load.next_task_priority(), Reverse(*process)))
                 else {
@@ -114,7 +114,7 @@ impl Layout<'_> {
                 if self.move_standby_from(busiest, acceptable_lag) {
                     any = true;
                 } else {
-                    stuck.insert(busiest);
+                    stuck_processes.insert(busiest);
                 }
             }
             if !any {
@@ -143,9 +143,9 @@ impl Layout<'_> {
             .filter(|(_, replicas)| replicas.standbys.contains(&from))
         {
             let tags = replicas.tags(self.group, Some(from));
-            let as_now = shared_tags(process, &tags);
+            let shared_tags_before = shared_tags(process, &tags);
             for (to, (process, load)) in lighter.iter().filter(|(to, _)| !replicas.has(*to)) {
-                if shared_tags(process, &tags) <= as_now {
+                if shared_tags(process, &tags) <= shared_tags_before {
                     let readiness = replicas
                         .progress(*to)
                         .map(|progress| progress.readiness(acceptable_lag));
@@ -174,11 +174,11 @@ impl Layout<'_> {
         let mut standbys = Standbys::default();
         let mut candidates = Vec::new();
         for replicas in &self.entries {
-            let (now, wanted) = replicas.interim(acceptable_lag);
+            let (current_standbys, to_warm_up) = replicas.interim(acceptable_lag);
             let Placement { target, current } = replicas.placement;
-            standbys.unfinished |= target != current && now.contains(&target);
-            standbys.of.insert(replicas.task.id, now);
-            for process in wanted {
+            standbys.unfinished |= target != current && current_standbys.contains(&target);
+            standbys.of.insert(replicas.task.id, current_standbys);
+            for process in to_warm_up {
                 let started = replicas.progress(process).is_some_and(|progress| progress.on_disk);
                 candidates.push((!started, process != target, replicas.task.id, process));
             }
@@ -223,24 +223,24 @@ impl Replicas<'_> {
             .filter(|process| *process != current && !self.has(*process) && caught_up(process))
             .collect();
         others.sort_by_key(|process| Reverse(self.progress(*process).map(|progress| progress.lag)));
-        let mut now = Vec::new();
-        let mut wanted = Vec::new();
+        let mut current_standbys = Vec::new();
+        let mut to_warm_up = Vec::new();
         for standby in &self.standbys {
             if *standby == current {
                 // This process still runs the active task, so it cannot host the standby yet. Use another process that
                 // has caught up, or else the target process of the active task.
-                now.push(others.pop().unwrap_or(target));
+                current_standbys.push(others.pop().unwrap_or(target));
             } else if let Some(other) = others.pop_if(|_| !caught_up(standby)) {
-                now.push(other);
-                wanted.push(*standby);
+                current_standbys.push(other);
+                to_warm_up.push(*standby);
             } else {
-                now.push(*standby);
+                current_standbys.push(*standby);
             }
         }
-        if target != current && !now.contains(&target) {
-            wanted.push(target);
+        if target != current && !current_standbys.contains(&target) {
+            to_warm_up.push(target);
         }
-        (now, wanted)
+        (current_standbys, to_warm_up)
     }
 }
 

@@ -56,8 +56,12 @@ fn assign_within_process(
     member_tasks: &mut MemberTasks,
 ) {
     let start = process.members.start;
-    let inside = |member: &usize| process.members.contains(member).then(|| member - start);
-    let holder = |task: &Task<'_>| task.progress.get(at).and_then(|progress| inside(&progress.holder?));
+    let index_in_process = |member: &usize| process.members.contains(member).then(|| member - start);
+    let holder = |task: &Task<'_>| {
+        task.progress
+            .get(at)
+            .and_then(|progress| index_in_process(&progress.holder?))
+    };
     let item = |task: &Task<'_>, owner| {
         // Prefer the thread that has the state open, which saves reopening it.
         let readiness = |member| {
@@ -77,16 +81,16 @@ fn assign_within_process(
     for stateful in [true, false] {
         let of_kind = running.iter().filter(|task| task.is_stateful() == stateful);
         let items: Vec<Item> = of_kind
-            .map(|task| item(task, task.owners.iter().find_map(inside)))
+            .map(|task| item(task, task.owners.iter().find_map(index_in_process)))
             .collect();
-        let given = distribute(&mut loads, &items, sticky);
+        let thread_by_task = distribute(&mut loads, &items, sticky);
         member_tasks
             .active
-            .extend(given.into_iter().map(|(task, member)| (task, start + member)));
+            .extend(thread_by_task.into_iter().map(|(task, member)| (task, start + member)));
     }
     let items: Vec<Item> = standby_tasks.iter().map(|task| item(task, holder(task))).collect();
-    let given = distribute(&mut loads, &items, sticky);
+    let thread_by_task = distribute(&mut loads, &items, sticky);
     member_tasks
         .standby
-        .extend(given.into_iter().map(|(task, member)| (task, start + member)));
+        .extend(thread_by_task.into_iter().map(|(task, member)| (task, start + member)));
 }

@@ -92,14 +92,14 @@ impl TransactionLimit {
         self.recent.push_back((now, transaction.size));
         // If this commit took at most half the timeout, the new limit is at least the size of this transaction.
         // Otherwise, commits that are slow because of latency rather than size would shrink the limit indefinitely.
-        let safe = if duration <= self.timeout / 2 {
+        let minimum_size = if duration <= self.timeout / 2 {
             transaction.size
         } else {
             Size::default()
         };
         self.update(
             duration > self.timeout / SLOW_COMMIT_DIVISOR && transaction.size.sent > 0,
-            safe,
+            minimum_size,
             now,
         );
     }
@@ -113,7 +113,7 @@ impl TransactionLimit {
         self.update(age > self.timeout / 2 && failed.size.sent > 0, Size::default(), now);
     }
 
-    fn update(&mut self, is_slow: bool, safe: Size, now: Duration) {
+    fn update(&mut self, is_slow: bool, minimum_size: Size, now: Duration) {
         let expired = self
             .recent
             .partition_point(|(at, _)| now.saturating_sub(*at) > self.timeout);
@@ -123,19 +123,22 @@ impl TransactionLimit {
                 "a commit was slow; limiting the size of transactions, in case a quota throttles the producer"
             );
         }
-        let ends = match is_slow {
+        let expires_at = match is_slow {
             true => Some(now.saturating_add(self.timeout.saturating_mul(EXPIRY_TIMEOUTS))),
-            false => self.limit.map(|(_, ends)| ends).filter(|ends| now < *ends),
+            false => self
+                .limit
+                .map(|(_, expires_at)| expires_at)
+                .filter(|expires_at| now < *expires_at),
         };
-        let share = |count: fn(&Size) -> u64| {
+        let limit_for = |count: fn(&Size) -> u64| {
             let total: u64 = self.recent.iter().map(|(_, size)| count(size)).sum();
-            (total / LIMIT_DIVISOR).max(count(&safe)).max(1)
+            (total / LIMIT_DIVISOR).max(count(&minimum_size)).max(1)
         };
         let size = || Size {
-            processed: share(|size| size.processed),
-            sent: share(|size| size.sent),
+            processed: limit_for(|size| size.processed),
+            sent: limit_for(|size| size.sent),
         };
-        self.limit = ends.map(|ends| (size(), ends));
+        self.limit = expires_at.map(|expires_at| (size(), expires_at));
     }
 }
 

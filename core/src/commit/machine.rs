@@ -122,8 +122,11 @@ impl CommitMachine {
 
     /// Returns the offsets and the identity of a transaction that is being committed and has had no error.
     pub fn in_flight(&self) -> Option<(&[OffsetToCommit], &GroupIdentity)> {
-        let is_on_course = matches!(self.state, State::Transaction) && self.retry_at.is_none();
-        Some((self.attempt.offsets(), self.identity.as_ref().filter(|_| is_on_course)?))
+        let is_committing_without_error = matches!(self.state, State::Transaction) && self.retry_at.is_none();
+        Some((
+            self.attempt.offsets(),
+            self.identity.as_ref().filter(|_| is_committing_without_error)?,
+        ))
     }
 
     /// Describes what the commit is waiting for, for logs and reports.

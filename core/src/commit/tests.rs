@@ -211,14 +211,14 @@ fn at_least_once_retries_once_with_the_current_epoch() {
 }
 
 #[test]
-fn at_least_once_with_an_epoch_that_stays_stale_migrates() {
+fn at_least_once_reports_migrated_if_the_epoch_stays_stale() {
     let mut s = script().on_request([Err(error(ErrorClass::Migrated, 113))]);
     assert!(matches!(commit(false, &mut s), Outcome::Migrated(_)));
     assert_eq!(s.calls, ["flush", "offsets 2 as epoch 7"]);
 }
 
 #[test]
-fn at_least_once_a_new_generation_of_a_classic_group_is_waited_for() {
+fn at_least_once_retries_offsets_after_illegal_generation() {
     let rejected = || Err(error(ErrorClass::Migrated, 22));
     let mut s = script().on_request([rejected(), rejected(), Ok(GroupResponse::CommitOffsets)]);
     assert!(matches!(commit(false, &mut s), Outcome::Committed));
@@ -331,7 +331,7 @@ fn exactly_once_rejected_commit_replaces_the_producer() {
 }
 
 #[test]
-fn exactly_once_fenced_migrates_with_a_new_producer() {
+fn exactly_once_fenced_commit_replaces_the_producer_and_reports_migrated() {
     let mut s = script().on_commit([Err(error(ErrorClass::Migrated, 22))]);
     assert!(matches!(commit(true, &mut s), Outcome::Migrated(_)));
     assert_eq!(s.calls, ["begin", "commit 2 as epoch 7", "renew", "init"]);

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_longer_retention_is_a_setting() {
+    fn changed_retention_is_reported_as_a_changed_setting() {
         let kept = |ms| {
             counting(
                 topic("c", &[("cleanup.policy", "compact,delete"), ("retention.ms", ms)]),
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn renamed_topic_is_abandoned_and_new() {
+    fn renamed_topic_is_reported_as_one_unused_and_one_new_topic() {
         let found = changes(&counting(topic("c2", &[]), "r2"), &counting(topic("c3", &[]), "r3")).unwrap();
         assert_eq!(found.sentences.len(), 4);
     }

@@ -55,7 +55,7 @@ pub struct Membership {
     /// Whether `owned` must still be reported to the broker.
     report_owned: bool,
     /// Whether a response may have been lost, so that `target` may be stale.
-    uncertain: bool,
+    target_may_be_stale: bool,
     /// Set while a heartbeat is in flight; true if it reported the current `owned`.
     in_flight: Option<bool>,
     /// Whether the heartbeat in flight belongs to an ended membership, so that its response must be ignored.
@@ -84,7 +84,7 @@ impl Membership {
             owned: TaskLists::default(),
             assigning: TaskLists::default(),
             report_owned: false,
-            uncertain: false,
+            target_may_be_stale: false,
             in_flight: None,
             outdated: false,
             audit: Audit::default(),
@@ -142,7 +142,7 @@ impl Membership {
         self.assigning = TaskLists::default();
         if self.pending == Pending::ReleaseAll {
             self.target = TaskLists::default();
-            self.uncertain = false;
+            self.target_may_be_stale = false;
             // A leaving member keeps its epoch, because it must still send the leave.
             if self.phase == Phase::Member {
                 self.phase = Phase::Joining;
@@ -161,8 +161,8 @@ impl Membership {
     pub fn described(&mut self, now_ms: i64, result: Result<Option<MemberDescription>>) {
         self.audit.end(now_ms, &self.config.timing);
         // If the member was removed, the next heartbeat reports it.
-        let Ok(Some(seen)) = result else { return };
-        let same = seen.member_epoch == self.epoch && tasks::normalized(seen.assigned) == self.target;
+        let Ok(Some(description)) = result else { return };
+        let same = description.member_epoch == self.epoch && tasks::normalized(description.assigned) == self.target;
         if self.may_audit() && !same {
             // `reconcile` will commit, revoke all tasks and rejoin. Do not adopt the described epoch: it would allow
             // commits for tasks that have been reassigned.
@@ -170,7 +170,7 @@ impl Membership {
                 member = self.config.member_id,
                 "this member missed a heartbeat response from the group; rejoining"
             );
-            self.uncertain = true;
+            self.target_may_be_stale = true;
         }
     }
 
@@ -209,7 +209,7 @@ impl Membership {
     pub fn is_settled(&self) -> bool {
         self.phase == Phase::Member
             && self.pending == Pending::Nothing
-            && !self.uncertain
+            && !self.target_may_be_stale
             && !self.report_owned
             && self.owned == self.target
             && self.status.is_empty()
@@ -229,7 +229,7 @@ impl Membership {
             Some(lists) => {
                 self.target = tasks::normalized(lists);
                 self.had_tasks |= !tasks::is_empty(&self.target);
-                self.uncertain = false;
+                self.target_may_be_stale = false;
                 self.report_owned = true;
             }
             None => self.report_owned &= !reported,
@@ -249,7 +249,8 @@ impl Membership {
     /// Schedules the next heartbeat, sooner if the group is unsettled.
     fn schedule_next_heartbeat(&mut self, now_ms: i64) {
         // An assignment that requires no action can be acknowledged at the normal interval.
-        let unsettled = !self.status.is_empty() || !self.had_tasks || self.owned != self.target || self.uncertain;
+        let unsettled =
+            !self.status.is_empty() || !self.had_tasks || self.owned != self.target || self.target_may_be_stale;
         let since = self.unsettled_since_ms.take().unwrap_or(now_ms);
         self.unsettled_since_ms = unsettled.then_some(since);
         let unsettled_ms = self.unsettled_since_ms.map(|since| now_ms - since);
@@ -260,10 +261,10 @@ impl Membership {
         self.failures = self.failures.saturating_add(1);
         self.next_beat_ms = now_ms + self.config.timing.retry_ms(self.failures);
         let member = self.epoch > requests::JOIN;
-        let vanished = error.code == GROUP_ID_NOT_FOUND && member;
+        let group_was_deleted = error.code == GROUP_ID_NOT_FOUND && member;
         match error.class {
             ErrorClass::Migrated => self.lose_everything(actions),
-            _ if vanished => self.lose_everything(actions),
+            _ if group_was_deleted => self.lose_everything(actions),
             ErrorClass::Retry | ErrorClass::Unknown => {
                 self.report_owned |= reported;
                 let rejected = REJECTED.contains(&error.code);
@@ -276,7 +277,7 @@ impl Membership {
                     // advanced the epoch, and the broker accepts the previous epoch only with task lists, so the next
                     // heartbeat includes them. If its response has no assignment either, `reconcile` revokes all tasks
                     // and rejoins.
-                    self.uncertain = true;
+                    self.target_may_be_stale = true;
                     self.report_owned = true;
                 }
             }
@@ -290,7 +291,7 @@ impl Membership {
         self.target = TaskLists::default();
         self.assigning = TaskLists::default();
         self.report_owned = false;
-        self.uncertain = false;
+        self.target_may_be_stale = false;
         self.had_tasks = false;
         self.audit = Audit::default();
         if self.phase == Phase::Leaving {
@@ -329,7 +330,7 @@ impl Membership {
             }
             // The coordinator is reachable again, but the assignment is uncertain. Revoke all tasks, committing under
             // the still valid epoch, and rejoin with the same ID. The join response has the full assignment.
-            Phase::Member if self.uncertain && self.failures == 0 && !self.report_owned => {
+            Phase::Member if self.target_may_be_stale && self.failures == 0 && !self.report_owned => {
                 self.pending = Pending::ReleaseAll;
                 if tasks::is_empty(&self.owned) {
                     self.acknowledge(TaskLists::default());
@@ -337,7 +338,7 @@ impl Membership {
                     actions.push(Action::Revoke(self.owned.clone()));
                 }
             }
-            Phase::Member if self.uncertain => {}
+            Phase::Member if self.target_may_be_stale => {}
             Phase::Member => {
                 let surplus = tasks::minus(&self.owned, &self.target);
                 let missing = tasks::minus(&self.target, &self.owned);
@@ -362,7 +363,7 @@ impl Membership {
 
     /// Returns whether the member has reached its target, so that it can be compared with the group's description.
     fn may_audit(&self) -> bool {
-        let certain = !self.uncertain && !self.report_owned && self.failures == 0;
+        let certain = !self.target_may_be_stale && !self.report_owned && self.failures == 0;
         self.phase == Phase::Member && self.pending == Pending::Nothing && self.owned == self.target && certain
     }
 
@@ -403,7 +404,7 @@ impl Membership {
             // While the driver is busy, `owned` is stale, so it is reported only if the assignment is uncertain. The
             // report then includes the tasks being opened, because the broker may immediately reassign any omitted
             // task.
-            let report = self.report_owned && (self.pending == Pending::Nothing || self.uncertain);
+            let report = self.report_owned && (self.pending == Pending::Nothing || self.target_may_be_stale);
             self.in_flight = Some(report);
             requests::beat(
                 &self.config,

@@ -66,7 +66,7 @@ mod tests {
     use super::Timing;
 
     #[test]
-    fn beats_fast_then_slower_then_steady() {
+    fn heartbeat_interval_grows_the_longer_the_member_is_unsettled() {
         let timing = Timing::default();
         assert_eq!(timing.interval_ms(Some(0), 5_000), 100);
         assert_eq!(timing.interval_ms(Some(4_999), 5_000), 100);

@@ -45,29 +45,32 @@ pub(super) fn assign(
 
 impl Assignor<'_> {
     fn assign_active(&mut self, tasks: &[TaskId]) {
-        let floor = tasks.len() / self.candidates.len();
+        let base_quota = tasks.len() / self.candidates.len();
         let mut extra = tasks.len() % self.candidates.len();
         let mut unassigned: BTreeSet<&TaskId> = tasks.iter().collect();
         // With 7 tasks and 3 members, each member keeps up to 2 of its previous tasks, and 1 member may keep a third.
         for at in 0..self.candidates.len() {
-            self.keep_previous(at, floor, &mut unassigned, |lists| &lists.active);
+            self.keep_previous(at, base_quota, &mut unassigned, |lists| &lists.active);
         }
         for at in 0..self.candidates.len() {
             if extra > 0
-                && self.assigned[at].active.len() == floor
-                && self.keep_previous(at, floor + 1, &mut unassigned, |l| &l.active)
+                && self.assigned[at].active.len() == base_quota
+                && self.keep_previous(at, base_quota + 1, &mut unassigned, |l| &l.active)
             {
                 extra -= 1;
             }
         }
         // An unassigned task goes to a member that has its standby replica.
         for at in 0..self.candidates.len() {
-            self.keep_previous(at, floor, &mut unassigned, |lists| &lists.standby);
+            self.keep_previous(at, base_quota, &mut unassigned, |lists| &lists.standby);
         }
         for task in unassigned {
-            let open = |at: &usize| self.assigned[*at].active.len() < floor + usize::from(extra > 0);
-            if let Some(at) = (0..self.candidates.len()).filter(open).min_by_key(|at| self.load(*at)) {
-                extra -= usize::from(self.assigned[at].active.len() == floor);
+            let has_room = |at: &usize| self.assigned[*at].active.len() < base_quota + usize::from(extra > 0);
+            if let Some(at) = (0..self.candidates.len())
+                .filter(has_room)
+                .min_by_key(|at| self.load(*at))
+            {
+                extra -= usize::from(self.assigned[at].active.len() == base_quota);
                 self.assigned[at].active.push(*task);
             }
         }
@@ -96,39 +99,39 @@ impl Assignor<'_> {
     fn load(&self, at: usize) -> (usize, usize, usize) {
         let process = self.candidates[at].process;
         let size = |lists: &TaskLists| lists.active.len() + lists.standby.len();
-        let same = || {
+        let process_members = || {
             self.candidates
                 .iter()
                 .zip(&self.assigned)
                 .filter(|(c, _)| c.process == process)
         };
-        let total: usize = same().map(|(_, lists)| size(lists)).sum();
+        let total: usize = process_members().map(|(_, lists)| size(lists)).sum();
         (
-            total * self.candidates.len() * 64 / same().count().max(1),
+            total * self.candidates.len() * 64 / process_members().count().max(1),
             size(&self.assigned[at]),
             at,
         )
     }
 
     /// Adds one standby of each stateful task, in a process that does not host the task yet. A member that hosted the
-    /// task before is preferred until it has `share` standbys. That limit leaves some standbys for new members.
-    fn assign_standbys(&mut self, stateful: &BTreeSet<TaskId>, share: usize) {
+    /// task before is preferred until it has `standby_quota` standbys. That limit leaves some standbys for new members.
+    fn assign_standbys(&mut self, stateful: &BTreeSet<TaskId>, standby_quota: usize) {
         for task in stateful {
             let holds = |lists: &TaskLists| lists.active.contains(task) || lists.standby.contains(task);
-            let taken: BTreeSet<&str> = self
+            let hosting_processes: BTreeSet<&str> = self
                 .candidates
                 .iter()
                 .zip(&self.assigned)
                 .filter(|(_, lists)| holds(lists))
                 .map(|(c, _)| c.process)
                 .collect();
-            let free = |at: &usize| !taken.contains(self.candidates[*at].process);
-            let had = |at: usize| {
+            let free = |at: &usize| !hosting_processes.contains(self.candidates[*at].process);
+            let should_keep = |at: usize| {
                 let previous = &self.candidates[at].previous;
-                let had = previous.standby.contains(task) || previous.active.contains(task);
-                had && self.assigned[at].standby.len() < share
+                let hosted_before = previous.standby.contains(task) || previous.active.contains(task);
+                hosted_before && self.assigned[at].standby.len() < standby_quota
             };
-            let key = |at: &usize| (!had(*at), self.load(*at));
+            let key = |at: &usize| (!should_keep(*at), self.load(*at));
             if let Some(at) = (0..self.candidates.len()).filter(free).min_by_key(key) {
                 self.assigned[at].standby.push(*task);
             }

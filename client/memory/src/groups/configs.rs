@@ -20,12 +20,14 @@ impl Groups {
     pub(crate) fn configure(&mut self, group: &str, configs: &[(String, String)]) -> Result<()> {
         let mut overrides = self.configs.get(group).copied().unwrap_or_default();
         for (name, value) in configs {
-            let wrong = |_| INVALID_CONFIG.error(format!("Invalid value {value} for configuration {name}."));
+            let invalid_value = |_| INVALID_CONFIG.error(format!("Invalid value {value} for configuration {name}."));
             match name.as_str() {
                 "streams.num.standby.replicas" => {
-                    overrides.standby_replicas = Some(value.parse().map_err(wrong)?);
+                    overrides.standby_replicas = Some(value.parse().map_err(invalid_value)?);
                 }
-                "streams.session.timeout.ms" => overrides.session_timeout_ms = Some(value.parse().map_err(wrong)?),
+                "streams.session.timeout.ms" => {
+                    overrides.session_timeout_ms = Some(value.parse().map_err(invalid_value)?)
+                }
                 _ => return Err(INVALID_CONFIG.error(format!("Unknown group config name: {name}"))),
             }
         }

@@ -66,8 +66,8 @@ impl Groups {
         if !matches!(membership, Membership::Streams(_)) && membership.is_empty() {
             *membership = Membership::Streams(Box::new(StreamsGroup::new(Arc::new(topology.clone()))));
         }
-        let not_one = || GROUP_ID_NOT_FOUND.error(format!("Group {group_id} is not a streams group."));
-        membership.streams_mut().ok_or_else(not_one)
+        let wrong_kind_error = || GROUP_ID_NOT_FOUND.error(format!("Group {group_id} is not a streams group."));
+        membership.streams_mut().ok_or_else(wrong_kind_error)
     }
 }
 
@@ -133,7 +133,7 @@ impl StreamsGroup {
         let Some(member) = self.members.get_mut(&request.member_id) else {
             return;
         };
-        let fresh = member.session_deadline_ms == 0;
+        let is_new_member = member.session_deadline_ms == 0;
         member.session_deadline_ms = now_ms.saturating_add(config.session_timeout_ms);
         if request.rebalance_timeout_ms >= 0 {
             member.rebalance_timeout_ms = i64::from(request.rebalance_timeout_ms);
@@ -150,10 +150,10 @@ impl StreamsGroup {
         if request.user_endpoint.is_some() && request.user_endpoint != member.user_endpoint {
             member.user_endpoint.clone_from(&request.user_endpoint);
             changed = true;
-            self.endpoint_epoch += i32::from(fresh);
+            self.endpoint_epoch += i32::from(is_new_member);
         }
         // The join has already bumped the epoch.
-        self.epoch += i32::from(changed && !fresh);
+        self.epoch += i32::from(changed && !is_new_member);
     }
 
     fn respond(
@@ -198,9 +198,12 @@ impl StreamsGroup {
     }
 
     fn fingerprint(&self, topics: &Topics) -> TopicFingerprint {
-        let seen = |name: &str| topics.get(name).map(|t| (t.id, t.partitions.len()));
+        let id_and_size = |name: &str| topics.get(name).map(|t| (t.id, t.partitions.len()));
         let names = self.topology.topic_names();
-        names.into_iter().map(|name| (name.to_owned(), seen(name))).collect()
+        names
+            .into_iter()
+            .map(|name| (name.to_owned(), id_and_size(name)))
+            .collect()
     }
 
     fn reason_to_wait(&self, config: &MemoryClusterConfig, now_ms: i64) -> Option<String> {

@@ -233,11 +233,11 @@ impl Groups {
 
     /// Validates a non-transactional commit.
     pub(crate) fn check_commit(&self, identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> Result<()> {
-        let simple = identity.member_id.is_empty() && identity.member_epoch < 0;
+        let has_no_identity = identity.member_id.is_empty() && identity.member_epoch < 0;
         match self.by_id.get(&identity.group_id).map(|g| &g.membership) {
             Some(Membership::Streams(group)) if !group.is_empty() => group.check_commit(identity, offsets),
             Some(Membership::Classic(group)) => group.check_commit(identity, false),
-            _ if simple => Ok(()),
+            _ if has_no_identity => Ok(()),
             _ => Err(unknown_member(identity)),
         }
     }

@@ -65,16 +65,16 @@ impl StreamsGroup {
     /// Removes the members that have timed out, and returns their number.
     pub(super) fn expire_members(&mut self, now_ms: i64) -> u64 {
         let late = |m: &Member| m.session_deadline_ms <= now_ms || m.revoke_deadline_ms.is_some_and(|at| at <= now_ms);
-        let gone: Vec<String> = self
+        let expired_ids: Vec<String> = self
             .members
             .iter()
             .filter(|(_, m)| late(m))
             .map(|(id, _)| id.clone())
             .collect();
-        for member_id in &gone {
+        for member_id in &expired_ids {
             self.remove(member_id);
         }
-        gone.len() as u64
+        expired_ids.len() as u64
     }
 
     pub(super) fn next_timeout_ms(&self) -> i64 {
@@ -99,9 +99,10 @@ impl StreamsGroup {
         if identity.member_epoch == member.epoch {
             return Ok(());
         }
-        let since =
+        let assignment_epoch_of =
             |partition: &TopicPartition| self.tasks_of(partition).find_map(|task| member.assignment_epoch(&task));
-        let old_but_owned = |o: &OffsetToCommit| since(&o.partition).is_some_and(|at| at <= identity.member_epoch);
+        let old_but_owned =
+            |o: &OffsetToCommit| assignment_epoch_of(&o.partition).is_some_and(|at| at <= identity.member_epoch);
         if identity.member_epoch < member.epoch && offsets.iter().all(old_but_owned) {
             return Ok(());
         }

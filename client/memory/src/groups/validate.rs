@@ -57,7 +57,7 @@ pub(super) fn existing_member(request: &HeartbeatRequest, topology: &TopologyDes
 
 fn topology(topology: &TopologyDescription) -> Result<()> {
     let mut ids = BTreeSet::new();
-    let written: BTreeSet<&str> = topology
+    let sink_topics: BTreeSet<&str> = topology
         .subtopologies
         .iter()
         .flat_map(|s| s.repartition_sink_topics.iter().map(String::as_str))
@@ -67,12 +67,12 @@ fn topology(topology: &TopologyDescription) -> Result<()> {
         if s.id.parse::<u32>().is_err() || !ids.insert(s.id.as_str()) {
             return Err(UNKNOWN_SERVER_ERROR.error(format!("subtopology id {} is not a number or is used twice", s.id)));
         }
-        subtopology(s, &written)?;
+        subtopology(s, &sink_topics)?;
     }
     Ok(())
 }
 
-fn subtopology(s: &SubtopologyDescription, written: &BTreeSet<&str>) -> Result<()> {
+fn subtopology(s: &SubtopologyDescription, sink_topics: &BTreeSet<&str>) -> Result<()> {
     let invalid = |text: String| Err(STREAMS_INVALID_TOPOLOGY.error(text));
     if s.source_topics.is_empty() && s.repartition_source_topics.is_empty() {
         return invalid(format!("No source topics found for subtopology {}", s.id));
@@ -83,7 +83,7 @@ fn subtopology(s: &SubtopologyDescription, written: &BTreeSet<&str>) -> Result<(
             changelog.name, changelog.partitions
         ));
     }
-    let orphan = |t: &&millstream_cluster::TopicInfo| t.partitions == 0 && !written.contains(t.name.as_str());
+    let orphan = |t: &&millstream_cluster::TopicInfo| t.partitions == 0 && !sink_topics.contains(t.name.as_str());
     if let Some(topic) = s.repartition_source_topics.iter().find(orphan) {
         return invalid(format!(
             "Repartition topic {} is written by no subtopology.",
@@ -98,12 +98,12 @@ fn subtopology(s: &SubtopologyDescription, written: &BTreeSet<&str>) -> Result<(
     if let Some(name) = names.into_iter().find(|n| !is_legal_name(n)) {
         return invalid(format!("Topic names {name} are not valid topic names."));
     }
-    let inside = |at: &i16, len: usize| usize::try_from(*at).is_ok_and(|at| at < len);
+    let in_range = |at: &i16, len: usize| usize::try_from(*at).is_ok_and(|at| at < len);
     let fits = s.copartition_groups.iter().all(|g| {
-        g.source_topics.iter().all(|at| inside(at, s.source_topics.len()))
+        g.source_topics.iter().all(|at| in_range(at, s.source_topics.len()))
             && g.repartition_source_topics
                 .iter()
-                .all(|at| inside(at, s.repartition_source_topics.len()))
+                .all(|at| in_range(at, s.repartition_source_topics.len()))
     });
     if !fits {
         return Err(UNKNOWN_SERVER_ERROR.error(format!("subtopology {}: co-partition index out of range", s.id)));

@@ -5,7 +5,7 @@ use super::{World, no_member, send};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 
-fn seen(world: &World) -> Vec<(i64, String, Option<String>)> {
+fn records(world: &World) -> Vec<(i64, String, Option<String>)> {
     world.read(Isolation::ReadCommitted)
 }
 
@@ -25,12 +25,16 @@ fn compaction_keeps_the_last_record_of_each_key_with_its_offset() {
     producer.serve().unwrap();
     world.cluster.clean_logs();
     let expected = [row(3, "c", Some("1")), row(4, "b", Some("2")), row(5, "a", Some("3"))];
-    assert_eq!(seen(&world), expected);
+    assert_eq!(records(&world), expected);
     world.cluster.clean_logs();
-    assert_eq!(seen(&world), expected);
+    assert_eq!(records(&world), expected);
     send(&mut *producer, "d", Some("1"), 0);
     producer.serve().unwrap();
-    assert_eq!(seen(&world).last(), Some(&row(6, "d", Some("1"))), "offsets continue");
+    assert_eq!(
+        records(&world).last(),
+        Some(&row(6, "d", Some("1"))),
+        "offsets continue"
+    );
 }
 
 #[test]
@@ -42,10 +46,10 @@ fn records_within_the_minimum_compaction_lag_are_kept() {
         producer.serve().unwrap();
     }
     world.cluster.clean_logs();
-    assert_eq!(seen(&world).iter().map(|row| row.0).collect::<Vec<_>>(), [1, 2, 3]);
+    assert_eq!(records(&world).iter().map(|row| row.0).collect::<Vec<_>>(), [1, 2, 3]);
     world.clock.advance(1_000);
     world.cluster.clean_logs();
-    assert_eq!(seen(&world), [row(3, "a", Some("4"))]);
+    assert_eq!(records(&world), [row(3, "a", Some("4"))]);
 }
 
 #[test]
@@ -57,13 +61,13 @@ fn tombstone_is_removed_after_delete_retention() {
     send(&mut *producer, "b", Some("1"), 0);
     producer.serve().unwrap();
     world.cluster.clean_logs();
-    assert_eq!(seen(&world), [row(1, "a", None), row(2, "b", Some("1"))]);
+    assert_eq!(records(&world), [row(1, "a", None), row(2, "b", Some("1"))]);
     world.clock.advance(999);
     world.cluster.clean_logs();
-    assert_eq!(seen(&world).len(), 2);
+    assert_eq!(records(&world).len(), 2);
     world.clock.advance(1);
     world.cluster.clean_logs();
-    assert_eq!(seen(&world), [row(2, "b", Some("1"))]);
+    assert_eq!(records(&world), [row(2, "b", Some("1"))]);
 }
 
 #[test]
@@ -77,10 +81,10 @@ fn compaction_keeps_open_transactions_and_removes_aborted_ones() {
     send(&mut *producer, "a", Some("lost"), 0);
     assert!(matches!(producer.poll_flush(), Ok(Step::Done(()))));
     world.cluster.clean_logs();
-    assert_eq!(seen(&world), [row(0, "a", Some("1"))]);
+    assert_eq!(records(&world), [row(0, "a", Some("1"))]);
     assert!(matches!(producer.poll_abort(), Ok(Step::Done(()))));
     world.cluster.clean_logs();
-    assert_eq!(seen(&world), [row(0, "a", Some("1"))]);
+    assert_eq!(records(&world), [row(0, "a", Some("1"))]);
     assert_eq!(
         world.read(Isolation::ReadUncommitted).len(),
         1,
@@ -90,7 +94,7 @@ fn compaction_keeps_open_transactions_and_removes_aborted_ones() {
     send(&mut *producer, "a", Some("2"), 0);
     assert!(matches!(producer.poll_commit(&[], &no_member()), Ok(Step::Done(()))));
     world.cluster.clean_logs();
-    assert_eq!(seen(&world), [row(3, "a", Some("2"))]);
+    assert_eq!(records(&world), [row(3, "a", Some("2"))]);
 }
 
 #[test]
@@ -113,11 +117,11 @@ fn retention_deletes_old_batches_from_the_start() {
         send(&mut *producer, key, Some("v"), 1_000_000 - age_days * DAY_MS);
         producer.serve().unwrap();
     }
-    assert_eq!(seen(&world).len(), 4, "not before the check interval");
+    assert_eq!(records(&world).len(), 4, "not before the check interval");
     world.clock.advance(300_000);
     world.cluster.run_timers();
     assert_eq!(
-        seen(&world),
+        records(&world),
         [row(2, "c", Some("v")), row(3, "d", Some("v"))],
         "only from the front"
     );
@@ -132,5 +136,5 @@ fn retention_by_size_keeps_the_newest() {
         producer.serve().unwrap();
     }
     world.cluster.clean_logs();
-    assert_eq!(seen(&world).iter().map(|r| r.0).collect::<Vec<_>>(), [2, 3]);
+    assert_eq!(records(&world).iter().map(|r| r.0).collect::<Vec<_>>(), [2, 3]);
 }

@@ -162,7 +162,7 @@ fn internal_topics_get_the_configs_of_the_topology() {
 }
 
 #[test]
-fn an_internal_topic_that_cannot_be_created_is_a_status_with_the_reason() {
+fn failed_internal_topic_creation_is_reported_in_the_status() {
     let world = world(MemoryClusterConfig::default(), 1);
     let mut member = Member::new(&world, "a", "p", &topology(true, &[("nonsense", "1")]));
     member.heartbeat();
@@ -175,7 +175,7 @@ fn an_internal_topic_that_cannot_be_created_is_a_status_with_the_reason() {
 }
 
 #[test]
-fn a_changelog_of_the_wrong_size_is_a_status() {
+fn wrong_changelog_partition_count_is_reported_in_the_status() {
     let world = world(MemoryClusterConfig::default(), 4);
     world.cluster.create_topic("s", 3, &[]).unwrap();
     let mut member = Member::new(&world, "a", "p", &topology(true, &[]));

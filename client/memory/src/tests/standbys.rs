@@ -24,7 +24,7 @@ fn settle(members: &mut [&mut Member]) {
 }
 
 #[test]
-fn a_process_with_two_members_gets_two_shares() {
+fn tasks_are_balanced_over_members_of_all_processes() {
     let world = world(MemoryClusterConfig::default(), 4);
     let plain = topology(false, &[]);
     let mut a = Member::new(&world, "a", "p", &plain);
@@ -53,7 +53,7 @@ fn extra_member_stays_idle_and_no_task_moves() {
 }
 
 #[test]
-fn standbys_go_to_the_other_process_and_vanish_with_it() {
+fn standbys_are_assigned_only_while_a_second_process_exists() {
     let world = with_standbys(4);
     let stateful = topology(true, &[]);
     let mut a = Member::new(&world, "a", "p", &stateful);

@@ -36,7 +36,7 @@ fn transaction_is_aborted_exactly_at_its_timeout() {
 }
 
 #[test]
-fn a_committed_reader_is_woken_by_the_marker_and_an_uncommitted_one_by_the_record() {
+fn read_committed_wakes_at_the_commit_marker_and_read_uncommitted_at_the_record() {
     let world = World::with_topic(1, &[]);
     let mut committed = world.consumer(Isolation::ReadCommitted);
     assert_eq!(world.wakes(), 1, "assigning wakes the consumer");
@@ -128,7 +128,7 @@ fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
                 millstream_cluster::ProducerRecord::new(millstream_cluster::TopicHandle(0), 0, None, Some(value));
             batch.push(&record, 0);
         }
-        let stamp = BatchIdentity {
+        let batch_identity = BatchIdentity {
             producer_id: producer.id,
             epoch: producer_epoch,
             sequence,
@@ -136,7 +136,7 @@ fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
         let request = Produce {
             partition: partition(0),
             transactional: true,
-            identity: stamp,
+            identity: batch_identity,
             batch: Arc::new(batch),
         };
         world.cluster.apply(request).map_err(|e| (e.class, e.code))

@@ -62,7 +62,7 @@ impl Instructions {
         if version != VERSION {
             return Err(PayloadError::Version(version));
         }
-        let _all_support = reader.i32()?;
+        let _commonly_supported_version = reader.i32()?;
         let tasks = reader.list(read_task)?;
         if tasks.len() != partitions.len() {
             return Err(PayloadError::Uneven {
@@ -110,25 +110,25 @@ fn read_status(reader: &mut Reader<'_>) -> Result<(i8, String)> {
 
 /// Writes a topic dictionary, then the active and the standby partitions of each endpoint.
 fn write_endpoints(writer: &mut Writer, endpoints: &[QueryEndpoint]) -> Result<()> {
-    let mut numbers = BTreeMap::<&str, i32>::new();
+    let mut topic_indexes = BTreeMap::<&str, i32>::new();
     for partition in endpoints.iter().flat_map(|e| e.active.iter().chain(&e.standby)) {
-        let next = i32::try_from(numbers.len()).map_err(|_| PayloadError::Long)?;
-        numbers.entry(&partition.topic).or_insert(next);
+        let next = i32::try_from(topic_indexes.len()).map_err(|_| PayloadError::Long)?;
+        topic_indexes.entry(&partition.topic).or_insert(next);
     }
-    writer.length(numbers.len())?;
-    for (topic, number) in &numbers {
+    writer.length(topic_indexes.len())?;
+    for (topic, number) in &topic_indexes {
         writer.i32(*number);
         writer.short_text(topic)?;
     }
-    let of: [fn(&QueryEndpoint) -> &Vec<TopicPartition>; 2] = [|e| &e.active, |e| &e.standby];
-    for partitions_of in of {
+    let partition_lists: [fn(&QueryEndpoint) -> &Vec<TopicPartition>; 2] = [|e| &e.active, |e| &e.standby];
+    for partitions_of in partition_lists {
         writer.length(endpoints.len())?;
         for endpoint in endpoints {
             writer.short_text(&endpoint.host)?;
             writer.i32(endpoint.port.into());
             writer.length(partitions_of(endpoint).len())?;
             for partition in partitions_of(endpoint) {
-                writer.i32(numbers.get(&*partition.topic).copied().unwrap_or_default());
+                writer.i32(topic_indexes.get(&*partition.topic).copied().unwrap_or_default());
                 writer.i32(partition.partition);
             }
         }

@@ -10,7 +10,7 @@ use proptest::{collection::vec, prelude::*};
 use super::*;
 use crate::cluster::QueryEndpoint;
 
-const BY: &str = "v-by-repartition";
+const REPARTITION: &str = "v-by-repartition";
 
 fn bytes(hex: &str) -> Vec<u8> {
     let digits: Vec<u8> = hex.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
@@ -30,12 +30,12 @@ fn tp(topic: &str, partition: i32) -> TopicPartition {
 fn subscription_of(version: i16, user_data: &str) -> Vec<u8> {
     let data = bytes(user_data);
     let length = i32::try_from(data.len()).unwrap().to_be_bytes();
-    let owned_on = [
+    let optional_fields = [
         bytes("00000001 0001 72 00000001 00000001"),
         bytes("00000007"),
         bytes("ffff"),
     ];
-    let trailing = owned_on.into_iter().take(version.try_into().unwrap()).flatten();
+    let trailing = optional_fields.into_iter().take(version.try_into().unwrap()).flatten();
     let topics = bytes("00000001 0001 72");
     version
         .to_be_bytes()
@@ -68,7 +68,7 @@ fn with_endpoint_and_tags() -> Subscription {
 }
 
 #[test]
-fn a_new_member_of_kafka_streams() {
+fn subscription_of_a_new_java_member_round_trips() {
     let recorded = bytes(
         "0003 00000002 0002 696e 0010 762d62792d7265706172746974696f6e
          0000003b 0000000b 0000000b 3d8c1481bd9a4a5c9b3627ea951737eb 00000000
@@ -77,7 +77,7 @@ fn a_new_member_of_kafka_streams() {
          00000000 00000003 ffff",
     );
     let subscription = Subscription {
-        topics: vec!["in".to_owned(), BY.to_owned()],
+        topics: vec!["in".to_owned(), REPARTITION.to_owned()],
         generation: 3,
         process_id: bytes("3d8c1481bd9a4a5c9b3627ea951737eb").try_into().unwrap(),
         positions: vec![(task(1, 0), Position::At(0))],
@@ -89,7 +89,7 @@ fn a_new_member_of_kafka_streams() {
 }
 
 #[test]
-fn a_member_of_kafka_streams_that_owns_tasks() {
+fn subscription_of_a_java_member_with_tasks_round_trips() {
     let recorded = bytes(
         "0003 00000002 0002 696e 0010 762d62792d7265706172746974696f6e
          0000004d 0000000b 0000000b 29c6eec6c22a4686b54a13e44fce6930 00000000
@@ -98,8 +98,8 @@ fn a_member_of_kafka_streams_that_owns_tasks() {
          00000002 0002 696e 00000001 00000000 0010 762d62792d7265706172746974696f6e 00000001 00000000 00000003 ffff",
     );
     let subscription = Subscription {
-        topics: vec!["in".to_owned(), BY.to_owned()],
-        owned: vec![tp("in", 0), tp(BY, 0)],
+        topics: vec!["in".to_owned(), REPARTITION.to_owned()],
+        owned: vec![tp("in", 0), tp(REPARTITION, 0)],
         generation: 3,
         process_id: bytes("29c6eec6c22a4686b54a13e44fce6930").try_into().unwrap(),
         positions: vec![(task(1, 0), Position::Running), (task(1, 1), Position::At(3))],
@@ -143,7 +143,7 @@ fn assignment_with_only_a_standby() {
          00000000 00000000 00000000 00000000 0000000000000000",
     );
     let instructions = Instructions {
-        standby: vec![(task(1, 0), vec![tp(BY, 0)])],
+        standby: vec![(task(1, 0), vec![tp(REPARTITION, 0)])],
         join_again_ms: Some(0),
         ..Instructions::default()
     };
@@ -160,8 +160,8 @@ fn assignment_with_active_and_standby_tasks() {
          00000000 00000000 00000000 00000000 7fffffffffffffff",
     );
     let instructions = Instructions {
-        active: vec![(task(0, 1), vec![tp("in", 1)]), (task(1, 1), vec![tp(BY, 1)])],
-        standby: vec![(task(1, 0), vec![tp(BY, 0)])],
+        active: vec![(task(0, 1), vec![tp("in", 1)]), (task(1, 1), vec![tp(REPARTITION, 1)])],
+        standby: vec![(task(1, 0), vec![tp(REPARTITION, 0)])],
         ..Instructions::default()
     };
     assert_eq!(Instructions::decode(&recorded), Ok(instructions.clone()));
@@ -212,7 +212,7 @@ fn plain_consumer_is_rejected() {
 }
 
 #[test]
-fn list_count_does_not_drive_allocation() {
+fn huge_list_count_is_rejected_without_allocating() {
     // The count claims two billion topics, but only one follows.
     assert_eq!(
         Subscription::decode(&bytes("0003 7fffffff 0001 61")),

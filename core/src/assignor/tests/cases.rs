@@ -61,7 +61,7 @@ fn second_member_gets_its_half_after_revocation() {
 }
 
 #[test]
-fn tasks_move_after_a_limited_number_of_warmups() {
+fn max_warmup_replicas_limits_the_tasks_moved_per_rebalance() {
     let mut world = with_second_member(World::new([subtopology(0, 8, LONG)]));
     for moved in [0, 2, 4] {
         let (_, plan) = world.rebalance();
@@ -154,7 +154,7 @@ fn few_tasks_are_spread_over_processes_not_over_threads_of_one() {
 }
 
 #[test]
-fn larger_processes_get_more() {
+fn process_with_more_threads_gets_more_tasks() {
     let mut world = World::new([subtopology(0, 8, None)]);
     world.start(1, 3);
     world.start(2, 1);

@@ -149,7 +149,7 @@ proptest! {
 #![proptest_config(quick())]
 
     #[test]
-    fn groups_keep_the_rules_and_settle(mut world in worlds(), changes in vec((changes(), any::<bool>()), 1..8)) {
+    fn random_changes_keep_the_invariants_and_the_group_settles(mut world in worlds(), changes in vec((changes(), any::<bool>()), 1..8)) {
         for (change, settle) in changes {
             apply(&mut world, change);
             rules::order_does_not_matter(&world);

@@ -93,7 +93,7 @@ pub struct ClassicMembership {
     pub(super) outdated_join_ms: Option<i64>,
     /// Set if the coordinator has accepted an outdated join in place of the current join. The leader may then have
     /// reassigned this member's tasks. The value is the generation in which this member received those tasks.
-    pub(super) overtaken: Option<i32>,
+    pub(super) superseded_generation: Option<i32>,
     /// The tasks that the last join reported as owned. No other member gets them until a later join omits them.
     pub(super) claimed: TaskLists,
     /// Whether the group is waiting for a claimed task, so that the member must rejoin once it is revoked.
@@ -108,7 +108,7 @@ pub struct ClassicMembership {
     /// The number of consecutive failed requests.
     pub(super) failures: u32,
     /// FENCED_INSTANCE_ID is not fatal for a request sent before this time. The member's own earlier join may cause it.
-    pub(super) in_doubt_until_ms: i64,
+    pub(super) self_fencing_until_ms: i64,
     /// The last two times that the member was fenced.
     pub(super) fenced_ms: [i64; 2],
     /// The number of consecutive assignments that omitted this member.
@@ -145,7 +145,7 @@ impl ClassicMembership {
             assigned_in: -1,
             abandoned_join_ms: None,
             outdated_join_ms: None,
-            overtaken: None,
+            superseded_generation: None,
             claimed: TaskLists::default(),
             handover_pending: false,
             rejoin_requested: false,
@@ -153,7 +153,7 @@ impl ClassicMembership {
             in_flight: None,
             next_ms: i64::MIN,
             failures: 0,
-            in_doubt_until_ms: i64::MIN,
+            self_fencing_until_ms: i64::MIN,
             fenced_ms: [i64::MIN; 2],
             omissions: 0,
             session_renewed_ms: i64::MIN,
@@ -230,7 +230,7 @@ impl ClassicMembership {
         };
         // Otherwise this acknowledges an earlier action, and the latest is still pending.
         if done {
-            self.overtaken = self.overtaken.filter(|_| self.pending != Pending::Drop);
+            self.superseded_generation = self.superseded_generation.filter(|_| self.pending != Pending::Drop);
             self.pending = Pending::Nothing;
         }
     }
@@ -255,7 +255,7 @@ impl ClassicMembership {
         member.then(|| GroupIdentity {
             group_id: self.config.group_id.clone(),
             member_id: self.member_id.clone(),
-            member_epoch: self.overtaken.unwrap_or(self.generation),
+            member_epoch: self.superseded_generation.unwrap_or(self.generation),
         })
     }
 
@@ -302,6 +302,6 @@ impl ClassicMembership {
 }
 
 fn covers_all_members(assignments: &[(String, Vec<u8>)], group: &JoinedGroup) -> bool {
-    let named = |id: &String| assignments.iter().any(|(member_id, _)| member_id == id);
-    assignments.len() == group.members.len() && group.members.iter().all(|member| named(&member.member_id))
+    let has_assignment = |id: &String| assignments.iter().any(|(member_id, _)| member_id == id);
+    assignments.len() == group.members.len() && group.members.iter().all(|member| has_assignment(&member.member_id))
 }

@@ -153,7 +153,7 @@ impl ClassicMembership {
 
     /// Returns the estimated time at which the coordinator expires the session.
     pub(super) fn session_end_ms(&self) -> i64 {
-        let waits = matches!(
+        let is_awaiting_response = matches!(
             self.in_flight,
             Some(InFlight {
                 kind: Kind::Join | Kind::Sync | Kind::Leave,
@@ -163,7 +163,7 @@ impl ClassicMembership {
         match self.phase {
             Phase::Finished => i64::MAX,
             // The session does not expire while a join or a sync is pending.
-            _ if waits || self.member_id.is_empty() => i64::MAX,
+            _ if is_awaiting_response || self.member_id.is_empty() => i64::MAX,
             _ => self
                 .session_renewed_ms
                 .saturating_add(i64::from(self.config.session_timeout_ms)),

@@ -52,7 +52,7 @@ impl ClassicMembership {
         // The member skipped a generation without being removed. The coordinator must have accepted a delayed duplicate
         // of an earlier join, which claimed fewer tasks than the member owns now.
         if self.outdated_join_ms.is_some() && group.generation > self.generation + 1 {
-            self.overtaken.get_or_insert(self.assigned_in);
+            self.superseded_generation.get_or_insert(self.assigned_in);
         }
         self.generation = group.generation;
         self.protocol.clone_from(&group.protocol);
@@ -74,8 +74,8 @@ impl ClassicMembership {
 
     /// Returns whether `member_id` was derived from this member's instance ID.
     fn is_own_member_id(&self, member_id: &str) -> bool {
-        let made_of = member_id.strip_prefix(self.config.instance_id.as_str());
-        made_of.is_some_and(|rest| rest.starts_with('-'))
+        let suffix = member_id.strip_prefix(self.config.instance_id.as_str());
+        suffix.is_some_and(|rest| rest.starts_with('-'))
     }
 
     fn synced(&mut self, now_ms: i64, assigned: Option<Assigned>, actions: &mut Vec<ClassicAction>) {
@@ -87,7 +87,7 @@ impl ClassicMembership {
                 times => Timing::default().retry_ms(times),
             };
             self.omissions += 1;
-            self.join_or_stay(now_ms, now_ms + wait_ms);
+            self.rejoin_unless_leaving(now_ms, now_ms + wait_ms);
             return;
         };
         self.omissions = 0;
@@ -99,11 +99,11 @@ impl ClassicMembership {
         // Compare with the claimed tasks, not the owned ones: the group does not know of revocations since the join.
         // Standbys need no handover.
         self.handover_pending = !tasks::minus(&self.claimed, &self.target).active.is_empty();
-        if self.overtaken.is_some() {
+        if self.superseded_generation.is_some() {
             // Another member may have run these tasks meanwhile, and a commit would overwrite its offsets. So drop the
             // tasks without committing. The next `Assign` reopens the tasks that are still assigned to this member.
             self.drop_everything(actions);
-            self.overtaken = self.overtaken.filter(|_| self.pending == Pending::Drop);
+            self.superseded_generation = self.superseded_generation.filter(|_| self.pending == Pending::Drop);
         }
         let session_ms = i64::from(self.config.session_timeout_ms);
         let before = self.outdated_join_ms.filter(|at_ms| now_ms < at_ms + session_ms);
@@ -127,7 +127,7 @@ impl ClassicMembership {
                 }
             }
             (_, FENCED_INSTANCE_ID)
-                if request.since_ms < self.in_doubt_until_ms || self.fencing_may_be_transient(now_ms) =>
+                if request.since_ms < self.self_fencing_until_ms || self.fencing_may_be_transient(now_ms) =>
             {
                 self.lose_everything(now_ms, actions);
                 self.retry(now_ms, request, &error);
@@ -143,7 +143,7 @@ impl ClassicMembership {
             (Kind::Beat | Kind::Sync, REBALANCE_IN_PROGRESS) => {
                 self.session_renewed_ms = now_ms;
                 self.failures = 0;
-                self.join_or_stay(now_ms, now_ms);
+                self.rejoin_unless_leaving(now_ms, now_ms);
             }
             (Kind::Join | Kind::Sync, INCONSISTENT_GROUP_PROTOCOL | GROUP_ID_NOT_FOUND) => {
                 self.on_inconsistent_protocol(now_ms, request, error);
@@ -171,7 +171,7 @@ impl ClassicMembership {
             // Before its first assignment, a member can be fenced although no other process uses its instance ID. Its
             // failed first join may arrive after the retry, and be given a newer member ID. Or a new coordinator may
             // know only the instance's previous member ID, because member IDs are persisted only with an assignment.
-            self.in_doubt_until_ms = now_ms + i64::from(self.config.session_timeout_ms);
+            self.self_fencing_until_ms = now_ms + i64::from(self.config.session_timeout_ms);
         }
         if request.kind == Kind::Join && error.code < 0 && error.code != NOT_SENT {
             self.abandoned_join_ms = Some(now_ms);
@@ -244,7 +244,7 @@ impl ClassicMembership {
         self.assigned_in = -1;
         self.leads = false;
         self.outdated_join_ms = None;
-        self.overtaken = None;
+        self.superseded_generation = None;
         self.target = TaskLists::default();
         self.join_at(now_ms);
         if let Some(request) = &mut self.in_flight {
@@ -272,7 +272,7 @@ impl ClassicMembership {
     /// Rejoins at `at_ms`. A leaving member does not rejoin, so that the current rebalance waits for its LeaveGroup and
     /// no second rebalance is needed. If its final commit outlasts `LEAVE_TIMEOUT_MS`, the member rejoins anyway.
     /// Otherwise the coordinator would eventually remove the member and reassign its tasks.
-    fn join_or_stay(&mut self, now_ms: i64, at_ms: i64) {
+    fn rejoin_unless_leaving(&mut self, now_ms: i64, at_ms: i64) {
         self.join_at(at_ms);
         if self.leaving && now_ms < *self.blocking_since_ms.get_or_insert(now_ms) + LEAVE_TIMEOUT_MS {
             self.phase = Phase::Stable;

@@ -20,12 +20,12 @@ impl Script {
     }
 
     fn described(&mut self, epoch: i32, assigned: &[i32]) -> &mut Self {
-        let seen = MemberDescription {
+        let description = MemberDescription {
             member_epoch: epoch,
             assigned: active(assigned),
         };
         self.now_ms += 1;
-        self.member.described(self.now_ms, Ok(Some(seen)));
+        self.member.described(self.now_ms, Ok(Some(description)));
         self.step(None)
     }
 }
@@ -34,7 +34,7 @@ impl Script {
 /// receives that response, so without an audit the task would stall.
 #[test]
 fn audit_detects_a_missed_assignment() {
-    for (epoch, believed) in [(2, &[0, 1][..]), (2, &[0, 1, 2]), (3, &[0, 1, 2])] {
+    for (epoch, described_tasks) in [(2, &[0, 1][..]), (2, &[0, 1, 2]), (3, &[0, 1, 2])] {
         let mut a = Script::settled(&[0, 1, 3]);
         let t = a.next_audit();
         assert_eq!(
@@ -42,20 +42,20 @@ fn audit_detects_a_missed_assignment() {
             i64::MAX,
             "no heartbeat while the group describes"
         );
-        a.described(epoch, believed);
+        a.described(epoch, described_tasks);
         a.check(&[&format!("{} REVOKE [0_0 0_1 0_3]", t + 1)]);
         assert_eq!(
             a.member.identity().map(|i| i.member_epoch),
             Some(2),
             "for the last commit"
         );
-        a.owns(&[]).respond(epoch, Some(believed));
+        a.owns(&[]).respond(epoch, Some(described_tasks));
         let t = a.now_ms;
         a.check(&[
             &format!("{} join", t - 1),
-            &format!("{t} ASSIGN {}", show_tasks(&active(believed))),
+            &format!("{t} ASSIGN {}", show_tasks(&active(described_tasks))),
         ]);
-        a.owns(believed).respond(epoch, None);
+        a.owns(described_tasks).respond(epoch, None);
         assert!(a.member.is_settled());
     }
 }

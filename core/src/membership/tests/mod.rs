@@ -319,7 +319,7 @@ fn a_fenced_member_drops_everything_before_it_rejoins() {
 }
 
 #[test]
-fn a_group_that_vanished_is_joined_again_but_a_foreign_one_is_fatal() {
+fn group_id_not_found_makes_a_member_rejoin_but_is_fatal_for_a_join() {
     let mut a = Script::settled(&[0]);
     a.wake();
     a.log.clear();
@@ -348,7 +348,7 @@ fn failed_join_is_retried_with_backoff() {
 }
 
 #[test]
-fn beats_eagerly_while_the_broker_reports_a_status() {
+fn heartbeats_are_frequent_while_the_broker_reports_a_status() {
     let mut a = Script::new("a");
     a.step(None)
         .respond_with(1, Some(&[]), &[(3, "Internal topics are missing: r, s"), (5, "delay")]);

@@ -98,8 +98,8 @@ impl ClassicGroup {
 
     /// Returns whether the request offers a protocol that all members support.
     fn supports_protocol(&self, join: &JoinGroup) -> bool {
-        let by_all = |name: &str| self.members.values().all(|m| m.subscription(name).is_some());
-        join.protocols.iter().any(|(name, _)| by_all(name))
+        let is_supported_by_all = |name: &str| self.members.values().all(|m| m.subscription(name).is_some());
+        join.protocols.iter().any(|(name, _)| is_supported_by_all(name))
     }
 
     fn add(
@@ -131,12 +131,12 @@ impl ClassicGroup {
         now_ms: i64,
     ) -> Result<Option<ClassicResponse>> {
         let member_id = &join.identity.member_id;
-        let same = self.member_mut(&join.identity)?.protocols == join.protocols;
+        let has_same_protocols = self.member_mut(&join.identity)?.protocols == join.protocols;
         let is_unchanged = match self.state {
             // The member may have missed the response to its first request.
-            State::CompletingRebalance => same,
+            State::CompletingRebalance => has_same_protocols,
             // The leader may want a rebalance for a reason that no subscription shows.
-            State::Stable => same && !self.is_leader(member_id),
+            State::Stable => has_same_protocols && !self.is_leader(member_id),
             State::Empty | State::PreparingRebalance { .. } => false,
         };
         if is_unchanged {
@@ -159,8 +159,8 @@ impl ClassicGroup {
     ) -> Option<ClassicResponse> {
         let mut member = self.members.remove(old_id)?;
         let instance_id = member.instance_id.as_deref().unwrap_or_default();
-        let gone = fenced(instance_id);
-        self.to_wake.extend(member.respond(Err(gone)));
+        let fenced_error = fenced(instance_id);
+        self.to_wake.extend(member.respond(Err(fenced_error)));
         member.update(join);
         member.renew_session(now_ms);
         self.members.insert(new_id.clone(), member);

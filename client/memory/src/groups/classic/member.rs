@@ -88,12 +88,12 @@ impl Member {
     /// Makes `waiting` the member's pending request. An earlier pending request fails with a timeout, because a broker
     /// would never respond to it. A SyncGroup that a JoinGroup replaces fails with REBALANCE_IN_PROGRESS instead.
     pub(super) fn wait(&mut self, waiting: Waiting) -> Option<Arc<dyn Waker>> {
-        let over = match self.waiting {
+        let replaced_request_error = match self.waiting {
             Waiting::Sync(_) if matches!(waiting, Waiting::Join(_)) => rebalancing(),
             _ => NetworkError::TimedOut.error(ErrorClass::Retry),
         };
-        let woken = self.respond(Err(over));
+        let waker = self.respond(Err(replaced_request_error));
         self.waiting = waiting;
-        woken
+        waker
     }
 }

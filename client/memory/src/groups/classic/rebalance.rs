@@ -127,11 +127,11 @@ impl ClassicGroup {
 
     /// Selects the common protocol that most members prefer. Ties go to the first name, so that runs are reproducible.
     pub(super) fn best_protocol(&self) -> String {
-        let by_all = |name: &str| self.members.values().all(|m| m.subscription(name).is_some());
+        let is_supported_by_all = |name: &str| self.members.values().all(|m| m.subscription(name).is_some());
         let mut votes = BTreeMap::<&str, usize>::new();
         for member in self.members.values() {
             let mut names = member.protocols.iter().map(|(name, _)| name.as_str());
-            if let Some(favourite) = names.find(|name| by_all(name)) {
+            if let Some(favourite) = names.find(|name| is_supported_by_all(name)) {
                 *votes.entry(favourite).or_default() += 1;
             }
         }

@@ -7,16 +7,16 @@ impl ClassicGroup {
         self.pending_member_ids.retain(|_, until_ms| *until_ms > now_ms);
         let sync_is_over = self.sync_until_ms().is_some_and(|at| at <= now_ms);
         let members = self.members.iter();
-        let gone = members.filter(|(_, m)| m.session_until_ms() <= now_ms || sync_is_over && !m.synced);
-        let gone: Vec<String> = gone.map(|(member_id, _)| member_id.clone()).collect();
-        for member_id in &gone {
+        let expired_ids = members.filter(|(_, m)| m.session_until_ms() <= now_ms || sync_is_over && !m.synced);
+        let expired_ids: Vec<String> = expired_ids.map(|(member_id, _)| member_id.clone()).collect();
+        for member_id in &expired_ids {
             self.remove(member_id);
         }
-        if !gone.is_empty() {
+        if !expired_ids.is_empty() {
             self.prepare_rebalance(now_ms);
         }
         self.try_complete_rebalance(now_ms);
-        gone.len() as u64
+        expired_ids.len() as u64
     }
 
     /// Returns the SyncGroup deadline, if some member has not synced yet.

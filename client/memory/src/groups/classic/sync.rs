@@ -32,8 +32,8 @@ impl ClassicGroup {
             State::PreparingRebalance { .. } => Err(rebalancing()),
             State::CompletingRebalance => {
                 member.synced = true;
-                let forgotten = member.wait(Waiting::Sync(promise.clone()));
-                self.to_wake.extend(forgotten);
+                let replaced_request_waker = member.wait(Waiting::Sync(promise.clone()));
+                self.to_wake.extend(replaced_request_waker);
                 if self.is_leader(member_id) {
                     self.assign(&sync.assignments, now_ms);
                 }

@@ -30,7 +30,7 @@ fn a_classic_group_becomes_a_streams_group_and_back_when_it_is_empty() {
 }
 
 #[test]
-fn an_empty_classic_group_without_offsets_is_forgotten() {
+fn empty_classic_group_without_offsets_is_deleted() {
     let world = world(MemoryClusterConfig::default(), 1);
     let mut peer = Peer::new(&world);
     peer.obtain_member_id();

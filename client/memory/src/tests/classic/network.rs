@@ -12,9 +12,9 @@ use crate::{
 
 /// Holds every message until the test releases it.
 #[derive(Default)]
-struct Held(Mutex<VecDeque<(Connection, Box<dyn Message>)>>);
+struct ManualNetwork(Mutex<VecDeque<(Connection, Box<dyn Message>)>>);
 
-impl Network for Held {
+impl Network for ManualNetwork {
     fn send(&self, connection: Connection, message: Box<dyn Message>) {
         self.0.lock().unwrap().push_back((connection, message));
     }
@@ -36,7 +36,7 @@ impl Network for Held {
     }
 }
 
-impl Held {
+impl ManualNetwork {
     fn next(&self) -> (Connection, Box<dyn Message>) {
         self.0.lock().unwrap().pop_front().expect("no message is in flight")
     }
@@ -54,7 +54,7 @@ impl Held {
 }
 
 /// Sends a request, and delivers it and its response.
-fn through(network: &Held, peer: &mut Peer, send: impl FnOnce(&mut Peer) -> Polled) -> Polled {
+fn through(network: &ManualNetwork, peer: &mut Peer, send: impl FnOnce(&mut Peer) -> Polled) -> Polled {
     assert_eq!(send(peer), None);
     network.pass();
     peer.poll()
@@ -63,60 +63,60 @@ fn through(network: &Held, peer: &mut Peer, send: impl FnOnce(&mut Peer) -> Poll
 #[test]
 fn delayed_response_is_a_separate_message() {
     let world = world();
-    let network = Arc::new(Held::default());
-    let mut near = Peer::new(&world);
-    let mut far = Peer::on(&world.cluster.through(network.clone()), &world);
-    settle(&mut [&mut near]);
-    through(&network, &mut far, Peer::join);
-    assert_eq!(through(&network, &mut far, Peer::join), None);
+    let network = Arc::new(ManualNetwork::default());
+    let mut direct = Peer::new(&world);
+    let mut remote = Peer::on(&world.cluster.through(network.clone()), &world);
+    settle(&mut [&mut direct]);
+    through(&network, &mut remote, Peer::join);
+    assert_eq!(through(&network, &mut remote, Peer::join), None);
     assert!(network.is_empty(), "it waits in the cluster, not on the way");
     let wakes = world.wakes();
-    joined(near.join());
+    joined(direct.join());
     assert!(world.wakes() > wakes);
-    assert_eq!(far.poll(), None, "the response is in flight");
+    assert_eq!(remote.poll(), None, "the response is in flight");
     network.pass();
-    assert_eq!(far.joined().generation, 2);
-    near.sync();
-    assert_eq!(through(&network, &mut far, Peer::sync), synced(b""));
+    assert_eq!(remote.joined().generation, 2);
+    direct.sync();
+    assert_eq!(through(&network, &mut remote, Peer::sync), synced(b""));
 }
 
 #[test]
 fn lost_delayed_response_is_recovered_by_rejoining() {
     let world = world();
-    let network = Arc::new(Held::default());
-    let mut near = Peer::new(&world);
-    let mut far = Peer::on(&world.cluster.through(network.clone()), &world);
-    settle(&mut [&mut near]);
-    through(&network, &mut far, Peer::join);
-    through(&network, &mut far, Peer::join);
-    joined(near.join());
-    assert_eq!(far.poll(), None);
+    let network = Arc::new(ManualNetwork::default());
+    let mut direct = Peer::new(&world);
+    let mut remote = Peer::on(&world.cluster.through(network.clone()), &world);
+    settle(&mut [&mut direct]);
+    through(&network, &mut remote, Peer::join);
+    through(&network, &mut remote, Peer::join);
+    joined(direct.join());
+    assert_eq!(remote.poll(), None);
     let (before, mut response) = network.next();
     response.lose(NetworkError::Broken);
-    assert_eq!(far.poll(), Some(Err(-195)));
-    assert_eq!(far.join(), None);
+    assert_eq!(remote.poll(), Some(Err(-195)));
+    assert_eq!(remote.join(), None);
     let (after, mut again) = network.next();
     assert_eq!(after.number, before.number + 1);
     again.arrive().unwrap();
     again.answer();
-    assert_eq!(far.joined().generation, 2);
+    assert_eq!(remote.joined().generation, 2);
 }
 
 #[test]
 fn leave_uses_a_new_connection() {
     let world = world();
-    let network = Arc::new(Held::default());
-    let mut far = Peer::on(&world.cluster.through(network.clone()), &world);
-    through(&network, &mut far, Peer::join);
-    assert_eq!(far.join(), None);
-    assert_eq!(far.leave(), None);
+    let network = Arc::new(ManualNetwork::default());
+    let mut remote = Peer::on(&world.cluster.through(network.clone()), &world);
+    through(&network, &mut remote, Peer::join);
+    assert_eq!(remote.join(), None);
+    assert_eq!(remote.leave(), None);
     let (first, mut join) = network.next();
     let (second, mut leave) = network.next();
     assert_ne!(first, second);
     leave.arrive().unwrap();
     leave.answer();
-    assert_eq!(far.poll(), LEFT);
+    assert_eq!(remote.poll(), LEFT);
     assert_eq!(join.arrive().unwrap_err().code, 25, "too late");
     join.answer();
-    assert_eq!(far.poll(), None);
+    assert_eq!(remote.poll(), None);
 }

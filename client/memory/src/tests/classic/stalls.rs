@@ -39,9 +39,9 @@ fn two_members_on_one_connection_block_each_other() {
 #[test]
 fn unused_member_id_blocks_the_rebalance_until_it_expires() {
     let world = world();
-    let (mut a, mut forgetful) = (Peer::new(&world), Peer::new(&world));
+    let (mut a, mut never_joins) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a]);
-    forgetful.obtain_member_id();
+    never_joins.obtain_member_id();
     assert_eq!(a.join(), None);
     world.clock.advance(9_999);
     assert_eq!(a.poll(), None);
@@ -51,17 +51,17 @@ fn unused_member_id_blocks_the_rebalance_until_it_expires() {
     world.cluster.run_timers();
     assert_eq!(world.wakes(), wakes + 1, "the timer wakes the waiting member");
     assert_eq!(a.joined().members.len(), 1);
-    assert_eq!(forgetful.join(), Some(Err(25)));
+    assert_eq!(never_joins.join(), Some(Err(25)));
 }
 
 #[test]
 fn leave_releases_an_unused_member_id() {
     let world = world();
-    let (mut a, mut brief) = (Peer::new(&world), Peer::new(&world));
+    let (mut a, mut leaver) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a]);
-    brief.obtain_member_id();
+    leaver.obtain_member_id();
     assert_eq!(a.join(), None);
-    assert_eq!(brief.leave(), LEFT);
+    assert_eq!(leaver.leave(), LEFT);
     assert_eq!(a.joined().members.len(), 1);
 }
 

@@ -117,13 +117,13 @@ fn real_clock_fires_timeouts_without_requests() {
         initial_rebalance_delay_ms: 50,
         ..MemoryClusterConfig::default()
     };
-    let still = world();
+    let manual_world = world();
     let cluster = MemoryCluster::with(config, std::sync::Arc::new(crate::SystemClock::new()));
-    let mut peer = Peer::on(&cluster as &dyn Cluster, &still);
+    let mut peer = Peer::on(&cluster as &dyn Cluster, &manual_world);
     peer.obtain_member_id();
     assert_eq!(peer.join(), None);
-    let (wakes, began) = (still.wakes(), Instant::now());
-    while still.wakes() == wakes {
+    let (wakes, began) = (manual_world.wakes(), Instant::now());
+    while manual_world.wakes() == wakes {
         assert!(began.elapsed() < Duration::from_secs(30), "the member was not woken");
         std::thread::sleep(Duration::from_millis(1));
     }

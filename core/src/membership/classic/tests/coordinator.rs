@@ -169,8 +169,8 @@ impl Coordinator {
         let mut former = None;
         let same = if id.is_empty() {
             self.ids += 1;
-            let made_of = join.identity.instance_id.as_deref().unwrap_or("client");
-            id = format!("{made_of}-{:036}", self.ids);
+            let prefix = join.identity.instance_id.as_deref().unwrap_or("client");
+            id = format!("{prefix}-{:036}", self.ids);
             former = self.instance(&join.identity.instance_id);
             let mut member = Member::default();
             if let Some(old) = &former {
@@ -266,20 +266,20 @@ impl Coordinator {
             .retain(|_, m| m.join.is_some() || m.instance_id.is_some());
         let timeout_ms = self.group.members.values().map(|m| m.rebalance_ms).max();
         self.until_ms = timeout_ms.map_or(i64::MAX, |timeout_ms| now_ms + timeout_ms);
-        let mut there = self
+        let mut joined_ids = self
             .group
             .members
             .iter()
             .filter(|(_, m)| m.join.is_some())
             .map(|(id, _)| id);
-        let Some(first) = there.next() else {
+        let Some(first) = joined_ids.next() else {
             if self.group.members.is_empty() {
                 self.group.state = State::Empty;
                 self.stored = self.group.clone();
             }
             return;
         };
-        if *first != self.group.leader && !there.any(|id| *id == self.group.leader) {
+        if *first != self.group.leader && !joined_ids.any(|id| *id == self.group.leader) {
             self.group.leader = first.clone();
         }
         self.group.generation += 1;

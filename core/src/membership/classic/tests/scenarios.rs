@@ -24,8 +24,8 @@ fn assert_settles(world: &mut World, within_ms: i64) {
 
 /// Runs until the coordinator enters this state.
 fn run_until_state(world: &mut World, state: State) {
-    let there = world.run_until(SOON_MS, |world| world.coordinator.state() == state);
-    assert!(there, "not {state:?}: {}", world.show());
+    let is_reached = world.run_until(SOON_MS, |world| world.coordinator.state() == state);
+    assert!(is_reached, "not {state:?}: {}", world.show());
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn a_member_that_joins_costs_two_rebalances_and_one_that_leaves_costs_one() {
 }
 
 #[test]
-fn tasks_of_a_killed_member_run_elsewhere_after_its_session() {
+fn tasks_of_a_killed_member_are_reassigned_after_the_session_timeout() {
     let (mut world, members) = group(&["a", "b", "c"]);
     let generation = world.coordinator.generation();
     world.kill(members[0]);
@@ -112,7 +112,7 @@ fn restart_during_revocation_completes_the_handover() {
 }
 
 #[test]
-fn the_older_of_two_processes_with_one_id_stops_and_says_why() {
+fn duplicate_instance_id_stops_the_older_process_with_an_error() {
     let (mut world, members) = group(&["a", "b"]);
     let younger = world.start("b");
     world.run(SOON_MS);
@@ -144,7 +144,7 @@ fn the_coordinator_may_move_at_any_time() {
 }
 
 #[test]
-fn a_leader_that_plans_for_longer_than_a_session_stays() {
+fn leader_stays_in_the_group_if_assignment_outlasts_the_session_timeout() {
     let (mut world, members) = group(&["a"]);
     world.faults.plan_ms = 9_900;
     for id in ["b", "c", "d"] {

@@ -178,7 +178,7 @@ fn pending_tasks_are_revoked_before_the_next_join() {
 }
 
 #[test]
-fn an_old_generation_drops_nothing() {
+fn illegal_generation_causes_a_rejoin_and_keeps_the_tasks() {
     let mut a = Script::settled(&[1, 2]);
     a.fail(22).joined(9, "b-1").fail(22).joined(10, "b-1").synced(&[1, 2]);
     a.check(&["join a-1 5 [1, 2]", "sync a-1 9", "join a-1 5 [1, 2]", "sync a-1 10"]);
@@ -194,7 +194,7 @@ fn removed_member_rejoins_after_dropping_its_tasks() {
 }
 
 #[test]
-fn tasks_are_lost_with_the_session() {
+fn tasks_are_lost_when_the_session_expires() {
     let mut a = Script::settled(&[1]);
     let sent_ms = a.now_ms - BEAT_MS;
     while a.log.last().is_none_or(|line| line != "LOST") {
@@ -210,7 +210,7 @@ fn tasks_are_lost_with_the_session() {
 }
 
 #[test]
-fn a_join_that_waits_for_longer_than_a_session_loses_nothing() {
+fn join_that_outlasts_the_session_timeout_keeps_the_tasks() {
     let mut a = Script::settled(&[1]);
     a.fail(27);
     a.now_ms += 10 * i64::from(SESSION_MS);

@@ -132,8 +132,8 @@ impl World {
         self.run_until(for_ms, |_| false);
     }
 
-    /// Runs until `enough` holds. Returns false on timeout.
-    pub(super) fn run_until(&mut self, for_ms: i64, enough: impl Fn(&Self) -> bool) -> bool {
+    /// Runs until `condition` holds. Returns false on timeout.
+    pub(super) fn run_until(&mut self, for_ms: i64, condition: impl Fn(&Self) -> bool) -> bool {
         let end_ms = self.now_ms + for_ms;
         let mut steps_at_once = 0;
         for number in self.running() {
@@ -143,7 +143,7 @@ impl World {
         }
         loop {
             self.step_due();
-            if enough(self) {
+            if condition(self) {
                 return true;
             }
             let wakes = self.actors.values().filter(|a| a.end.is_none());
