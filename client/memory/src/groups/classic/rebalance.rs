@@ -6,7 +6,6 @@ use millstream_cluster::classic::ClassicResponse;
 use super::{ClassicGroup, FirstRebalance, State, member::Waiting, rebalancing};
 
 impl ClassicGroup {
-    /// Returns the largest rebalance timeout of all members.
     fn rebalance_timeout_ms(&self) -> i64 {
         let timeouts = self.members.values().map(|m| m.rebalance_timeout_ms);
         timeouts.max().unwrap_or(0)
