@@ -9,16 +9,17 @@ use super::Changelog;
 pub const DELETIONS_KEPT_MS: i64 = 24 * 3_600_000;
 
 impl Changelog {
-    /// Returns whether compaction may have removed records after the store's offset. The last record of a log is never
-    /// removed, so an idle store, followed by at most a transaction marker, stays valid indefinitely.
+    /// Returns whether compaction may have removed records after `stored`, the store's checkpoint. Compaction never
+    /// removes the last record of a log. So if only one offset follows the checkpoint, such as a transaction marker,
+    /// the store has missed nothing. An idle store therefore stays valid indefinitely.
     pub fn may_have_gaps(&self, stored: i64) -> bool {
         let end = self.limit.map_or(self.bounds.end, |limit| limit.min(self.bounds.end));
         end.saturating_sub(stored) > 1
     }
 }
 
-/// Returns whether state that was last complete `age_ms` ago may have missed a tombstone. A tenth of the retention is
-/// reserved for clock skew and for catching up.
+/// Returns whether state that was last up to date `age_ms` ago may have missed a tombstone. `deletions_kept_ms` is
+/// the changelog's `delete.retention.ms`. A tenth of it is a safety margin for clock skew and for catching up.
 pub fn is_too_old(age_ms: i64, deletions_kept_ms: i64) -> bool {
     age_ms >= deletions_kept_ms - deletions_kept_ms / 10
 }

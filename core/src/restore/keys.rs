@@ -1,7 +1,7 @@
 //! Migrates stored keys to the current encoding of their serdes.
 //!
-//! Earlier releases stored the key bytes of input records, and a changed key schema also changes the encoding. All keys
-//! are checked before the first row moves, so that a change that cannot be migrated leaves the state as it was.
+//! A stored key can be outdated for two reasons: an earlier release copied its bytes from the input record, or the key
+//! schema has changed. All keys are checked before the first row is rewritten. If the check fails, no row has changed.
 
 use std::{collections::VecDeque, rc::Rc};
 
@@ -270,7 +270,8 @@ pub fn migrate_locally(state: &TaskState, stores: Vec<StoreKeys>) -> Result<()> 
     state.commit(&[]).map_err(failed)
 }
 
-/// Fails if a row of these stores belongs to another partition. See [`KeyMigration::new`] for `placement`.
+/// Fails if a row of these stores belongs to another partition. As in [`KeyMigration::new`], `placement` is the task's
+/// partition and the partition count of the repartition topic.
 pub fn check_placement(database: TaskDatabase, mut stores: Vec<StoreKeys>, placement: (i32, i32)) -> Result<()> {
     stores.iter_mut().for_each(|keys| keys.is_custom = false);
     let state = TaskState::new(database, Rc::new(NoChangelog), 0);
@@ -279,7 +280,8 @@ pub fn check_placement(database: TaskDatabase, mut stores: Vec<StoreKeys>, place
     Ok(())
 }
 
-/// Migrates the stores that no changelog will update. This precedes restoration, whose tombstones must find their rows.
+/// Migrates the stores that have no changelog, are restored from a source topic, or are append-only. Call it before
+/// restoration. Restored tombstones have the current key encoding, and would not delete rows with outdated keys.
 pub fn migrate_unlogged(
     database: TaskDatabase,
     stores: &[StoreKeys],
@@ -302,7 +304,7 @@ pub fn migrate_unlogged(
 pub(super) fn with_current_keys(store: &StoreKeys, records: Box<dyn RecordBatch>) -> Result<Box<dyn RecordBatch>> {
     let convert = |index| {
         let record = records.get(index);
-        // A lenient serde could read the key of a marker, which must stay as it is.
+        // A lenient serde could deserialize the key of an internal marker. That key must not be converted.
         let is_marker =
             |key: &[u8]| record.value.is_none() && key.windows(MARKER_INFIX.len()).any(|part| part == MARKER_INFIX);
         let Some(logged) = record.key.filter(|key| !is_marker(key)) else {
@@ -311,7 +313,7 @@ pub(super) fn with_current_keys(store: &StoreKeys, records: Box<dyn RecordBatch>
         let (key, suffix) = logged.split_at(logged.len().saturating_sub(WINDOW_SUFFIX_BYTES));
         match store.canonical(key) {
             Err(cause) if cause.is_unavailable() => Err(Failure::from(cause).in_store(store)),
-            // The check reports an unreadable key, unless its row has expired by then.
+            // An unreadable key is restored unchanged. The next key check reports it, unless its row has expired.
             key => Ok(key.ok().map(|key| [&key[..], suffix].concat())),
         }
     };

@@ -1,9 +1,9 @@
 //! Restores the state of a task from its changelogs.
 //!
 //! Restoration reads from the store's checkpoint to the changelog's high watermark at the time the task was opened. The
-//! last stable offset would not do under exactly-once: the transaction that committed the task's input offsets may not
-//! have written its changelog marker yet. A `read_committed` consumer cannot pass an open transaction, so reaching the
-//! high watermark proves that all of them have ended.
+//! last stable offset is not enough under exactly-once: a transaction may have committed the task's input offsets
+//! before its commit marker reaches the changelog. A `read_committed` consumer cannot read past an open transaction.
+//! When it reaches the high watermark, all earlier transactions have therefore ended.
 //!
 //! This module uses no clock or thread. [`RestoringTask::step`] applies what the consumer has fetched.
 

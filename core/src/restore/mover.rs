@@ -1,5 +1,5 @@
-//! Takes one task through a move of rows between the partitions of its changelogs. Rows must move when a new key
-//! encoding sends their keys to other partitions.
+//! Moves the store rows of one task to other changelog partitions, after a new key encoding has changed the partitions
+//! of their keys. All tasks first agree on their *clocks*: the event time that each operator has reached.
 //!
 //! Each task moves its own rows with its own producer, so a move is fenced like processing and needs no further ACL. Tasks
 //! wait for each other by reading the [phases](MovePhase) in their committed offsets. Every step can be repeated after a crash.
@@ -23,7 +23,7 @@ const RESULTS_PER_STEP: usize = 1_000;
 pub enum MoveStep {
     /// Nothing: the next step can follow immediately.
     Again,
-    /// Lets the task process its input, which ends at its limits.
+    /// Lets the task process the input records that were repartitioned before the move was requested.
     Process,
     Commit,
     /// Fetches the offsets of the other tasks.
@@ -32,7 +32,7 @@ pub enum MoveStep {
     Reopen,
 }
 
-/// A store whose rows must be in the same partition as the records of a repartition topic that have their keys.
+/// A store that is fed by a repartition topic. Each row belongs in the partition to which that topic sends its key.
 pub struct MovingStore {
     keys: StoreKeys,
     rows: Rekeying,
@@ -100,7 +100,7 @@ impl Peers<'_> {
         self.phases().flatten().all(|reached| reached >= phase)
     }
 
-    /// Returns the highest value of each clock, and whether all tasks have committed it.
+    /// Returns the highest `[newest record timestamp, current time]` of each clock, and whether all tasks agree.
     fn clocks(&self, task: &Task) -> (Vec<[i64; 2]>, bool) {
         let all: Vec<_> = self.0.iter().map(|metadata| task.clocks_in(metadata)).collect();
         let mut highest = all.first().cloned().unwrap_or_default();
@@ -114,7 +114,7 @@ impl Peers<'_> {
     }
 }
 
-/// The progress of a task within its phase, which starts over when the task is reopened.
+/// The progress of a task within its current `MovePhase`. This progress is reset when the task is reopened.
 #[derive(Default)]
 pub struct Mover {
     stores: Vec<MovingStore>,

@@ -35,8 +35,8 @@ pub struct PlacementScan {
     /// The partition count of the store's repartition topic.
     partitions: i32,
     rows: LiveRows<Finding>,
-    /// Describes the last write, or the last tombstone if there was no write: whether it has a value, and whether its
-    /// key has an outdated encoding.
+    /// `(has_value, has_outdated_key)` of the last changelog record with a value. If the scan has seen only tombstones,
+    /// the pair describes the last tombstone.
     last: Option<(bool, bool)>,
 }
 

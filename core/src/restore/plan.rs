@@ -29,14 +29,15 @@ pub struct Lost {
 }
 
 impl StorePlan {
-    /// Plans a restore, and detects a changelog that has lost records. `logged` is true if any were committed.
+    /// Plans a restore, and detects a changelog that has lost records. `logged` is true if the offset metadata shows
+    /// that records were committed to the changelog. `of` describes `stored` and `limit`.
     pub fn checked(
         stored: Option<i64>,
         bounds: ChangelogBounds,
         limit: Option<i64>,
         logged: bool,
     ) -> Result<Self, Lost> {
-        // A source topic belongs to the user. If it was recreated, the table should reflect the new one.
+        // Only a source topic has a `limit`. The user may recreate that topic, and the table is then rebuilt from it.
         let lost = limit.is_none() && (stored.is_some_and(|s| s > bounds.end) || (logged && bounds.end == 0));
         if lost {
             let end = bounds.end;
@@ -50,8 +51,8 @@ impl StorePlan {
     fn of(stored: Option<i64>, bounds: ChangelogBounds, limit: Option<i64>) -> Self {
         let target = limit.map_or(bounds.end, |l| l.min(bounds.end));
         let (wipe, start) = match stored {
-            // Before the start, retention has deleted the missing records. Beyond the end, a source topic was
-            // recreated.
+            // If the checkpoint is below the log start offset, retention has deleted records that the store lacks. If
+            // the checkpoint is beyond the log end offset, a source topic was recreated.
             Some(offset) if offset < bounds.first || offset > bounds.end => (true, StartOffset::Earliest),
             // The store is ahead of the committed offset, because the offsets of its source topic were reset.
             Some(offset) if limit.is_some_and(|l| offset > l) => (true, StartOffset::Earliest),

@@ -43,8 +43,8 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Returns the changelog records for the records below `limit`, each with the offset of its source record. They are followed by
-    /// a record without a key that has the last offset of the batch.
+    /// Converts the source records below offset `limit` into changelog records, which keep the source offsets. The
+    /// result ends with a keyless record at the last offset of the batch, so that the checkpoint advances that far.
     pub fn convert(&mut self, records: &dyn RecordBatch, limit: i64) -> Result<Box<dyn RecordBatch>> {
         let task: Arc<str> = task_name(self.task).into();
         let capture = Rc::new(ChangelogCapture::default());
@@ -73,7 +73,8 @@ impl Replay {
         // The time of the original processing is lost; the record's own timestamp is the closest to it.
         graph.replay_at(record.timestamp.max(0));
         let extract = |partition_time| match graph.extract_timestamp(SOURCE, &record, partition_time) {
-            // Processing stops at such a record, so its offset must have been skipped manually.
+            // An invalid timestamp stops the application. The committed offset is past this record, so a user must have
+            // skipped the record manually.
             Err(error) if error.kind == ProcessErrorKind::InvalidTimestamp => Ok(-1),
             extracted => extracted,
         };

@@ -94,7 +94,8 @@ pub enum Purpose {
     StandBy,
 }
 
-/// [`TaskDatabase::restore`], or [`TaskDatabase::restore_later`] while no rows are read.
+/// The function that writes restored records to the database. It is
+/// [`TaskDatabase::restore_later`] while rows are buffered, otherwise [`TaskDatabase::restore`].
 type Write = fn(&mut TaskDatabase, StoreIndex, &[ChangelogRecord<'_>], i64) -> std::result::Result<(), StateError>;
 
 /// The restoration progress of a store, for metrics and queries.
@@ -304,7 +305,8 @@ impl RestoringTask {
             // Retention deleted unread records, or the topic was recreated. Reopening the task fetches the new bounds.
             Err(e) if e.class == ErrorClass::Corrupted => {
                 tracing::warn!(task = &*self.task, topic = &*store.partition.topic, error = %e, "restarting state restoration");
-                // The log may grow past the checkpoint again, with other records.
+                // Wipe the store now if the log was truncated below its checkpoint. The log may grow past the
+                // checkpoint again with different records, which would hide the truncation.
                 let stored = self.database.offset(store.store);
                 if consumer
                     .truncated_at(&store.partition)
@@ -328,8 +330,8 @@ impl RestoringTask {
         Ok(true)
     }
 
-    /// Records `now_ms` as the time at which the state was complete, if the last step reached the end of all
-    /// changelogs. Returns whether it did. Call after each step.
+    /// Returns whether the last step reached the end of all changelogs. If so, `now_ms` is saved in the database as the
+    /// time at which the state was last up to date. Call it after each step.
     pub fn is_whole_at_ms(&mut self, now_ms: i64) -> Result<bool> {
         if !self.reached_end || !self.stores.iter().all(|s| s.at_end || s.done) {
             return Ok(false);
@@ -354,7 +356,7 @@ impl RestoringTask {
         self.restored
     }
 
-    /// Returns the partitions whose last stable offset has been reached, but is below the target of the restoration.
+    /// Returns the partitions that were read up to their last stable offset without reaching the restoration target.
     pub fn blocked(&self) -> impl Iterator<Item = &TopicPartition> {
         self.stores.iter().filter(|s| s.at_end && !s.done).map(|s| &s.partition)
     }
@@ -445,7 +447,8 @@ fn apply(
     Ok((batch.len() as u64, checkpoint))
 }
 
-/// Returns the headers of the records, if the store keeps them or uses them to mark moved versions.
+/// Returns the headers of each record, or an empty list if the store does not need headers. A versioned store always
+/// needs them, because a header identifies the versions that were moved from another partition.
 fn kept_headers(database: &TaskDatabase, store: &StoreProgress, records: &dyn RecordBatch) -> Vec<Headers> {
     let spec = database.specs().get(store.store.0 as usize);
     let is_versioned = spec.is_some_and(|spec| matches!(spec.kind, StoreKind::Versioned { .. }));

@@ -1,4 +1,5 @@
-//! Polls a task's async operators and publishes how many records they hold.
+//! Polls a task's async operators and reports in the offset metadata how many records they hold. An operator *holds* an
+//! input record until the result of its async call has been forwarded.
 
 use std::collections::BTreeMap;
 
@@ -43,8 +44,8 @@ impl Task {
                 format!("task {task}, {records} records"),
             );
         }
-        // Commit a changed count now: callers that wait for the application to catch up read it, and there may be no
-        // further record.
+        // `until_caught_up` reads the committed number of held records. If that number has changed, request a commit
+        // now, because there may be no further input record to trigger a commit.
         self.dirty |= reported != self.held();
     }
 
@@ -66,7 +67,7 @@ impl Task {
         Ok(worked)
     }
 
-    /// Runs after a successful commit. Returns whether operators have written deletions that were waiting for it.
+    /// Lets operators delete the rows whose output a successful commit has acknowledged. Returns whether any did.
     pub fn output_acknowledged(&mut self) -> Result<bool> {
         let wrote = self.graph.output_acknowledged().map_err(|e| self.failure(*e))?;
         self.dirty |= wrote;

@@ -1,9 +1,9 @@
 //! Saves and restores the clocks and emit positions of a task's operators. A *clock* is the event time that an operator
 //! has reached, and its *emit position* is the point up to which it has emitted final results.
 //!
-//! Both are kept twice. The offset metadata is exact for its offsets, and Kafka Streams and earlier releases read it.
-//! The copy in each store's changelog survives when offsets are reset or the inputs change. Neither copy is ever ahead
-//! of the committed output, so the later of the two is used.
+//! Both are saved in two places. The copy in the offset metadata matches the committed offsets exactly, and Kafka
+//! Streams and earlier releases read it. The *logged* copy, in each store's changelog, survives when offsets are reset
+//! or the inputs change. Neither copy is ever ahead of the committed output, so a task restores the later copy.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,8 @@ use crate::{
     state::{StateError, StoreIndex},
 };
 
-/// The first byte of logged clocks. It is followed by `rewound(8) {hash of ID(4) newest(8) now(8) next(8) rows(8)}`.
+/// The format version, which is the first byte of logged clocks. Then follow `rewound(8)` and, for each `SavedClock`,
+/// `hash of ID(4) newest(8) now(8) next(8) rows(8)`. Sizes are in bytes.
 const VERSION: u8 = 1;
 /// While a task is processing, unchanged clocks are logged again at this interval, before compaction can remove them.
 const REFRESH_INTERVAL_MS: i64 = 3_600_000;
@@ -56,8 +57,8 @@ impl ClockLog {
         Ok(log)
     }
 
-    /// Returns the logged clocks by the hash of their ID. If the offsets record a rewind, clocks from before it are
-    /// ignored.
+    /// Returns the logged clocks by the hash of their ID. `rewound` is the `rewind_stream_time` value in the offset
+    /// metadata, if any. Clocks that were logged before that rewind are ignored.
     fn clocks(&mut self, rewound: Option<i64>) -> BTreeMap<u32, SavedClock> {
         let mut all = BTreeMap::new();
         for (logged_rewound, clocks) in self.logged.values().filter_map(|bytes| decode(bytes)) {
@@ -70,9 +71,9 @@ impl ClockLog {
     }
 }
 
-/// Returns the clocks of a store, except the one for timers and TTL. Timers and TTL delete the rows that they have
-/// handled, so they repeat nothing even if their clock is lost. A clock ahead of replayed input would fire timers
-/// before the records that cancel them.
+/// Returns the clocks to log for a store. The clock of timers and TTL is left out. They delete each row after handling
+/// it, so they repeat nothing even if their clock is lost. Logging that clock would also do harm: if input is
+/// reprocessed, the clock would be ahead of the input, and timers would fire before the records that cancel them.
 fn clocks_of<'a>(graph: &'a TaskGraph, store: &'a LoggedStore) -> impl Iterator<Item = (&'a str, SavedClock)> {
     let is_own = |id: &str| {
         id.rsplit_once('/')

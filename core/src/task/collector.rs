@@ -1,4 +1,7 @@
 //! Routes a task's sink and changelog records to the thread's producer.
+//!
+//! Under at-least-once, changelog records can be *held* in memory until the output that they caused is acknowledged.
+//! They are then *released* and sent by *rank*: downstream stores before upstream stores. See `held_changes.rs`.
 
 use std::{
     cell::{Cell, RefCell},
@@ -27,7 +30,7 @@ struct TargetTopic {
     name: Arc<str>,
     written: Option<Rc<Written>>,
     retention: Option<RetentionGuard>,
-    /// The changelog's rank in the write order, and its records that are held until their effects are acknowledged.
+    /// The rank and the held records of a changelog. `None` if records for this topic are sent immediately.
     held: Option<(usize, RefCell<HeldRecords>)>,
     new_timers_rank: Option<usize>,
     /// The stores whose caches must be empty before held records are sent between commits. If `None`, held records
@@ -162,7 +165,8 @@ impl Collector for TaskCollector {
                     }
                 });
             if !(0..topic.partitions).contains(&partition) {
-                // Only the producer can reject an invalid partition, so the record must not be held during a commit.
+                // Only the producer can reject an invalid partition. While a commit is in flight, `Output` would buffer
+                // the record instead of passing it to the producer, so wait for that commit.
                 self.output.await_commit()?;
             }
             let stamped = self.stamper.stamp(record.topic, record.value);
@@ -201,8 +205,8 @@ impl Collector for TaskCollector {
 }
 
 impl TaskCollector {
-    /// Tracks writes to repartition topics (`interleave.rs`), guards changelogs against retention (`retention.rs`), and
-    /// under at-least-once makes ranked changelogs wait for the output (`held_changes.rs`).
+    /// Enables three features: counting writes to repartition topics (`interleave.rs`), protecting changelog records
+    /// from retention (`retention.rs`) and, under at-least-once, holding the records of changelogs that have a rank.
     pub fn for_backlogs(mut self, topology: &Topology) -> Self {
         for sink in &mut self.sinks {
             sink.written = self.output.written.get(&*sink.name).cloned();
@@ -357,7 +361,8 @@ impl ChangeLogger for TaskCollector {
         match self.output.check_size_or_probe(&target.name, &record) {
             Ok(false) => Ok(Admission::Accepted),
             Ok(true) => {
-                // The record was sent as a size probe, ahead of held records that may have the same key. Hold it too.
+                // The record was already sent, to test whether the broker accepts its size. Older held records with
+                // the same key would overwrite it, so hold a copy that is sent after them.
                 if let Some((_, held)) = &target.held {
                     held.borrow_mut().push(&record);
                 }

@@ -32,11 +32,12 @@ impl Task {
         }
     }
 
-    /// Writes the operators' clocks and the checkpoints of ordered inputs to topics, where they outlive the offset
-    /// metadata. Returns whether anything was written, which then needs a commit.
+    /// Copies the task's progress to topics, where it survives an offset reset: the event time of each operator
+    /// (`clocks.rs`), and the checkpoints of ordered inputs (`order/recovery.rs`). Returns whether any record was
+    /// written. Such records need a commit.
     ///
-    /// Under exactly-once, call it when the caches are flushed, so that it is part of the transaction. Otherwise call
-    /// it after the commit has succeeded, because what it writes must never be ahead of the offsets.
+    /// Under exactly-once, call it after flushing the caches, so that the records are in the transaction. Otherwise
+    /// call it after the commit has succeeded, because the records must never be ahead of the committed offsets.
     pub fn log_progress(&mut self, in_transaction: bool, wall_ms: i64) -> Result<bool> {
         self.clock_log.may_have_changed |= if in_transaction {
             self.dirty
@@ -44,7 +45,7 @@ impl Task {
             self.committed_work
         };
         let has_written = self.log_checkpoints()? | self.log_clocks(wall_ms)?;
-        // A transaction needs an offset to be fenced.
+        // A dirty task commits an offset. Without an offset, the group coordinator could not fence the transaction.
         self.dirty |= has_written && in_transaction;
         self.awaits_flush = has_written && !in_transaction;
         Ok(has_written)
@@ -86,7 +87,8 @@ impl Task {
         for (store, topic) in &self.source_changelogs {
             let input = self.inputs.iter().find(|input| input.partition.topic == *topic);
             if let Some(offset) = input.and_then(Input::committed_offset) {
-                // A store whose changelog was backfilled keeps source offsets until the task is opened again.
+                // This store was restored from its source topic. Its checkpoint stays an offset of that topic until
+                // the task is reopened, even if a new changelog has been backfilled meanwhile.
                 positions.retain(|(logged, _)| logged != store);
                 positions.push((*store, offset));
             }

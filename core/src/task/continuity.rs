@@ -32,8 +32,8 @@ pub enum Origin {
     /// Set by a reset policy or a tool, with no record processed since. If retention has deleted the offset, reading
     /// begins at the first record.
     Chosen,
-    /// Metadata reports that the topic was recreated. It may be stale, so nothing is committed until a fetch confirms
-    /// it.
+    /// The cluster metadata reports that the topic was recreated. That metadata may be stale, so no offset is committed
+    /// until a fetch confirms the new topic ID.
     Recreated,
 }
 
@@ -45,8 +45,8 @@ pub struct SourceLog {
     pub opened_id: Option<LogId>,
     /// The ID before the topic was recreated.
     pub former_id: Option<LogId>,
-    /// A position, and the leader epoch of the record below it (KIP-320). It reveals a log that was truncated and has grown past
-    /// the position while no consumer was reading it.
+    /// `(position, leader epoch of the record before that position)`. As in KIP-320, the epoch reveals a truncation
+    /// even if the log has grown past the position again while no consumer was reading it.
     pub epoch: Option<(i64, i32)>,
     pub kind: SourceKind,
     pub origin: Origin,
@@ -93,14 +93,14 @@ impl SourceLog {
 /// Task-wide state about source and changelog topics.
 #[derive(Debug, Default)]
 pub struct TaskLogs {
-    /// The changelogs at the time the task was opened.
+    /// The topic IDs and positions of the changelogs when the task was opened.
     pub opened: Lineage,
-    /// The source partitions of the application that have had a committed offset.
+    /// For each source topic of the application, how many of its partitions have ever had a committed offset.
     pub coverage: Vec<LogPosition>,
-    /// The high watermark of each ordered input whose committed offset has no checkpoint for this cluster.
+    /// The high watermark of each ordered repartition input whose checkpoint must be recovered (`order/recovery.rs`).
     pub ordered_ends: BTreeMap<TopicPartition, i64>,
     pub has_stores: bool,
-    /// Whether a position has jumped and must be committed soon, because a crash would lose the jump.
+    /// Whether the task needs a commit soon, for example because a position was reset and a crash would undo the reset.
     pub wants_commit: bool,
     pub wants_reopening: bool,
 }
@@ -132,7 +132,7 @@ impl Task {
         self.logs = logs;
         for (input, log) in self.inputs.iter_mut().zip(sources) {
             input.log = log;
-            // The age of a committed offset is unknown.
+            // The age of the committed offset is unknown. Commit it again, so that the broker does not expire it.
             input.recommit = true;
             if log.origin == Origin::Recreated {
                 input.position = None;
@@ -196,7 +196,7 @@ impl Task {
         }
     }
 
-    /// Compares the ID of the topic that a fetch has reached with the one that the position refers to.
+    /// Compares `seen`, the topic ID of a fetch, with the topic ID that the input's position refers to.
     pub fn check_log(&mut self, index: usize, seen: Option<LogId>) -> Result<Resume> {
         let Some(input) = self.inputs.get_mut(index) else {
             return Ok(Resume::Use);
@@ -205,8 +205,8 @@ impl Task {
         if seen.is_some() && seen == log.former_id {
             return Ok(Resume::Wait);
         }
-        // Brokers delete the offsets of a deleted topic. Without IDs, that is the only way to distinguish a recreated
-        // topic from stale metadata.
+        // If the position has no topic ID, a recreated topic looks the same as stale metadata. The task is then
+        // reopened, which fetches its committed offsets: brokers delete those offsets only if the topic was deleted.
         let may_be_new = input.absence.is_some() || LogId::differ(log.opened_id, seen);
         let is_back = log.id.is_none() && may_be_new && input.position.is_some();
         let relies_on_opening = log.kind == SourceKind::Table || log.origin == Origin::Recreated;
@@ -285,7 +285,8 @@ impl Task {
             return Err(input.log.resume_error(&input.partition, &message));
         }
         warn_resuming(&input.partition, &message, end);
-        // The epoch below `end` is at most this one, which is enough to detect a further truncation.
+        // Keep the leader epoch of the old position. It is an upper bound for the epoch of the record before `end`,
+        // which is enough to detect a further truncation.
         let epoch = input.log.epoch_at(position);
         self.graph.restart_log(&input.partition.topic, None);
         self.reposition(index, end, epoch);
@@ -294,8 +295,8 @@ impl Task {
 
     /// Handles a position outside the log.
     ///
-    /// `bounds` is `None` if the consumer does not know them. `has_state` is true if the application has stores, which
-    /// may be downstream of this task.
+    /// `bounds` is the log's start and end offset, or `None` if the consumer does not know them. `has_state` is true if
+    /// the application has any store, even in a sub-topology downstream of this task.
     pub fn out_of_range(&mut self, index: usize, bounds: Option<(i64, i64)>, has_state: bool) -> Result<()> {
         let Some(input) = self.inputs.get(index) else {
             return Ok(());
@@ -333,7 +334,8 @@ impl Task {
         };
         let next = match log.policy {
             Some(OffsetReset::None) => None,
-            // A repartition topic has no retention: only what another owner of the task has processed is purged.
+            // A repartition topic has infinite retention. Its records were purged because another owner of the task
+            // had processed them, so nothing is lost.
             _ if is_deleted && (log.origin == Origin::Chosen || log.kind == SourceKind::Repartition) => Some(first),
             Some(OffsetReset::Latest) => Some(end),
             _ if !is_deleted && has_state => None,

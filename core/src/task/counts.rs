@@ -1,7 +1,7 @@
 //! Caches the partition counts of output topics.
 //!
-//! Producers record a count with their first write. A thread that may block on brokers refreshes the counts
-//! periodically.
+//! A stream thread adds the partition count of a topic when it first writes to the topic. Refreshing the counts needs a
+//! blocking broker request, so a different thread does that periodically.
 
 use std::{
     collections::BTreeMap,

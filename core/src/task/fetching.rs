@@ -71,7 +71,8 @@ impl Task {
         }
     }
 
-    /// Buffers fetched records. Returns two joined sources if they turn out not to be co-partitioned.
+    /// Buffers fetched records. If their keys show that two joined sources are not co-partitioned, returns the indices
+    /// of those sources. Only the first of the two uses the default partitioner.
     pub fn add_records(&mut self, input: usize, records: Box<dyn RecordBatch>) -> Result<Option<(usize, usize)>> {
         let Some(input) = self.inputs.get_mut(input) else {
             return Ok(None);
@@ -99,7 +100,7 @@ impl Task {
             && !input.forget_position()
             && matches!(input.reset, OffsetReset::ByDuration(_))
         {
-            // The offset found for the duration has been deleted too, so all remaining records are newer.
+            // The start offset of the `ByDuration` reset was deleted too, so all remaining records are recent enough.
             input.reset = OffsetReset::Earliest;
         }
     }

@@ -1,7 +1,8 @@
-//! Holds back changelog records under at-least-once until their effects are acknowledged.
+//! Holds back changelog records under at-least-once until the broker has acknowledged the output that they caused.
 //!
-//! Otherwise a crash could restore a store change whose output was lost. The records are sent after all output is
-//! acknowledged, in descending *rank*: from downstream to upstream stores. See `Topology::changelog_rank`.
+//! Otherwise a task could restore a store update after a crash although the output of that update was lost. Each
+//! changelog has a *rank*, which is higher for downstream stores. After the output is acknowledged, the changelogs are
+//! written one rank at a time, the highest first. See `Topology::changelog_rank`.
 use std::{cell::RefCell, sync::Arc};
 
 use rustc_hash::FxHashSet;
@@ -73,7 +74,7 @@ impl HeldRecords {
         });
     }
 
-    /// Starts a new chunk, sized by what the last one has used, so that neither of its buffers stays mostly empty.
+    /// Starts a new chunk. Each buffer is sized from its use in the previous chunk, so that neither stays mostly empty.
     #[cold]
     fn add_chunk(&mut self, record_bytes: usize) {
         let Chunk { bytes, records } = &self.last;
@@ -114,7 +115,7 @@ impl HeldRecords {
     }
 }
 
-/// Held records that only wait for the acknowledgement of higher ranks.
+/// The records of one changelog that are ready to be sent once the output and all higher ranks are acknowledged.
 pub(super) struct ReleasedChanges {
     pub(super) rank: usize,
     pub(super) name: Arc<str>,

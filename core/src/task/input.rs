@@ -15,8 +15,8 @@ struct Batch {
     prefetched_to: usize,
 }
 
-/// The number of records announced together: enough to overlap the memory loads of many rows, and few enough to fit the
-/// L1 cache.
+/// The number of records whose keys are passed to the operators at a time, so that they can prefetch the store rows.
+/// It is large enough to overlap the memory loads of many rows, and small enough for the rows to fit the L1 cache.
 const PREFETCH_RECORDS: usize = 16;
 
 /// The retry state of a partition that is unknown to the brokers.
@@ -84,9 +84,9 @@ pub(super) struct Input {
     pub(super) log: SourceLog,
     pub(super) pacing: Pacing,
     pub(super) order: InputOrder,
-    /// Whether this partition holds the warm-start history of another input.
+    /// Whether this is a history partition: in a warm start, it has the old records that precede another input.
     pub(super) is_history: bool,
-    /// The event time at which this input takes over from its history, if it has one.
+    /// In a warm start, the event time at which the task switches from the history partition to this input.
     pub(super) cut_over: Option<i64>,
     /// Whether fetching waits until the input's history has been processed.
     pub(super) awaits_history: bool,
@@ -267,7 +267,8 @@ impl Input {
 
     /// Returns the offset to commit, even if the next fetch position is unknown.
     ///
-    /// A transaction without offsets is not fenced, so a member that the group has long replaced could commit it.
+    /// A transaction must contain an offset. Otherwise the group coordinator cannot fence it, and a member that the
+    /// group has already replaced could still commit it.
     pub(super) fn processed_to(&self) -> Option<i64> {
         self.position.or(self.last_valid_position)
     }
@@ -278,8 +279,8 @@ impl Input {
         self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none() && !self.awaits_topic_id()))
     }
 
-    /// Returns whether the offset came without a topic ID and the first fetch is still to supply it. Committing the offset again
-    /// before that could attach it to a topic that was recreated meanwhile.
+    /// Returns whether the committed offset has no topic ID, and no fetch has supplied the ID yet. The offset must not
+    /// be recommitted until then: if the topic was recreated meanwhile, the old offset would apply to the new topic.
     pub(super) fn awaits_topic_id(&self) -> bool {
         self.log.id.is_none() && self.log.opened_id.is_some() && self.fetched_count == 0 && self.end.is_none()
     }

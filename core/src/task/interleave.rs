@@ -1,4 +1,8 @@
-//! Determines the earliest timestamp that each input of a task may still deliver, for a thread that interleaves tasks.
+//! Determines the earliest timestamp that each input of a task may still deliver. A thread needs this to
+//! *interleave* tasks, that is, to process the records of several tasks in timestamp order.
+//!
+//! An input is *drained* if it has neither buffered records nor lag. An empty input is *awaited* if more records are
+//! expected, so that the other inputs wait for it.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -8,13 +12,13 @@ use crate::cluster::Consumer;
 /// An input that has not been drained for this long has a backlog.
 pub const BACKLOG_AFTER: Duration = Duration::from_secs(1);
 
-/// The records that a thread wrote to a repartition topic and has not read back, by partition. The consumer reports the
-/// end of a partition while such records are in flight or uncommitted.
+/// The records that a thread wrote to a repartition topic and has not read back, by partition. The consumer cannot
+/// see these records while they are in flight or uncommitted, so it reports the end of the partition too early.
 #[derive(Default)]
 pub struct Written(RefCell<Vec<UnreadRecords>>);
 
-/// The unread records of one partition. Both fields are needed: `count` misses records while an older backlog is
-/// read, and `newest` misses records that do not raise the highest timestamp.
+/// The unread records of one partition. Neither field is enough alone. `count` reaches zero too early if the task reads
+/// older records first. `newest`, the highest timestamp written, does not change for out-of-order records.
 #[derive(Clone, Default)]
 struct UnreadRecords {
     count: u64,
@@ -50,7 +54,7 @@ pub struct SourceProgress {
     pub expects_more: bool,
     /// The earliest timestamp that is buffered or awaited.
     pub earliest: i64,
-    /// The earliest such timestamp of the upstream sources.
+    /// The earliest timestamp that is buffered or awaited at any source upstream of this topic.
     pub upstream: i64,
     /// When the topic last had a backlog.
     pub backlog_at: Duration,
@@ -122,7 +126,7 @@ impl Task {
         }
     }
 
-    /// Lowers the entry of each source to the earliest timestamp that may still arrive at an empty input.
+    /// For each empty input, lowers `awaited[source index]` to the earliest timestamp that the input may still deliver.
     pub fn note_awaited(&self, sources: &[SourceProgress], awaited: &mut [i64]) {
         for input in self.inputs.iter().filter(|input| input.buffered() == 0) {
             let source = input.source.0 as usize;

@@ -1,6 +1,6 @@
 //! A task's lineage: the topic IDs and positions of the logs that its offsets and state refer to.
 //!
-//! It is kept in the offset metadata and in the task's database.
+//! The lineage is saved in the offset metadata and in the task's database. It reveals topics that were recreated.
 //!
 //! Bytes in the database, big-endian: `cluster(4) generation(8) {topic name(4) topic ID(4) offset(8)}`. Names and IDs are
 //! hashes, and 0 is an unknown ID.
@@ -55,8 +55,9 @@ impl LogPosition {
         }
     }
 
-    /// Returns an entry that records how many partitions of the topic, counted from 0, have had a committed offset. The
-    /// count is stored in `offset`.
+    /// Returns a *coverage* entry, which records that the first `partitions` partitions of the topic have had a
+    /// committed offset. The count is stored in `offset`. The bits of the name hash are inverted, which distinguishes
+    /// this entry from a position in the same topic.
     pub fn coverage(topic: &str, id: Option<LogId>, partitions: i64) -> Self {
         Self::new(topic, id, 0).with_committed_partition_count(partitions)
     }
@@ -71,7 +72,7 @@ impl LogPosition {
     }
 
     /// Returns an offset in the changelog of a store. The entry is named after the store, so that it also shows which
-    /// stores have records. The name cannot collide with a topic name.
+    /// stores have changelog records. The name starts with `/`, so it cannot collide with a topic name.
     pub(super) fn of_store(store: &str, id: Option<LogId>, offset: i64) -> Self {
         Self::new(&format!("/{store}"), id, offset)
     }
@@ -107,8 +108,8 @@ impl Lineage {
         self.find(!Self::hash(topic))
     }
 
-    /// Returns the position of a store's changelog. It is looked up by store name, and then by topic name, which is
-    /// what earlier releases and start offsets use.
+    /// Returns the position of a store's changelog. It is looked up by store name first. Earlier releases, and the
+    /// commit of a task's start offsets, save the position under the topic name instead.
     pub fn changelog(&self, store: &str, topic: &str) -> Option<LogPosition> {
         self.find(LogPosition::of_store(store, None, 0).name_hash)
             .or_else(|| self.position(topic))

@@ -2,7 +2,7 @@
 //!
 //! The broker silently recreates a deleted changelog as an empty topic. There are two signs of that: the changelog's
 //! offsets move backwards while a task writes to it, or it is empty although the offset metadata lists the store as
-//! having records. The second also works without local state.
+//! having records. The second sign is visible even to an instance without local state.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -66,8 +66,8 @@ impl Task {
 
 /// The stores whose changelogs have records, according to the offset metadata.
 ///
-/// Two hashes collide with a probability of one in four billion, in which case a missing changelog that was never
-/// written to is reported as lost.
+/// Stores are identified by a 32-bit hash of their name. Two names collide with a probability of one in four billion.
+/// A missing changelog that never had records could then be wrongly reported as lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoggedStores {
     pub(super) hashes: BTreeSet<u32>,

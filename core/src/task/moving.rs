@@ -1,6 +1,7 @@
-//! A task's part in a move of rows between partitions: its phase, and the input that it must process first.
+//! A task's state during a *move*, which transfers store rows to other partitions after their key encoding has changed.
 //!
-//! Both are committed with the offsets, where the other tasks of the sub-topology read them.
+//! The state is the task's phase and each input's *limit*: the offset of the first record with the new partitioning.
+//! Both are committed in the offset metadata, where the other tasks of the sub-topology read them.
 
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
@@ -16,7 +17,8 @@ use crate::{
 pub enum MovePhase {
     /// The task processes the records that were repartitioned before the move, while it still has their rows.
     Drain = 1,
-    /// The task advances its clocks to the highest of all tasks, so that a window is closed everywhere or nowhere.
+    /// The task advances each operator's clock (its event time) to the highest value among all tasks, so that a window
+    /// is closed either in all tasks or in none.
     Align = 2,
     /// The task has emitted the results that were due at its committed clocks.
     Aligned = 3,
@@ -85,7 +87,7 @@ impl Moving {
     /// Resumes a move in `phase`. In the drain phase, this sets the limits of the inputs.
     pub(super) fn resume(phase: Option<MovePhase>, inputs: &mut [Input]) -> Self {
         for input in inputs.iter_mut().filter(|_| phase == Some(MovePhase::Drain)) {
-            // Source topics wait for the end of the move.
+            // A source topic has no `move_limit`. It stops at its current position until the move has ended.
             input.limit = input.metadata().move_limit.or(input.position);
             if let Some(limit) = input.limit.filter(|limit| input.position >= Some(*limit)) {
                 input.reached_end(limit);
@@ -158,7 +160,7 @@ impl Task {
     }
 }
 
-/// Writes records directly to any partition of a changelog, bypassing the store and the holding of records.
+/// Writes records directly to any partition of a changelog. It bypasses the store and `held_changes.rs`.
 pub struct ChangelogWriter {
     output: Rc<Output>,
     topic: Arc<str>,

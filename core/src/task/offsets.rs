@@ -14,8 +14,8 @@ const MAX_OTHER_LOGS: usize = 12;
 impl Task {
     /// Returns the offsets that differ from the committed ones.
     ///
-    /// If `signed` is set and the task did work without moving an offset, one offset is returned anyway. It carries the
-    /// signature that identifies the outcome of the commit.
+    /// If `signed` is set and the task did work without moving an offset, one offset is still returned. The caller adds
+    /// a *signature* to its metadata: a number that identifies the commit, so that an unknown outcome can be resolved.
     pub fn offsets_to_commit(&mut self, signed: bool) -> Vec<OffsetToCommit> {
         let (work, dirty) = (self.report_work(), self.dirty);
         let may_change = |input: &Input| input.absence.is_none() && (dirty || !input.awaits_topic_id());
@@ -24,11 +24,12 @@ impl Task {
             .iter()
             .enumerate()
             .filter(|(_, i)| i.processed_to().is_some());
-        // A later version may not read the history topic.
+        // Two inputs, the *carriers*, store the task-wide metadata. Avoid a missing topic, and a warm-start history
+        // topic, which a later version of the application may no longer read.
         let present = positioned
             .clone()
             .filter(|(_, input)| input.absence.is_none() && !input.is_history);
-        // The operators and the changelogs go with different inputs, so that neither offset grows too large.
+        // The first input carries the operator values and the last the changelog positions, to keep each entry small.
         let carrier = |preferred: Option<(usize, &Input)>| preferred.or(positioned.clone().next()).map(|(n, _)| n);
         let carriers = (carrier(present.clone().next()), carrier(present.clone().next_back()));
         let mut chosen = Vec::new();
@@ -47,8 +48,8 @@ impl Task {
         let mut offsets = Vec::new();
         for (n, mut metadata, wanted) in chosen {
             let Some((offset, _)) = wanted else { continue };
-            // The lineage is added after the comparison, or each offset would be recommitted whenever another one
-            // moves.
+            // The lineage contains the positions of the other inputs. If it were part of the comparison above, every
+            // offset would be recommitted whenever any input advances.
             metadata.lineage = Some(self.lineage_of(n, offset));
             self.inputs[n].attempted = wanted;
             let metadata = metadata.encode_as(self.compact_offsets);
@@ -73,7 +74,8 @@ impl Task {
             ..OffsetMetadata::default()
         };
         input.order.add_to_metadata(&mut metadata);
-        // The other tasks of a move read the clocks from the repartition topics.
+        // While rows move between partitions, every input carries the operator values. The other tasks read them from
+        // the offsets of the repartition topics.
         if carriers.0 == Some(n) || self.move_phase().is_some() {
             metadata.operators = OperatorValues {
                 clocks: super::clocks::save(&self.graph),
@@ -89,11 +91,11 @@ impl Task {
         metadata
     }
 
-    /// Returns the identity of an input's log, followed by what is known of other inputs, the nearest first.
+    /// Returns the lineage of input `n`: its own topic ID and offset, followed by entries for other inputs and topics.
     ///
-    /// An expired offset leaves no trace of its own. Each offset therefore also lists the next inputs of its task and
-    /// the next source topics of the application. Both lists wrap around, so a loss is detected unless all offsets are
-    /// lost. Different partitions start at different topics.
+    /// An expired offset looks the same as an offset that was never committed. Each offset therefore also lists the
+    /// following inputs of its task and the following source topics of the application. Both lists wrap around, so a
+    /// loss is detected unless all offsets are lost. Each partition starts its list of topics at a different topic.
     fn lineage_of(&self, n: usize, offset: i64) -> Lineage {
         let input = &self.inputs[n];
         let own = LogPosition::new(&input.partition.topic, input.log.id, offset);

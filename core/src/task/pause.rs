@@ -8,7 +8,7 @@ use super::Task;
 const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Task {
-    /// Pauses or resumes the task. Call before each round.
+    /// Pauses or resumes the task. Call it before each iteration of the stream thread's processing loop.
     pub fn check_backlog(&mut self, now: Duration) {
         let is_behind = self.graph.state().is_behind();
         self.paused_since = is_behind.then(|| self.paused_since.unwrap_or(now));

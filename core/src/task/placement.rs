@@ -1,7 +1,7 @@
 //! Detects joined topics that are not co-partitioned.
 //!
 //! A join needs equal keys in the same partition number of each topic, so all producers must use the same partitioner.
-//! Java clients and Millstream share one; librdkafka and the clients built on it default to another.
+//! Java clients and Millstream hash keys with murmur2. librdkafka and the clients built on it default to CRC32.
 
 use super::partition_of;
 use crate::{
@@ -38,8 +38,8 @@ pub struct Placement {
     /// Groups of joined sources, by their index in the sub-topology.
     groups: Vec<Vec<usize>>,
     seen: Vec<Sample>,
-    /// The same check for keys re-encoded by the application, because equal keys hash differently in different
-    /// encodings.
+    /// A second check, on the keys as the application's serde encodes them. Two producers can use the same partitioner
+    /// but encode equal keys differently, which also sends those keys to different partitions.
     reencoded: Option<Box<Self>>,
 }
 

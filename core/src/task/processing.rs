@@ -24,7 +24,8 @@ impl Task {
         }
         let mut should_continue = |graph: &TaskGraph| should_continue(graph) && !graph.is_emitting();
         let must_wait = |graph: &TaskGraph| graph.is_full() || graph.awaited_version().is_some();
-        // Two instances of the loops, so that only tasks that may have to wait check for it after each record.
+        // Only a task with async operators or versioned global tables can have to wait. `process_while` is compiled
+        // twice, so that other tasks do not pay for `must_wait` after each record.
         match self.graph.has_async() || self.graph.waits_for_versions() {
             true if must_wait(&self.graph) || self.graph.has_stale_versions() => Ok((0, None)),
             true => self.process_while(max, now, |graph| should_continue(graph) && !must_wait(graph)),

@@ -17,8 +17,8 @@ pub(super) enum Readiness {
 
 /// Decides whether the task may process. If `max_idle` is `None`, it never waits.
 ///
-/// As in Kafka Streams, empty partitions are awaited one after another, even while there is nothing to process. A later
-/// record therefore does not wait for partitions that have long been idle.
+/// As in Kafka Streams, the task waits `max_idle` for each empty partition in turn. This time also passes while nothing
+/// is buffered, so a new record does not have to wait for partitions that have long been idle.
 pub(super) fn readiness(inputs: &mut [Input], max_idle: Option<Duration>, now: Duration) -> Readiness {
     let any = inputs.iter().any(|i| i.buffered() > 0);
     if let Some(max_idle) = max_idle {

@@ -2,7 +2,8 @@
 //!
 //! Changelog records carry event time. The broker deletes segments from the start of the log until it finds one whose
 //! highest timestamp is within `retention.ms`, so one record with the current time protects all that follow it.
-//! Transaction markers are not enough: they follow their records, and can start a new segment.
+//! The task writes a tombstone for that purpose. A transaction marker also has the current time, but is not enough: it
+//! comes after its records and can start a new segment, which leaves those records unprotected.
 
 use std::cell::Cell;
 
@@ -15,7 +16,7 @@ pub(super) struct RetentionGuard {
     max_age_ms: i64,
     interval_ms: i64,
     last_triggered_ms: Cell<Option<i64>>,
-    /// If false, the changelog must match that of Kafka Streams, and the guard only warns.
+    /// Whether the tombstone may be written. If false, the changelog must match Kafka Streams, so the task only warns.
     pub(super) may_write: bool,
 }
 

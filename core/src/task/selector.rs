@@ -64,7 +64,8 @@ pub(super) fn head_timestamp(input: &mut Input, graph: &TaskGraph, task: &Arc<st
     Ok(Some(timestamp))
 }
 
-/// Processes the head record of an input. Returns false if there is none, or if it has to wait for timers or versions.
+/// Processes the head record of an input. Returns false if there is none, or if the record is deferred: timers must
+/// fire first, or a versioned global table has not been loaded up to the record's timestamp.
 #[inline]
 pub(super) fn step(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
     let Some(input) = inputs.get_mut(n) else {

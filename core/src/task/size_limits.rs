@@ -2,9 +2,9 @@
 //!
 //! A broker rejects a record asynchronously, when a store has already changed, and the transaction fails with it. So the
 //! size is compared with the topic's `max.message.bytes` first. That is not always conclusive: the application may lack the
-//! ACL to read the setting, or the size after compression may be unknown. Once a broker has rejected a record of a topic,
-//! each record that is larger than those accepted since is therefore sent alone, as a probe. A rejected probe costs an
-//! abort, and records of that size are rejected here from then on.
+//! ACL to read the setting, or the size after compression may be unknown. So after a broker has rejected a record of a
+//! topic, a large record is sent alone, as a *probe*, unless a probe of at least that size was accepted since.
+//! If the broker rejects a probe, the transaction aborts. Records of that size are then rejected without being sent.
 
 use std::sync::Arc;
 
@@ -114,8 +114,8 @@ impl SizeLimits {
         self.topics.entry(topic).or_default();
     }
 
-    /// Returns whether a large sink record needs a check. Dead letters always do; other records do once their topic has
-    /// rejected one.
+    /// Returns whether a large sink record needs a check. Records for a dead-letter topic are always checked. Records
+    /// for any other topic are checked only after a broker has rejected a record of that topic as too large.
     pub(super) fn applies_to_sink(&mut self, topic: &str) -> bool {
         self.has_large_records = true;
         self.topics.contains_key(topic)

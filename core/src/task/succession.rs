@@ -1,8 +1,9 @@
 //! The offset metadata that a task inherits from its predecessors when state moves to more partitions. The
-//! *predecessors* are the old tasks whose rows it receives. `clocks.rs` defines clocks and emit positions.
+//! *predecessors* are the old tasks whose rows it receives. A *clock* is the event time that an operator has reached.
+//! Its *emit position* is the time up to which the operator has emitted final results.
 //!
-//! Each clock takes the highest value, so that no closed window reopens. An emit position takes the lowest, so that no
-//! result is lost, and additional entries (marks) record which rows the other predecessors have already emitted.
+//! The task inherits the highest value of each clock, so that no closed window reopens. It inherits the lowest emit
+//! position, so that no result is lost. Additional entries record which rows the other predecessors already emitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +48,7 @@ impl<'a> Succession<'a> {
         self.offsets.iter().map(|(_, metadata)| metadata)
     }
 
-    /// Fails if a predecessor has work or a partitioning that another task cannot continue.
+    /// Fails if a predecessor has unfinished work, or if its keys were partitioned by the encoding of their producer.
     pub fn check(&self) -> Result<(), Obstacle> {
         if self.all().any(|metadata| metadata.by_input) {
             return Err(Obstacle(

@@ -67,7 +67,8 @@ pub struct Task {
     pub by_input: bool,
     /// Whether the offset metadata uses the compact form, which neither Kafka Streams nor earlier releases can read.
     pub compact_offsets: bool,
-    /// The warm-start phase. It is still committed after `history_before` is removed, in case that is added again.
+    /// The warm-start phase. It is still committed after the topology stops using `history_before`, so that a later
+    /// version with `history_before` knows that the history was already processed.
     pub(super) history_phase: Option<HistoryPhase>,
     pub(super) moving: Moving,
     /// When the task was paused because its database fell behind with flushes or compactions.
@@ -79,7 +80,7 @@ pub struct Task {
     pub(super) dirty: bool,
     /// Whether the last commit included work.
     pub(super) committed_work: bool,
-    /// Whether the task has written clocks or checkpoints of the last commit that the next commit must flush.
+    /// Whether `log_progress` has sent records after the last commit. The next commit must flush those records.
     pub(super) awaits_flush: bool,
     /// The snapshot for the commit in flight, if the task has continued processing since it began.
     pub(super) commit_snapshot: Option<super::committing::CommitSnapshot>,
@@ -88,7 +89,7 @@ pub struct Task {
 }
 
 impl Task {
-    /// Builds a task, and restores its clocks from the offset metadata and the stores.
+    /// Builds a task, and restores the clock (the event time) of each operator from the offset metadata and the stores.
     pub fn open(parts: TaskParts) -> Result<Self> {
         let log = ClockLog::read(&parts.graph, &parts.logged);
         let log = log.map_err(|e| clocks::clock_error("read", e).task(task_name(parts.id)))?;
@@ -185,7 +186,7 @@ impl Task {
         Ok(())
     }
 
-    /// Adds the task to an error, and the input record if the error belongs to a cached or held one.
+    /// Adds the task to an error. If a record cache or an async operator delayed the work, also adds its input record.
     pub fn failure(&self, error: ProcessError) -> Error {
         failure(error, &self.name)
     }

@@ -1,4 +1,6 @@
 //! Changes a task's time without records: on idle input, at the end of a bounded run, and after a bad timestamp.
+//!
+//! *Idle time* is the event time that `close_when_idle` derives from the wall clock once a source is read to its end.
 
 use std::time::Duration;
 
@@ -37,8 +39,8 @@ impl Pending {
     }
 }
 
-/// Returns a lower bound for the event time at which the task that committed an offset next has work without a record,
-/// such as closing a window. Returns `None` if it has no such work.
+/// Returns the earliest event time at which time alone may trigger work in a task, such as closing a window. The value
+/// is read from the task's offset metadata. Returns `None` if the task has no such work.
 pub fn next_due_time(metadata: &str) -> Option<i64> {
     OffsetMetadata::decode(metadata).work.next_due
 }
@@ -73,8 +75,8 @@ impl TaskTime {
         self.rewound.is_some()
     }
 
-    /// In an ordered topology, takes idle time from the promises (`order/mod.rs`) instead of from end offsets. Promises
-    /// account for the other partitions and for work that time triggers.
+    /// Stops deriving idle time from end offsets. In an ordered topology, `order/promises.rs` supplies the idle time,
+    /// because it also accounts for the other partitions and for work that time triggers.
     pub(super) fn follow_lanes(&mut self) {
         self.external.clear();
     }
@@ -95,7 +97,7 @@ impl Task {
         let reported = |input: &Input| Pending::of_offset(&input.committed.as_ref()?.1);
         let first = self.inputs.first().and_then(reported);
         self.time.reported = first.filter(|_| self.inputs.iter().all(|input| reported(input) == first));
-        // Callers that wait for the application to catch up read the pending flag, so update it even without a record.
+        // `until_caught_up` waits while the committed `is_due` is set. Update that flag even if no record arrives.
         if self.inputs.iter().filter_map(reported).any(|pending| pending.is_due) {
             self.require_commit();
         }
@@ -170,9 +172,10 @@ impl Task {
         if self.is_dirty() || pending.is_some_and(|pending| pending.is_due) {
             self.time.reported = pending;
         }
-        // After a rewind the highest timestamp seen is in the future, and the clock must not be expected to reach it.
+        // Report no due time after `rewind_stream_time`. The highest timestamp seen is then still in the future, and
+        // `until_caught_up` must not wait for the task's time to reach it.
         let due = self.graph().next_due_time().filter(|_| !self.time.is_rewound());
-        // The offsets of a task without changes may stay as they are.
+        // A task that did no work may not recommit its offsets, so the old due time may remain in their metadata.
         let unchanged = self.time.reported_due.filter(|_| !self.is_dirty());
         self.time.reported_due = due.into_iter().chain(unchanged).min();
         UnfinishedWork {
@@ -215,7 +218,7 @@ impl Task {
         let times: Vec<i64> = self.time.sources.iter().map(|time| latest.min(*time)).collect();
         let worked = self.graph().advance_time(&times, finished, &mut has_time);
         let is_awaited = finished > 0 || self.time.reported.is_some_and(|pending| pending.is_due);
-        // `until_caught_up` waits for the reported time, even if the clock has passed it without finding work.
+        // `until_caught_up` waits for the committed due time. After that time, commit even if no work was due.
         let has_passed = self
             .time
             .reported_due

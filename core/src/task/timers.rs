@@ -1,4 +1,5 @@
-//! Task support for timers and TTL: starts wall-clock timers, and releases changelog records held for the commit.
+//! Starts a task's wall-clock timers, and releases its held changelog records for sending. Under at-least-once,
+//! changelog records are *held* in memory until the output that they caused is acknowledged (`held_changes.rs`).
 use std::rc::Rc;
 
 use super::{Task, TaskCollector};
@@ -33,7 +34,7 @@ impl Task {
             .map_or(Ok(()), |collector| collector.release_changes(|_| true))?)
     }
 
-    /// Between commits, releases the held changelog records whose effects have all been given to the producer.
+    /// Between commits, releases a store's held changelog records if no record cache still has output that they caused.
     pub fn release_sent_changes(&self) -> Result<()> {
         let Some(collector) = &self.timers.collector else {
             return Ok(());

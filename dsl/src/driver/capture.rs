@@ -1,5 +1,5 @@
-//! Captures the topology's sink and changelog records as bytes, in production order, and loops back those that are also
-//! input.
+//! Captures the topology's sink and changelog records as bytes, in production order. If the topology also reads the
+//! topic, a record is *looped back*: queued as input. A *step* is the driver's work from one commit to the next.
 use std::{
     cell::{Cell, RefCell},
     collections::{HashMap, VecDeque},

@@ -1,7 +1,8 @@
 //! The clock of an ordered topology in the driver, which stamps input records in the order in which they are piped.
 //!
-//! A *stamp* is a position in the time order: a time, and a *place* that breaks ties. `engine/schedule.rs` has its
-//! layout, and explains lanes and due work.
+//! A *stamp* is a position in the time order: a time, and a *place* that breaks ties. A *lane* is a group of inputs
+//! that are processed in stamp order. *Due work* is work that time triggers, such as closing a window. An *event* is a
+//! piped record or an explicit advance of stream time. `engine/schedule.rs` has the layout of a stamp.
 use std::cell::Cell;
 
 use crate::{

@@ -278,8 +278,8 @@ impl Core {
         Some(self.wall_clock_ms.get().saturating_sub(delay))
     }
 
-    /// Advances stream time, or closes all windows if `time` is `None`. Each stage first receives the results of
-    /// earlier ones.
+    /// Advances stream time, or closes all windows if `time` is `None`. An operator's *stage* is the number of topics
+    /// between the input and that operator. Stages advance in order, so each first receives the upstream results.
     pub(super) fn advance_time(&self, time: Option<i64>) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
         let times = vec![time.unwrap_or(-1); self.graph.sources().len()];
@@ -289,8 +289,8 @@ impl Core {
             clock.advance(time);
         }
         let result = self.follow_clock().and_then(|()| {
-            // Each async operator needs one extra pass. Time gets past it only after it has forwarded the results that
-            // the previous pass made due upstream.
+            // Each async operator needs one extra pass. A pass can close windows upstream of the operator. Time
+            // advances downstream of it only in the next pass, after the operator has forwarded those results.
             let passes = |stages| std::iter::repeat_n(stages, self.graph.holders.len() + 1);
             (1..=self.graph.stages()).flat_map(passes).try_for_each(|stages| {
                 self.graph.advance_stages(stages, &times, finished, &mut || true)?;
@@ -343,7 +343,8 @@ impl Core {
             let timestamp = with_raw(&record, |raw| {
                 self.graph.extract_timestamp(source, &raw, partition_time)
             })?;
-            // The moment at which an undeserializable record is skipped is observable only if empty topics are awaited.
+            // Try to deserialize the record now only if `max_task_idle` is set. Otherwise a test cannot observe whether
+            // an undeserializable record is skipped now or when it is processed.
             let can_read = self.max_task_idle_ms <= 0 || with_raw(&record, |raw| self.graph.can_read(source, &raw))?;
             if timestamp < 0 || !can_read {
                 with_raw(&record, |raw| self.graph.process(source, raw, timestamp))?;

@@ -192,7 +192,8 @@ impl<K, V> TestInput<K, V> {
     }
 
     fn send(&self, key: &K, value: &V, timestamp: i64, headers: &Headers) -> Result<()> {
-        // Take the buffers, because a callback may pipe into this handle. That call then fails as busy.
+        // A callback may pipe into this handle. Move the buffers out instead of borrowing them, so that the nested call
+        // returns `DriverError::Busy` and does not panic.
         let (mut key_bytes, mut value_bytes) = self.buffers.take();
         let failed = |part, error| DriverError::serialize(&self.topic, part, error);
         let at = SerdeContext::key(&self.topic, headers);

@@ -3,7 +3,8 @@ use super::{DriverError, Result, TopologyTestDriver, wrong_type};
 use crate::{engine::BoxError, operators::Features, store::Queryable};
 
 impl TopologyTestDriver {
-    /// Looks a key up as an interactive query does: in rolling features, a map or list store, or a table without windows.
+    /// Looks up a key as an interactive query does. The store can be that of a `rolling` operator, a map or list store,
+    /// or a table without windows.
     pub fn query<K: 'static, V: 'static>(&self, store: &Queryable<K, V>, key: &K) -> Result<Option<V>> {
         self.lookup(store, key, None)
     }

@@ -66,7 +66,7 @@ pub(super) struct QueuedRecord {
     pub(super) timestamp: i64,
     pub(super) offset: i64,
     pub(super) headers: Headers,
-    /// In an ordered topology, the stamp of the event that wrote this record to a topic that the topology also reads.
+    /// In an ordered topology, if the topology itself wrote this record: the position of its cause in the time order.
     pub(super) stamp: u128,
 }
 
@@ -113,8 +113,8 @@ impl SourceQueue {
     }
 }
 
-/// Returns the order in which empty topics are awaited: that of the hash map in which Kafka Streams keeps a task's
-/// queues.
+/// Returns the order in which the driver waits for empty topics. Kafka Streams keeps a task's queues in a Java
+/// `HashMap`, and this function reproduces the iteration order of that map.
 pub(super) fn wait_order_of(graph: &TaskGraph, application_id: &str) -> Vec<SourceIndex> {
     let (sources, topics): (Vec<_>, Vec<_>) = (0..)
         .map(SourceIndex)

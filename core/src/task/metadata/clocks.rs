@@ -1,5 +1,7 @@
-//! The clocks of a task's operators in offset metadata, where each is identified by a hash of its ID. `task/clocks.rs`
-//! defines clocks and emit positions.
+//! The clocks of a task's operators in offset metadata. Each clock is identified by a hash of its ID.
+//!
+//! A *clock* is the event time that an operator has reached. Its *emit position* says which final results were emitted:
+//! all rows before the time `next`, plus the first `rows` rows at that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +15,8 @@ pub(in crate::task) struct Clocks {
     pub(super) parts: BTreeMap<(ClockPart, u32), i64>,
 }
 
-/// Returns the key of a clock's row count. It includes the emit position, so that the metadata of two different
-/// commits cannot combine to skip rows.
+/// Returns the key under which `rows` is saved. The key includes `next`. Otherwise the `rows` of one commit could be
+/// combined with the `next` of another commit, and results would be skipped.
 fn rows_key(id: &str, next: i64) -> (ClockPart, u32) {
     (ClockPart::Rows, hash32(format!("{id}/{next}").as_bytes()))
 }
@@ -27,7 +29,7 @@ impl Clocks {
         }
     }
 
-    /// Adds a clock. Its emit position is not included, because Kafka Streams expects that under the name of the store.
+    /// Adds a clock. `clock.next` is saved elsewhere, because Kafka Streams expects it under the name of the store.
     pub(in crate::task) fn insert(&mut self, id: &str, clock: SavedClock) {
         let hash = hash32(id.as_bytes());
         let parts = [

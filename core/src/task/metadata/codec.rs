@@ -1,4 +1,5 @@
-//! Converts between [`OffsetMetadata`] and the entries of the envelope.
+//! Converts between [`OffsetMetadata`] and the *envelope*, the Kafka Streams format: a list of named `i64` entries.
+//! Fields of variable size are *packed* into eight-byte *words*, with one entry for each word (`packed.rs`).
 
 use std::collections::BTreeMap;
 
@@ -123,7 +124,7 @@ impl OffsetMetadata {
 
     fn to_envelope(&self) -> CommittedMetadata {
         let mut entries = self.entries();
-        // Room for the signature is always reserved, because it is added to the finished text.
+        // Always reserve room for the signature, the number that identifies a commit. It is added after encoding.
         let lengths = entries.iter().map(|(name, _)| name.len());
         let used: usize = lengths
             .chain([names::SIGNATURE.len()])

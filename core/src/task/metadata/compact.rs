@@ -1,4 +1,5 @@
-//! A shorter form of the envelope's entries, for ordered topologies. Kafka Streams and earlier releases cannot read it.
+//! A shorter encoding of the named entries in offset metadata. Topologies with ordered repartition use it. Kafka
+//! Streams and earlier releases cannot read it.
 //!
 //! An entry is `tag(1) value name`. The top two bits of the tag select the encoding of the value, and the other six
 //! select the encoding of the name.
@@ -13,13 +14,13 @@ use super::{
 
 /// The name is stored as a length and the text.
 const TEXT: u8 = 0;
-/// The name is stored as the letter and the hash of a clock or mark.
+/// A name such as `#r0000002a` (see `names::hashed`) is stored as its letter and its four-byte hash.
 const HASHED: u8 = 1;
-/// The name is stored as the fields of a checkpoint, each as a tag and a value.
+/// The name contains an `order::Checkpoint` in base64. Each field of the checkpoint is stored as a tag and a value.
 const CHECKPOINT: u8 = 2;
 /// The first tag of a fixed name. The index in [`FIXED_NAMES`] is added to it.
 const FIXED: u8 = 3;
-/// The first tag of a packed word. The index of the word is added to it.
+/// The tag of the name `#0` (see `names::word`). The name `#n` has the tag `WORD + n`.
 const WORD: u8 = 24;
 const NAME_MASK: u8 = 0x3f;
 

@@ -32,17 +32,17 @@ const MAX_UNKNOWN_BYTES: usize = 1024;
 pub(super) struct OffsetMetadata {
     /// The highest timestamp processed.
     pub(super) partition_time: Option<i64>,
-    /// The topic IDs and positions that the offset refers to. The first log is this partition. The other logs are
-    /// stored only as far as there is room.
+    /// The topic IDs and positions that the offset refers to. The first position is that of this partition. Further
+    /// positions are stored only if they fit.
     pub(super) lineage: Option<Lineage>,
     pub(super) table: Option<TableMarker>,
-    /// With ordering, the highest time fetched, processed or not. All instances read it to find the horizon, the time
-    /// up to which the source partitions are complete.
+    /// With ordered repartition, the highest timestamp fetched, even if its record is not processed yet. All instances
+    /// read it to find the event time up to which the source partitions are complete.
     pub(super) max_fetched_ms: Option<i64>,
     /// With ordering, the time in the stamp (`order/stamp.rs`) of the last processed record of a source partition.
     pub(super) last_stamp_ms: Option<i64>,
     pub(super) checkpoint: Option<Checkpoint>,
-    /// Repeated on every input of the task, because readers of any release treat an offset without it as unfinished.
+    /// Stored with every input of the task. If an offset lacks this field, every release assumes that work remains.
     pub(super) work: UnfinishedWork,
     /// Whether all stored keys of the task are known to have the current encoding.
     pub(super) keys_checked: bool,
@@ -83,8 +83,8 @@ pub(super) struct HeldCount {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct OperatorValues {
     pub(super) clocks: Clocks,
-    /// The values that Kafka Streams also commits, the marks (named numbers that track migrations), and unknown
-    /// entries.
+    /// Three kinds of entries: the processor metadata that Kafka Streams also commits, *marks* (numbers that track
+    /// migrations after a topology change), and entries that this version does not know.
     pub(super) named: Vec<(String, i64)>,
 }
 
@@ -105,8 +105,8 @@ impl OffsetMetadata {
 }
 
 impl CommittedMetadata {
-    /// Returns the text without outdated entries and the positions of discarded stores, or `None` if it has neither.
-    /// `discarded` holds pairs of a store name and its changelog topic.
+    /// Removes the `outdated` entries and the changelog positions of the `discarded` stores from the metadata `text`.
+    /// Returns `None` if there was nothing to remove. `discarded` holds pairs of a store name and its changelog topic.
     #[doc(hidden)]
     pub fn without(text: &str, discarded: &[(&str, &str)], outdated: &OutdatedEntries) -> Option<String> {
         let original = OffsetMetadata::decode(text);

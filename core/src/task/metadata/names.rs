@@ -1,8 +1,9 @@
 //! The stored names of offset metadata entries. None may ever change.
 //!
-//! Kafka Streams commits the union of the entries of all partitions of a task with each partition. Names are therefore
-//! fixed, and data goes into values. The exceptions are clocks and the checkpoint of an ordered topic (which Kafka
-//! Streams cannot read anyway): in a rolling upgrade, earlier releases must find them under the names that they use.
+//! Kafka Streams merges the entries of all partitions of a task, and commits the result with each partition. Names that
+//! contain data would accumulate there, so names are fixed and data goes into values. There are two exceptions: the
+//! clocks (event times) of operators, and the checkpoint of an ordered topic, which Kafka Streams cannot read anyway.
+//! Both keep their variable names, because earlier releases look for those names during a rolling upgrade.
 
 use crate::dsl::fnv::hash64;
 
@@ -44,17 +45,17 @@ pub(super) mod legacy {
 #[repr(u8)]
 pub(super) enum ClockPart {
     Newest = b'r',
-    /// The time, if it is after the newest record.
+    /// The clock's current time, if it is later than `Newest`, the highest record timestamp.
     Ahead = b'n',
-    /// The time, if it is before the newest record.
+    /// The clock's current time, if it is earlier than `Newest`.
     Behind = b'b',
-    /// The two halves of the stamp of unfinished work.
+    /// This and `StampPlace` are the upper and lower 64 bits of `SavedClock::stamp`, the position of interrupted work.
     StampTime = b't',
     StampPlace = b'p',
     Rows = b's',
 }
 
-/// Returns the entry name for a part of a clock, or for a mark.
+/// Returns a name such as `#r0000002a`, for a `ClockPart` or for a number that tracks a migration (`engine/marks.rs`).
 pub(super) fn hashed(letter: u8, hash: u32) -> String {
     format!("{SHORT_PREFIX}{}{hash:08x}", char::from(letter))
 }

@@ -1,11 +1,12 @@
-//! Packs the fields of variable size into the values of entries with fixed names.
+//! Packs the variable-size fields of offset metadata into *words*: `i64` values that are stored as entries `#0`, `#1`
+//! and so on. The largest field is the *lineage*, a list of *logs*. A log is a topic name, a topic ID and an offset.
 //!
 //! The bytes are `checksum(4) flags(1)`, the sections that the flags announce, and zeros up to a multiple of eight.
 //! Hashes have four bytes, and numbers are zigzag varints. A later version may append sections.
 //!
 //! Kafka Streams mixes the values of a task's partitions by taking the highest for each name, and recommits them with
-//! later offsets. Mixed values fail the checksum. So do recommitted ones once the partition time has changed, because
-//! the checksum covers that time too. In both cases the values are ignored.
+//! later offsets. Mixed values fail the checksum. The checksum also covers the partition time, so recommitted values
+//! fail it once that time has changed. In both cases the values are ignored.
 
 use super::{OffsetMetadata, take};
 use crate::dsl::fnv::hash32;
@@ -15,13 +16,14 @@ use crate::task::{Lineage, LogId, LogPosition};
 const CHANGELOGS: u8 = 1;
 /// `cluster generation epoch count(1) {log}`.
 const LINEAGE: u8 = 2;
-/// The second log of the lineage is the coverage of the first, so only its number is stored.
+/// Set if the second log is the `LogPosition::coverage` of the first log's topic. Only its partition count is stored.
 const OWN_COVERAGE: u8 = 4;
-/// The two gap counts of the checkpoint. They precede the lineage.
+/// Announces the two numbers of `Checkpoint::gaps`. This section precedes the lineage.
 const GAPS: u8 = 8;
 
 const CHECKSUM_BYTES: usize = 4;
-/// The number of logs that are stored even if there is no room: the partition's own, and two that reveal a lost offset.
+/// The number of logs that are stored even if there is no room: the partition's own log, and two more. Those two
+/// show that other partitions had committed offsets, so that the loss of such an offset can be detected.
 pub(super) const MIN_LOGS: usize = 3;
 
 /// Returns the packed words. The lineage is shortened if there would be more than `room` words.

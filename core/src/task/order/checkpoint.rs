@@ -1,4 +1,7 @@
-//! The state of a merge (`merge.rs`) that is stored in offset metadata. `mod.rs` defines stamps and promises.
+//! The state of a merge (`merge.rs`) that is stored in offset metadata.
+//!
+//! A *merge* processes the records of a repartition topic by *stamp* (their position in time order), not by offset.
+//! Some records after the committed offset may therefore be processed already. The checkpoint identifies those records.
 
 use super::stamp::{Stamp, WriterId};
 use crate::task::metadata::{OffsetMetadata, take};
@@ -14,12 +17,12 @@ pub(in crate::task) struct Checkpoint {
     pub(super) skip_below: i64,
     /// The next offset to read.
     pub(in crate::task) read: i64,
-    /// The lowest promise of any writer, as of `read`.
+    /// A stamp below which all upstream tasks have promised to send nothing more, as of offset `read`.
     pub(super) floor: Stamp,
     /// The number of records below `read` that have not been processed.
     pub(super) held: u64,
-    /// Upper bounds for the number of offsets without a record between the committed offset and `released`, and
-    /// between the committed offset and `skip_below`. `None` if an earlier release wrote the checkpoint.
+    /// A gap is an offset without a record, such as a transaction marker. The pair has upper bounds for the number of
+    /// gaps from the committed offset to `released` and to `skip_below`. `None` if an earlier release wrote it.
     pub(in crate::task) gaps: Option<(i64, i64)>,
 }
 
@@ -52,7 +55,8 @@ impl Checkpoint {
         })
     }
 
-    /// Returns the checkpoint for a copy of the log, in which the offset `from` has become `to` and which ends at `end`.
+    /// Translates the checkpoint for a mirrored copy of the log. Offset `from` of the original is offset `to` in the
+    /// copy, and `end` is the end offset of the copy.
     ///
     /// The copy has the same records in the same order, but no transaction markers or aborted records. If it has gaps
     /// of its own, or `to` is too low, some records are processed again.

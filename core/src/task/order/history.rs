@@ -1,10 +1,10 @@
-//! A task's part in a warm start: each source partition takes over from its history, and the task passes the cut-over.
+//! Runs a task's warm start: the task processes old records from a history topic, then switches to the live topic.
 //!
-//! The *history* is input from before the *cut-over*, the event time at which the live topics begin. `mod.rs` defines
-//! lanes, stamps and promises.
+//! The *cut-over* is the event time at which the history ends and the live topics begin. A *lane* is a group of inputs
+//! that are processed together by *stamp*, a record's position in time order (see `mod.rs`).
 //!
-//! A history partition is one more input of its source's lane, with stamps before the cut-over. The stamps of the
-//! source partition start at the cut-over, so the clock of every task gets there even if no live record follows.
+//! A history partition is an extra input in the lane of its source. Its stamps are before the cut-over. The stamps of
+//! the live partition start at the cut-over, so each task's event time reaches the cut-over even without a live record.
 
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ impl Task {
         self.take_over_from_history();
     }
 
-    /// Advances the warm start after the promises were updated. Returns whether an input took over from its history.
+    /// Advances the warm start during `follow`. Returns whether a source switched from its history to its live topic.
     pub(super) fn advance_warm_start(&mut self) -> bool {
         let Some(order) = &mut self.order else { return false };
         let Some(warm_start) = &order.warm_start else {
@@ -108,8 +108,8 @@ impl Task {
             order.warm_start = None;
         }
         if phase > self.history_phase {
-            // Stop filtering output by stamp. The stamp is unknown after a restart, and stale for output without a
-            // record.
+            // Stop dropping output whose stamp is before the cut-over. That filter could now drop live output: the
+            // current stamp is unknown after a restart, and is stale for output that no input record caused.
             self.graph.skip_output_before(None);
             self.history_phase = phase;
             (self.dirty, self.logs.wants_commit) = (true, true);
@@ -143,7 +143,8 @@ impl Task {
             self.graph
                 .skip_input_before(input.source, warm_start.cut_over, live_end);
             if self.history_phase.is_none() {
-                // The offsets of the history have been used for the IDs of async calls.
+                // The ID of an async call depends on its record's offset. The live topic repeats the offsets of the
+                // history, so its records need new IDs.
                 self.graph.restart_log(&input.partition.topic, Some(0));
             }
             false

@@ -1,5 +1,6 @@
-//! Input handling that is specific to ordered topologies. A source partition stamps its records (`source.rs`), and a
-//! repartition topic merges those of its writers (`merge.rs`). `mod.rs` defines stamps and promises.
+//! Input handling that is specific to ordered topologies. An input of a source topic gives each record a *stamp*, its
+//! position in time order (`source.rs`). An input of a repartition topic has a *merge*, which holds the records of all
+//! upstream tasks and releases them in stamp order (`merge.rs`).
 
 use std::io;
 
@@ -77,7 +78,8 @@ impl InputOrder {
 impl Input {
     pub(in crate::task) fn has_room(&self, limit: usize) -> bool {
         match &self.order {
-            // The promise that releases the held records is further on in the partition.
+            // A blocked merge keeps fetching beyond the limit. It waits for an upstream task to report progress, and
+            // that report is a later record of the same partition.
             InputOrder::Merge(merge) => {
                 merge.held() < limit as u64 || merge.peek().is_none_or(|head| head > merge.bound())
             }
@@ -94,8 +96,8 @@ impl Input {
                 return Ok(());
             }
             InputOrder::Source(source) if !records.is_empty() => {
-                // The highest time seen is published with an offset, so one is needed before the first record is
-                // processed.
+                // Other instances read the highest fetched timestamp from the offset metadata. The input therefore
+                // needs a position to commit even before it has processed a record.
                 self.position.get_or_insert(records.get(0).offset);
                 let last = records.get(records.len() - 1);
                 // An extractor error is reported later, when the record is processed.

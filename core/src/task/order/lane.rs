@@ -1,5 +1,6 @@
 //! Chooses the next record of a lane: a group of inputs that wait for each other and are processed in stamp order.
-//! `mod.rs` defines stamps, promises and due work.
+//! A *stamp* is a record's position in time order. *Due work* is work that time triggers, such as closing a window.
+//! `slack_ms` is how far a record may be processed ahead of an input that could still deliver an earlier record.
 
 use std::{sync::Arc, time::Duration};
 
@@ -50,7 +51,7 @@ pub(super) struct Lane {
     pub(super) promise: Stamp,
     /// The time that all inputs have reached through `close_when_idle`, or -1.
     pub(super) idle_time: i64,
-    /// The bound that buffered records are waiting for, and when the wait began.
+    /// Set while buffered records must wait: the `LaneOutlook::bound` that blocks them, and when the wait began.
     pub(super) blocked: Option<(Turn, Duration)>,
 }
 
@@ -116,7 +117,7 @@ impl Lane {
             }
             let timestamp = head_timestamp(input, graph, task)?;
             if let InputOrder::Source(source) = &mut input.order {
-                // The position orders the records of a partition as well as their offsets do, and needs no lookup.
+                // Use the input's position in place of the record's offset. It gives the same order without a lookup.
                 match timestamp.zip(input.position) {
                     Some((timestamp, position)) => {
                         head = head.min(turn((source.stamp(timestamp, position), WriterId::default())))

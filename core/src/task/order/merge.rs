@@ -1,5 +1,8 @@
-//! Merges the writers of one partition of an ordered topic by stamp. A record is *held* until the other writers have
-//! promised to send nothing earlier, and is then *released*. `mod.rs` defines stamps, writers and promises.
+//! Sorts the records of one partition of an ordered repartition topic by *stamp*, their position in time order.
+//!
+//! A *writer* is an upstream task. Each record that it sends is also a *promise* to send no lower stamp, and a *marker*
+//! is a promise without data. A record is *held* until all other writers have promised to send nothing earlier. It is
+//! then *released* for processing.
 //!
 //! The topic itself makes this buffer durable: the committed offset stays at the oldest record that is still needed,
 //! and after a restart the [`Checkpoint`] identifies which of the following records to skip.
@@ -33,7 +36,7 @@ struct Writer {
     /// Whether the merge waits for this writer. A writer from an earlier version of the topology may never write again.
     is_expected: bool,
     queue: Queue,
-    /// Stamps are raised to this one, so that the records of a writer never overtake each other.
+    /// The writer's highest stamp so far. A lower stamp is raised to this value, so that its records stay in order.
     highest: Stamp,
     promise: Stamp,
     promise_offset: i64,
@@ -44,7 +47,7 @@ pub(in crate::task) struct Merge {
     store: Rc<dyn ChunkStore>,
     writers: Vec<Writer>,
     index: FxHashMap<WriterId, usize>,
-    /// The number of tasks of each writer number. Empty until it is known.
+    /// How many upstream tasks write to the partition, indexed by `WriterId::number`. Empty until that is known.
     tasks: Vec<i32>,
     heads: BinaryHeap<Reverse<(Stamp, WriterId, usize)>>,
     /// Records that arrived after the merge had passed their position. They are released first, which keeps the
@@ -89,7 +92,8 @@ impl Merge {
             seen: -1,
             unstamped_records: 0,
         };
-        // The record that raised the stamps of this writer may be below the committed offset.
+        // Restore `highest` for the writer of the last released record. The record that set that value may be below
+        // the committed offset, and is then not read again.
         let (stamp, id, _) = restored.released;
         let last = merge.writer(id);
         merge.writers[last].highest = stamp;
@@ -120,7 +124,7 @@ impl Merge {
         was_read
     }
 
-    /// Sets the number of tasks of each writer number.
+    /// Sets the writers to wait for. `tasks[n]` is how many upstream tasks write with the `WriterId::number` `n`.
     pub(super) fn set_expected_writers(&mut self, tasks: &[i32]) {
         if self.tasks == tasks {
             return;
@@ -344,7 +348,8 @@ impl Merge {
         self.idle_time.reached
     }
 
-    /// Returns the offset to commit. The checkpoint has only the lowest promise, so higher ones must be read again.
+    /// Returns the offset to commit. The checkpoint saves only the lowest promise. The offset therefore stays at or
+    /// before each record that carries a higher promise, so that a restarted task reads that record again.
     pub(super) fn position(&self) -> Option<i64> {
         let promises = self
             .writers

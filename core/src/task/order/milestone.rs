@@ -2,7 +2,8 @@
 
 pub(super) struct Milestone {
     pub(super) reached: i64,
-    /// The oldest pair of time and offset that has not been reached. A busy partition may never reach the newest pair.
+    /// The oldest `(time, offset)` whose offset has not been reached. A newer pair does not replace it, because a busy
+    /// partition may never catch up with the newest pair, and `reached` would then never advance.
     pending: Option<(i64, i64)>,
 }
 

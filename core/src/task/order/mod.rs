@@ -77,7 +77,8 @@ pub(super) struct TaskOrder {
 impl TaskOrder {
     /// Returns the stamp that the clock of a lane may advance to.
     ///
-    /// Stamps never decrease. After a rewind they are still in the future, so record timestamps are used instead.
+    /// `rewind_stream_time` resets a clock that a bad timestamp has moved into the future. Stamps never decrease, so
+    /// they stay in the future. The clock then follows the timestamp of the next record instead of its stamp.
     #[inline(always)]
     fn clock_limit(&self, lane: &Lane, outlook: &LaneOutlook, inputs: &[Input]) -> u128 {
         let limit = outlook.limit(self.slack_ms);
@@ -134,7 +135,8 @@ impl Task {
                     .iter()
                     .position(|source| Some(source) == topic)
                     .unwrap_or(0);
-                // A partition that was not ordered before this deployment has no stamp, but the clock must reach its time.
+                // If ordering was only just enabled, the offset metadata has no stamp. Start from the partition time
+                // instead, because the lane's clock must reach that time.
                 let unstamped =
                     Some(input.partition_time).filter(|time| time.saturating_sub(wall_ms) <= source::MAX_AHEAD_MS);
                 let stamped = input.metadata().last_stamp_ms.or(unstamped);
@@ -165,7 +167,8 @@ impl Task {
         // Lanes take turns at going first, so that a backlog in one does not starve the others.
         order.lanes.rotate_left(1);
         'lanes: for lane in &order.lanes {
-            // Due work does not count towards `max`, because an interleaved task gets a batch only if it has a record.
+            // Due work does not count towards `max`. A thread that interleaves tasks by timestamp gives a task a
+            // batch only if the task has a record. Due work must also run in a task that has no record.
             while done < max || lane.has_due_work {
                 let outlook = lane.outlook(&mut self.inputs, &self.graph, &self.name)?;
                 let limit = lane

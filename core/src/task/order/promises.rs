@@ -1,6 +1,8 @@
-//! Ordering work between batches: updating the promises, sending them as markers, and reporting what blocks the task.
+//! Updates and sends the promises of a task with ordered repartition, and reports what blocks the task.
 //!
-//! `mod.rs` defines these terms, and the `Horizon`: the time up to which the application's input is complete.
+//! A *stamp* is a record's position in time order. A *lane* is a group of inputs that are processed in stamp order. Its
+//! *promise* is a stamp below which it will send nothing more. Downstream tasks receive the promise in a *marker*, a
+//! record without data. The `Horizon` is the time up to which the application's input is complete.
 
 use std::{sync::Arc, time::Duration};
 
@@ -84,7 +86,7 @@ impl Task {
             let promise = order.lanes.iter().map(|lane| lane.promise).min();
             order.collector.stamper.promise.set(promise.unwrap_or_default());
             // Output without an input record, such as that of a wall-clock timer, is stamped just before the promise.
-            // At the promise itself, readers would wait for the other writers to pass it.
+            // If its stamp equalled the promise, downstream tasks would hold it until all other writers had passed it.
             if let ([lane], None) = (&order.lanes[..], self.graph.held_stamp()) {
                 let earliest = Stamp(lane.promise.0.saturating_sub(1));
                 order
@@ -97,8 +99,8 @@ impl Task {
         Ok(self.advance_warm_start() || is_ready)
     }
 
-    /// Seeks back to the position of each input whose scan or checkpoint search has ended. A scan ends once the
-    /// input's buffer is drained.
+    /// Seeks back to the position of each input that has finished reading ahead, either for timestamps (`Scan`) or for
+    /// a lost checkpoint (`recovery.rs`). A scan for timestamps ends once the input's buffer is empty.
     pub fn end_scans(&mut self, consumer: &mut dyn Consumer) -> Result<()> {
         for n in 0..self.inputs.len() {
             let input = &mut self.inputs[n];
@@ -127,7 +129,8 @@ impl Task {
 
     /// Sends a marker to all partitions for each promise that has risen. Returns whether any marker was sent.
     pub fn send_markers(&mut self) -> Result<bool> {
-        // The rest of an interrupted emission still has the stamp of the last record.
+        // If an operator was interrupted while emitting results, the remaining results still get the stamp of the last
+        // record. A marker with a higher promise must not precede them.
         let Some(order) = self.order.as_ref().filter(|_| !self.graph.is_emitting()) else {
             return Ok(false);
         };
@@ -143,7 +146,7 @@ impl Task {
                 let (promise, time) = (promise.min(held), time.min(held_time));
                 let last = writer.promised.get();
                 if promise > last.0 || time > last.1 {
-                    // A transaction needs an offset to be fenced.
+                    // A dirty task commits an offset. Without an offset, the transaction could not be fenced.
                     (self.dirty, sent) = (true, true);
                     order
                         .collector
@@ -155,7 +158,8 @@ impl Task {
         Ok(sent)
     }
 
-    /// Sends the promises again, for readers that have lost them to a truncation or to offsets set by an operator.
+    /// Makes `send_markers` repeat all promises. A downstream task can miss a marker if the topic was truncated, or if
+    /// a user has reset its offsets.
     pub fn repeat_markers(&self) {
         let writers = self
             .order

@@ -1,5 +1,5 @@
-//! A queue of records that wait in a merge. Records are packed into chunks; all but the first and the last chunk may be
-//! on disk.
+//! A queue of records that wait until `merge.rs` releases them in time order. Each record is stored with its *stamp*,
+//! its position in that order. Records are packed into chunks. All but the first and the last chunk may be on disk.
 
 use std::{collections::VecDeque, io, rc::Rc};
 

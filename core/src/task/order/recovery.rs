@@ -1,10 +1,11 @@
 //! Recovers the checkpoint of a merge after a tool has replaced the committed offset.
 //!
-//! `kafka-consumer-groups --reset-offsets` discards the metadata, and with it the checkpoint, which says which records
-//! after the committed offset were processed. A reader that has processed such records therefore also writes its
-//! checkpoint to its own partition: in a header of a marker (a record without data), under a writer ID that no merge
-//! waits for. A mirrored cluster keeps the metadata but has different offsets, so there the checkpoint is translated
-//! instead.
+//! A *merge* processes the records of a repartition topic in time order. Its *checkpoint*, in the offset metadata, says
+//! which records after the committed offset were processed. `kafka-consumer-groups --reset-offsets` discards that
+//! metadata. A task that has processed such records therefore also writes the checkpoint to its input partition, in a
+//! header of a *marker* (a record without data). The marker has a reserved writer ID, so no merge waits for its sender.
+//!
+//! A mirrored cluster keeps the metadata but has different offsets. There, the checkpoint's offsets are translated.
 
 use std::rc::Rc;
 
@@ -109,7 +110,7 @@ impl Input {
 }
 
 impl Task {
-    /// Writes the checkpoints that the offsets alone do not imply. Returns whether any was written.
+    /// Writes the checkpoint of each merge that may have processed records beyond its offset. Returns whether any did.
     pub(in crate::task) fn log_checkpoints(&mut self) -> Result<bool> {
         let Some(order) = &self.order else { return Ok(false) };
         let mut has_written = false;

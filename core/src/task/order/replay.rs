@@ -1,8 +1,10 @@
-//! Drives the lanes of a task in a replay, which runs a topology over finite input without a broker. `mod.rs` defines
-//! lanes, stamps, promises and due work.
+//! Drives a task in a replay, which runs a topology over finite input without a broker.
 //!
-//! A replay proceeds in *rounds*, each of which covers the input up to a stamp, its *limit*. A lane runs only when it
-//! has received all its records up to the limit of the round, so that limit takes the place of the writers' promises.
+//! A *stamp* is a record's position in time order. A *lane* is a group of inputs that are processed in stamp order.
+//! *Due work* is work that time triggers, such as closing a window.
+//!
+//! A replay proceeds in *rounds*. Each round covers the input up to a stamp, its *limit*. A lane runs only after it has
+//! received all its records of the round, so it never waits for an upstream task.
 
 use std::{rc::Rc, sync::Arc};
 
@@ -20,7 +22,7 @@ pub fn time_of(stamp: u128) -> i64 {
     Stamp(stamp).time()
 }
 
-/// Returns the rank of the topic that a stamp comes from, or `None` for due work.
+/// Returns the index, in declaration order, of the source topic that a stamp comes from, or `None` for due work.
 pub fn rank_of(stamp: u128) -> Option<usize> {
     Stamp(stamp).topic()
 }
@@ -56,7 +58,7 @@ impl SourceStamps {
         self.in_time_order(self.source.time)
     }
 
-    /// Returns a stamp that orders the next row as it will be once the partition is sorted by time.
+    /// Returns a stamp with exactly this `time`, for a partition that will be sorted. Ties keep their input order.
     #[inline]
     pub fn in_time_order(&mut self, time: i64) -> u128 {
         self.offset += 1;
@@ -71,7 +73,8 @@ pub struct Round {
     pub limit: u128,
     /// The ascending times of the round's rows and of the next row. Wall-clock punctuations run at these times.
     pub times: Vec<i64>,
-    /// After the end of the input, the number of stages whose windows close.
+    /// Zero until the input ends. Then all windows of the first `finished` stages close. An operator's stage is the
+    /// number of topics between the application's input and that operator.
     pub finished: u32,
 }
 

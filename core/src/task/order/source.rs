@@ -1,12 +1,12 @@
-//! Stamps the records of a source partition, and determines the partition's promise while no record is buffered.
-//! `mod.rs` defines stamps and promises.
+//! Gives each record of a source partition its *stamp*, the record's position in the time order of all input. While no
+//! record is buffered, this module supplies the lowest stamp that a future record of the partition can have.
 
 use super::{milestone::Milestone, stamp::Stamp};
 
-/// A timestamp this far ahead of both the clock and its partition does not advance the stamps, because stamps can never
-/// decrease.
+/// A timestamp is ignored for ordering if it is more than this far ahead of both the wall clock and the partition time.
+/// Stamps never decrease, so one wrong timestamp would otherwise move all later stamps into the future.
 pub(super) const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
-/// The limit for the first timestamp of a partition, which tests often take from another clock.
+/// The limit for a partition's first timestamp. It ignores the wall clock, because tests often use an unrelated clock.
 const YEAR_3000_MS: i64 = 32_503_680_000_000;
 
 #[derive(Default)]
@@ -23,8 +23,8 @@ pub(in crate::task) struct Source {
     /// All records up to this time have been processed.
     pub(super) complete: Milestone,
     pub(super) scan: Scan,
-    /// The number of records since the last warning that were older than `complete` by more than the slack, and the
-    /// offset of the last one.
+    /// `(count, last offset)` of the late records since the last warning. A record is late if it is older than
+    /// `complete` by more than `slack_ms`, the configured tolerance for disorder.
     pub(super) late: (u64, i64),
     /// The largest delay among the `late` records.
     pub(super) delay_ms: i64,
@@ -32,9 +32,11 @@ pub(in crate::task) struct Source {
     pub(super) implausible: (u64, i64),
 }
 
-/// The state of a scan ahead for timestamps, after which the partition is read again. The `Horizon` advances only to
-/// times that some task has fetched. Without a scan, a backlog that waits for an idle input would therefore advance by
-/// only one buffer per `max_delay`.
+/// The state of a *scan*, which fetches beyond a full buffer only to see the timestamps, and then seeks back.
+///
+/// A backlog that is blocked by an idle input waits for the `Horizon`, the time up to which all input is complete. The
+/// horizon advances only to timestamps that some task has fetched. Without a scan, the backlog would therefore advance
+/// by only one buffer per `max_delay`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Scan {
     #[default]

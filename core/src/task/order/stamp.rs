@@ -1,7 +1,7 @@
-//! The record format of ordered topics.
+//! The record format of ordered repartition topics. A *writer* is an upstream task that writes to such a topic.
 //!
-//! Every value ends with 24 bytes, big-endian: `stamp(16) writer number(2) writer partition(2) kind(1) magic(3)`. A header
-//! would cost allocations for each record on both sides.
+//! Every value ends with 24 bytes, big-endian: `stamp(16) writer number(2) writer partition(2) kind(1) magic(3)`.
+//! A record header is not used, because it would cost allocations per record in both the producer and the consumer.
 
 use crate::task::metadata::take;
 
@@ -12,8 +12,8 @@ const ONE_TOPIC: u128 = 1 << (16 + OFFSET_BITS);
 
 /// The position of a source record in the total order of all input: `time(64) topic(10) partition(16) offset(38)` bits.
 ///
-/// All records derived from it have the same stamp. Topic zero is reserved for due work, such as timers and closed
-/// windows.
+/// All records derived from a source record have its stamp. Topic number zero is reserved for *due work*: work that
+/// time triggers, such as firing a timer or closing a window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Stamp(pub(super) u128);
 
@@ -46,7 +46,8 @@ impl Stamp {
         i64::try_from(self.0 >> 64).unwrap_or(i64::MAX)
     }
 
-    /// Stored stamps count source topics from zero, so due work is stored as the last topic of the previous millisecond.
+    /// Returns the stored form, which numbers source topics from 0 instead of from 1. Subtracting one topic turns due
+    /// work (topic 0) into the last topic of the previous millisecond, which preserves the order.
     #[inline]
     pub(super) fn to_bytes(self) -> [u8; 16] {
         match self {
@@ -89,7 +90,7 @@ impl WriterId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Content<'a> {
     Value(Option<&'a [u8]>),
-    /// A promise without data: as with any record, no later stamp of this writer is lower.
+    /// A record without data. Like every record, it promises that its writer will send no lower stamp later.
     ///
     /// With `close_when_idle`, the value is the time up to which readers may close windows; otherwise it is -1. That
     /// time lags the stamp if the writer has open windows.

@@ -1,5 +1,7 @@
-//! The writing side of ordered topics: adds the current stamp to each record. `mod.rs` defines stamps, lanes, promises
-//! and markers.
+//! Appends a *stamp*, the position in time order, to each record that a task writes to an ordered repartition topic.
+//!
+//! A *lane* is a group of inputs that are processed in stamp order. Its *promise* is a stamp below which it will send
+//! nothing more. A *marker* is a record that carries only a promise.
 
 use std::cell::{Cell, RefCell, RefMut};
 
@@ -55,9 +57,9 @@ impl Stamper {
         }
     }
 
-    /// Returns the stamp and the lane for a record that an async operator holds. A new record is stamped no lower than
-    /// the promise. If the output of a punctuation kept the old stamp of the last input, an idle task could not raise
-    /// its promise while it holds that output.
+    /// Returns the stamp and the lane for a record that an async operator holds. `is_new` means that no input record
+    /// caused it, as in a punctuation. Its stamp is then raised to the current promise. With the old stamp of the last
+    /// input record, an idle task could not raise its promise for as long as the operator holds the record.
     pub(in crate::task) fn save(&self, is_new: bool) -> (u128, usize) {
         let (lane, stamp) = self.current.get();
         let stamp = if is_new { stamp.max(self.promise.get()) } else { stamp };
@@ -78,7 +80,8 @@ impl Stamper {
         let (lane, stamp) = self.current.get();
         let (writer, stamp) = match writers.iter().find(|writer| writer.lanes.contains(&lane)) {
             Some(writer) => (writer, stamp),
-            // A punctuation of another lane: readers place its output right after the writer's previous record.
+            // The current lane does not feed this sink, so the record comes from a punctuation. Send the lowest stamp.
+            // Downstream tasks then place the record right after this writer's previous record.
             None => (writers.first()?, Stamp::default()),
         };
         Some(self.encode(writer.id, stamp, Content::Value(value)))

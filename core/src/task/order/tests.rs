@@ -32,7 +32,8 @@ fn encode(partition: u16, stamp: Stamp, content: Content<'_>) -> Vec<u8> {
     out
 }
 
-/// Returns the offsets of `(writer, time)` records in the order of their release. Each step reads, releases or restarts.
+/// Passes `(writer, time)` records through a `Merge`, and returns their offsets in the order in which it releases them.
+/// A step of 0 restarts the merge from its checkpoint, 1 to 12 read a record, and higher steps try to release a record.
 fn merged(records: &[(u16, i64)], steps: &[u8], slack: i64) -> Vec<usize> {
     let value = |offset: usize| vec![offset as u8; offset * 400];
     let data = records

@@ -49,7 +49,7 @@ pub struct Output {
     /// Waits briefly for space in the producer's buffers. Returns false if the thread is stopping.
     wait_for_room: RefCell<Box<dyn FnMut() -> bool>>,
     pub(super) exactly_once: bool,
-    /// Changelog records that the next flush sends last.
+    /// Under at-least-once, changelog records that are sent once all other output is acknowledged (`held_changes.rs`).
     pub(super) released_changes: RefCell<Vec<super::held_changes::ReleasedChanges>>,
     next_release_at: Cell<Duration>,
     /// Incremented for each new producer, which invalidates topic handles.
@@ -67,7 +67,8 @@ pub struct Output {
     rejections: Rejections,
     limits: RefCell<SizeLimits>,
     counts: Arc<KnownCounts>,
-    /// The records not yet read back, by the full name of each repartition topic whose reader waits for them.
+    /// Counts the records that this thread wrote to a repartition topic and has not consumed yet. The key is the full
+    /// topic name. Only topics whose reading tasks wait for such records have an entry (`interleave.rs`).
     pub written: FxHashMap<String, std::rc::Rc<super::interleave::Written>>,
     /// The wall clock at the start of the thread's current processing round.
     pub wall_ms: Cell<i64>,
@@ -213,7 +214,8 @@ impl Output {
         self.send(topic, record)
     }
 
-    /// Fails with `Refused` if the record is too large. Returns whether it was already sent as a probe.
+    /// Fails with `Refused` if the record is too large. Returns true if the record was sent as a *probe*: alone, to
+    /// test whether the broker accepts its size. The caller must then not send it again.
     pub(super) fn check_size_or_probe(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
         if !self.rejections.is_empty()
             && let Verdict::Refused(error) = self.rejections.look_up(topic, record)
@@ -371,8 +373,8 @@ impl Output {
             || !matches!(self.with_producer(|p| p.poll_flush()), Ok(Step::Done(())))
     }
 
-    /// Returns whether tasks may release held changelog records outside a commit. It returns true at most every 250 ms,
-    /// because waiting for acknowledgements cuts batches short.
+    /// Returns whether tasks may add to `released_changes` between commits. It returns true at most every 250 ms,
+    /// because sending those records requires a producer flush, and frequent flushes make batches small.
     pub fn accepts_changes(&self, now: Duration) -> bool {
         let is_due = now >= self.next_release_at.get()
             && self.released_changes.borrow().is_empty()
@@ -383,7 +385,7 @@ impl Output {
         is_due
     }
 
-    /// Sends the released changelog records of the next rank, if all earlier records are acknowledged.
+    /// Sends the `released_changes` of the most downstream stores, if all earlier records are acknowledged.
     pub fn send_released(&self) -> Result<()> {
         if !self.released_changes.borrow().is_empty() && matches!(self.poll_producer_flush()?, Step::Done(())) {
             super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))?;
@@ -445,7 +447,8 @@ impl Output {
     }
 
     fn collect_acknowledged(&self) {
-        // Acknowledgements of the next transaction stay with the producer until that commits.
+        // If the next transaction has already begun (`overlap.rs`), the producer's acknowledgements belong to it.
+        // Leave them in the producer until that transaction commits.
         if let Some(producer) = self
             .producer
             .borrow_mut()
@@ -472,7 +475,7 @@ impl Output {
         positions.into_iter().flatten().collect()
     }
 
-    /// Returns the offset of the last record that the commit has written to a partition, until the positions are forgotten.
+    /// Returns the last acknowledged offset in a partition that is not a changelog. `forget_positions` clears it.
     pub fn last_offset(&self, topic: &str, partition: i32) -> Option<i64> {
         let handle = *self.handles.borrow().get(topic)?;
         self.last_offsets.borrow().get(&(handle, partition)).copied()

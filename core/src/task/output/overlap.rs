@@ -19,7 +19,8 @@ enum Phase {
     #[default]
     Off,
     Holding,
-    /// A record has waited for the commit. The next transaction is open, but the thread has yet to handle the outcome.
+    /// A record could not be held, so `await_commit` completed the commit and sent the held records in the next
+    /// transaction. The stream thread has not handled the outcome of the commit yet.
     Released,
     /// The producer was replaced, and records were lost with it.
     Lost,
@@ -32,7 +33,7 @@ pub(super) struct Overlap {
     limit_bytes: Cell<usize>,
     /// The arguments of the commit in flight.
     commit: Cell<Option<(Vec<OffsetToCommit>, GroupIdentity)>>,
-    /// The result of that commit, if a record has waited for it.
+    /// The result of that commit, if `await_commit` has received it. The next `poll_commit` returns this result.
     outcome: Cell<Option<Result<()>>>,
 }
 
@@ -70,8 +71,9 @@ impl Output {
         self.overlap.commit.set(Some((offsets.to_vec(), identity.clone())));
     }
 
-    /// Returns whether records may be held. They may not after a rejection, because a rejected record must be
-    /// recognised while its input is being reprocessed.
+    /// Returns whether records may be held. Returns false after a broker has rejected an output record. The
+    /// transaction was then aborted and its input is being reprocessed. The record must be sent immediately, so that
+    /// the production exception handler sees the error.
     pub fn can_overlap(&self) -> bool {
         self.rejections.is_empty()
     }
@@ -155,7 +157,8 @@ impl Output {
         });
         records.clear();
         self.overlap.records.replace(records);
-        // Processing has passed these records, so a handler can see a rejection only when their input is processed again.
+        // The input of these records has already been processed, so the production exception handler cannot see an
+        // error now. Abort the transaction, so that the input is processed again.
         self.track_error(sent.map_err(|error| match error.class {
             ErrorClass::Refused | ErrorClass::Retry => error.of_class(ErrorClass::AbortTransaction),
             _ => error,
