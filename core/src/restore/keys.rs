@@ -88,29 +88,29 @@ impl Failure {
     }
 }
 
-struct Store {
+struct StoreMigration {
     keys: StoreKeys,
     rows: Rekeying,
     /// The partition of the task, and the partition count of the store's repartition topic.
     placement: Option<(i32, i32)>,
     outdated: u64,
-    misplaced: u64,
+    misplaced_rows: u64,
     collisions: u64,
 }
 
-impl Store {
+impl StoreMigration {
     /// Checks the encoding and the partition of the next `max_keys` keys. Returns the number of keys checked.
     fn check(&mut self, max_keys: usize) -> std::result::Result<usize, Failure> {
         let page = self.rows.next_keys(max_keys)?;
         for stored in &page {
             let key = unstaged(&stored.key).unwrap_or(&stored.key);
-            let routed = self.keys.partition_key(key)?.zip(self.placement);
+            let key_and_placement = self.keys.partition_key(key)?.zip(self.placement);
             let canonical = self.keys.canonical(key)?;
             let is_outdated = canonical != stored.key;
             if is_outdated && self.keys.canonical(&canonical)? != canonical {
                 return Err(Failure::Unstable);
             }
-            if routed.is_some_and(|(bytes, (own, count))| partition_of(&bytes, count) != own)
+            if key_and_placement.is_some_and(|(bytes, (own, count))| partition_of(&bytes, count) != own)
                 && self.rows.has_value(stored)?
             {
                 if is_outdated || !self.keys.is_custom {
@@ -120,7 +120,7 @@ impl Store {
                         Failure::Unlogged
                     });
                 }
-                self.misplaced += 1;
+                self.misplaced_rows += 1;
             }
             self.outdated += u64::from(is_outdated);
         }
@@ -149,32 +149,32 @@ impl Store {
 
 /// The check and the migration of the stores of one task, in bounded steps.
 pub struct KeyMigration {
-    unchecked: VecDeque<Store>,
-    outdated: VecDeque<Store>,
+    unchecked_stores: VecDeque<StoreMigration>,
+    outdated: VecDeque<StoreMigration>,
 }
 
 impl KeyMigration {
     /// Creates a migration. For a repartition topic, `placement` returns the task's partition and the partition count.
     pub fn new(state: &TaskState, stores: Vec<StoreKeys>, placement: impl Fn(&str) -> Option<(i32, i32)>) -> Self {
         let store = |keys: StoreKeys| {
-            Some(Store {
+            Some(StoreMigration {
                 rows: state.rekeying(&keys.spec.name)?,
                 placement: keys.repartition_topic().and_then(|topic| placement(topic)),
                 keys,
                 outdated: 0,
-                misplaced: 0,
+                misplaced_rows: 0,
                 collisions: 0,
             })
         };
         Self {
-            unchecked: stores.into_iter().filter_map(store).collect(),
+            unchecked_stores: stores.into_iter().filter_map(store).collect(),
             outdated: VecDeque::new(),
         }
     }
 
     /// Checks the first keys of each store, and returns whether they have the current encoding and partition.
     pub fn sample_is_current(&mut self) -> Result<bool> {
-        for store in &mut self.unchecked {
+        for store in &mut self.unchecked_stores {
             match store.check(SAMPLE_KEYS) {
                 Err(Failure::Misplaced) => {
                     store.rows.rewind();
@@ -183,28 +183,28 @@ impl KeyMigration {
                 checked => checked.map_err(|failure| failure.in_store(&store.keys))?,
             };
         }
-        Ok(self.unchecked.iter().all(|store| store.outdated == 0))
+        Ok(self.unchecked_stores.iter().all(|store| store.outdated == 0))
     }
 
     /// Checks the next page of keys, and returns whether all keys have been checked.
     pub fn check(&mut self) -> Result<bool> {
-        while let Some(mut store) = self.unchecked.pop_front() {
+        while let Some(mut store) = self.unchecked_stores.pop_front() {
             if store
                 .check(PAGE_KEYS)
                 .map_err(|failure| failure.in_store(&store.keys))?
                 > 0
             {
-                self.unchecked.push_front(store);
+                self.unchecked_stores.push_front(store);
                 return Ok(false);
             }
             let name = &*store.keys.spec.name;
-            if store.misplaced > 0 {
+            if store.misplaced_rows > 0 {
                 let message = "records with the keys of these rows go to other partitions; if the processor stores rows by record \
                      key, it no longer finds them (see docs/keys.md)";
                 repeats::warn_times(
-                    store.misplaced,
+                    store.misplaced_rows,
                     &format!("store {name}: {message}"),
-                    format!("{} rows", store.misplaced),
+                    format!("{} rows", store.misplaced_rows),
                 );
             }
             if store.outdated > 0 {
@@ -247,7 +247,8 @@ pub fn migrate_locally(state: &TaskState, stores: Vec<StoreKeys>) -> Result<()> 
     if stores.is_empty() {
         return Ok(());
     }
-    let failed = |cause: StateError| Error::new(ErrorKind::State, "stored keys cannot be migrated").caused_by(cause);
+    let state_error =
+        |cause: StateError| Error::new(ErrorKind::State, "stored keys cannot be migrated").caused_by(cause);
     let names = stores
         .iter()
         .map(|keys| &*keys.spec.name)
@@ -255,7 +256,7 @@ pub fn migrate_locally(state: &TaskState, stores: Vec<StoreKeys>) -> Result<()> 
         .join("\n")
         .into_bytes();
     let mut migration = KeyMigration::new(state, stores, |_| None);
-    if state.committed_note(CHECKED_STORES_KEY).map_err(failed)?.as_ref() == Some(&names)
+    if state.committed_note(CHECKED_STORES_KEY).map_err(state_error)?.as_ref() == Some(&names)
         && migration.sample_is_current()?
     {
         return Ok(());
@@ -263,11 +264,11 @@ pub fn migrate_locally(state: &TaskState, stores: Vec<StoreKeys>) -> Result<()> 
     while !migration.check()? {}
     state.note(CHECKED_STORES_KEY, &[]);
     while migration.is_needed() {
-        state.commit(&[]).map_err(failed)?;
+        state.commit(&[]).map_err(state_error)?;
         migration.migrate(0)?;
     }
     state.note(CHECKED_STORES_KEY, &names);
-    state.commit(&[]).map_err(failed)
+    state.commit(&[]).map_err(state_error)
 }
 
 /// Fails if a row of these stores belongs to another partition. As in [`KeyMigration::new`], `placement` is the task's
@@ -307,10 +308,10 @@ pub(super) fn with_current_keys(store: &StoreKeys, records: Box<dyn RecordBatch>
         // A lenient serde could deserialize the key of an internal marker. That key must not be converted.
         let is_marker =
             |key: &[u8]| record.value.is_none() && key.windows(MARKER_INFIX.len()).any(|part| part == MARKER_INFIX);
-        let Some(logged) = record.key.filter(|key| !is_marker(key)) else {
+        let Some(changelog_key) = record.key.filter(|key| !is_marker(key)) else {
             return Ok(None);
         };
-        let (key, suffix) = logged.split_at(logged.len().saturating_sub(WINDOW_SUFFIX_BYTES));
+        let (key, suffix) = changelog_key.split_at(changelog_key.len().saturating_sub(WINDOW_SUFFIX_BYTES));
         match store.canonical(key) {
             Err(cause) if cause.is_unavailable() => Err(Failure::from(cause).in_store(store)),
             // An unreadable key is restored unchanged. The next key check reports it, unless its row has expired.

@@ -40,7 +40,7 @@ pub struct MovingStore {
     own_partition: i32,
     /// The partition count that decides where a row belongs.
     partitions: i32,
-    sent: u64,
+    copied_rows: u64,
 }
 
 impl MovingStore {
@@ -57,7 +57,7 @@ impl MovingStore {
             own_partition: changelog.partition,
             changelog: ChangelogWriter::new(output, changelog),
             partitions,
-            sent: 0,
+            copied_rows: 0,
         }
     }
 
@@ -78,7 +78,7 @@ impl MovingStore {
                 Some(to) if to != self.own_partition => {
                     self.rows
                         .log_copy(row, Some(self.own_partition), self.changelog.to(to))?;
-                    self.sent += 1;
+                    self.copied_rows += 1;
                 }
                 _ => {}
             }
@@ -173,13 +173,13 @@ impl Mover {
         }
     }
 
-    fn enter(&mut self, task: &mut Task, phase: Option<MovePhase>, then: MoveStep) -> MoveStep {
+    fn enter(&mut self, task: &mut Task, phase: Option<MovePhase>, next_step: MoveStep) -> MoveStep {
         match phase {
             Some(phase) => tracing::info!(task = &**task.name(), ?phase, "moving rows between partitions"),
             None => tracing::info!(task = &**task.name(), "rows have moved between partitions"),
         }
         task.set_move_phase(phase);
-        self.after_commit = Some(then);
+        self.after_commit = Some(next_step);
         MoveStep::Commit
     }
 
@@ -214,7 +214,7 @@ impl Mover {
             let has_more = store.send_page(self.is_deleting);
             if !has_more.map_err(|failure| failure.in_store(&store.keys))? {
                 if !self.is_deleting {
-                    let (name, rows) = (&*store.keys.spec.name, store.sent);
+                    let (name, rows) = (&*store.keys.spec.name, store.copied_rows);
                     tracing::info!(
                         task = &**task.name(),
                         store = name,

@@ -37,7 +37,7 @@ pub struct PlacementScan {
     rows: LiveRows<Finding>,
     /// `(has_value, has_outdated_key)` of the last changelog record with a value. If the scan has seen only tombstones,
     /// the pair describes the last tombstone.
-    last: Option<(bool, bool)>,
+    last_flags: Option<(bool, bool)>,
 }
 
 impl PlacementScan {
@@ -47,7 +47,7 @@ impl PlacementScan {
             keys,
             partition,
             partitions,
-            last: None,
+            last_flags: None,
         }
     }
 
@@ -56,47 +56,47 @@ impl PlacementScan {
     /// # Errors
     /// Fails if the serde is unavailable.
     pub fn add(&mut self, record: &RawRecord<'_>) -> Result<()> {
-        let Some(logged) = record.key.filter(|_| !TaskDatabase::is_clock_record(record.key)) else {
+        let Some(changelog_key) = record.key.filter(|_| !TaskDatabase::is_clock_record(record.key)) else {
             return Ok(());
         };
-        let key = self.rows.key_in(logged);
+        let key = self.rows.key_in(changelog_key);
         if unstaged(key).is_some() {
             return Ok(());
         }
         let has_value = record.value.is_some();
-        let (current, finding) = match self.classify_key(key) {
-            Ok((current, finding)) => {
-                if has_value || self.last.is_none_or(|(had_value, _)| !had_value) {
-                    self.last = Some((has_value, current != key));
+        let (new_key, finding) = match self.classify_key(key) {
+            Ok((new_key, finding)) => {
+                if has_value || self.last_flags.is_none_or(|(had_value, _)| !had_value) {
+                    self.last_flags = Some((has_value, new_key != key));
                 }
-                (current, finding)
+                (new_key, finding)
             }
             Err(cause) if cause.is_unavailable() => return Err(super::keys::Failure::from(cause).in_store(&self.keys)),
             Err(_) => (key.to_vec(), Some(Finding::Unreadable)),
         };
         let record = ChangelogRecord {
-            key: logged,
+            key: changelog_key,
             value: record.value,
             timestamp: record.timestamp,
             offset: record.offset,
             headers: None,
         };
-        self.rows.apply(&record, &current, finding);
+        self.rows.apply(&record, &new_key, finding);
         Ok(())
     }
 
     fn classify_key(&self, key: &[u8]) -> std::result::Result<(Vec<u8>, Option<Finding>), SerdeError> {
-        let (routed, current) = (self.keys.partition_key(key)?, self.keys.canonical(key)?);
-        let finding = match routed {
+        let (partition_key_bytes, new_key) = (self.keys.partition_key(key)?, self.keys.canonical(key)?);
+        let finding = match partition_key_bytes {
             None if self.keys.is_shared => Some(Finding::Shared),
             None => Some(Finding::Unrouted),
             Some(bytes) if partition_of(&bytes, self.partitions) == self.partition => {
-                (current != key).then_some(Finding::Outdated)
+                (new_key != key).then_some(Finding::Outdated)
             }
-            Some(bytes) if self.keys.is_custom && current == key => Some(Finding::MaybeMisplaced(murmur2(&bytes))),
+            Some(bytes) if self.keys.is_custom && new_key == key => Some(Finding::MaybeMisplaced(murmur2(&bytes))),
             Some(_) => Some(Finding::Misplaced),
         };
-        Ok((current, finding))
+        Ok((new_key, finding))
     }
 
     /// Returns the findings about rows that still exist.
@@ -106,6 +106,6 @@ impl PlacementScan {
 
     /// Returns whether the last records of a changelog suggest that the key encoding has changed since they were written.
     pub fn suggests_change(&self) -> bool {
-        self.last.is_some_and(|(_, is_outdated)| is_outdated) || self.findings().any(|f| f == Finding::Misplaced)
+        self.last_flags.is_some_and(|(_, is_outdated)| is_outdated) || self.findings().any(|f| f == Finding::Misplaced)
     }
 }

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_state_begins_at_the_first_record() {
+    fn store_without_a_checkpoint_is_wiped_and_restored_from_the_start() {
         let p = StorePlan::of(None, BOUNDS, None);
         assert_eq!((p.wipe, p.start), (true, StartOffset::Earliest));
         let empty = ChangelogBounds { first: 0, end: 0 };
@@ -99,14 +99,14 @@ mod tests {
         let p = StorePlan::of(Some(9), BOUNDS, None);
         assert_eq!((p.wipe, p.start), (true, StartOffset::Earliest));
         // A recreated source topic is empty.
-        let again = ChangelogBounds { first: 0, end: 0 };
-        let p = StorePlan::checked(Some(5), again, Some(5), false).unwrap();
-        assert!(p.wipe && p.is_done_at_once(again));
+        let empty_bounds = ChangelogBounds { first: 0, end: 0 };
+        let p = StorePlan::checked(Some(5), empty_bounds, Some(5), false).unwrap();
+        assert!(p.wipe && p.is_done_at_once(empty_bounds));
     }
 
     #[test]
     fn a_changelog_that_ends_too_early_is_lost() {
-        let again = ChangelogBounds { first: 0, end: 0 };
+        let empty_bounds = ChangelogBounds { first: 0, end: 0 };
         let lost = |stored, bounds, logged| StorePlan::checked(stored, bounds, None, logged).err();
         assert_eq!(
             lost(Some(21), BOUNDS, true),
@@ -116,20 +116,20 @@ mod tests {
             })
         );
         assert_eq!(
-            lost(Some(5), again, false),
+            lost(Some(5), empty_bounds, false),
             Some(Lost {
                 stored: Some(5),
                 end: 0
             })
         );
-        assert_eq!(lost(None, again, true), Some(Lost { stored: None, end: 0 }));
-        assert_eq!(lost(None, again, false), None, "nothing was ever written");
+        assert_eq!(lost(None, empty_bounds, true), Some(Lost { stored: None, end: 0 }));
+        assert_eq!(lost(None, empty_bounds, false), None, "nothing was ever written");
         assert_eq!(lost(None, BOUNDS, true), None, "it has what is missing here");
         assert_eq!(lost(Some(20), BOUNDS, true), None);
     }
 
     #[test]
-    fn a_source_topic_counts_only_as_far_as_it_was_processed() {
+    fn source_topic_target_is_limited_to_the_committed_offset() {
         assert_eq!(StorePlan::of(Some(12), BOUNDS, Some(17)).target, 17);
         assert_eq!(StorePlan::of(Some(12), BOUNDS, Some(99)).target, 20);
         assert!(StorePlan::of(Some(18), BOUNDS, Some(17)).wipe);

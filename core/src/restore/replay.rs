@@ -88,7 +88,7 @@ impl Replay {
     }
 
     fn build(&self, task: &Arc<str>, capture: &Rc<ChangelogCapture>) -> Result<TaskGraph> {
-        let failed = |kind| {
+        let restore_error = |kind| {
             let message = format!("could not restore the store {} from its source topic", self.store_name);
             Error::new(kind, message).task(task.clone())
         };
@@ -106,7 +106,7 @@ impl Replay {
             })
             .collect();
         let scratch = StateEngine::in_memory().open_task(task, &specs);
-        let scratch = scratch.map_err(|e| failed(ErrorKind::State).caused_by(e))?;
+        let scratch = scratch.map_err(|e| restore_error(ErrorKind::State).caused_by(e))?;
         let options = TaskOptions {
             globals: self.globals.as_ref(),
             ..TaskOptions::default()
@@ -121,7 +121,7 @@ impl Replay {
             wall_clock_ms: 0,
         };
         let graph = self.topology.build_source_table(&self.store_name, environment);
-        graph.map_err(|e| failed(ErrorKind::Topology).caused_by(*e))
+        graph.map_err(|e| restore_error(ErrorKind::Topology).caused_by(*e))
     }
 }
 

@@ -57,7 +57,7 @@ struct StoreProgress {
     keys: Option<StoreKeys>,
     /// Whether the store retains duplicates and was not wiped for this restoration. It must then be wiped if the
     /// changelog has a reload marker, which is written when rows move between partitions.
-    reloads: bool,
+    wipes_on_reload_marker: bool,
     /// The log start offset.
     first: i64,
     /// The log end offset when the restoration began.
@@ -70,7 +70,8 @@ struct StoreProgress {
 
 impl StoreProgress {
     fn must_reload(&self, records: &dyn RecordBatch) -> bool {
-        self.reloads && (0..records.len()).any(|index| records.get(index).key.is_some_and(is_reload_marker))
+        self.wipes_on_reload_marker
+            && (0..records.len()).any(|index| records.get(index).key.is_some_and(is_reload_marker))
     }
 }
 
@@ -96,7 +97,7 @@ pub enum Purpose {
 
 /// The function that writes restored records to the database. It is
 /// [`TaskDatabase::restore_later`] while rows are buffered, otherwise [`TaskDatabase::restore`].
-type Write = fn(&mut TaskDatabase, StoreIndex, &[ChangelogRecord<'_>], i64) -> std::result::Result<(), StateError>;
+type RestoreFn = fn(&mut TaskDatabase, StoreIndex, &[ChangelogRecord<'_>], i64) -> std::result::Result<(), StateError>;
 
 /// The restoration progress of a store, for metrics and queries.
 pub struct StoreStanding<'a> {
@@ -174,7 +175,7 @@ impl RestoringTask {
                 limit,
                 replay: None,
                 keys: None,
-                reloads: !plan.wipe && spec.is_some_and(|spec| Rekeying::has_duplicates(&spec.kind)),
+                wipes_on_reload_marker: !plan.wipe && spec.is_some_and(|spec| Rekeying::has_duplicates(&spec.kind)),
                 first: bounds.first,
                 initial_end: bounds.end,
                 restored: 0,
@@ -221,8 +222,9 @@ impl RestoringTask {
     /// Lets a standby store follow its source topic up to a new committed offset. Returns false if that offset has
     /// decreased.
     pub fn raise_limit(&mut self, store: StoreIndex, limit: i64, consumer: &mut dyn Consumer) -> Result<bool> {
-        let fits = |s: &&mut StoreProgress| s.store == store && s.limit.is_some_and(|before| before <= limit);
-        let Some(progress) = self.stores.iter_mut().find(fits) else {
+        let can_raise_limit =
+            |s: &&mut StoreProgress| s.store == store && s.limit.is_some_and(|before| before <= limit);
+        let Some(progress) = self.stores.iter_mut().find(can_raise_limit) else {
             return Ok(false);
         };
         if progress.done && limit > progress.target {
@@ -240,31 +242,31 @@ impl RestoringTask {
 
     /// Applies at most one batch of each store.
     pub fn step(&mut self, consumer: &mut dyn Consumer, max_records: usize) -> Result<Progress> {
-        let mut moved = false;
+        let mut has_read = false;
         self.reached_end = false;
         for index in 0..self.stores.len() {
-            moved |= self.step_store(index, consumer, max_records)?;
+            has_read |= self.step_store(index, consumer, max_records)?;
         }
-        let follows = self.purpose == Purpose::StandBy && !self.stores.is_empty();
-        if !follows && self.stores.iter().all(|s| s.done) {
+        let follows_changelogs = self.purpose == Purpose::StandBy && !self.stores.is_empty();
+        if !follows_changelogs && self.stores.iter().all(|s| s.done) {
             self.database.settle().map_err(|e| state_error(&self.task, e))?;
             fail_point("restore.done");
             return Ok(Progress::Done);
         }
         let position = |s: &StoreProgress| self.database.offset(s.store).unwrap_or(s.first);
         let has_caught_up = |s: &StoreProgress| s.done || s.at_end || position(s) >= s.initial_end;
-        if follows && self.is_buffering && self.stores.iter().all(has_caught_up) {
+        if follows_changelogs && self.is_buffering && self.stores.iter().all(has_caught_up) {
             self.database.settle().map_err(|e| state_error(&self.task, e))?;
             self.is_buffering = false;
         }
-        Ok(if moved { Progress::Moved } else { Progress::Waiting })
+        Ok(if has_read { Progress::Moved } else { Progress::Waiting })
     }
 
     fn step_store(&mut self, index: usize, consumer: &mut dyn Consumer, max_records: usize) -> Result<bool> {
         let Some(store) = self.stores.get_mut(index).filter(|s| !s.done) else {
             return Ok(false);
         };
-        let write: Write = match self.is_buffering {
+        let write: RestoreFn = match self.is_buffering {
             true => TaskDatabase::restore_later,
             false => TaskDatabase::restore,
         };
@@ -316,8 +318,8 @@ impl RestoringTask {
                         .wipe(store.store)
                         .map_err(|e| state_error(&self.task, e))?;
                 }
-                let again = Error::new(ErrorKind::Retry, "the changelog has changed while it was read");
-                return Err(again.task(self.task.clone()).caused_by(e));
+                let retry_error = Error::new(ErrorKind::Retry, "the changelog has changed while it was read");
+                return Err(retry_error.task(self.task.clone()).caused_by(e));
             }
             Err(e) if e.class == ErrorClass::Retry => return Ok(false),
             Err(e) => return Err(Error::from(e).task(self.task.clone())),
@@ -336,8 +338,8 @@ impl RestoringTask {
         if !self.reached_end || !self.stores.iter().all(|s| s.at_end || s.done) {
             return Ok(false);
         }
-        let noted = self.database.set_whole_at_ms(now_ms);
-        noted.map(|()| true).map_err(|e| state_error(&self.task, e))
+        let write_result = self.database.set_whole_at_ms(now_ms);
+        write_result.map(|()| true).map_err(|e| state_error(&self.task, e))
     }
 
     /// Returns whether rows are buffered for a bulk load, so that the positions are ahead of the readable rows. A standby replica
@@ -363,7 +365,7 @@ impl RestoringTask {
 
     /// Returns the progress of each store.
     pub fn standings<'a>(&'a self, consumer: &'a dyn Consumer) -> impl Iterator<Item = StoreStanding<'a>> {
-        let names = self.database.specs();
+        let store_specs = self.database.specs();
         self.stores.iter().filter_map(move |store| {
             let position = self.database.offset(store.store).unwrap_or(store.first);
             let end = match self.purpose {
@@ -373,7 +375,7 @@ impl RestoringTask {
             };
             Some(StoreStanding {
                 index: store.store,
-                name: &names.get(store.store.0 as usize)?.name,
+                name: &store_specs.get(store.store.0 as usize)?.name,
                 partition: &store.partition,
                 is_copy: self.purpose == Purpose::StandBy,
                 restored: store.restored,
@@ -407,12 +409,12 @@ impl RestoringTask {
 fn apply(
     database: &mut TaskDatabase,
     store: &StoreProgress,
-    write: Write,
+    write: RestoreFn,
     records: &dyn RecordBatch,
 ) -> std::result::Result<(u64, i64), StateError> {
     let (mut position, mut clocks) = (0, None);
     let mut batch = Vec::with_capacity(records.len());
-    let kept = kept_headers(database, store, records);
+    let record_headers = kept_headers(database, store, records);
     for index in 0..records.len() {
         let record = records.get(index);
         if store.limit.is_some_and(|l| record.offset >= l) {
@@ -431,7 +433,7 @@ fn apply(
                 value: record.value,
                 timestamp: record.timestamp,
                 offset: record.offset,
-                headers: kept.get(index),
+                headers: record_headers.get(index),
             });
         }
     }

@@ -30,14 +30,14 @@ fn cluster() -> MemoryCluster {
 }
 
 fn database() -> TaskDatabase {
-    opened(LoggedHeaders::Never)
+    database_with_headers(LoggedHeaders::Never)
 }
 
-fn opened(logged_headers: LoggedHeaders) -> TaskDatabase {
-    opened_with(StoreBackend::InMemory, logged_headers)
+fn database_with_headers(logged_headers: LoggedHeaders) -> TaskDatabase {
+    database_with_backend(StoreBackend::InMemory, logged_headers)
 }
 
-fn opened_with(backend: StoreBackend, logged_headers: LoggedHeaders) -> TaskDatabase {
+fn database_with_backend(backend: StoreBackend, logged_headers: LoggedHeaders) -> TaskDatabase {
     let spec = StoreSpec {
         name: "store".into(),
         kind: StoreKind::KeyValue { timestamped: false },
@@ -164,7 +164,7 @@ fn a_changelog_that_ends_with_control_records_is_restored_to_its_end() {
 }
 
 #[test]
-fn an_open_transaction_is_waited_for() {
+fn restoration_waits_for_an_open_transaction() {
     let cluster = cluster();
     let mut p = producer(&cluster);
     transaction(p.as_mut(), &[("a", Some("1"))], true);
@@ -210,13 +210,13 @@ fn recreated_changelog_is_reported_as_lost() {
     let mut p = producer(&old);
     transaction(p.as_mut(), &[("a", Some("old")), ("b", Some("old"))], true);
     let (database, _) = restore(&old, database(), None);
-    let again = cluster();
-    let mut p = producer(&again);
+    let new_cluster = cluster();
+    let mut p = producer(&new_cluster);
     transaction(p.as_mut(), &[("b", Some("new"))], true);
-    let mut consumer = consumer(&again);
-    let log = changelog(&again, None);
-    let begun = RestoringTask::begin("0_0".into(), database, vec![log], Purpose::Run, consumer.as_mut());
-    let error = begun.err().unwrap();
+    let mut consumer = consumer(&new_cluster);
+    let log = changelog(&new_cluster, None);
+    let result = RestoringTask::begin("0_0".into(), database, vec![log], Purpose::Run, consumer.as_mut());
+    let error = result.err().unwrap();
     assert_eq!(error.kind(), ErrorKind::ChangelogLost);
     assert!(
         error.message().contains("ends at offset 2") && error.message().contains("offset 3"),
@@ -227,15 +227,15 @@ fn recreated_changelog_is_reported_as_lost() {
 
 #[test]
 fn emptied_changelog_is_lost_even_without_local_state() {
-    let again = cluster();
-    let mut consumer = consumer(&again);
+    let new_cluster = cluster();
+    let mut consumer = consumer(&new_cluster);
     for (logged, lost) in [(true, Some(ErrorKind::ChangelogLost)), (false, None)] {
         let log = Changelog {
             logged,
-            ..changelog(&again, None)
+            ..changelog(&new_cluster, None)
         };
-        let begun = RestoringTask::begin("0_0".into(), database(), vec![log], Purpose::Run, consumer.as_mut());
-        assert_eq!(begun.err().map(|e| e.kind()), lost);
+        let result = RestoringTask::begin("0_0".into(), database(), vec![log], Purpose::Run, consumer.as_mut());
+        assert_eq!(result.err().map(|e| e.kind()), lost);
     }
 }
 
@@ -263,7 +263,7 @@ fn headers_are_restored_from_the_changelog() {
     write(p.as_mut(), &[("a", Some("1")), ("b", Some("2"))], Some(&headers));
     end(p.as_mut(), true);
     transaction(p.as_mut(), &[("b", Some("3")), ("c", Some("4"))], true);
-    let (database, restored) = restore(&cluster, opened(LoggedHeaders::Kept), None);
+    let (database, restored) = restore(&cluster, database_with_headers(LoggedHeaders::Kept), None);
     assert_eq!(restored, 4);
     let state = TaskState::new(database, Rc::new(NoChangelog), 0);
     let store = state.key_value("store").unwrap();
@@ -278,7 +278,7 @@ fn headers_are_restored_from_the_changelog() {
 }
 
 #[test]
-fn rows_without_an_offset_are_not_trusted() {
+fn rows_without_a_checkpoint_are_wiped() {
     let cluster = cluster();
     let mut p = producer(&cluster);
     transaction(p.as_mut(), &[("b", Some("2"))], true);
@@ -295,9 +295,9 @@ fn rows_without_an_offset_are_not_trusted() {
     let store = state.key_value("store").unwrap();
     store.put(b"a", Some(b"stale"), 0, &context).unwrap();
     state.commit(&[]).unwrap();
-    let left_behind = state.into_database().unwrap();
-    assert_eq!(left_behind.offset(STORE), None);
-    let (database, _) = restore(&cluster, left_behind, None);
+    let stale_database = state.into_database().unwrap();
+    assert_eq!(stale_database.offset(STORE), None);
+    let (database, _) = restore(&cluster, stale_database, None);
     assert_eq!(rows(database, &["a", "b"]), [None, some("2")]);
 }
 
@@ -309,7 +309,7 @@ fn standby_buffers_its_backlog_and_then_applies_each_batch() {
         transaction(producer.as_mut(), &["a", "b", "c"].map(|key| (key, Some("1"))), true);
         let mut changelog = changelog(&cluster, None);
         changelog.bounds.end += 10 * i64::from(has_open_transaction);
-        let database = opened_with(StoreBackend::Persistent, LoggedHeaders::Never);
+        let database = database_with_backend(StoreBackend::Persistent, LoggedHeaders::Never);
         let mut task = RestoringTask::begin(
             "0_0".into(),
             database,

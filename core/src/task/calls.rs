@@ -19,13 +19,13 @@ use crate::{
 
 /// Returns the number of records that are below the committed offsets, but still held by async operators.
 pub fn held_records(offsets: &[OffsetToCommit]) -> u64 {
-    let of_task = |offset: &OffsetToCommit| {
+    let task_and_held_count = |offset: &OffsetToCommit| {
         let held = OffsetMetadata::decode(&offset.metadata).work.held?;
         Some(((held.subtopology, offset.partition.partition), held.records))
     };
     offsets
         .iter()
-        .filter_map(of_task)
+        .filter_map(task_and_held_count)
         .collect::<BTreeMap<_, _>>()
         .values()
         .sum()
@@ -36,8 +36,8 @@ impl Task {
     pub fn start_calls(&mut self, runtime: &CallRuntime, notify: Notify, exactly_once: bool) {
         self.graph.defer_deletions(!exactly_once);
         self.graph.connect_calls(runtime, &notify, true);
-        let reported = self.inputs.iter().filter_map(|input| input.metadata().work.held).max();
-        if let Some(HeldCount { records, .. }) = reported.filter(|_| !self.graph.has_async()) {
+        let committed_count = self.inputs.iter().filter_map(|input| input.metadata().work.held).max();
+        if let Some(HeldCount { records, .. }) = committed_count.filter(|_| !self.graph.has_async()) {
             let task = &*self.name;
             repeats::warn(
                 "an async operator was removed from this task while it held records; they are not processed here",
@@ -46,7 +46,7 @@ impl Task {
         }
         // `until_caught_up` reads the committed number of held records. If that number has changed, request a commit
         // now, because there may be no further input record to trigger a commit.
-        self.dirty |= reported != self.held();
+        self.dirty |= committed_count != self.held();
     }
 
     pub(super) fn held(&self) -> Option<HeldCount> {

@@ -75,11 +75,11 @@ impl ClockLog {
 /// it, so they repeat nothing even if their clock is lost. Logging that clock would also do harm: if input is
 /// reprocessed, the clock would be ahead of the input, and timers would fire before the records that cancel them.
 fn clocks_of<'a>(graph: &'a TaskGraph, store: &'a LoggedStore) -> impl Iterator<Item = (&'a str, SavedClock)> {
-    let is_own = |id: &str| {
+    let belongs_to_store = |id: &str| {
         id.rsplit_once('/')
             .is_some_and(|(name, part)| *name == *store.name && part != "deadlines")
     };
-    graph.saved_clocks().filter(move |(id, _)| is_own(id))
+    graph.saved_clocks().filter(move |(id, _)| belongs_to_store(id))
 }
 
 fn encode<'a>(rewound: Option<i64>, clocks: impl Iterator<Item = (&'a str, SavedClock)>) -> Vec<u8> {
@@ -97,11 +97,11 @@ fn encode<'a>(rewound: Option<i64>, clocks: impl Iterator<Item = (&'a str, Saved
 
 fn decode(bytes: &[u8]) -> Option<(i64, Vec<(u32, SavedClock)>)> {
     let rest = &mut bytes.strip_prefix(&[VERSION])?;
-    let number = |rest: &mut &[u8]| take(rest).map(i64::from_be_bytes);
-    let (rewound, mut clocks) = (number(rest)?, Vec::new());
+    let read_i64 = |rest: &mut &[u8]| take(rest).map(i64::from_be_bytes);
+    let (rewound, mut clocks) = (read_i64(rest)?, Vec::new());
     while !rest.is_empty() {
         let hash = u32::from_be_bytes(take(rest)?);
-        let (newest, now, next, rows) = (number(rest)?, number(rest)?, number(rest)?, number(rest)?);
+        let (newest, now, next, rows) = (read_i64(rest)?, read_i64(rest)?, read_i64(rest)?, read_i64(rest)?);
         clocks.push((
             hash,
             SavedClock {
@@ -123,8 +123,8 @@ impl Task {
         if !std::mem::take(&mut log.may_have_changed) {
             return Ok(false);
         }
-        let refreshes = wall_ms.saturating_sub(log.refreshed_ms) >= REFRESH_INTERVAL_MS;
-        if refreshes {
+        let is_refresh_due = wall_ms.saturating_sub(log.refreshed_ms) >= REFRESH_INTERVAL_MS;
+        if is_refresh_due {
             log.refreshed_ms = wall_ms;
         }
         let mut has_written = false;
@@ -138,7 +138,7 @@ impl Task {
                 continue;
             };
             let bytes = encode(self.time.rewound, clocks_of(&self.graph, store));
-            if refreshes || bytes != *logged {
+            if is_refresh_due || bytes != *logged {
                 let written = self.graph.state().log_clocks(store.store, &bytes, newest.min(wall_ms));
                 written.map_err(|e| clock_error("written", e).task(self.name.clone()))?;
                 (*logged, has_written) = (bytes, true);
@@ -199,8 +199,9 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &OperatorV
 /// even recommits the stale clocks that it has read.
 fn is_committed_without_clocks(input: &Input) -> bool {
     let (metadata, offset) = (input.metadata(), input.committed_offset());
-    let is_ours = metadata.lineage.is_some() || metadata.lineages().any(|(_, own)| Some(own.offset) == offset);
-    metadata.partition_time.is_some() && !is_ours
+    let is_from_millstream =
+        metadata.lineage.is_some() || metadata.lineages().any(|(_, own)| Some(own.offset) == offset);
+    metadata.partition_time.is_some() && !is_from_millstream
 }
 
 fn later_clock(clock: SavedClock, other: SavedClock) -> SavedClock {

@@ -64,7 +64,7 @@ pub struct TaskCollector {
     /// Indexed by store. `None` if the store has no dedicated changelog topic.
     changelogs: Vec<Option<TargetTopic>>,
     /// Topics that are chosen per record.
-    dynamic: RefCell<FxHashMap<Box<str>, Rc<TargetTopic>>>,
+    dynamic_topics: RefCell<FxHashMap<Box<str>, Rc<TargetTopic>>>,
 }
 
 impl TaskCollector {
@@ -82,7 +82,7 @@ impl TaskCollector {
             stamper,
             sinks: sinks.into_iter().map(target).collect(),
             changelogs: changelogs.into_iter().map(|c| c.map(target)).collect(),
-            dynamic: RefCell::default(),
+            dynamic_topics: RefCell::default(),
             task,
         }
     }
@@ -117,10 +117,10 @@ impl TaskCollector {
     }
 
     fn named_target(&self, name: &str) -> Rc<TargetTopic> {
-        let known = self.dynamic.borrow().get(name).cloned();
-        known.unwrap_or_else(|| {
+        let cached_target = self.dynamic_topics.borrow().get(name).cloned();
+        cached_target.unwrap_or_else(|| {
             let target = Rc::new(TargetTopic::new(name.into(), self.task.partition));
-            self.dynamic.borrow_mut().insert(name.into(), target.clone());
+            self.dynamic_topics.borrow_mut().insert(name.into(), target.clone());
             target
         })
     }
@@ -297,10 +297,10 @@ impl TaskCollector {
         timestamp: Option<i64>,
         headers: Option<&'a Headers>,
     ) -> Result<ProducerRecord<'a>, StateError> {
-        let before = target.resolved.get();
+        let previously_resolved = target.resolved.get();
         let topic = self.output.resolve(&target.resolved, &target.name);
         let topic = topic.map_err(|e| log_error(&target.name, e))?;
-        if before != Some(topic) {
+        if previously_resolved != Some(topic) {
             self.output
                 .register_changelog(topic, self.task.partition, self.task, store);
         }

@@ -169,9 +169,9 @@ impl Task {
     }
 
     /// Makes the next commit include the offsets of these partitions, even if they have not moved.
-    pub fn recommit(&mut self, mut wanted: impl FnMut(&TopicPartition) -> bool) {
+    pub fn recommit(&mut self, mut should_recommit: impl FnMut(&TopicPartition) -> bool) {
         for input in &mut self.inputs {
-            input.recommit |= wanted(&input.partition);
+            input.recommit |= should_recommit(&input.partition);
         }
     }
 
@@ -196,22 +196,22 @@ impl Task {
         }
     }
 
-    /// Compares `seen`, the topic ID of a fetch, with the topic ID that the input's position refers to.
-    pub fn check_log(&mut self, index: usize, seen: Option<LogId>) -> Result<Resume> {
+    /// Compares `fetched_id`, the topic ID of a fetch, with the topic ID that the input's position refers to.
+    pub fn check_log(&mut self, index: usize, fetched_id: Option<LogId>) -> Result<Resume> {
         let Some(input) = self.inputs.get_mut(index) else {
             return Ok(Resume::Use);
         };
         let log = input.log;
-        if seen.is_some() && seen == log.former_id {
+        if fetched_id.is_some() && fetched_id == log.former_id {
             return Ok(Resume::Wait);
         }
         // If the position has no topic ID, a recreated topic looks the same as stale metadata. The task is then
         // reopened, which fetches its committed offsets: brokers delete those offsets only if the topic was deleted.
-        let may_be_new = input.absence.is_some() || LogId::differ(log.opened_id, seen);
-        let is_back = log.id.is_none() && may_be_new && input.position.is_some();
-        let relies_on_opening = log.kind == SourceKind::Table || log.origin == Origin::Recreated;
-        if is_back || (relies_on_opening && LogId::differ(log.opened_id, seen)) {
-            if !is_back {
+        let topic_may_be_new = input.absence.is_some() || LogId::differ(log.opened_id, fetched_id);
+        let may_be_recreated_without_id = log.id.is_none() && topic_may_be_new && input.position.is_some();
+        let reopens_if_id_changes = log.kind == SourceKind::Table || log.origin == Origin::Recreated;
+        if may_be_recreated_without_id || (reopens_if_id_changes && LogId::differ(log.opened_id, fetched_id)) {
+            if !may_be_recreated_without_id {
                 // When the task is reopened, it finds the old ID in the committed offset.
                 input.absence = None;
                 input.recommit = true;
@@ -219,16 +219,16 @@ impl Task {
             self.logs.wants_reopening = true;
             return Ok(Resume::Reassign);
         }
-        if LogId::differ(log.id, seen) {
-            self.restart_recreated_input(index, seen)?;
+        if LogId::differ(log.id, fetched_id) {
+            self.restart_recreated_input(index, fetched_id)?;
             return Ok(Resume::Reassign);
         }
         if log.origin == Origin::Recreated {
             self.logs.wants_commit = true;
             self.graph.restart_log(&input.partition.topic, log.id.map(LogId::bits));
         }
-        if log.id.is_none() && seen.is_some() {
-            input.log.id = seen;
+        if log.id.is_none() && fetched_id.is_some() {
+            input.log.id = fetched_id;
             self.recommit(|_| true);
         }
         Ok(Resume::Use)

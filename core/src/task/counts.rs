@@ -42,15 +42,15 @@ impl KnownCounts {
     /// before their next record.
     pub fn compare(&self, counts: &[(String, i32)]) {
         let mut known = self.lock();
-        let mut grown = false;
+        let mut has_grown = false;
         for (topic, count) in counts {
             if let Some(known) = known.get_mut(&**topic).filter(|known| **known < *count) {
                 tracing::info!(topic, partitions = count, "partitions were added to an output topic");
                 *known = *count;
-                grown = true;
+                has_grown = true;
             }
         }
-        if grown {
+        if has_grown {
             self.counts_version.fetch_add(1, Relaxed);
         }
     }

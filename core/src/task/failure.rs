@@ -21,7 +21,7 @@ pub(super) const INVALID_TIMESTAMP: &str = "correct the topology or the record, 
     TimestampExtractor::LogAndSkip (negative ones)";
 
 pub fn with_store(error: Error) -> Error {
-    let found = std::iter::successors(error.source(), |&cause| cause.source()).find_map(|cause| {
+    let store_and_advice = std::iter::successors(error.source(), |&cause| cause.source()).find_map(|cause| {
         match (cause.downcast_ref(), cause.downcast_ref()) {
             (Some(StoreFailure::Deserialize { store, error }), _) if !error.is_unavailable() => {
                 Some((store.to_string(), UNREADABLE_ROW))
@@ -30,7 +30,7 @@ pub fn with_store(error: Error) -> Error {
             _ => None,
         }
     });
-    match found {
+    match store_and_advice {
         Some((store, advice)) => error.store(store).advised(advice),
         None => error,
     }
@@ -62,9 +62,9 @@ pub(super) fn process_error(error: ProcessError) -> Error {
         ProcessErrorKind::UnknownChild | ProcessErrorKind::StoreNotConnected => ErrorKind::Topology,
         _ => ErrorKind::Processing,
     };
-    let mut located = Error::new(kind, error.message.clone()).operator(error.node.clone());
+    let mut operator_error = Error::new(kind, error.message.clone()).operator(error.node.clone());
     if error.kind == ProcessErrorKind::InvalidTimestamp {
-        located = located.advised(INVALID_TIMESTAMP);
+        operator_error = operator_error.advised(INVALID_TIMESTAMP);
     }
-    with_store(located.caused_by(error))
+    with_store(operator_error.caused_by(error))
 }

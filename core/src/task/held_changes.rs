@@ -48,8 +48,8 @@ impl Chunk {
 /// Copies of records that are sent later, in order.
 #[derive(Default)]
 pub(super) struct HeldRecords {
-    full: Vec<Chunk>,
-    last: Chunk,
+    full_chunks: Vec<Chunk>,
+    last_chunk: Chunk,
     pub(super) memory_bytes: usize,
 }
 
@@ -57,14 +57,14 @@ impl HeldRecords {
     #[inline(always)]
     pub(super) fn push(&mut self, record: &ProducerRecord<'_>) {
         let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
-        let Chunk { bytes, records } = &self.last;
+        let Chunk { bytes, records } = &self.last_chunk;
         if records.len() == records.capacity() || bytes.capacity() - bytes.len() < key.len() + value.len() {
             self.add_chunk(key.len() + value.len());
         }
-        self.last.bytes.extend_from_slice(key);
-        self.last.bytes.extend_from_slice(value);
+        self.last_chunk.bytes.extend_from_slice(key);
+        self.last_chunk.bytes.extend_from_slice(value);
         self.memory_bytes += record.payload_bytes() + size_of::<HeldRecord>();
-        self.last.records.push(HeldRecord {
+        self.last_chunk.records.push(HeldRecord {
             topic: record.topic,
             partition: record.partition,
             key_bytes: record.key.map(<[u8]>::len),
@@ -77,16 +77,16 @@ impl HeldRecords {
     /// Starts a new chunk. Each buffer is sized from its use in the previous chunk, so that neither stays mostly empty.
     #[cold]
     fn add_chunk(&mut self, record_bytes: usize) {
-        let Chunk { bytes, records } = &self.last;
+        let Chunk { bytes, records } = &self.last_chunk;
         let next = Chunk {
             bytes: Vec::with_capacity((2 * bytes.len()).clamp(256, MAX_CHUNK_BYTES).max(record_bytes)),
             records: Vec::with_capacity((2 * records.len()).clamp(4, MAX_CHUNK_BYTES / size_of::<HeldRecord>())),
         };
-        self.full.push(std::mem::replace(&mut self.last, next));
+        self.full_chunks.push(std::mem::replace(&mut self.last_chunk, next));
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = ProducerRecord<'_>> {
-        self.full.iter().chain([&self.last]).flat_map(Chunk::iter)
+        self.full_chunks.iter().chain([&self.last_chunk]).flat_map(Chunk::iter)
     }
 
     /// Removes and returns the records of each key that precede its first tombstone.
@@ -108,9 +108,9 @@ impl HeldRecords {
     }
 
     pub(super) fn clear(&mut self) {
-        self.full.clear();
-        self.last.bytes.clear();
-        self.last.records.clear();
+        self.full_chunks.clear();
+        self.last_chunk.bytes.clear();
+        self.last_chunk.records.clear();
         self.memory_bytes = 0;
     }
 }

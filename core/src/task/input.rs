@@ -165,7 +165,7 @@ impl Input {
 
     pub(super) fn progress(&self) -> InputProgress<'_> {
         let head = self.head();
-        let time = |ms: &i64| *ms >= 0;
+        let is_valid_time = |ms: &i64| *ms >= 0;
         InputProgress {
             partition: &self.partition,
             processed: self.processed(),
@@ -175,8 +175,8 @@ impl Input {
                 .head_timestamp
                 .or(head.map(|record| record.timestamp))
                 .or(self.order.next_time())
-                .filter(time),
-            newest_ms: Some(self.partition_time).filter(time),
+                .filter(is_valid_time),
+            newest_ms: Some(self.partition_time).filter(is_valid_time),
         }
     }
 
@@ -236,16 +236,16 @@ impl Input {
             && let Some(batch) = self.batches.front_mut()
             && batch.next >= batch.prefetched_to
         {
-            let left = batch.records.len() - batch.next;
+            let remaining = batch.records.len() - batch.next;
             let mut next = [Upcoming::default(); PREFETCH_RECORDS];
-            for (n, upcoming) in next.iter_mut().enumerate().take(left) {
+            for (n, upcoming) in next.iter_mut().enumerate().take(remaining) {
                 let record = batch.records.get(batch.next + n);
                 *upcoming = Upcoming {
                     key: record.key.unwrap_or_default(),
                     timestamp: record.timestamp,
                 };
             }
-            self.prefetches = graph.expect(self.source, next.get(..left).unwrap_or(&next));
+            self.prefetches = graph.expect(self.source, next.get(..remaining).unwrap_or(&next));
             batch.prefetched_to = batch.next + PREFETCH_RECORDS;
         }
     }

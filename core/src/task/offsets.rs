@@ -19,39 +19,40 @@ impl Task {
     pub fn offsets_to_commit(&mut self, signed: bool) -> Vec<OffsetToCommit> {
         let (work, dirty) = (self.report_work(), self.dirty);
         let may_change = |input: &Input| input.absence.is_none() && (dirty || !input.awaits_topic_id());
-        let positioned = self
+        let inputs_with_position = self
             .inputs
             .iter()
             .enumerate()
             .filter(|(_, i)| i.processed_to().is_some());
         // Two inputs, the *carriers*, store the task-wide metadata. Avoid a missing topic, and a warm-start history
         // topic, which a later version of the application may no longer read.
-        let present = positioned
+        let usable = inputs_with_position
             .clone()
             .filter(|(_, input)| input.absence.is_none() && !input.is_history);
         // The first input carries the operator values and the last the changelog positions, to keep each entry small.
-        let carrier = |preferred: Option<(usize, &Input)>| preferred.or(positioned.clone().next()).map(|(n, _)| n);
-        let carriers = (carrier(present.clone().next()), carrier(present.clone().next_back()));
-        let mut chosen = Vec::new();
-        for (n, input) in positioned {
+        let carrier =
+            |preferred: Option<(usize, &Input)>| preferred.or(inputs_with_position.clone().next()).map(|(n, _)| n);
+        let carriers = (carrier(usable.clone().next()), carrier(usable.clone().next_back()));
+        let mut inputs_to_commit = Vec::new();
+        for (n, input) in inputs_with_position {
             let metadata = self.metadata_of(n, work, carriers);
-            let wanted = input.processed_to().map(|offset| (offset, metadata.encode()));
-            if input.needs_commit() || (input.committed != wanted && may_change(input)) {
-                chosen.push((n, metadata, wanted));
+            let new_commit = input.processed_to().map(|offset| (offset, metadata.encode()));
+            if input.needs_commit() || (input.committed != new_commit && may_change(input)) {
+                inputs_to_commit.push((n, metadata, new_commit));
             }
         }
-        if let Some(n) = carriers.0.filter(|_| signed && dirty && chosen.is_empty()) {
+        if let Some(n) = carriers.0.filter(|_| signed && dirty && inputs_to_commit.is_empty()) {
             let metadata = self.metadata_of(n, work, carriers);
-            let wanted = self.inputs[n].processed_to().map(|offset| (offset, metadata.encode()));
-            chosen.push((n, metadata, wanted));
+            let new_commit = self.inputs[n].processed_to().map(|offset| (offset, metadata.encode()));
+            inputs_to_commit.push((n, metadata, new_commit));
         }
         let mut offsets = Vec::new();
-        for (n, mut metadata, wanted) in chosen {
-            let Some((offset, _)) = wanted else { continue };
+        for (n, mut metadata, new_commit) in inputs_to_commit {
+            let Some((offset, _)) = new_commit else { continue };
             // The lineage contains the positions of the other inputs. If it were part of the comparison above, every
             // offset would be recommitted whenever any input advances.
             metadata.lineage = Some(self.lineage_of(n, offset));
-            self.inputs[n].attempted = wanted;
+            self.inputs[n].attempted = new_commit;
             let metadata = metadata.encode_as(self.compact_offsets);
             offsets.push(OffsetToCommit::new(self.inputs[n].partition.clone(), offset, metadata));
         }

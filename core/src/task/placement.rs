@@ -49,14 +49,14 @@ impl Placement {
         let groups: Vec<Vec<usize>> = groups.iter().filter(|group| group.len() > 1).cloned().collect();
         let sources = groups.iter().flatten().max().map_or(0, |last| last + 1);
         let is_needed = partitions > 1 && partition < partitions;
-        let with = |reencoded| Self {
+        let new_check = |reencoded| Self {
             partition,
             partitions,
             groups: groups.clone(),
             seen: vec![Sample::default(); if is_needed { sources } else { 0 }],
             reencoded,
         };
-        with(Some(Box::new(with(None))))
+        new_check(Some(Box::new(new_check(None))))
     }
 
     /// Like [`check_partitioner`](Self::check_partitioner), but checks the producers' key encoding too.
@@ -92,23 +92,24 @@ impl Placement {
                 break;
             }
         }
-        let found = self.misplaced();
-        if found.is_some() {
+        let mismatch = self.find_mismatch();
+        if mismatch.is_some() {
             self.seen.clear();
         }
-        found
+        mismatch
     }
 
-    fn misplaced(&self) -> Option<(usize, usize)> {
+    fn find_mismatch(&self) -> Option<(usize, usize)> {
         self.groups.iter().find_map(|group| {
-            let known = |source: &&usize| self.seen.get(**source).is_some_and(|seen| seen.is_complete());
+            let is_sampled = |source: &&usize| self.seen.get(**source).is_some_and(|seen| seen.is_complete());
             let as_expected = |source: &&usize| {
                 self.seen
                     .get(**source)
                     .is_some_and(|seen| seen.uses_default_partitioner())
             };
-            let (right, wrong): (Vec<&usize>, Vec<&usize>) = group.iter().filter(known).partition(as_expected);
-            Some((**right.first()?, **wrong.first()?))
+            let (murmur2_sources, other_sources): (Vec<&usize>, Vec<&usize>) =
+                group.iter().filter(is_sampled).partition(as_expected);
+            Some((**murmur2_sources.first()?, **other_sources.first()?))
         })
     }
 }

@@ -54,10 +54,10 @@ mod tests {
     }
 
     fn inputs() -> [Input; 2] {
-        named(["a", "b"])
+        inputs_for_topics(["a", "b"])
     }
 
-    fn named<const N: usize>(topics: [&str; N]) -> [Input; N] {
+    fn inputs_for_topics<const N: usize>(topics: [&str; N]) -> [Input; N] {
         topics.map(|topic| {
             let partition = TopicPartition::new(topic, 0);
             Input::new(partition, SourceIndex(0), None, (OffsetReset::Earliest, None))
@@ -67,7 +67,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn nothing_buffered_is_never_ready() {
+    fn task_without_buffered_records_is_not_ready() {
         assert_eq!(readiness(&mut inputs(), None, MS), Readiness::NotReady);
     }
 
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_partition_without_lag_is_waited_for_as_long_as_allowed() {
+    fn task_waits_max_idle_for_an_empty_partition_without_lag() {
         let mut i = inputs();
         i[0].add(one_record());
         i[1].reached_end(0);
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn empty_partitions_are_waited_for_one_after_the_other() {
-        let mut i = named(["a", "b", "c"]);
+        let mut i = inputs_for_topics(["a", "b", "c"]);
         i[0].add(one_record());
         i[1].reached_end(0);
         i[2].reached_end(0);

@@ -19,7 +19,7 @@ const MAX_RECORDS: usize = 10_000;
 const MAX_UNMATCHED_ATTEMPTS: u32 = 5;
 
 /// Identifies a record. It excludes the partition, because a record without a key may go to another one on the retry.
-type Key = (Arc<str>, RecordPrint);
+type RecordIdentity = (Arc<str>, RecordPrint);
 
 #[derive(Default)]
 pub(super) struct Rejections {
@@ -28,7 +28,7 @@ pub(super) struct Rejections {
 
 #[derive(Default)]
 struct RejectedRecords {
-    records: FxHashMap<Key, Refused>,
+    records: FxHashMap<RecordIdentity, Refused>,
     /// Whether a remembered record has recurred since the last rejection.
     has_recurred: bool,
     unmatched_attempts: u32,
@@ -102,7 +102,7 @@ impl Rejections {
     }
 }
 
-fn key(topic: &Arc<str>, record: &ProducerRecord<'_>) -> Key {
+fn key(topic: &Arc<str>, record: &ProducerRecord<'_>) -> RecordIdentity {
     let print = RecordPrint::of(record.key, record.value, record.timestamp);
     (topic.clone(), print)
 }

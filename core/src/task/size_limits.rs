@@ -40,7 +40,7 @@ enum LimitAge {
 }
 
 #[derive(Default)]
-struct Topic {
+struct TopicLimit {
     limit: Option<usize>,
     age: LimitAge,
     /// The largest sizes of accepted probes. `None` until a broker has rejected a record.
@@ -48,7 +48,7 @@ struct Topic {
     rejected: Vec<Size>,
 }
 
-impl Topic {
+impl TopicLimit {
     fn read_limit(&mut self, name: &str, lookup: &mut LimitLookup) {
         self.age = LimitAge::Current;
         let limit = lookup(name).or(self.limit);
@@ -60,8 +60,8 @@ impl Topic {
 
     fn check(&self, name: &str, record: &ProducerRecord<'_>, producer: &mut dyn Producer) -> Result<Option<Size>> {
         let limit = self.limit.unwrap_or(usize::MAX);
-        let certain = self.accepted.map_or(limit, |size| size.compressed.min(limit));
-        let compressed = match producer.measure(record, certain)? {
+        let acceptable_bytes = self.accepted.map_or(limit, |size| size.compressed.min(limit));
+        let compressed = match producer.measure(record, acceptable_bytes)? {
             None => return Ok(None),
             Some(RecordSize::Exact(bytes)) if bytes > limit => {
                 return Err(ClusterError::too_large(
@@ -89,7 +89,7 @@ impl Topic {
 
 /// The size limits of the topics that one thread writes to.
 pub struct SizeLimits {
-    topics: FxHashMap<Arc<str>, Topic>,
+    topics: FxHashMap<Arc<str>, TopicLimit>,
     lookup: LimitLookup,
     /// The size of the probe in flight.
     probe: Option<Size>,
@@ -102,7 +102,7 @@ impl SizeLimits {
         Self {
             topics: dead_letter_topic
                 .into_iter()
-                .map(|name| (name, Topic::default()))
+                .map(|name| (name, TopicLimit::default()))
                 .collect(),
             lookup,
             probe: None,

@@ -80,9 +80,9 @@ impl<'a> Succession<'a> {
     fn operators(&self, emitting_stores: &[&str]) -> OperatorValues {
         let mut named: BTreeMap<String, i64> = BTreeMap::new();
         for (name, value) in self.tasks.values().flat_map(|task| &task.named) {
-            let choose = if TaskGraph::is_mark(name) { i64::max } else { i64::min };
+            let max_or_min = if TaskGraph::is_mark(name) { i64::max } else { i64::min };
             let known = named.entry(name.clone()).or_insert(*value);
-            *known = choose(*known, *value);
+            *known = max_or_min(*known, *value);
         }
         for store in emitting_stores {
             let position =
@@ -100,15 +100,15 @@ impl<'a> Succession<'a> {
 
     /// Returns the metadata for the input that continues `old_topic`. `emitting_stores` are those with an emit position.
     pub fn metadata(&self, old_topic: &str, lineage: Lineage, emitting_stores: &[&str]) -> Result<String, Obstacle> {
-        let own = self.offsets.iter().filter(|(o, _)| *o.partition.topic == *old_topic);
-        let own = || own.clone().map(|(_, metadata)| metadata);
+        let topic_offsets = self.offsets.iter().filter(|(o, _)| *o.partition.topic == *old_topic);
+        let topic_offsets = || topic_offsets.clone().map(|(_, metadata)| metadata);
         let open_stage = self.all().filter_map(|m| Some(m.work.pending?.open_stage)).min();
         let metadata = OffsetMetadata {
-            partition_time: own().filter_map(|m| m.partition_time).max(),
+            partition_time: topic_offsets().filter_map(|m| m.partition_time).max(),
             lineage: Some(lineage),
-            table: own().find_map(|m| m.table),
-            max_fetched_ms: own().filter_map(|m| m.max_fetched_ms).max(),
-            last_stamp_ms: own().filter_map(|m| m.last_stamp_ms).max(),
+            table: topic_offsets().find_map(|m| m.table),
+            max_fetched_ms: topic_offsets().filter_map(|m| m.max_fetched_ms).max(),
+            last_stamp_ms: topic_offsets().filter_map(|m| m.last_stamp_ms).max(),
             work: UnfinishedWork {
                 held: None,
                 pending: open_stage.map(|open_stage| Pending {

@@ -58,7 +58,7 @@ pub struct TaskTime {
     /// The time that each source has reached without records. Empty without a delay.
     sources: Vec<i64>,
     /// Indices of the inputs that other applications write.
-    external: Vec<usize>,
+    external_inputs: Vec<usize>,
     ends: Option<EndOffsets>,
     /// When the end offsets may be looked up again.
     pub next_lookup_at: Duration,
@@ -78,7 +78,7 @@ impl TaskTime {
     /// Stops deriving idle time from end offsets. In an ordered topology, `order/promises.rs` supplies the idle time,
     /// because it also accounts for the other partitions and for work that time triggers.
     pub(super) fn follow_lanes(&mut self) {
-        self.external.clear();
+        self.external_inputs.clear();
     }
 
     /// Records that a source of an ordered topology has reached `time`, from which the idle delay is already
@@ -110,13 +110,13 @@ impl Task {
                 .get(self.inputs[*n].source.0 as usize)
                 .is_some_and(|t| !is_written(t))
         };
-        let external = (0..self.inputs.len()).filter(is_external).collect();
+        let external_inputs = (0..self.inputs.len()).filter(is_external).collect();
         // A topic with fewer partitions than the others gives this task no input to wait for.
         let has_input = |n: usize| self.inputs.iter().any(|input| input.source.0 as usize == n);
         let sources = (0..topics.len())
             .map(|n| if has_input(n) { -1 } else { i64::MAX })
             .collect();
-        (self.time.external, self.time.sources) = (external, sources);
+        (self.time.external_inputs, self.time.sources) = (external_inputs, sources);
         self.time.delay_ms = Some(i64::try_from(delay.as_millis()).unwrap_or(i64::MAX));
     }
 
@@ -130,7 +130,8 @@ impl Task {
             return Err(error.advised("give the last correct stream time, in milliseconds since the epoch"));
         }
         self.time.rewound = Some(to);
-        let is_done = |(_, metadata): &(i64, String)| OffsetMetadata::decode(metadata).work.rewound == Some(to);
+        let has_applied_rewind =
+            |(_, metadata): &(i64, String)| OffsetMetadata::decode(metadata).work.rewound == Some(to);
         let from = self.graph().highest_time();
         if from <= wall_ms.saturating_add(CLOCK_SKEW_MS) {
             return Ok(());
@@ -140,7 +141,7 @@ impl Task {
             .inputs
             .iter()
             .filter_map(|input| input.committed.as_ref())
-            .all(is_done)
+            .all(has_applied_rewind)
         {
             repeats::warn(
                 "stream time is in the future, but this value of rewind_stream_time was already used; set a new one",
@@ -176,8 +177,8 @@ impl Task {
         // `until_caught_up` must not wait for the task's time to reach it.
         let due = self.graph().next_due_time().filter(|_| !self.time.is_rewound());
         // A task that did no work may not recommit its offsets, so the old due time may remain in their metadata.
-        let unchanged = self.time.reported_due.filter(|_| !self.is_dirty());
-        self.time.reported_due = due.into_iter().chain(unchanged).min();
+        let previous_due = self.time.reported_due.filter(|_| !self.is_dirty());
+        self.time.reported_due = due.into_iter().chain(previous_due).min();
         UnfinishedWork {
             held: self.held(),
             pending,
@@ -189,7 +190,7 @@ impl Task {
     /// Returns the source partitions whose end offsets could advance the time of the task.
     pub fn ends_wanted(&self, wall_ms: i64) -> Option<Vec<TopicPartition>> {
         let time = wall_ms.saturating_sub(self.time.delay_ms?);
-        let inputs = || self.time.external.iter().map(|n| &self.inputs[*n]);
+        let inputs = || self.time.external_inputs.iter().map(|n| &self.inputs[*n]);
         let is_waiting = self
             .time
             .ends
@@ -232,7 +233,7 @@ impl Task {
     /// Advances idle time to the time of the end offset lookup, once the task has reached those offsets.
     fn advance_idle_time(&mut self) {
         let Some(ends) = &self.time.ends else { return };
-        let inputs = || self.time.external.iter().map(|n| &self.inputs[*n]);
+        let inputs = || self.time.external_inputs.iter().map(|n| &self.inputs[*n]);
         if inputs()
             .zip(&ends.offsets)
             .all(|(input, end)| input.position >= Some(*end))

@@ -66,11 +66,11 @@ pub(super) struct Capture {
     sinks: Vec<usize>,
     changelogs: Vec<Option<usize>>,
     log: RefCell<RecordLog>,
-    looped: RefCell<VecDeque<(SourceIndex, Box<QueuedRecord>)>>,
+    looped_back: RefCell<VecDeque<(SourceIndex, Box<QueuedRecord>)>>,
     /// A spare record whose allocations the next one reuses.
-    spare: Cell<Option<Box<QueuedRecord>>>,
+    spare_record: Cell<Option<Box<QueuedRecord>>>,
     /// The log length after the last completed step. The output of a failed step is truncated there.
-    completed: Cell<usize>,
+    completed_len: Cell<usize>,
     stamp: Cell<(u128, usize)>,
 }
 
@@ -88,10 +88,10 @@ impl Capture {
             sinks,
             changelogs,
             log: RefCell::default(),
-            looped: RefCell::default(),
+            looped_back: RefCell::default(),
             stamp: Cell::default(),
-            spare: Cell::default(),
-            completed: Cell::new(0),
+            spare_record: Cell::default(),
+            completed_len: Cell::new(0),
         }
     }
 
@@ -108,16 +108,16 @@ impl Capture {
     fn loop_back(&self, topic: usize, record: &OutgoingRecord<'_>) {
         let topics = self.topics.borrow();
         let Some(feed) = &topics.all[topic].feeds else { return };
-        let mut looped = self.spare.take().unwrap_or_default();
-        looped.set(&PipedRecord {
+        let mut looped_back = self.spare_record.take().unwrap_or_default();
+        looped_back.set(&PipedRecord {
             topic: feed.topic.as_ref(),
             key: record.key,
             value: record.value,
             timestamp: record.timestamp,
             headers: record.headers,
         });
-        looped.stamp = self.stamp.get().0;
-        self.looped.borrow_mut().push_back((feed.source, looped));
+        looped_back.stamp = self.stamp.get().0;
+        self.looped_back.borrow_mut().push_back((feed.source, looped_back));
         // Remove the internal header, so that captured records match those of Kafka Streams.
         if !record.headers.is_empty() {
             record.headers.remove(crate::operators::FOREIGN_KEY_HEADER);
@@ -160,14 +160,14 @@ impl Capture {
 
     /// Keeps the records of a completed step.
     pub(super) fn complete(&self) {
-        self.completed.set(self.log.borrow().len());
+        self.completed_len.set(self.log.borrow().len());
     }
 
     /// Discards the records of a failed step, as an aborted transaction would.
     pub(super) fn abandon(&self) {
-        let kept_len = self.completed.get();
+        let kept_len = self.completed_len.get();
         self.log.borrow_mut().truncate(kept_len);
-        self.looped.borrow_mut().clear();
+        self.looped_back.borrow_mut().clear();
         for topic in &mut self.topics.borrow_mut().all {
             while topic.unread.back().is_some_and(|at| *at >= kept_len) {
                 topic.unread.pop_back();
@@ -176,18 +176,18 @@ impl Capture {
     }
 
     pub(super) fn take_next_looped_back(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
-        self.looped.borrow_mut().pop_front()
+        self.looped_back.borrow_mut().pop_front()
     }
 
     /// Takes the looped-back record if it is the only one, in which case no other can precede it.
     pub(super) fn take_sole_looped_back(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
-        let mut looped = self.looped.borrow_mut();
-        if looped.len() == 1 { looped.pop_front() } else { None }
+        let mut queue = self.looped_back.borrow_mut();
+        if queue.len() == 1 { queue.pop_front() } else { None }
     }
 
     /// Recycles a looped-back record after it has been processed.
     pub(super) fn recycle(&self, record: Box<QueuedRecord>) {
-        self.spare.set(Some(record));
+        self.spare_record.set(Some(record));
     }
 
     pub(super) fn set_handling(&self, topic: &str, handling: OutputHandling) {
@@ -243,7 +243,7 @@ impl Capture {
     /// Discards every retained record.
     pub(super) fn clear(&self) {
         self.log.borrow_mut().truncate(0);
-        self.completed.set(0);
+        self.completed_len.set(0);
         for topic in &mut self.topics.borrow_mut().all {
             topic.unread.clear();
         }

@@ -361,7 +361,7 @@ impl Core {
     /// Processes records until none is ready.
     fn process_ready_records(&self) -> Result<()> {
         self.loop_back()?;
-        while self.ready() {
+        while self.may_process_head() {
             let Some((source, record, timestamp)) = self.take_next() else {
                 break;
             };
@@ -385,7 +385,7 @@ impl Core {
     }
 
     /// Whether the earliest head record may be processed, rather than waiting for an empty topic.
-    fn ready(&self) -> bool {
+    fn may_process_head(&self) -> bool {
         let inputs = &mut *self.inputs.borrow_mut();
         if inputs.heap.is_empty() {
             return false;

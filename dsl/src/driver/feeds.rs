@@ -28,12 +28,12 @@ impl TopicSources {
         for (index, topic) in (0u32..).map(SourceIndex).zip(sources) {
             let name = topic.full_name(application_id);
             if topic.is_pattern() {
-                let whole = Regex::new(&format!("^(?:{name})$"));
-                let whole = whole.map_err(|e| DriverError::Pattern {
+                let anchored_regex = Regex::new(&format!("^(?:{name})$"));
+                let anchored_regex = anchored_regex.map_err(|e| DriverError::Pattern {
                     pattern: name.clone(),
                     source: e.into(),
                 })?;
-                feeds.patterns.push((whole, index));
+                feeds.patterns.push((anchored_regex, index));
             }
             feeds.by_name.insert(name, index);
         }

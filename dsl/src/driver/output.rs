@@ -142,8 +142,8 @@ impl<K, V> TestOutput<K, V> {
     }
 
     fn decode(&self, record: ProducedRef<'_>) -> Result<OutputRecord<K, V>> {
-        let none = Headers::new();
-        let headers = record.headers.unwrap_or(&none);
+        let no_headers = Headers::new();
+        let headers = record.headers.unwrap_or(&no_headers);
         Ok(OutputRecord {
             key: read_part(&*self.key, record.key, &SerdeContext::key(record.topic, headers))?,
             value: read_part(&*self.value, record.value, &SerdeContext::value(record.topic, headers))?,

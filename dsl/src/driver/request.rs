@@ -19,8 +19,8 @@ impl TopologyTestDriver {
         key: impl Into<K>,
         value: impl Into<V>,
     ) -> Result<R> {
-        let mut earlier = 0;
-        self.for_each_produced(|_| earlier += 1);
+        let mut earlier_record_count = 0;
+        self.for_each_produced(|_| earlier_record_count += 1);
         let input = self.input(topic, K::default_serde(), V::default_serde())?;
         input.header(CORRELATION_ID, id).pipe(key, value)?;
         let (mut position, mut reply) = (0, None);
@@ -28,7 +28,7 @@ impl TopologyTestDriver {
             position += 1;
             // Other output of the request has the same headers as the reply, plus the `TICKET` header.
             let headers = record.headers.filter(|headers| headers.last(TICKET).is_none());
-            let Some(headers) = headers.filter(|_| position > earlier && reply.is_none()) else {
+            let Some(headers) = headers.filter(|_| position > earlier_record_count && reply.is_none()) else {
                 return;
             };
             let header = |name| headers.last(name).and_then(|header| header.value);
@@ -36,10 +36,10 @@ impl TopologyTestDriver {
                 return;
             }
             let at = SerdeContext::value(record.topic, headers);
-            let error = header(ERROR).map(|why| String::from_utf8_lossy(&why).into_owned());
+            let error = header(ERROR).map(|reason| String::from_utf8_lossy(&reason).into_owned());
             reply = Some(match error {
-                Some(why) if headers.last(NO_RESULT).is_some() => Err(DriverError::NoResult(why)),
-                Some(why) => Err(DriverError::Rejected(why)),
+                Some(reason) if headers.last(NO_RESULT).is_some() => Err(DriverError::NoResult(reason)),
+                Some(reason) => Err(DriverError::Rejected(reason)),
                 None => read_part(&*R::default_serde(), record.value, &at),
             });
         });

@@ -126,16 +126,16 @@ impl OffsetMetadata {
         let mut entries = self.entries();
         // Always reserve room for the signature, the number that identifies a commit. It is added after encoding.
         let lengths = entries.iter().map(|(name, _)| name.len());
-        let used: usize = lengths
+        let used_bytes: usize = lengths
             .chain([names::SIGNATURE.len()])
             .map(|name| ENTRY_BYTES + name)
             .sum();
-        let mut room = (TARGET_LENGTH / 4 * 3).saturating_sub(HEAD_BYTES + used);
-        let mut words = 0;
-        while let Some(left) = room.checked_sub(ENTRY_BYTES + names::word(words).len()) {
-            (room, words) = (left, words + 1);
+        let mut free_bytes = (TARGET_LENGTH / 4 * 3).saturating_sub(HEAD_BYTES + used_bytes);
+        let mut word_count = 0;
+        while let Some(remaining_bytes) = free_bytes.checked_sub(ENTRY_BYTES + names::word(word_count).len()) {
+            (free_bytes, word_count) = (remaining_bytes, word_count + 1);
         }
-        entries.extend((0..).map(names::word).zip(packed::write(self, words)));
+        entries.extend((0..).map(names::word).zip(packed::write(self, word_count)));
         entries.extend(self.signature.map(|value| (names::SIGNATURE.to_owned(), value)));
         entries.sort();
         CommittedMetadata {

@@ -44,15 +44,15 @@ const CHECKPOINT_FIELD_BYTES: [usize; 8] = [8, 8, 4, 8, 8, 8, 8, 8];
 
 /// The bases of delta encoding: zero, the partition time and the previous value. A value is stored as a varint
 /// relative to the nearest base, or in eight bytes if none is near.
-struct Bases([i64; 3]);
+struct DeltaBases([i64; 3]);
 
-impl Bases {
+impl DeltaBases {
     const PLAIN: u8 = 3;
 
     fn write(&mut self, name: u8, value: i64, bytes: &mut Vec<u8>) {
         let distances = (0..).zip(self.0.map(|base| value.wrapping_sub(base)));
-        let short = distances.filter(|(_, distance)| distance.unsigned_abs() < 1 << 48);
-        if let Some((form, distance)) = short.min_by_key(|(_, distance)| distance.unsigned_abs()) {
+        let small_distances = distances.filter(|(_, distance)| distance.unsigned_abs() < 1 << 48);
+        if let Some((form, distance)) = small_distances.min_by_key(|(_, distance)| distance.unsigned_abs()) {
             bytes.push((form << 6) | name);
             write_varint(distance, bytes);
         } else {
@@ -73,7 +73,7 @@ impl Bases {
 }
 
 pub(super) fn write(partition_time: i64, entries: &[(String, i64)], bytes: &mut Vec<u8>) {
-    let mut bases = Bases([0, partition_time, 0]);
+    let mut bases = DeltaBases([0, partition_time, 0]);
     for (name, value) in entries {
         let fixed = (FIXED..).zip(FIXED_NAMES).find(|(_, fixed)| fixed == name);
         let word = || (WORD..=NAME_MASK).nth(names::word_index(name)?);
@@ -104,7 +104,7 @@ fn checkpoint_in(name: &str) -> Option<Vec<u8>> {
 }
 
 pub(super) fn read(partition_time: i64, rest: &mut &[u8]) -> Option<Vec<(String, i64)>> {
-    let (mut bases, mut entries) = (Bases([0, partition_time, 0]), Vec::new());
+    let (mut bases, mut entries) = (DeltaBases([0, partition_time, 0]), Vec::new());
     while !rest.is_empty() {
         let (form, value) = bases.read(rest)?;
         let name = match form {

@@ -39,21 +39,21 @@ impl CommittedMetadata {
     /// Encodes the metadata. If the text would exceed the broker's limit, processor names are replaced by hashes. If
     /// that is not enough, the least important entries are omitted.
     pub fn encode(&self) -> String {
-        let whole = write(self.partition_time, &self.processors);
-        if whole.len() <= MAX_METADATA_BYTES {
-            return whole;
+        let full_text = write(self.partition_time, &self.processors);
+        if full_text.len() <= MAX_METADATA_BYTES {
+            return full_text;
         }
-        let shorter = |(name, value): &(String, i64)| (names::shortened(name), *value);
-        let mut processors: Vec<(String, i64)> = self.processors.iter().map(shorter).collect();
+        let with_hashed_name = |(name, value): &(String, i64)| (names::shortened(name), *value);
+        let mut processors: Vec<(String, i64)> = self.processors.iter().map(with_hashed_name).collect();
         processors.sort();
-        let short = write(self.partition_time, &processors);
-        if short.len() <= MAX_METADATA_BYTES {
-            return short;
+        let shortened_text = write(self.partition_time, &processors);
+        if shortened_text.len() <= MAX_METADATA_BYTES {
+            return shortened_text;
         }
         processors.retain(|(name, _)| !names::is_estimable(name));
-        let short = write(self.partition_time, &processors);
-        if short.len() <= MAX_METADATA_BYTES {
-            return short;
+        let shortened_text = write(self.partition_time, &processors);
+        if shortened_text.len() <= MAX_METADATA_BYTES {
+            return shortened_text;
         }
         if crate::log_throttle::left_out("offset metadata is full").is_some() {
             tracing::warn!(
@@ -89,8 +89,8 @@ impl CommittedMetadata {
 
     /// Returns a processor's value, stored under either its name or its hash.
     pub fn value_of(processors: &[(String, i64)], name: &str) -> Option<i64> {
-        let under = |name: &str| processors.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
-        under(name).max(under(&names::shortened(name)))
+        let value_named = |name: &str| processors.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
+        value_named(name).max(value_named(&names::shortened(name)))
     }
 
     /// Returns `text` with its commit signature replaced.
@@ -222,12 +222,12 @@ mod tests {
 
     #[test]
     fn invalid_metadata_decodes_as_empty() {
-        let whole = CommittedMetadata {
+        let full_text = CommittedMetadata {
             partition_time: 3,
             processors: vec![("k".into(), 1)],
         }
         .encode();
-        let bytes = STANDARD.decode(&whole).unwrap();
+        let bytes = STANDARD.decode(&full_text).unwrap();
         for cut in (0..bytes.len()).filter(|n| *n != 9) {
             assert_eq!(
                 CommittedMetadata::decode(&STANDARD.encode(&bytes[..cut])),

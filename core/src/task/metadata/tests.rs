@@ -139,7 +139,7 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn everything_but_surplus_logs_survives_encoding(mut metadata in metadata()) {
+    fn metadata_round_trips_except_for_logs_that_do_not_fit(mut metadata in metadata()) {
         let text = metadata.encode();
         let decoded = OffsetMetadata::decode(&text);
         if let Some((all, kept)) = metadata.lineage.as_mut().zip(decoded.lineage.as_ref()) {
@@ -209,7 +209,7 @@ proptest! {
 }
 
 #[test]
-fn clocks_that_exceed_the_broker_limit_are_left_to_the_estimate() {
+fn clocks_are_omitted_if_the_metadata_exceeds_the_broker_limit() {
     let mut metadata = OffsetMetadata::default();
     let clock = SavedClock {
         newest: 1,

@@ -62,9 +62,9 @@ impl Checkpoint {
     /// of its own, or `to` is too low, some records are processed again.
     pub(super) fn translated(self, (from, to): (i64, i64), end: i64) -> Self {
         let (stamp, writer, offset) = self.released;
-        let moved = |offset: i64, gaps: i64| to.saturating_add(offset.saturating_sub(from).saturating_sub(gaps));
+        let translate = |offset: i64, gaps: i64| to.saturating_add(offset.saturating_sub(from).saturating_sub(gaps));
         let (offset, skip_below) = match self.gaps {
-            Some(gaps) => (moved(offset, gaps.0), moved(self.skip_below, gaps.1).min(end)),
+            Some(gaps) => (translate(offset, gaps.0), translate(self.skip_below, gaps.1).min(end)),
             None => (-1, to),
         };
         Self {

@@ -53,14 +53,14 @@ impl Task {
         let (Some(order), Some(cut_over)) = (&mut self.order, plan.cut_over) else {
             return;
         };
-        let bounded = |n: usize| Some((n, *ends.get(&self.inputs[n].partition)?));
+        let with_end_offset = |n: usize| Some((n, *ends.get(&self.inputs[n].partition)?));
         let (live, histories): (Vec<InputWithEnd>, Vec<InputWithEnd>) = (0..self.inputs.len())
-            .filter_map(bounded)
+            .filter_map(with_end_offset)
             .partition(|(n, _)| plan.topics.contains(&self.inputs[*n].partition.topic));
         let mut waiting = Vec::new();
         for &(n, end) in &live {
-            let is_own = |(other, _): &InputWithEnd| self.inputs[*other].source == self.inputs[n].source;
-            let history = histories.iter().copied().find(is_own);
+            let has_same_source = |(other, _): &InputWithEnd| self.inputs[*other].source == self.inputs[n].source;
+            let history = histories.iter().copied().find(has_same_source);
             let lane = order.lanes.iter_mut().find(|lane| lane.inputs.contains(&n));
             if let Some((lane, (history, _))) = lane.zip(history) {
                 lane.inputs.push(history);
@@ -124,7 +124,7 @@ impl Task {
         let Some(warm_start) = &mut order.warm_start else {
             return false;
         };
-        let before = warm_start.waiting.len();
+        let previous_waiting_count = warm_start.waiting.len();
         warm_start.waiting.retain(|&((live, live_end), history)| {
             if let Some((n, end)) = history {
                 let input = &self.inputs[n];
@@ -149,6 +149,6 @@ impl Task {
             }
             false
         });
-        warm_start.waiting.len() < before
+        warm_start.waiting.len() < previous_waiting_count
     }
 }

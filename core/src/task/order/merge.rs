@@ -37,7 +37,7 @@ struct Writer {
     is_expected: bool,
     queue: Queue,
     /// The writer's highest stamp so far. A lower stamp is raised to this value, so that its records stay in order.
-    highest: Stamp,
+    highest_stamp: Stamp,
     promise: Stamp,
     promise_offset: i64,
     idle_time: Option<i64>,
@@ -46,7 +46,7 @@ struct Writer {
 pub(in crate::task) struct Merge {
     store: Rc<dyn ChunkStore>,
     writers: Vec<Writer>,
-    index: FxHashMap<WriterId, usize>,
+    writer_indices: FxHashMap<WriterId, usize>,
     /// How many upstream tasks write to the partition, indexed by `WriterId::number`. Empty until that is known.
     tasks: Vec<i32>,
     heads: BinaryHeap<Reverse<(Stamp, WriterId, usize)>>,
@@ -55,7 +55,7 @@ pub(in crate::task) struct Merge {
     overdue: Queue,
     /// The lowest promise among the writers without a held record.
     bound: (Stamp, WriterId),
-    restored: Checkpoint,
+    restored_checkpoint: Checkpoint,
     current: Checkpoint,
     /// The offsets without a record, from the committed offset on.
     gaps: VecDeque<Range<i64>>,
@@ -70,20 +70,20 @@ pub(in crate::task) struct Merge {
 }
 
 impl Merge {
-    pub(super) fn new(store: Rc<dyn ChunkStore>, position: Option<i64>, restored: Checkpoint) -> Self {
+    pub(super) fn new(store: Rc<dyn ChunkStore>, position: Option<i64>, restored_checkpoint: Checkpoint) -> Self {
         let mut merge = Self {
             store,
             writers: Vec::new(),
-            index: FxHashMap::default(),
+            writer_indices: FxHashMap::default(),
             tasks: Vec::new(),
             heads: BinaryHeap::new(),
             overdue: Queue::default(),
             bound: Default::default(),
-            restored,
+            restored_checkpoint,
             current: Checkpoint {
                 read: position.unwrap_or(-1),
                 held: 0,
-                ..restored
+                ..restored_checkpoint
             },
             gaps: VecDeque::new(),
             search: None,
@@ -92,11 +92,11 @@ impl Merge {
             seen: -1,
             unstamped_records: 0,
         };
-        // Restore `highest` for the writer of the last released record. The record that set that value may be below
+        // Restore `highest_stamp` for the writer of the last released record. The record that set it may be below
         // the committed offset, and is then not read again.
-        let (stamp, id, _) = restored.released;
+        let (stamp, id, _) = restored_checkpoint.released;
         let last = merge.writer(id);
-        merge.writers[last].highest = stamp;
+        merge.writers[last].highest_stamp = stamp;
         merge
     }
 
@@ -120,7 +120,7 @@ impl Merge {
         let was_read = checkpoint.read > end;
         checkpoint.read = checkpoint.read.min(end);
         checkpoint.skip_below = checkpoint.skip_below.min(end);
-        (self.restored, self.current.read) = (checkpoint, -1);
+        (self.restored_checkpoint, self.current.read) = (checkpoint, -1);
         was_read
     }
 
@@ -142,7 +142,7 @@ impl Merge {
 
     #[inline]
     fn writer(&mut self, id: WriterId) -> usize {
-        *self.index.entry(id).or_insert_with(|| {
+        *self.writer_indices.entry(id).or_insert_with(|| {
             self.writers.push(Writer {
                 id,
                 promise: self.current.floor,
@@ -201,8 +201,8 @@ impl Merge {
     #[inline(always)]
     fn hold(&mut self, n: usize, stamp: Stamp, record: &RawRecord<'_>) -> io::Result<()> {
         let writer = &mut self.writers[n];
-        let stamp = writer.highest.max(stamp);
-        writer.highest = stamp;
+        let stamp = writer.highest_stamp.max(stamp);
+        writer.highest_stamp = stamp;
         self.seen = self.seen.max(stamp.time());
         if (stamp, writer.id, record.offset) <= self.current.released {
             return self.add_overdue(stamp, record);
@@ -215,7 +215,7 @@ impl Merge {
     }
 
     fn add_overdue(&mut self, stamp: Stamp, record: &RawRecord<'_>) -> io::Result<()> {
-        if record.offset < self.restored.skip_below && !is_injected(Mutant::NothingSkippedAfterRestart) {
+        if record.offset < self.restored_checkpoint.skip_below && !is_injected(Mutant::NothingSkippedAfterRestart) {
             return Ok(());
         }
         self.current.held += 1;
@@ -249,7 +249,7 @@ impl Merge {
     }
 
     fn is_replaying(&self) -> bool {
-        self.current.read < self.restored.read
+        self.current.read < self.restored_checkpoint.read
     }
 
     /// Returns whether the writers are known, and everything that was held before a restart is held again.
@@ -363,7 +363,7 @@ impl Merge {
 
     pub(super) fn checkpoint(&self) -> Checkpoint {
         if self.is_replaying() {
-            return self.restored;
+            return self.restored_checkpoint;
         }
         let skip_below = self.overdue.peek().map_or(self.current.read, |(_, offset)| offset);
         Checkpoint {

@@ -176,12 +176,12 @@ impl Task {
         let (lane, (bound, since)) = blocked.min_by_key(|(_, (_, since))| *since)?;
         let input = &self.inputs[*lane.inputs.get(bound.input)?];
         let topic = self.graph.sources().get(input.source.0 as usize)?;
-        let feeder = order.topology.subtopologies().iter().find(|s| s.sinks.contains(topic));
-        let feeder = feeder.filter(|_| matches!(&input.order, InputOrder::Merge(merge) if merge.is_ready()));
+        let upstream = order.topology.subtopologies().iter().find(|s| s.sinks.contains(topic));
+        let upstream = upstream.filter(|_| matches!(&input.order, InputOrder::Merge(merge) if merge.is_ready()));
         Some(BlockedTask {
             task: self.name.clone(),
             topic: input.partition.topic.clone(),
-            writer: feeder.map(|s| task_name(TaskId::new(s.id, bound.writer.partition.into())).into()),
+            writer: upstream.map(|s| task_name(TaskId::new(s.id, bound.writer.partition.into())).into()),
             records: lane.inputs.iter().map(|n| self.inputs[*n].unprocessed_count()).sum(),
             lasting: now.saturating_sub(since),
         })

@@ -61,12 +61,12 @@ impl Source {
     #[inline]
     pub(super) fn observe_timestamp(&mut self, timestamp: i64) -> i64 {
         // A partition without a time of its own is compared with the rest of the input, once that is known.
-        let known = if self.time > 0 {
+        let reference_time = if self.time > 0 {
             self.time
         } else {
             self.complete.reached
         };
-        let is_implausible = match known {
+        let is_implausible = match reference_time {
             ..=0 => timestamp > YEAR_3000_MS,
             time => timestamp.saturating_sub(time.max(self.wall_ms)) > MAX_AHEAD_MS,
         };
@@ -98,8 +98,8 @@ impl Source {
         if timestamp > self.time {
             self.implausible = (self.implausible.0 + 1, offset);
         } else if timestamp >= 0 && self.time.saturating_add(slack_ms) < self.complete.reached {
-            let earlier = if self.late.0 == 0 { 0 } else { self.delay_ms };
-            self.delay_ms = earlier.max(self.complete.reached - self.time);
+            let previous_delay_ms = if self.late.0 == 0 { 0 } else { self.delay_ms };
+            self.delay_ms = previous_delay_ms.max(self.complete.reached - self.time);
             self.late = (self.late.0 + 1, offset);
         }
     }

@@ -47,7 +47,8 @@ fn merged(records: &[(u16, i64)], steps: &[u8], slack: i64) -> Vec<usize> {
     let (mut next, mut released) = (0, Vec::new());
     for step in steps.iter().chain(&[1; 70]).chain(&[19; 70]) {
         merge.set_expected_writers(&[WRITERS.into()]);
-        let passes = |head: (Stamp, WriterId)| head < merge.bound() || head.0.time() - merge.bound().0.time() < slack;
+        let may_release =
+            |head: (Stamp, WriterId)| head < merge.bound() || head.0.time() - merge.bound().0.time() < slack;
         if *step == 0 {
             next = merge.position().unwrap() as usize;
             merge = Merge::new(
@@ -63,7 +64,7 @@ fn merged(records: &[(u16, i64)], steps: &[u8], slack: i64) -> Vec<usize> {
             };
             merge.add(&TestBatch(vec![record])).unwrap();
             next += 1;
-        } else if merge.peek().is_some_and(passes) {
+        } else if merge.peek().is_some_and(may_release) {
             let held = merge.head().unwrap();
             let (offset, bytes) = (held.record().offset, held.bytes);
             assert_eq!(held.record().value, Some(&value(offset as usize)[..]));
@@ -85,7 +86,10 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn strict_order_is_a_sort(mut records in vec((0..WRITERS, 0i64..3), 0..60), steps in vec(0u8..20, 0..400)) {
+    fn merge_without_slack_releases_records_in_sorted_order(
+        mut records in vec((0..WRITERS, 0i64..3), 0..60),
+        steps in vec(0u8..20, 0..400),
+    ) {
         let mut times = [0; WRITERS as usize];
         for (writer, time) in &mut records {
             times[*writer as usize] += *time;
@@ -97,7 +101,7 @@ proptest! {
     }
 
     #[test]
-    fn broken_promises_and_slack_keep_each_record_once_and_in_its_writers_order(
+    fn each_record_is_released_once_in_writer_order_despite_slack_and_decreasing_stamps(
         mut records in vec((0..WRITERS, 0i64..8), 0..60),
         steps in vec(0u8..20, 0..400),
         slack in 0i64..6,

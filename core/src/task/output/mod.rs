@@ -160,7 +160,7 @@ impl Output {
             resolved.counts_version = counts_version;
             return Ok(self.refresh_partition_count(cache, name, resolved));
         }
-        let found = self.with_producer(|p| {
+        let lookup_result = self.with_producer(|p| {
             let handle = p.topic(name)?;
             Ok(ResolvedTopic {
                 producer_generation,
@@ -171,7 +171,7 @@ impl Output {
         });
         // A record cannot be suspended in the middle of the topology, so a failed lookup aborts and reprocesses
         // everything since the last commit.
-        let resolved = self.track_error(found.map_err(|e| match e.class {
+        let resolved = self.track_error(lookup_result.map_err(|e| match e.class {
             ErrorClass::Retry | ErrorClass::Unknown => e.of_class(ErrorClass::AbortTransaction),
             _ => e,
         }))?;
@@ -421,8 +421,8 @@ impl Output {
     }
 
     pub fn poll_commit(&self, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<Step<()>> {
-        if let Some(awaited) = self.overlap.take_outcome() {
-            return awaited.map(Step::Done);
+        if let Some(commit_result) = self.overlap.take_outcome() {
+            return commit_result.map(Step::Done);
         }
         let step = self.track_error(self.with_producer(|p| p.poll_commit(offsets, identity)))?;
         if matches!(step, Step::Done(())) {

@@ -120,13 +120,13 @@ impl Output {
         if !self.overlap.is_holding() {
             return Ok(());
         }
-        let failed = || {
+        let commit_failure = || {
             self.track_error(Err(abort_error(
                 "the commit of the previous transaction did not complete",
             )))
         };
         let Some((offsets, identity)) = self.overlap.commit.take() else {
-            return failed();
+            return commit_failure();
         };
         for _ in 0..MAX_COMMIT_WAITS {
             match self.poll_commit(&offsets, &identity) {
@@ -146,7 +146,7 @@ impl Output {
                 }
             }
         }
-        failed()
+        commit_failure()
     }
 
     fn send_held_output(&self) -> Result<()> {
