@@ -8,7 +8,8 @@ use super::{NodeScope, ProcessError, TaskContext, TaskGraph};
 pub(crate) type AcknowledgedHook = Box<dyn Fn(&TaskContext) -> Result<bool, Box<ProcessError>>>;
 
 impl TaskContext {
-    /// Whether deletions that depend on output have to wait for [`NodeScope::on_acknowledged`].
+    /// Whether an operator must postpone the deletion of a row until the output that replaces the row is acknowledged.
+    /// The operator then deletes the row in [`NodeScope::on_acknowledged`].
     pub(crate) fn defers_deletions(&self) -> bool {
         self.defers_deletions.get()
     }
@@ -28,7 +29,7 @@ impl TaskGraph {
         self.context.defers_deletions.set(defers);
     }
 
-    /// Reports that all output so far is acknowledged. Returns whether that caused writes that need another commit.
+    /// Runs the hooks once all output is acknowledged. Returns true if a hook wrote to a store, which needs a commit.
     #[doc(hidden)]
     pub fn output_acknowledged(&self) -> Result<bool, Box<ProcessError>> {
         self.hooks

@@ -29,20 +29,20 @@ pub(crate) struct StoredRows {
 /// What an operator does with the rows of a table.
 #[derive(Default, PartialEq, Eq)]
 pub(crate) enum TableRole {
-    /// Computes the rows of its own store, or else passes rows on.
+    /// Any other operator. If it has a store, it computes the rows of that store. Otherwise it only forwards rows.
     #[default]
     Other,
     /// Converts records to a table.
     Source,
     /// Maps or filters rows, and may store the result.
     Derived,
-    /// Emits final results, which it never retracts and does not keep.
+    /// Emits final results. The operator never retracts a result and does not keep it.
     Final,
-    /// Holds updates back, so the rows that downstream operators see differ from those of its parent.
+    /// Buffers updates, as `suppress` does. Downstream operators therefore see other rows than the parent table has.
     Holding { buffer: Arc<str>, is_empty: bool },
     /// Sends rows to the repartition topics of aggregations.
     Grouping,
-    /// Needs all rows, and tolerates duplicates. `is_new` is set if its own store shows that it has never run.
+    /// Needs all rows, and tolerates duplicates. `is_new` is true if the operator's store shows that it has never run.
     Consumer { id: Arc<str>, is_new: bool },
 }
 
@@ -56,8 +56,9 @@ pub(crate) struct TablePart {
 pub(crate) enum SwitchPosition {
     #[default]
     Open,
+    /// The operator is skipped, so it does not receive the rows.
     Closed,
-    /// The operator is between a table and the new operator.
+    /// The operator receives the rows, because it is on the path from the table to the new operator.
     OnPath,
 }
 
@@ -100,7 +101,8 @@ pub(crate) struct Route {
 /// The back-fill of one operator.
 pub(crate) struct BackfillJob {
     pub(crate) ids: Vec<String>,
-    /// Twice the number of rows sent, plus one if the operator's results are forwarded.
+    /// Two values in one number. `progress / 2` is the number of rows sent so far. `progress % 2` is 1 if the new
+    /// operator forwards its results downstream during the back-fill.
     pub(crate) progress: i64,
     pub(crate) routes: VecDeque<Route>,
     /// The number of rows scanned since the task was opened, including those that an earlier owner has already sent.
@@ -135,8 +137,8 @@ impl BackfillJob {
                     return Ok(false);
                 }
             }
-            // Flush while the switches are still set for this route. Otherwise cached results would follow the next
-            // one.
+            // Flush the record caches while the switches are still set for this route. Otherwise the cached results
+            // would be forwarded along the next route.
             graph.flush_caches()?;
             for (switch, _) in &route.switches {
                 switch.0.set(SwitchPosition::Open);

@@ -1,4 +1,5 @@
-//! Record caches whose updates go to downstream operators. The runtime flushes them one by one to measure that work.
+//! The record caches of tables. A flush writes the cached updates to the changelog and forwards them downstream.
+//! The runtime flushes one cache at a time, so that it can measure how much work each flush causes.
 use std::rc::Rc;
 
 use millstream_state::StoreIndex;
@@ -80,9 +81,10 @@ impl NodeScope<'_> {
 impl TaskGraph {
     /// Flushes the caches upstream of table joins if the previous record came from a different source.
     ///
-    /// A join reads the other table through that table's cache. If both caches held updates, each side would see a row
-    /// that the join has not received yet. Two deletions would then hide each other, and a row that is deleted before
-    /// it leaves the cache would keep its join result.
+    /// Each side of a join looks up the other table through that table's cache, so it sees updates that the join has
+    /// not received yet. The two caches must therefore not hold updates at the same time. For example, if both held a
+    /// deletion of the same key, neither side would find a matching row, and the join result would not be deleted.
+    /// Likewise, a row that is joined while cached, and deleted before it is flushed, would keep its join result.
     #[inline]
     pub(super) fn flush_on_source_change(&self, source: SourceIndex) -> ProcessResult {
         if self.last_source.replace(Some(source)) == Some(source) {

@@ -1,7 +1,8 @@
 //! The destination of a task's output.
 //!
-//! In an ordered topology, output carries a *stamp*, its position in the time order, and belongs to a *lane*, the group
-//! of inputs that caused it. A task *promises* its readers to send no stamp below a given one.
+//! In a topology with ordered repartition, each output record has a *stamp*, which is its position in the time order.
+//! The record also belongs to a *lane*, which is the group of inputs that caused it. A task sends *promises* to the
+//! downstream tasks. A promise is a lower bound for the stamps of the task's future output.
 use millstream_state::Headers;
 
 use super::BoxError;
@@ -45,12 +46,12 @@ pub trait Collector {
     /// Returns the partition count of a topic, for custom partitioners.
     fn partition_count(&self, topic: SinkTopic<'_>) -> Result<i32, CollectorError>;
     /// Returns the stamp and the lane that ordered repartition assigns to the current output. Set `is_new` if no input
-    /// record caused the output; the stamp is then at least the lowest that the task has promised to send.
+    /// record caused the output. The returned stamp is then not lower than the task's promise.
     #[doc(hidden)]
     fn stamp(&self, _is_new: bool) -> (u128, usize) {
         (0, 0)
     }
-    /// Sets the stamp and the lane for the output of a held record.
+    /// Sets the stamp and the lane of the following output, for example before the result of an async call.
     #[doc(hidden)]
     fn set_stamp(&self, _stamp: (u128, usize)) {}
 }

@@ -34,11 +34,11 @@ pub struct TaskContext {
     pub(crate) warnings: super::warnings::Warnings,
     /// Set while a table is restored from its source topic: the latest timestamp that processing accepted.
     pub(crate) restores_until: Cell<Option<i64>>,
-    /// In a warm start, the time before which output is skipped, until the task has passed it. See `history.rs`.
+    /// In a warm start, output before this time is skipped. `None` once the task has passed the time. See `history.rs`.
     pub(super) output_from: Cell<Option<i64>>,
     pub(crate) effects: Effects,
-    /// Whether the current request has got its reply, or has reached a node after which it can still get one. See
-    /// `topology/requests.rs`.
+    /// Used by request and reply (`topology/requests.rs`). True if the current request has been replied to, or has
+    /// reached a node that can lead to a reply later. If it stays false, an operator has dropped the request.
     pub(crate) request_continues: Cell<bool>,
     pub(crate) poll: super::poll::PollState,
     pub(super) defers_deletions: Cell<bool>,
@@ -46,7 +46,8 @@ pub struct TaskContext {
     /// Whether the record updates a global table. It then does not advance stream time and, by default, its processing
     /// errors bypass the handler.
     pub(super) in_global: Cell<bool>,
-    /// Whether stores hold keys in the encoding of the input; see `topology::input_partitioning`.
+    /// Whether stores keep the key bytes of input records, instead of serializing the keys again. See
+    /// `topology::input_partitioning`.
     pub(crate) keeps_input_keys: bool,
     /// Whether the task has a user processor, which can change headers.
     headers_may_change: Cell<bool>,
@@ -181,8 +182,8 @@ impl TaskContext {
     #[inline]
     pub fn call<T>(&self, node: &Arc<str>, f: impl FnOnce() -> T) -> Result<T, Box<ProcessError>> {
         let start_ms = self.timer.now_ms();
-        // The closure captures only the record (by shared reference) or the user's `Fn`, which later records may call
-        // again. As after an exception in Java, the user is responsible for its invariants.
+        // `AssertUnwindSafe` is acceptable, because `f` captures only the record (by shared reference) or the user's
+        // `Fn`. That `Fn` may be called again after a panic. As in Java, the user must keep its state consistent.
         let result = catch_unwind(AssertUnwindSafe(f));
         if self.timer.now_ms() != start_ms {
             self.timer.record_call(self, node, start_ms);

@@ -1,6 +1,7 @@
 //! The record that a task is processing: its position, its time and its source bytes.
 //!
 //! The source bytes are the serialized key and value of the input record, kept for error handlers and dead letters.
+//! A *deferred result* is output that time triggers, such as a timer or a final window. It has no input record.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -15,16 +16,16 @@ pub(super) struct CurrentRecord {
     topic: RefCell<Rc<str>>,
     partition: Cell<i32>,
     offset: Cell<i64>,
-    /// The timestamp of the record in the running processor, for the updates of its stores.
+    /// The timestamp of the record that the running processor received. The processor's store updates use it.
     time: Cell<i64>,
     /// The headers of that record, kept only where a record cache needs them.
     headers: RefCell<Headers>,
     /// The value size of the last input record.
     value_bytes: Cell<usize>,
     keeps_source: bool,
-    /// The serialized record, if it is kept. Cached updates share it.
+    /// The source bytes, if they are kept. The updates that this record leaves in record caches share the `Rc`.
     source: RefCell<Option<Rc<SourceRecord>>>,
-    /// The key of a buffered record, for a row that was restored without its source bytes.
+    /// Set while a buffer emits a record that was restored without source bytes. Errors then report only this key.
     buffered_key: RefCell<Option<Rc<SourceRecord>>>,
     no_topic: Rc<str>,
 }
@@ -100,7 +101,7 @@ impl CurrentRecord {
     }
 }
 
-/// The current record, copied only if a store keeps it.
+/// The context of a store update. It borrows the current record, which is copied only if the store keeps the context.
 struct Update<'a> {
     record: &'a CurrentRecord,
     timestamp: i64,
@@ -156,7 +157,7 @@ impl TaskContext {
             });
         }
     }
-    /// Returns the partition of the record being processed, or the task's for a deferred result; -1 inside a punctuation.
+    /// Returns the current record's partition. It is the task's partition for a deferred result, -1 in a punctuation.
     pub fn partition(&self) -> i32 {
         self.record.partition.get()
     }
@@ -170,7 +171,7 @@ impl TaskContext {
 
     /// Returns the current record's context for store updates.
     pub fn update_context<'a>(&'a self, timestamp: i64, headers: &'a Headers) -> impl UpdateContext + 'a {
-        // Every store update needs this or `current_context`.
+        // Every store update calls this method or `current_context`, so both note that the record had a side effect.
         self.effects.record_effect();
         Update {
             record: &self.record,

@@ -10,7 +10,8 @@ const FAILURE_HEADER_PREFIXES: [&str; 2] = ["__streams.errors.", "millstream."];
 /// The length to which header values are truncated. The longest valid topic name still fits.
 const SHORT_HEADER_BYTES: usize = 249;
 
-/// Sends a dead letter. Even a truncated one has the topic, partition and offset of its source record.
+/// Sends a dead letter. If it is rejected, retries without the value, and then also without the key and the source
+/// record's headers. Every attempt includes the topic, partition and offset of the source record.
 pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(), CollectorError> {
     let send = |key, value, headers: &Headers| {
         collector.send(OutgoingRecord {
@@ -32,7 +33,7 @@ pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(),
     if result.as_ref().is_err_and(CollectorError::is_rejection) {
         let headers = truncated_failure_headers(letter.headers);
         headers.add(OMITTED_HEADER, Some(b"key,value,headers"));
-        // A compacted topic needs a key.
+        // Replace the key with empty bytes rather than null, because a compacted topic rejects null keys.
         result = send(letter.key.map(|_| &[][..]), None, &headers);
     }
     result

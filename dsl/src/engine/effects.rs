@@ -1,7 +1,7 @@
-//! Records in each dead letter whether its source record can be replayed without repeating work.
+//! Adds a header to each dead letter that says whether its source record can be replayed without repeating an effect.
 //!
-//! A record that fails in one branch may still reach a store or a sink in a later one. Its dead letters are therefore
-//! held until it has passed through the whole sub-topology.
+//! A record has an *effect* when it reaches a store, a sink or a `for_each`. A record that fails in one branch may
+//! still have an effect in a later branch. Its dead letters are therefore sent only after the sub-topology has run.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -21,7 +21,7 @@ pub(super) struct DeadLetter {
     /// The operator that failed.
     pub(super) node: Arc<str>,
     pub(super) source: Option<Rc<SourceRecord>>,
-    /// False if `source` is only the key of a deferred result.
+    /// False if the input record is unknown. For example, `source` has only the key of a timer or a final window.
     pub(super) is_source_record: bool,
     pub(super) timestamp: i64,
     pub(super) headers: Headers,

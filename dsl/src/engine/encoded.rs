@@ -20,7 +20,7 @@ pub(crate) struct EncodedJson {
 }
 
 /// Discards the remembered JSON when dropped. If calls of `remember` are nested, the inner call overwrites the JSON of
-/// the outer one, and its guard does not restore that.
+/// the outer call. Dropping the inner guard does not restore the outer JSON.
 pub(crate) struct EncodedJsonGuard<'a>(&'a EncodedJson);
 
 impl Drop for EncodedJsonGuard<'_> {
@@ -40,7 +40,7 @@ impl EncodedJson {
         EncodedJsonGuard(self)
     }
 
-    /// Associates the remembered JSON of `value`, if it has any, with a clone of it.
+    /// If the remembered JSON belongs to `value`, reassigns the JSON to `clone`, which is a copy of `value`.
     pub(crate) fn transfer_to_clone<'a, T: 'static>(
         &'a self,
         value: Option<&T>,

@@ -3,8 +3,9 @@ use std::{any::Any, error::Error, sync::Arc};
 
 /// Any error of user code.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
-/// The result of processing a record in an operator and its descendants. An error has already passed the handlers and
-/// stops the task. The exception is a sink error, which the upstream operator's caller passes to them.
+/// The result of processing a record in an operator and its descendants. The error handlers have normally seen an
+/// `Err` already, and it stops the task. A sink error is the exception. It first propagates out of the operator before
+/// the sink, and the caller of that operator passes it to the processing handler.
 pub type ProcessResult = Result<(), Box<ProcessError>>;
 
 /// A processing error and the operator in which it occurred.
@@ -37,9 +38,9 @@ pub(crate) struct Input {
 pub(crate) enum HandlerState {
     /// Not yet handled. The operator in which it occurred calls the handlers.
     Unhandled,
-    /// Raised in a sink, and not yet seen by the processing handler. The upstream operator abandons the record.
+    /// Raised in a sink, and not yet seen by the processing handler. The operator before the sink abandons the record.
     InSink,
-    /// Propagated out of that upstream operator, whose caller calls the handler.
+    /// A sink error that has propagated out of the operator before the sink. The processing handler is called next.
     UpstreamOfSink,
     /// Already handled, or no handler applies. The task stops.
     Handled,

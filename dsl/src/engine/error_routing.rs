@@ -47,7 +47,7 @@ impl TaskContext {
     pub(crate) fn errors_stop_task(&self) -> bool {
         self.errors.always_fail && !self.headers_may_change() && !self.has_wrappers()
     }
-    /// Reports the error of a cached update against the last record that updated it. The task stops.
+    /// Reports an error in a record cache entry. It is attributed to `record`, the entry's last update. The task stops.
     #[cold]
     pub(crate) fn failed_at(&self, record: &RecordContext, mut error: Box<ProcessError>) -> Box<ProcessError> {
         let node = error.node.clone();
@@ -63,9 +63,9 @@ impl TaskContext {
 
     /// Routes an operator's error to the appropriate handler.
     ///
-    /// A record error goes to the processing handler, unless it comes from downstream, where handlers have already seen
-    /// it. A store failure always stops the task. A store that only rejected an update is intact, so the production
-    /// handler decides.
+    /// The operator's own error goes to the processing handler. An error from a downstream operator is only propagated.
+    /// A store failure always stops the task. If a store only rejected an update (`StateError::UpdateRejected`), the
+    /// store is still intact, so the production handler decides whether to continue.
     #[cold]
     pub(crate) fn operator_failed(
         &self,
@@ -82,8 +82,8 @@ impl TaskContext {
         }
         self.processing_failed(error, timestamp, headers)
     }
-    /// Calls the processing handler for a failed record. `Ok` means that it was counted as dropped: continue with the
-    /// next.
+    /// Calls the processing handler for a failed record. Returns `Ok` if the handler skips the record. The record is
+    /// then counted as dropped, and the caller continues with the next record.
     #[cold]
     pub fn processing_failed(&self, mut error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
         error.handler_state = HandlerState::Handled;
@@ -207,8 +207,8 @@ fn is_rejected_update(error: &ProcessError) -> bool {
     causes.any(|cause| matches!(cause.downcast_ref(), Some(StateError::UpdateRejected { .. })))
 }
 
-/// Returns whether a serde failed because of its environment rather than the record. Such an error must never skip a
-/// record.
+/// Returns whether a serde failed because something that it needs, such as a schema registry, is unavailable. The
+/// record is not at fault, so no handler may skip it.
 fn is_serde_unavailable(error: &ProcessError) -> bool {
     let causes = std::iter::successors(error.source(), |&error| error.source());
     causes

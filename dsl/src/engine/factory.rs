@@ -1,4 +1,6 @@
 //! Factories that turn the nodes of a topology into the operators of a task.
+//!
+//! A *port*, or *edge*, is the pointer through which a parent operator sends records to a child operator.
 use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::StoreSpec;
@@ -195,7 +197,7 @@ impl NodeScope<'_> {
     pub fn stores(&self) -> &[Arc<str>] {
         self.stores
     }
-    /// Returns the index of the topic, for a sink with a fixed one.
+    /// Returns the index of the output topic, if the node is a sink with a fixed topic.
     pub fn sink(&self) -> Option<SinkIndex> {
         self.sink
     }
@@ -246,7 +248,7 @@ impl NodeScope<'_> {
     pub fn on_close(&mut self, f: impl Fn(&TaskContext) -> ProcessResult + 'static) {
         self.hooks.close.push(Box::new(f));
     }
-    /// Keeps a number in the committed metadata under `name`.
+    /// Saves a number in the offset metadata under `name`. A commit calls `get`, and a restart restores it with `set`.
     pub fn keep_metadata(
         &mut self,
         name: impl Into<String>,

@@ -1,7 +1,7 @@
 //! Keeps results final when a deployment changes the grace period.
 //!
-//! A longer grace period must not reopen closed windows. A shorter one also shortens the retention of the store, which
-//! then hides closed windows that have not been emitted yet.
+//! A longer grace period must not reopen closed windows. A shorter grace period also shortens the retention of the
+//! store. Closed windows that have not been emitted yet can then fall outside the retention, where reads miss them.
 use std::{cell::Cell, sync::Arc};
 
 use super::{TaskGraph, time::TimedNode};
@@ -49,15 +49,16 @@ impl Grace {
 pub struct ExpiredResults {
     /// The name of the store.
     pub store: Arc<str>,
-    /// The retention that covers them.
+    /// The retention that the store needs so that these results can be read again.
     pub retention_ms: i64,
-    /// Whether restoration may have deleted them, rather than only hidden them.
+    /// Whether restoration may have deleted the results. If false, they are still stored, but reads skip them.
     pub are_deleted: bool,
-    /// The first row time that the configured retention covers.
+    /// The results before this time are expired. Later results are within the configured retention.
     until: i64,
 }
 
 impl TimedNode {
+    /// Returns the name of the operator's store. The `id` of a clock has the form `<store>/<suffix>`.
     fn store(&self) -> &str {
         self.id.rsplit_once('/').map_or(&self.id, |(store, _)| store)
     }
@@ -72,6 +73,7 @@ impl TaskGraph {
             let emitted = node.operator.emitted().filter(|emitted| emitted.is_restored.get())?;
             let (next, store, (observed, _)) = (emitted.next.get(), node.store(), node.operator.stored_time());
             let (window, session) = (self.state().window(store), self.state().session(store));
+            // For a store whose highest timestamp is `time`: the oldest readable time and the oldest undeleted time.
             let kept_from = |time| match &window {
                 Some(store) => Some((store.readable_from(time), store.kept_from(time))),
                 None => session

@@ -22,7 +22,7 @@ pub(crate) struct SourceEntry {
     pub(crate) global: bool,
 }
 impl SourceEntry {
-    /// Returns the record with its topic set. The caller supplies the topic only for sources that read several.
+    /// Returns the record with its topic set. The caller supplies the topic only if the source reads several topics.
     fn with_topic<'a>(&'a self, record: &RawRecord<'a>) -> RawRecord<'a> {
         RawRecord {
             topic: record.topic.or(Some(&self.topic)),
@@ -75,12 +75,12 @@ impl TaskGraph {
         let record = entry.with_topic(record);
         entry.port.extract_timestamp(&self.context, &record, partition_time)
     }
-    /// Announces upcoming records to a source's operators, so that stores can prefetch rows. Returns `false` if none
-    /// uses the hint.
+    /// Announces upcoming records to a source's operators, so that stores can prefetch rows. Returns `false` if no
+    /// operator uses this hint.
     pub fn expect(&self, source: SourceIndex, next: &[Upcoming<'_>]) -> bool {
         self.entry(source).is_ok_and(|entry| entry.port.expect(next))
     }
-    /// Returns the key in the encoding of the source's serde, if that can differ from the record's.
+    /// Returns the key as the source's serde would serialize it, if those bytes can differ from the record's key bytes.
     #[doc(hidden)]
     pub fn reencoded_key(&self, source: SourceIndex, record: &RawRecord<'_>) -> Option<Vec<u8>> {
         let entry = self.entry(source).ok()?;
@@ -126,25 +126,26 @@ impl TaskGraph {
     ) -> ProcessResult {
         let topic = by_pattern.as_ref().unwrap_or(&entry.topic);
         self.context.enter_record(topic, record, entry.global);
-        // Processing is never re-entrant (the owner queues looped-back records), so the headers can be reused.
+        // All records reuse one `Headers`. This is safe because processing is never re-entrant: if output loops back to
+        // a source, the caller queues it until the current record is done.
         let headers = self.headers.borrow();
         record.headers.read_into(&headers);
         let process = || entry.port.process(&self.context, record, timestamp, &headers);
         self.context.effects.track(self.context.collector(), process)
     }
-    /// Makes dead letters record whether they can be replayed. Otherwise, as in the test driver, their headers and
-    /// their position among the outputs are exactly those of Kafka Streams.
+    /// Adds a header to each dead letter that says whether it can be replayed. The test driver does not call this, so
+    /// its dead letters have the same headers and the same position among the outputs as in Kafka Streams.
     #[doc(hidden)]
     pub fn track_effects(&self) {
         self.context.effects.enabled.set(self.context.errors.has_dead_letters());
     }
-    /// Lets aggregations keep cached aggregates decoded. The stores must then be read only after `flush_caches`, and the graph
-    /// must be closed when their writes are discarded.
+    /// Lets aggregations keep their cached aggregates deserialized. The caller must then call `flush_caches` before it
+    /// reads a store, and must close the graph when it discards the uncommitted writes of the stores.
     #[doc(hidden)]
     pub fn keep_aggregates_decoded(&self) {
         self.context.keeps_decoded.set(true);
     }
-    /// Sets the partition of subsequent records, for global stores, which read several.
+    /// Sets the partition of subsequent records. Global stores need this, because one graph reads several partitions.
     pub fn set_partition(&self, partition: i32) {
         self.context.set_task_partition(partition);
     }
@@ -187,8 +188,8 @@ impl TaskGraph {
     pub fn take_commit_request(&self) -> bool {
         self.context.take_commit_request()
     }
-    /// Returns names and values that must survive in the committed metadata (last emit time of emit-on-close
-    /// operators).
+    /// Returns the named numbers that operators save in the offset metadata. An example is the last emit time of an
+    /// aggregation that emits on window close.
     pub fn processor_metadata(&self) -> Vec<(String, i64)> {
         self.hooks
             .metadata

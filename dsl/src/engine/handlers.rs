@@ -21,10 +21,10 @@ pub struct ErrorContext<'a> {
     pub task_id: &'a str,
     /// The operator that failed.
     pub node: &'a str,
-    /// Source topic; `None` inside a punctuation, and for a deferred result: a timer, an expired row, a final window or an
-    /// unmatched join record.
+    /// The source topic. It is `None` inside a punctuation and for a *deferred result*, which is output that time
+    /// triggers: a timer, an expired row, a final window or an unmatched join record.
     pub topic: Option<&'a str>,
-    /// Source partition, or the task's for a deferred result; -1 inside a punctuation.
+    /// The source partition. It is the task's partition for a deferred result, and -1 inside a punctuation.
     pub partition: i32,
     /// Source offset; -1 without a topic.
     pub offset: i64,
@@ -202,7 +202,7 @@ pub struct Handlers {
     pub deserialization: Arc<dyn DeserializationHandler>,
     /// Handles operator errors.
     pub processing: Arc<dyn ProcessingHandler>,
-    /// Whether `processing` also handles errors in global tables, which otherwise fail. Default: false.
+    /// Whether `processing` also handles errors in global tables, which are otherwise fatal. Default: false.
     pub processing_of_global_tables: bool,
     /// Handles production errors.
     pub production: Arc<dyn ProductionHandler>,

@@ -1,8 +1,9 @@
-//! The two filters of a warm start: one drops output caused by history, the other input that history covers.
+//! The output filter and the input filter of a warm start.
 //!
-//! In a warm start, a source first processes its *history*, the records from before the *cut-over* time, from separate
-//! input. It then continues with its topic. Only the runtime enables the filters, so any other user of a graph ignores
-//! `history_before`.
+//! In a warm start, a source first processes its *history*: the records from before the *cut-over* time, which come
+//! from a separate input. The source then continues with its topic. `SkipHistory` drops the output that the history
+//! causes. `AfterHistory` drops the records of the topic that the history has already covered. Only the runtime enables
+//! these filters, so `history_before` has no effect elsewhere, for example in the test driver.
 use std::{cell::RefCell, rc::Rc};
 
 use millstream_state::Headers;
@@ -14,8 +15,9 @@ use super::{
 
 /// Wraps an operator that skips history.
 ///
-/// It compares the cut-over with the time of the stamp (the position in the time order of the input), not with the
-/// record's timestamp. A window that closes after the cut-over is live output, however old its records are.
+/// A record's *stamp* is its position in the time order of the input, and has a time in its upper 64 bits. The filter
+/// compares the cut-over with that time, not with the record's timestamp. A window that closes after the cut-over is
+/// therefore emitted, however old its records are.
 pub(crate) struct SkipHistory;
 
 impl Around for SkipHistory {
@@ -74,12 +76,12 @@ impl SourceWrapper for AfterHistory {
 
 #[doc(hidden)]
 impl TaskGraph {
-    /// Sets the time before which the operators that skip history drop records, by stamp. `None` disables the filter.
+    /// Makes `SkipHistory` drop the records whose stamp is before `cut_over`. `None` disables the filter.
     pub fn skip_output_before(&self, cut_over: Option<i64>) {
         self.context.output_from.set(cut_over);
     }
 
-    /// Makes a source skip records from before the cut-over. They are expected only below the offset `end`.
+    /// Makes a source skip records from before the cut-over. From the offset `end` on, such records count as late.
     pub fn skip_input_before(&mut self, source: SourceIndex, cut_over: i64, end: i64) {
         if let Some(entry) = self.entries.get_mut(source.0 as usize) {
             entry.port = Rc::new(WrappedSource(AfterHistory {

@@ -1,8 +1,9 @@
-//! The emit positions of the tasks from which a task has inherited windows, after a move to more partitions.
+//! Prevents duplicate window results after an application's state has been moved to more partitions.
 //!
-//! An emit position is the time up to which an operator has emitted its closed windows. The old tasks can have
-//! different positions, so the new task continues from the lowest. Until it has passed the highest, it skips the rows
-//! that an old task has already emitted. The positions are committed as marks; see `marks.rs`.
+//! A new task inherits windows from several old tasks. Each old task has an *emit position*: the time up to which it
+//! has emitted its closed windows. If the positions are 100 and 160, the new task continues from 100. Until it reaches
+//! 160, it skips the windows that the second old task has already emitted. The positions are committed as *marks*,
+//! which are named numbers in the offset metadata; see `marks.rs`.
 use super::{
     TaskGraph,
     marks::{Mark, Marks},
@@ -14,7 +15,7 @@ fn id(store: &str, partition: i32) -> String {
 }
 
 impl TaskGraph {
-    /// Encodes as marks the committed emit positions of some old tasks, of which there were `partitions` in total.
+    /// Encodes `positions`, pairs of old partition and emit position, as marks. `partitions` is the old count.
     #[doc(hidden)]
     pub fn inherited_positions(store: &str, partitions: i32, positions: &[(i32, i64)]) -> Vec<(String, i64)> {
         let marks = positions

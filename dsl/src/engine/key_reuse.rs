@@ -6,8 +6,8 @@ use crate::serde::SharedSerde;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeyReuse {
     Never,
-    /// Equal keys can have several encodings, so the bytes are reused only in a task whose stores keep the key encoding
-    /// of its input.
+    /// The serde accepts several encodings of the same key. The bytes are reused only if the task's stores keep keys
+    /// exactly as the input records encode them (`TaskContext::keeps_input_keys`).
     WithInputKeys,
     Always,
 }
@@ -29,7 +29,7 @@ impl KeyReuse {
 }
 
 impl TaskContext {
-    /// Returns whether keys that `key` has read or written can be passed on as bytes.
+    /// Returns whether the bytes that the serde `key` has read or written may be forwarded as a record's `key_bytes`.
     pub(crate) fn passes_key_bytes<K>(&self, key: &SharedSerde<K>) -> bool {
         KeyReuse::of(key, true).applies(self)
     }

@@ -1,7 +1,7 @@
-//! Marks: named numbers that a task commits with its clocks, to detect topology changes and resume their migrations.
+//! A *mark* is a named number that a task stores in the metadata of its committed offsets.
 //!
-//! They are stored in the metadata of the committed offsets. If the inputs of a task have different values for a mark,
-//! the highest wins.
+//! A task uses marks to detect that the topology has changed, and to resume the resulting migration after a restart.
+//! If the input partitions of a task have different values for a mark, the highest value is used.
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -16,15 +16,15 @@ pub(crate) enum Mark {
     AddedAt,
     /// Per clock: the time up to which its operator has [closed](super::grace) windows.
     ClosedUntil,
-    /// Per source topic whose log has restarted and so repeats earlier offsets. The upper 32 bits count the restarts,
-    /// and the lower 32 bits identify the current log.
+    /// Per source topic whose log has *restarted*: it was recreated or truncated, so it reuses earlier offsets. The
+    /// upper 32 bits count the restarts, and the lower 32 bits identify the current log.
     Log,
     /// Per operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
     BackfillProgress,
-    /// Per `top_n` operator: the N that its results were merged for, or 0 while they are being merged again.
+    /// Per `top_n` operator: the N of its stored results, or 0 while the results are being recomputed for a new N.
     MergedFor,
-    /// Per store: its partition count before a move. Per store and old partition: the
-    /// [emit position](super::inherited).
+    /// Used after state has moved to more partitions. One mark per store has the old partition count. One mark per
+    /// store and old partition has the old task's [emit position](super::inherited).
     InheritedPosition,
 }
 
@@ -59,7 +59,7 @@ type Condition = Box<dyn Fn(&Marks) -> bool>;
 
 #[derive(Default)]
 pub(crate) struct Marks {
-    /// For each part of a `top_n`, a check for whether it still has lists for a different N.
+    /// Checks that `top_n` operators register after N has changed. A check is true while rankings for the old N remain.
     pub(crate) rerankings: RefCell<Vec<Condition>>,
     values: RefCell<BTreeMap<String, i64>>,
     /// The highest timestamp that each source had delivered when the task was opened.
@@ -97,19 +97,19 @@ impl Marks {
 
 #[doc(hidden)]
 impl TaskGraph {
-    /// Whether a committed entry is one of [`saved_marks`](Self::saved_marks). A mark that is no longer among them must not be
-    /// committed again.
+    /// Whether the offset metadata entry `name` is a mark. The caller must not commit an old mark again unless
+    /// [`saved_marks`](Self::saved_marks) still returns it.
     pub fn is_mark(name: &str) -> bool {
         Mark::ALL.iter().any(|mark| name.starts_with(mark.prefix()))
     }
 
-    /// Whether a `top_n` has yet to adapt lists to a changed N, which it does between records.
+    /// Whether a `top_n` operator is still adapting its stored rankings to a changed N. It does so between records.
     pub fn is_reranking(&self) -> bool {
         let marks = &self.context.marks;
         marks.rerankings.borrow().iter().any(|is_pending| is_pending(marks))
     }
 
-    /// Whether the tasks that have committed these entries have completed the same migrations.
+    /// Whether all tasks have completed the same migrations. Each item of `tasks` is the committed metadata of a task.
     pub fn are_migrated<'a>(tasks: impl Iterator<Item = &'a [(String, i64)]>) -> bool {
         let mut filled = BTreeSet::new();
         for entries in tasks {
@@ -125,8 +125,8 @@ impl TaskGraph {
         filled.iter().filter(|marks| !marks.is_empty()).count() <= 1
     }
 
-    /// Returns the entries that [`restore_marks`](Self::restore_marks) needs. One input, the carrier, commits all of
-    /// them. The other inputs commit only those that downstream tasks look up by topic.
+    /// Returns the entries that [`restore_marks`](Self::restore_marks) needs. One input partition, the *carrier*,
+    /// commits all marks. The other partitions commit only `AddedAt` marks, which downstream tasks look up by topic.
     pub fn saved_marks(&self, is_carrier: bool) -> Vec<(String, i64)> {
         let mut saved = Vec::from_iter(self.context.marks.values.borrow().clone());
         if !is_carrier {
@@ -158,8 +158,8 @@ impl TaskGraph {
         }
     }
 
-    /// Records that the log of an input has restarted and repeats earlier offsets, so that its records get new call
-    /// IDs. A second call with the same `identity` has no effect.
+    /// Records that the log of `topic` has restarted and reuses earlier offsets. The ID of an async call depends on
+    /// the record's offset and this mark, so the IDs stay unique. Repeating the same `Some(identity)` has no effect.
     pub fn restart_log(&self, topic: &str, identity: Option<u32>) {
         let marks = &self.context.marks;
         let known = marks.get(Mark::Log, topic);

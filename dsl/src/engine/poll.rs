@@ -1,8 +1,9 @@
-//! Forwards the results of async operators between input records, and keeps time behind the records that they hold.
+//! Forwards the results of async operators between input records, and keeps clocks from overtaking those results.
 //!
-//! An async operator (a *holder*) holds each record until its call has completed. A *timed* operator is one with a
-//! clock, such as a window; see `time.rs`. An operator waits only for operators that come later in topology order, so
-//! the last one always makes progress.
+//! An async operator (a *holder*) *holds* each record until its call has completed, and then *releases* the result
+//! downstream. It is *full* when it has reached its limit of held records. A *timed* operator has a clock, for example
+//! a window; see `time.rs`. An operator waits only for operators that come later in topology order. The last operator
+//! therefore never waits, and there is no deadlock.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use super::{
@@ -13,8 +14,8 @@ use super::{
     schedule::InputOrigin,
 };
 
-/// The stamp of a record, which is its position in the time order of an ordered topology, and its lane, which is the
-/// group of inputs that it came from. See `docs/ordered-repartition.md`.
+/// A pair of *stamp* and *lane*. The stamp is a record's position in the time order of an ordered topology. The lane is
+/// the index of the group of inputs that the record came from. See `docs/ordered-repartition.md`.
 pub(crate) type Stamp = (u128, usize);
 
 /// An async operator, which holds records until work outside the task is complete.
@@ -34,7 +35,7 @@ pub(crate) trait AsyncOperator {
     fn sequences(&self) -> std::ops::Range<u64>;
     fn lowest_timestamp(&self) -> Option<i64>;
     fn oldest_stamp(&self) -> Option<Stamp>;
-    /// The stream time of the last released record, if others are held.
+    /// The stream time of the last released record, or `None` if the operator holds no records.
     fn stream_time(&self) -> Option<i64>;
 }
 
@@ -42,7 +43,7 @@ pub(crate) struct AsyncOperatorNode {
     pub(crate) operator: Rc<dyn AsyncOperator>,
     /// The number of timed operators that precede this one in topology order.
     pub(crate) timed_before: usize,
-    /// The timers and TTLs that its results advance.
+    /// Advances the clocks of downstream timers and TTLs with the timestamps of this operator's results.
     pub(crate) gate: Option<Gate>,
 }
 
@@ -68,7 +69,7 @@ pub(crate) enum ForwardCause {
 #[derive(Default)]
 pub(crate) struct PollState {
     pub(crate) cause: Cell<ForwardCause>,
-    /// Identifies the call whose result is being forwarded, among those of its source record.
+    /// One source record can cause several calls. This number identifies the call whose result is being forwarded.
     pub(crate) call: Cell<u64>,
     pub(crate) is_polling: Cell<bool>,
     /// The nodes downstream of an async operator.
@@ -159,9 +160,9 @@ impl TaskGraph {
         cx.poll.is_polling.set(true);
         let worked = self.release_results(has_time);
         cx.poll.is_polling.set(false);
-        // Forwarding the results has changed the collector's stamp. If an emission was interrupted, restore the stamp
-        // that it resumes with. Otherwise set that of the oldest held record, so that output without an input record
-        // does not overtake the held records.
+        // Forwarding the results has changed the collector's stamp. If a timed operator was interrupted while it
+        // emitted results, restore the previous stamp, because that operator will resume with it. Otherwise set the
+        // stamp of the oldest held record, so that output without an input record does not overtake the held records.
         if let Some(stamp) = interrupted.or_else(|| self.held_stamp().filter(|_| !self.is_emitting())) {
             cx.collector().set_stamp(stamp);
         }
@@ -173,7 +174,8 @@ impl TaskGraph {
         for (index, holder) in self.holders().enumerate() {
             holder.exchange()?;
             while self.can_release(index) {
-                // For the caches upstream of a table join, each async operator counts as a separate source.
+                // The caches upstream of a table join are flushed whenever the source changes. Each async operator
+                // counts as a separate source for this, with an index that no real source has.
                 self.flush_on_source_change(SourceIndex(u32::MAX - index as u32))?;
                 let (feed, stamp) = (InputOrigin::Results(index), holder.oldest_stamp().unwrap_or_default().0);
                 let is_free = || !self.holders().skip(index + 1).any(|later| later.is_full());
@@ -200,6 +202,8 @@ impl TaskGraph {
         Ok(self.punctuate_delayed()? || worked)
     }
 
+    /// Runs the stream-time punctuations of the operators downstream of async operators. Their stream time is that of
+    /// the last released record, so that a punctuation does not overtake the held records.
     pub(super) fn punctuate_delayed(&self) -> Result<bool, Box<ProcessError>> {
         let cx = &*self.context;
         let now = self

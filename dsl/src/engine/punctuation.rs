@@ -35,9 +35,9 @@ pub type Punctuator = Rc<dyn Fn(&TaskContext, i64) -> ProcessResult>;
 pub(super) struct Punctuations {
     stream_time: PunctuationQueue,
     wall_clock: PunctuationQueue,
-    /// The callbacks of `schedule_steps`.
+    /// The callbacks of `schedule_steps`, which run each time the wall clock has changed.
     steps: PunctuationQueue,
-    /// The clock of `steps`: the number of changes of the wall clock, and the wall-clock time of the last change.
+    /// How often the wall clock has changed, and its last value. The `steps` queue uses the count as its time.
     ticks: Cell<(i64, i64)>,
     /// The wrappers of operators, which also apply to their punctuations.
     wrapped: RefCell<BTreeMap<Arc<str>, Rc<dyn Around>>>,
@@ -69,7 +69,7 @@ impl TaskContext {
             }
         }
     }
-    /// Runs `f` whenever the wall clock has changed. Unlike a punctuation, it does not wait for a clock that was set back.
+    /// Runs `f` whenever the wall clock has changed. Unlike a punctuation, `f` keeps running if the clock is set back.
     pub(crate) fn schedule_steps(&self, node: &Arc<str>, f: Punctuator) -> Cancellable {
         self.punctuations.steps.schedule(node, self.tick() + 1, 1, f)
     }
@@ -109,8 +109,8 @@ struct Entry {
 }
 
 impl Entry {
-    /// Returns the next due time, or `None` on overflow. Missed intervals collapse into one run, and later runs stay
-    /// aligned.
+    /// Returns the next due time, or `None` on overflow. Missed intervals are skipped. For example, with an interval of
+    /// 10, a punctuation that was due at 20 and ran at 45 is next due at 50.
     fn next_due(&self, due: i64, now: i64) -> Option<i64> {
         let next = due.checked_add(self.interval)?;
         if now < next {
@@ -152,7 +152,7 @@ impl PunctuationQueue {
         entries.pop()
     }
     /// Runs the punctuations that are due at `now`, earliest first. A punctuator may schedule and cancel others. As in
-    /// Kafka Streams, a cancelled one stays in the queue until it is due, which affects the order of the rest.
+    /// Kafka Streams, a cancelled punctuation stays queued until it is due. This affects the order of equal due times.
     #[inline]
     pub(crate) fn run(
         &self,

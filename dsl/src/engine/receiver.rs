@@ -20,8 +20,9 @@ pub trait TableReceiver<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult;
     /// Receives a tombstone that an upstream operator has omitted, because it knows of no row to delete.
     ///
-    /// Under at-least-once, a run that crashed may have forwarded such a row. The reprocessed input may not forward it
-    /// again, so an operator whose store has kept the row would never delete it.
+    /// Under at-least-once, the upstream operator may have forwarded a row for this key before a crash, and may not
+    /// forward it again when the input is reprocessed. A downstream store can still have that row. Without this call,
+    /// the row would never be deleted.
     #[doc(hidden)]
     fn receive_omitted(&self, _cx: &TaskContext, _tombstone: Change<'_, K, V>) -> ProcessResult {
         Ok(())
@@ -81,7 +82,7 @@ pub(crate) fn deliver<K, V>(cx: &TaskContext, port: &StreamPort<K, V>, record: R
     result.or_else(|error| handle_downstream_error(cx, error, record.timestamp, record.headers))
 }
 
-/// Propagates the error of a child. The processing handler sees it here if a sink directly after that child raised it.
+/// Propagates the error of a child. If a sink directly after that child raised it, calls the processing handler.
 #[cold]
 pub(crate) fn handle_downstream_error(
     cx: &TaskContext,
@@ -104,7 +105,7 @@ pub(crate) fn handle_downstream_error(
     }
 }
 
-/// Delivers a record to several operators. They share it, so each sees the header changes of earlier ones.
+/// Delivers a record to several operators. Each operator sees the header changes that the earlier operators made.
 pub(crate) fn forward_to_all<'p, K: 'p, V: 'p>(
     cx: &TaskContext,
     record: Record<'_, K, V>,

@@ -53,7 +53,7 @@ fn log(message: &str, count: u64, first: &str) {
 }
 
 impl Repeats {
-    /// Returns the collector of this thread.
+    /// Returns the `Repeats` that was installed on the current thread, if any.
     pub fn current() -> Option<Self> {
         CURRENT.with_borrow(Clone::clone)
     }

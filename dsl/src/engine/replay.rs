@@ -1,6 +1,7 @@
 //! Task support for replays: drives the wall clock from the records' stamps, and reports unreadable input rows.
 //!
-//! A stamp is a record's position in the time order of an ordered topology; see `docs/ordered-repartition.md`.
+//! A *replay* runs a topology over finite input, without a broker. A *stamp* is a record's position in the time order
+//! of the input; see `docs/ordered-repartition.md`.
 use millstream_state::Headers;
 
 use super::{ProcessError, ProcessErrorKind, ProcessResult, RawHeaders, RawRecord, TaskContext, TaskGraph};

@@ -1,6 +1,8 @@
-//! Exports and restores a task's clocks, so that closed windows stay closed, and rewinds them.
+//! Saves and restores a task's clocks, so that closed windows stay closed after a restart. Can also rewind the clocks.
 //!
-//! Each timed operator has a clock; `time.rs` explains it and its stages. `schedule.rs` explains stamps and due work.
+//! An operator such as a window or `suppress` has its own event-time *clock*. Its *stage* is the number of topics
+//! between the application's input and the operator (`time.rs`). *Due work* is output that time triggers, such as a
+//! final window result. In an ordered topology it has a *stamp*, its position in the time order (`schedule.rs`).
 use super::{ProcessError, ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
 
 /// The state that an operator with a clock needs after a restart.
@@ -63,8 +65,9 @@ impl TaskGraph {
 
     /// Sets the clocks after a restart. The stream time and the processor metadata must have been restored.
     ///
-    /// `source_times` has the highest timestamp that each source has delivered. `saved` receives the ID of a clock and
-    /// an estimate, and returns the saved state or else the estimate.
+    /// `advanced` is the saved result of `advanced_stream_time`. `source_times` has the highest timestamp that each
+    /// source has delivered. `saved` is called with the ID of a clock and an estimate of its state. It returns the
+    /// saved state of that clock, or the estimate if nothing was saved.
     #[doc(hidden)]
     pub fn restore_clocks(
         &self,
@@ -79,8 +82,9 @@ impl TaskGraph {
                 .filter_map(|n| source_times.get(*n))
                 .fold(-1, |a, b| a.max(*b));
             node.operator.resume(source_time);
-            // A new operator has no saved clock, nor has one that was migrated from Kafka Streams, so estimate it.
-            // Prefer the time in the operator's stores, because its sources may be far ahead of them.
+            // An operator has no saved clock if it is new or was migrated from Kafka Streams, so compute an estimate.
+            // Prefer the highest timestamp in the operator's stores, because the sources may be far ahead of it. A
+            // negative lower bound means that the stores are empty. An upper bound of `i64::MAX` means "unknown".
             let newest = match node.operator.stored_time() {
                 (..0, _) => -1,
                 (_, i64::MAX) => source_time,
@@ -110,15 +114,15 @@ impl TaskGraph {
         self.set_stream_time(advanced.unwrap_or(-1));
     }
 
-    /// Advances each of the [`saved_clocks`](Self::saved_clocks) to a newest timestamp and a time, and emits what falls due.
-    /// Returns false if `has_time` interrupted it.
+    /// Advances each of the [`saved_clocks`](Self::saved_clocks) and emits the results that become due. Each
+    /// element of `clocks` is `[newest, now]`, as in `SavedClock`. Returns false if `has_time` interrupted it.
     #[doc(hidden)]
     pub fn advance_clocks(
         &self,
         clocks: &[[i64; 2]],
         has_time: &mut dyn FnMut() -> bool,
     ) -> Result<bool, Box<ProcessError>> {
-        // One clock at a time, so that the results of an operator are not late for the next.
+        // Advance one clock at a time. Otherwise a downstream operator would drop the results from upstream as late.
         for (node, [newest, now]) in self.timed.iter().zip(clocks) {
             self.flush_caches()?;
             let clock = node.operator.clock();
@@ -132,8 +136,8 @@ impl TaskGraph {
         Ok(true)
     }
 
-    /// Returns whether results are due, and the first stage with an open window or else `u32::MAX`. Returns `None` if
-    /// no operator has a clock.
+    /// Returns a pair, or `None` if no operator has a clock. The first element says whether `advance_time` has due
+    /// results to emit. The second is the lowest stage that has an open window, or `u32::MAX` if all are closed.
     #[doc(hidden)]
     pub fn pending_results(&self) -> Option<(bool, u32)> {
         let stage = |node: &TimedNode| match node.operator.clock().now() < node.end()
@@ -176,7 +180,7 @@ impl TaskGraph {
             if clock.now().saturating_add(lag_ms).max(clock.newest.get()) <= limit {
                 continue;
             }
-            // A window that its store has expired must not be open.
+            // Do not rewind below the store's highest timestamp. That would reopen windows that the store has expired.
             let (stored, _) = node.operator.stored_time();
             let time = if stored <= limit { stored.max(to) } else { to };
             clock.now.set(time.saturating_sub(lag_ms).min(clock.now()));

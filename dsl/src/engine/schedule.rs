@@ -1,9 +1,12 @@
-//! Schedules *due work* in an ordered topology. Due work is what time triggers, such as a timer or the final result of
-//! a window. It is treated as one more input of a *lane*, a group of inputs that are merged by *stamp*.
+//! Decides when timers fire and windows emit their final results in a topology with ordered repartition.
 //!
-//! A stamp is a position in the time order. Its upper 64 bits are a time, and its lower 64 bits are a *place* that
-//! breaks ties. Due work has a lower place than any source record, so it precedes the records of the same time. The
-//! stamp of due work depends only on the operator and its rows, so it is the same after a restart.
+//! Such a topology gives each record a *stamp*, which is its position in the time order. The upper 64 bits of a stamp
+//! are a time. The lower 64 bits are a *place*, which breaks ties. A *lane* is a group of inputs whose records a task
+//! processes in stamp order.
+//!
+//! *Due work* is anything that time triggers, such as a timer. It also has a stamp, and is treated as one more input of
+//! a lane. Due work has a lower place than any source record, so it precedes the records of the same time. The stamp of
+//! due work depends only on the operator and its rows, so it is the same after a restart.
 use std::cell::Cell;
 
 use super::{
@@ -12,7 +15,7 @@ use super::{
     time::{HasTime, TimedNode},
 };
 
-/// From the top, the place of due work has 10 zero bits, 16 bits for the operator and 38 bits for the partition.
+/// The place of due work is, from the highest bit: 10 zero bits, 16 bits for the operator, 38 bits for the partition.
 const PARTITION_BITS: u32 = 38;
 
 fn time_of(stamp: u128) -> i64 {
@@ -66,7 +69,8 @@ impl TimedNode {
         }
     }
 
-    /// Returns the operator's own time when all work up to `stamp` has run.
+    /// Returns the time that the operator's clock shows once all due work up to `stamp` has run. If the place of
+    /// `stamp` is lower than the operator's place, the operator's work of that millisecond has not run yet.
     fn time_at(&self, scheduled: &Scheduled, stamp: u128) -> i64 {
         let is_before_its_turn = (stamp as u64) < scheduled.place;
         (time_of(stamp) - i64::from(is_before_its_turn)).saturating_sub(self.lag_ms)
@@ -99,9 +103,10 @@ impl TaskGraph {
         })
     }
 
-    /// Finds the earliest due work up to the stamp `limit`, and advances the other operators as far as it allows.
+    /// Finds the earliest due work up to the stamp `limit`, and returns its stamp and its operator.
     ///
-    /// Operators are visited in topology order, so none advances past work whose output may still reach it.
+    /// Also advances the clocks of operators without due work, but not past the earliest work found so far. Operators
+    /// are visited in topology order, so a clock never passes upstream work whose output may still reach its operator.
     fn first_due(
         &self,
         feed: InputOrigin,
@@ -130,6 +135,7 @@ impl TaskGraph {
         Ok(first)
     }
 
+    /// Runs the earliest due work whose stamp is at most `limit`. Returns `false` if there is no such work.
     pub(super) fn run_first(
         &self,
         feed: InputOrigin,

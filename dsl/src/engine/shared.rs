@@ -8,7 +8,8 @@ use std::{
 
 use super::{TaskContext, TaskGraph};
 
-/// Kafka Streams: `__emit.interval.ms.kstreams.windowed.aggregation__` and `..outer.join.spurious.results.fix__`.
+/// The default of `TaskGraph::set_emit_interval_ms`. It is the default of two internal settings of Kafka Streams:
+/// `__emit.interval.ms.kstreams.windowed.aggregation__` and `..outer.join.spurious.results.fix__`.
 const EMIT_INTERVAL_MS: i64 = 1_000;
 
 pub(super) struct SharedObjects {
@@ -25,8 +26,8 @@ impl Default for SharedObjects {
 }
 
 impl TaskContext {
-    /// Returns the object with this name, creating it on first use. A name has one type; requesting another yields a
-    /// separate object.
+    /// Returns the object with this name, creating it on first use. Objects are identified by name and type, so the
+    /// same name with a different `T` returns a separate object.
     pub(crate) fn shared<T: Default + 'static>(&self, name: &str) -> Rc<T> {
         let name = format!("{name}/{}", std::any::type_name::<T>());
         let mut objects = self.shared.objects.borrow_mut();

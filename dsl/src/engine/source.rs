@@ -18,7 +18,7 @@ pub trait SourcePort {
     fn expect(&self, _next: &[Upcoming<'_>]) -> bool {
         false
     }
-    /// Returns the key in the encoding of the source's serde, if that can differ from the record's.
+    /// Returns the key as the source's serde would serialize it, if those bytes can differ from the record's key bytes.
     #[doc(hidden)]
     fn reencoded_key(&self, _cx: &TaskContext, _record: &RawRecord<'_>) -> Option<Vec<u8>> {
         None

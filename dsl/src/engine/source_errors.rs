@@ -18,7 +18,8 @@ impl SourceErrors {
     }
 }
 
-/// The error settings by source topic. Caches and buffers keep only the topic of a record, not its source node.
+/// The error settings of all sources. They are looked up by topic, because a record that leaves a cache or a buffer
+/// still has its topic, but its source node is no longer known.
 #[derive(Default)]
 pub(crate) struct ErrorsByTopic {
     names: Vec<(String, SourceErrors)>,

@@ -1,8 +1,10 @@
-//! The time hook: advances the clocks of a task's operators without a record, and emits what is due in interruptible steps.
+//! The *time hook* (`TaskGraph::advance_time`) advances event time between records, and emits the results that become
+//! due. It can be interrupted after any result, so that the task can commit.
 //!
-//! A *timed* operator, such as a window or `suppress`, has its own clock. It *holds* results if it emits them later
-//! with their old timestamps. Its *stage* is the number of topics between it and the application's input. In an ordered
-//! topology, an operator can be *scheduled*: `schedule.rs` then advances its clock and emits its results instead.
+//! A *timed* operator, such as a window or `suppress`, has its own clock. The operator *holds* results if it emits them
+//! later with their old timestamps. Its *stage* is the number of topics between the application's input and the
+//! operator. In an *ordered* topology (`docs/ordered-repartition.md`), an operator can be *scheduled*. The *schedule*
+//! (`schedule.rs`) then advances its clock and emits its results, instead of the time hook.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::{
@@ -10,7 +12,7 @@ use super::{
     TaskContext, TaskGraph, Upcoming, mutants::is_injected, schedule::Scheduled,
 };
 
-/// How long a record may spend on the results that it makes due. The rest is emitted between commits.
+/// The time limit for emitting due results while one record is processed. The time hook emits the remaining results.
 const INLINE_EMIT_BUDGET_MS: u64 = 200;
 
 /// Called after each emitted result. If it returns false, the remaining results wait for the next call.
@@ -26,7 +28,8 @@ pub(crate) struct Clock {
     /// How far `now` stays behind the operator's records in an ordered topology.
     lag_ms: Cell<i64>,
     is_scheduled: Cell<bool>,
-    /// Whether the operator's held results reach another timed operator, where a later result would make them late.
+    /// Whether the operator's held results reach another timed operator or a repartition topic. If newer results
+    /// overtook the held results, the held results would be late there.
     pub(crate) feeds_timed_operator: Cell<bool>,
 }
 
@@ -58,7 +61,7 @@ impl Clock {
         self.newest.get()
     }
 
-    /// Whether the schedule runs the operator's due work. If so, processing a record must not emit it.
+    /// Whether the schedule emits the operator's due results. If so, processing a record must not emit them.
     #[inline]
     pub(crate) fn is_scheduled(&self) -> bool {
         self.is_scheduled.get()
@@ -101,17 +104,18 @@ pub(crate) struct EmitPosition {
 /// An operator whose results depend on a clock.
 pub(crate) trait TimedOperator {
     fn clock(&self) -> &Clock;
-    /// Returns the stores' lower and upper bounds for the highest timestamp received. Empty stores give -1.
+    /// Returns a lower and an upper bound for the highest timestamp that the operator has received, judging by its
+    /// stores. For example, a window store knows only the start of its latest window. Empty stores give -1.
     fn stored_time(&self) -> (i64, i64);
     /// Whether there may be results that are due but not yet emitted.
     fn is_due(&self) -> bool;
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult;
-    /// Returns a lower bound for the time of the next due result, or `i64::MAX`. Emitting at that time raises it.
+    /// Returns a lower bound for the time of the next due result, or `i64::MAX`. `emit_next` raises the bound.
     fn next_due(&self) -> i64 {
         i64::MAX
     }
-    /// Announces that no input will arrive before `time`, for an operator that scans to find
-    /// [`next_due`](Self::next_due).
+    /// Tells the operator that no more input will arrive before `time`. Its rows up to that time are then final, so it
+    /// can scan its store to find [`next_due`](Self::next_due).
     fn assume_no_input_before(&self, _cx: &TaskContext, _time: i64) -> ProcessResult {
         Ok(())
     }
@@ -144,8 +148,8 @@ pub(crate) trait TimedOperator {
 pub struct Timing {
     /// The store that identifies the clock across deployments. All parts of a join or cogroup name the same store.
     pub(crate) store: Arc<str>,
-    /// The time after a record by which all its windows have closed. If `None`, that of the upstream aggregation
-    /// applies.
+    /// All windows of a record have closed at most this long after the record's timestamp. If `None`, the operator uses
+    /// the `span_ms` of the upstream aggregation.
     pub(crate) span_ms: Option<i64>,
     /// Whether results are held for up to `span_ms` and keep their old timestamps.
     pub(crate) holds: bool,
@@ -208,15 +212,15 @@ pub(crate) struct TimedNode {
     pub(crate) operator: Rc<dyn TimedOperator>,
     /// The scheduling state, if the operator follows the clock of an ordered topology.
     pub(crate) scheduled: Option<Scheduled>,
-    /// Whether the clock advances while the input is idle. It does not for an operator of an ordered topology that has
-    /// no time-triggered results, because its clock could overtake such results of the operators upstream.
+    /// Whether the clock advances while the input is idle. In an ordered topology, this is false for an operator
+    /// without time-triggered results. Its clock could otherwise overtake the time-triggered results from upstream.
     pub(crate) follows_idle_time: bool,
     /// The operator's index among the nodes of the topology.
     pub(crate) node: usize,
     /// The name of the clock in the offset metadata.
     pub(crate) id: String,
     pub(crate) span_ms: i64,
-    /// How long upstream operators hold records back. The clock lags by as much, or their results would be late.
+    /// How long upstream operators hold their results. The clock stays this far behind, so the results are not late.
     pub(crate) lag_ms: i64,
     /// The number of topics between the application's input and the operator.
     pub(crate) stage: u32,
@@ -258,7 +262,8 @@ impl TimedNode {
 /// The state that the timed operators of a task share.
 #[derive(Default)]
 pub(crate) struct TaskTime {
-    /// Whether the topology has event-time settings. They disable Kafka Streams rules that break final results.
+    /// Whether the topology has `EventTime` settings. If so, operators deviate from Kafka Streams where its behaviour
+    /// would break final results. For example, all streams of a cogroup then share one clock.
     pub(crate) has_event_time_settings: Cell<bool>,
     /// Whether each result is emitted with the record that makes it due, regardless of the emit interval.
     pub(crate) emits_promptly: Cell<bool>,
@@ -316,8 +321,8 @@ impl TaskGraph {
         }
         let mut worked = self.advance_deadlines(stages, times, has_time)?;
         let mut is_blocked = self.is_emitting();
-        // The deadlines were interrupted. Continue only if an async operator is full, because it may be waiting for the
-        // operators after it to emit their results.
+        // If timers or TTL expiries are still due, stop here. The exception is a full async operator, which accepts no
+        // more records. It may be waiting for downstream operators to emit their results, so they must run below.
         if is_blocked && !self.is_full() {
             return Ok(worked);
         }
@@ -345,7 +350,8 @@ impl TaskGraph {
                 clock.advance(time.max(end));
             }
             if self.is_full_after(if node.operator.follows_sources() { 0 } else { index + 1 }) && node.is_due() {
-                // Later operators still emit, because the async operator may be waiting for them.
+                // This operator cannot emit, because an async operator is full. Continue with the later operators,
+                // because the async operator may be waiting for them to emit.
                 is_blocked = true;
                 cx.time.interrupted.set(true);
             } else if node.is_due() {
@@ -363,8 +369,8 @@ impl TaskGraph {
         Ok(worked)
     }
 
-    /// Disables the emit interval if held results go to a repartition topic or to another timed operator. While they
-    /// waited for the interval, later records would overtake them.
+    /// Disables the emit interval if held results go to a repartition topic or to another timed operator. Otherwise
+    /// newer records would overtake the held results during the interval, and the held results would arrive late.
     #[doc(hidden)]
     pub fn emit_promptly_before_clocks(&self) {
         let mut clocks = self.timed.iter().map(|node| node.operator.clock());

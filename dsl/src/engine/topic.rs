@@ -11,8 +11,8 @@ pub enum OffsetReset {
     Latest,
     /// Fail with an error.
     None,
-    /// From the first record that is at most this old, by the wall clock when the partition is assigned. If all are
-    /// older, from the next record.
+    /// From the first record that is at most this old. The age is measured by the wall clock when the partition is
+    /// assigned. If all records are older, reading starts at the end of the partition.
     #[doc(alias = "byDuration")]
     ByDuration(Duration),
 }

@@ -1,6 +1,7 @@
 //! Makes a task wait until the versioned global tables have every version that applies to its records.
 //!
-//! Only an application waits. The test driver and a replay apply each version before any later record.
+//! A *version* is the value of a key from a given time on. Tasks wait only in a running application. The test driver
+//! and a replay need not wait, because they apply each version before any record with a later timestamp.
 use std::{
     cell::{Cell, OnceCell},
     rc::Rc,
@@ -76,8 +77,8 @@ impl TaskGraph {
         self.context.versions.complete.get().is_some()
     }
 
-    /// Whether the task must do no work at all. Its buffers, timers and punctuations emit records up to its stream time
-    /// or the wall clock, and cannot wait once they have begun.
+    /// Whether versions may be missing up to the task's stream time or the wall clock. The task must then do no work.
+    /// Its buffers, timers and punctuations emit records up to those times, and such records cannot be deferred.
     pub fn has_stale_versions(&self) -> bool {
         let cx = &self.context;
         cx.versions.may_be_missing_at(cx.stream_time().max(cx.wall_clock_ms()))

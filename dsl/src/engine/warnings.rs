@@ -10,12 +10,12 @@ use super::{DropReason, TaskContext, TaskGraph, repeats};
 
 /// A task repeats a warning at most this often.
 const WARNING_INTERVAL_MS: i64 = 60_000;
-/// Smaller steps of stream time, and smaller differences between clocks, are not examined.
+/// A *jump* is an advance of stream time by more than this. It is also the tolerated skew against the wall clock.
 pub(crate) const MIN_JUMP_MS: i64 = 5 * 60_000;
-/// A jump to a time in the past may be a gap in the data, so it is reported only above this size.
+/// A jump that ends before the wall-clock time may just be a gap in old data, so it is reported only above this size.
 const LARGE_JUMP_MS: i64 = 24 * 3_600_000;
 
-/// The input record that was being processed.
+/// The topic, partition and offset of the input record that was being processed. A punctuation has no topic.
 struct InputPosition(Option<Rc<str>>, i32, i64);
 
 impl fmt::Display for InputPosition {
@@ -70,7 +70,8 @@ pub(crate) struct Warnings {
     last_jump: RefCell<Option<(i64, InputPosition)>>,
 }
 
-/// Returns a suffix for a message if the timestamp would be a date between 2001 and 2096 in another unit.
+/// Returns a hint to append to a message if the timestamp seems not to be in milliseconds. That is assumed if it gives
+/// a date between 2001 and 2096 when it is read as seconds, microseconds or nanoseconds.
 pub(crate) fn unit_hint(timestamp: i64) -> &'static str {
     let fits = |per_second: i64| (1_000_000_000..4_000_000_000).contains(&(timestamp / per_second));
     if fits(1) {
@@ -157,7 +158,8 @@ impl TaskContext {
         }
     }
 
-    /// Examines a record that is about to advance stream time by more than [`MIN_JUMP_MS`].
+    /// Checks a record that is about to advance stream time by more than [`MIN_JUMP_MS`], and warns if its timestamp is
+    /// suspect. `timestamp` comes from the extractor, and `kafka_timestamp` is the timestamp of the Kafka record.
     #[cold]
     pub(crate) fn note_jump(&self, source: &str, timestamp: i64, kafka_timestamp: i64) {
         if self.in_global.get() {
@@ -173,7 +175,7 @@ impl TaskContext {
         // A jump to the present is normal after an idle period.
         let is_large = from >= 0 && timestamp - from > LARGE_JUMP_MS && now.saturating_sub(timestamp) > MIN_JUMP_MS;
         let is_suspect = is_future || is_large || !hint.is_empty();
-        // The first record of a task always jumps.
+        // Stream time starts at -1, so the first record always causes a jump. Save that jump only if it is suspect.
         if is_suspect || from >= 0 {
             self.warnings.last_jump.replace(Some((timestamp, self.position())));
         }

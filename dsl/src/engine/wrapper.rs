@@ -23,7 +23,7 @@ impl WrappedRecord<'_> {
     pub fn key<K: 'static>(&self) -> Option<&K> {
         self.key.downcast_ref()
     }
-    /// Returns the value, or the row after the update, if it is a `V`. `None`: deleted, or another type.
+    /// Returns the record's value, or a table update's new value. Returns `None` for a tombstone or if it is not a `V`.
     pub fn value<V: 'static>(&self) -> Option<&V> {
         self.value?.downcast_ref()
     }

@@ -51,8 +51,8 @@ impl<K: 'static, V: 'static, A: 'static> Aggregation<K, V, A> {
     }
 }
 
-/// Skips a name index for a count that has options but no store name. Kafka Streams does so, and later names depend on
-/// it.
+/// Advances the counter of generated names, such as the 3 in `KSTREAM-AGGREGATE-0000000003`, if a count has options but
+/// no store name. Kafka Streams skips a number in this case, and the names of later operators and stores must match.
 pub(super) fn skip_count_index<K>(builder: &BuilderRef, materialized: &Materialized<K, i64>) {
     if materialized.name.is_none() {
         builder.borrow_mut().new_store_name(AGGREGATE);

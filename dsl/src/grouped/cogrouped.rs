@@ -34,7 +34,7 @@ trait Member<K, A> {
     fn identity(&self) -> *const ();
     fn late(&self) -> &Cell<Option<GraphId>>;
     fn sources(&self) -> Arc<BTreeSet<Arc<str>>>;
-    /// Returns the stream partitioned by key.
+    /// Repartitions the stream if its key may have changed. Returns the resulting node and the names of its sources.
     #[track_caller]
     fn partitioned(&self, store: &Arc<str>) -> (GraphId, Arc<BTreeSet<Arc<str>>>);
     fn operator(&self, initial: &Initializer<A>, plan: RowsPlan<K, A>, send_old: bool) -> Arc<dyn NodeFactory>;
@@ -311,7 +311,8 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         table.table(&self.builder, (node, name), sources)
     }
 
-    /// Adds an operator downstream of each stream, and one that merges their updates.
+    /// Adds an aggregation operator for each stream, and a node that merges their updates. Returns the ID and the name
+    /// of the merge node. `grace_ms` is `None` if the aggregation has no windows.
     #[track_caller]
     fn add(
         &self,
@@ -343,8 +344,8 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             .iter()
             .flat_map(|(_, sources)| sources.iter().cloned())
             .collect();
-        // Kafka Streams treats the cogroup as its own source, and so does not require co-partitioning for downstream
-        // joins.
+        // Kafka Streams treats the merge node as the source of the result, and so does not require co-partitioning for
+        // downstream joins. The alias maps the name of the merge node to the real source nodes.
         builder.source_aliases.insert(name.clone(), sources.clone());
         let mut input_sources = Vec::new();
         for member in &self.members {

@@ -11,9 +11,10 @@ use crate::{
 impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Maps each record together with aggregates of its key's recent records.
     ///
-    /// For a record at time `t`, a horizon `h` covers the records that have arrived with a timestamp from `t - h` to `t`
-    /// inclusive, and the record itself. Results are emitted immediately and never revised. A record beyond the
-    /// [grace period](Rolling::grace) goes to [`late`](Self::late), or is counted as dropped.
+    /// A *horizon* is the length of time that an aggregate looks back. For a record at time `t`, a horizon `h` covers
+    /// the record itself and all previously received records with a timestamp from `t - h` to `t` inclusive. Results
+    /// are emitted immediately and never revised. A record that arrives after the [grace period](Rolling::grace) goes
+    /// to [`late`](Self::late), or is counted as dropped.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -40,7 +41,8 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let index = self.builder().borrow().counter;
         let parent = self.partitioned(&name);
         let mut builder = self.builder().borrow_mut();
-        // The nodes of the repartition have explicit names, so later operators can keep their numbers.
+        // The repartition nodes have explicit names and need no numbers. Reset the counter of generated names, so that
+        // adding `rolling` to a topology does not rename the operators and stores that follow.
         builder.counter = index;
         builder.keyed_operators.push(name.clone());
         builder.check_name(&name);

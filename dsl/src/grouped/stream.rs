@@ -28,10 +28,10 @@ use super::{
 
 /// A stream grouped by its key. Kafka Streams: `KGroupedStream`.
 pub struct KGroupedStream<K, V> {
-    /// The stream before any repartition. The serdes in `grouped` override its own.
+    /// The stream before any repartition. The serdes in `grouped` override the serdes of this stream.
     stream: KStream<K, V>,
     grouped: Grouped<K, V>,
-    /// The repartition topic that all aggregations of a named grouping share.
+    /// The stream after the repartition topic. If `grouped` has a name, all aggregations share this one topic.
     repartitioned: Rc<RefCell<Option<KStream<K, V>>>>,
     /// The node that takes the late records of the next windowed aggregation.
     pub(super) late: Rc<Cell<Option<GraphId>>>,
@@ -170,8 +170,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Returns the records that are too late for the next windowed aggregation, windowed cogroup or `rolling` on this stream.
     ///
-    /// A record goes there once and unchanged if no window takes it, and does not count as dropped. `name` names the
-    /// operator, so the generated names of others stay the same. `build()` fails if no such aggregation follows.
+    /// If no window accepts a record, the returned stream receives the record once and unchanged. The record does not
+    /// count as dropped. `name` is the name of the new operator, so the generated names of other operators stay the
+    /// same. `build()` fails if no such aggregation follows.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -536,7 +537,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         }
         if let Some(name) = self.grouped.name.name() {
             if let Some(shared) = &*self.repartitioned.borrow() {
-                // The topic already exists, but the names of a new one are still consumed.
+                // Reuse the repartition topic. Still advance the counter of generated names as a new topic would.
                 skip_repartition_names(&mut self.stream.builder.borrow_mut(), name);
                 return shared.clone();
             }
@@ -554,7 +555,8 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     pub(super) fn builder(&self) -> &crate::topology::BuilderRef {
         &self.stream.builder
     }
-    /// The serde of the records' keys, if they come with one.
+    /// Returns the key serde of `grouped` or of the stream. If neither has a key serde and the stream must be
+    /// repartitioned, returns the default serde.
     pub(super) fn key_serde(&self) -> Option<SharedSerde<K>> {
         let given = self.grouped.key.clone().or_else(|| self.stream.key_serde.clone());
         if given.is_some() || !self.stream.repartition_required {

@@ -438,7 +438,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         inherited_value: Option<&SharedSerde<A>>,
     ) -> KTable<K, A> {
         let mut builder = self.builder.borrow_mut();
-        // Kafka Streams names the store of a reduction like that of an aggregation.
+        // As in Kafka Streams, a generated store name has the prefix `AGGREGATE` even for `reduce`.
         let store = materialized.store_name(&mut builder, AGGREGATE);
         let given = materialized.operator.name();
         let sink = builder.suffixed(given, "-sink", "KSTREAM-SINK-");
@@ -461,7 +461,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         view.into_table(&self.builder, (node, name), sources, materialized.name)
     }
 
-    /// Returns the repartition topic for an aggregation: a new one, or the one that a named grouping shares.
+    /// Adds the repartition topic for an aggregation. If the `Grouped` has a name, all its aggregations share a topic.
     #[track_caller]
     fn repartition(&self, store: &Arc<str>, sink: Arc<str>, source: Arc<str>) -> (GraphId, Arc<str>) {
         if let Some(name) = self.name.name() {

@@ -44,7 +44,8 @@ impl TimeWindowKind {
                 sessions: false,
                 cached_on_close: true,
             },
-            // The previous record's window may be read, and it starts up to twice the time difference earlier.
+            // A record may need to read the window of the previous record. That window starts up to twice
+            // `difference_ms` before the new record, so the retention must cover twice the window size.
             Self::Sliding(windows) => WindowExtent {
                 size_ms: windows.difference_ms,
                 grace_ms: windows.grace_ms,
@@ -109,7 +110,7 @@ impl<K: 'static, A: 'static> WindowKind<K, A> {
             Self::Session(windows, _) => windows.gap_ms.saturating_add(windows.grace_ms),
         }
     }
-    /// Returns the operator for one stream. `value` identifies null values.
+    /// Returns the operator factory for one input stream. Sliding windows use the serde `value` to detect null values.
     pub(super) fn operator<V: 'static>(
         &self,
         value: Option<SharedSerde<V>>,
@@ -136,7 +137,8 @@ pub(super) struct WindowedTable<K, A> {
 }
 
 impl<K: 'static, A: 'static> WindowedTable<K, A> {
-    /// Names the store, which consumes its index before the aggregation's operators do.
+    /// Names and plans the store. Call it before naming the operators, because generated names are numbered in order.
+    /// `inherited` has the key serde and the value serde to use if `materialized` sets none.
     #[track_caller]
     pub(super) fn new(
         builder: &mut Builder,
@@ -169,7 +171,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
 
     /// Returns the store and the operator factory for one stream.
     ///
-    /// The operator is created at build time, because a downstream operator may still enable old values.
+    /// `make` runs only in `build()`, because a downstream operator that is added later may still set `send_old`.
     pub(super) fn operator(
         &self,
         make: impl Fn(&WindowKind<K, A>, WindowPlan<K, A>, Emission) -> Arc<dyn NodeFactory> + 'static,

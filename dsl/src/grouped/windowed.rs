@@ -152,7 +152,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     #[track_caller]
     pub fn count_with(&self, materialized: impl Into<Materialized<K, i64>>) -> KTable<Windowed<K>, i64> {
         let materialized = materialized.into();
-        // Kafka Streams skips no name index for sliding windows.
+        // Generated names must match Kafka Streams. It skips a number in them here, except for sliding windows.
         if matches!(self.window_kind, TimeWindowKind::Aligned(_)) {
             skip_count_index(self.grouped.builder(), &materialized);
         }

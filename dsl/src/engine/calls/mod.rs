@@ -75,7 +75,7 @@ impl CallRuntime {
             .collect()
     }
 
-    /// Returns the shared part of an operator, which the first task creates, or `None` if it has a different type.
+    /// Returns the shared state of the operator `name`, and creates it on first use. Returns `None` if it is not a `T`.
     pub(crate) fn shared<T: SharedCalls>(
         &self,
         name: &Arc<str>,

@@ -24,6 +24,7 @@ struct State {
     last_id: u64,
     futures: BTreeMap<u64, BoxFuture<()>>,
     ready: BTreeSet<u64>,
+    /// The wakers of sleeping futures. The key is the deadline and a unique ID, which separates equal deadlines.
     timers: BTreeMap<(Duration, u64), Waker>,
 }
 
@@ -74,7 +75,7 @@ impl Stepped {
 
 impl Drop for Stepped {
     fn drop(&mut self) {
-        // The futures refer to the state, and lock it when they are dropped.
+        // The futures and the state form a reference cycle. Dropping a future can lock the state, so unlock it first.
         let futures = std::mem::take(&mut lock(&self.0.state).futures);
         drop(futures);
     }

@@ -1,7 +1,8 @@
 //! Advances the clocks of timers and TTLs with each record, and handles due rows before the record is processed.
 //!
-//! A gate is the extra node that does this. Only topologies with timers or a TTL have gates. If too many rows are due,
-//! the gate defers the record. The time hook (`TaskGraph::advance_time`) then handles the rows between records.
+//! A *due row* is a timer that must fire, or a row whose TTL has passed. A *gate* is the extra node that handles them.
+//! Only topologies with timers or a TTL have gates. If too many rows are due, the gate *defers* the record: the record
+//! stays in its input and is retried after the *time hook* (`TaskGraph::advance_time`) has handled the remaining rows.
 use std::{rc::Rc, sync::Arc};
 
 use super::{Expiry, Scope};
@@ -70,12 +71,12 @@ impl Gate {
         }
     }
 
-    /// Advances the clocks to the time of the sources, and returns whether any row was due. The async operators
-    /// upstream must hold no records.
+    /// Advances the clocks to the highest timestamp that the source nodes have seen, and handles the due rows. Returns
+    /// whether any row was due. Call it only while the async operators upstream hold no records.
     pub(crate) fn catch_up(&self, cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
         let mut is_due = false;
         for expiry in self.0.iter().filter_map(|n| cx.deadlines.all.borrow().get(*n).cloned()) {
-            // A cached update has not reached the async operator yet.
+            // An update in a record cache has not reached the async operator yet, so the clock must not overtake it.
             let is_drained = expiry.run.caches.borrow().iter().all(|cache| cache.updates() == 0);
             if let Some(time) = expiry.run.source_time.get().filter(|_| is_drained) {
                 expiry.clock.observe(time);
@@ -95,6 +96,8 @@ impl Gate {
         }
     }
 
+    /// Handles due rows. If the caller retries deferred records, the work is limited by `MAX_INLINE_ROWS` and by time.
+    /// Returns `false` if the record must be deferred, because due work remains.
     #[inline(never)]
     fn fire(cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
         let (may_defer, mut has_time, mut steps) = (cx.deadlines.may_defer.get(), cx.inline_budget(), 0);
@@ -124,7 +127,7 @@ impl Around for Gate {
 struct SourceGate<K, V> {
     source: Arc<str>,
     gate: Gate,
-    /// The stores downstream of async operators.
+    /// The stores downstream of async operators. The source only saves its highest timestamp for `Gate::catch_up`.
     delayed: Gate,
     children: Children<K, V>,
 }
@@ -142,7 +145,8 @@ impl<K, V> Receiver<K, V> for SourceGate<K, V> {
             let error = ProcessError::new(ProcessErrorKind::Other, &self.source, "the record waits for due timers");
             return Err(marked(error, HandlerState::Deferred));
         }
-        // The gate is not an operator, so it must not pass the error of a sink to the processing handler.
+        // The error of a sink directly after a source must stop the task. Mark the error as handled, or the gate would
+        // count as the operator before that sink, and the processing handler would be called.
         self.children
             .forward(cx, record)
             .map_err(|error| marked(error, HandlerState::Handled))?;

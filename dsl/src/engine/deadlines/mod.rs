@@ -1,8 +1,9 @@
-//! Fires timers and expires the rows of stores with a TTL. Both are *deadlines*. Those of all stores of a task are
-//! handled in the order of their due times, so that the result does not depend on how far one record moves the clock.
+//! Fires timers and expires the rows of stores with a TTL. Both are *deadlines*. A task handles the deadlines of all
+//! its stores in the order of their due times, so that the result does not depend on how far a record moves the clock.
 //!
-//! Event-time deadlines are triggered by a record (`gate.rs`), by the time hook, which advances clocks between records
-//! (`engine/time.rs`), or in an ordered topology by the schedule (`engine/schedule.rs`).
+//! Three things trigger event-time deadlines. A record does so when it passes a *gate* node (`gate.rs`). The *time
+//! hook* does so between records (`engine/time.rs`). With ordered repartition, the *schedule* does
+//! (`engine/schedule.rs`). An async operator *holds* each record until its call completes. It is *full* at its limit.
 mod gate;
 
 use std::{
@@ -39,10 +40,10 @@ pub(crate) struct Expiry {
     pub(crate) clock_drivers: Vec<Arc<str>>,
     /// The sources whose time advances the clock while the async operators upstream hold no records.
     pub(crate) fallback_sources: Vec<Arc<str>>,
-    /// Whether an upstream operator holds records back, so that the time of the sources would overtake them.
+    /// Whether an upstream operator delays records. The clock must then not follow the sources, or it would run ahead.
     pub(crate) is_delayed: bool,
-    /// The last operator upstream that holds records back, if it is an async operator. Its results pass a gate as the
-    /// records of a source do, so they can also be made to wait for the time hook.
+    /// The nearest upstream operator that delays records, if it is an async operator. Its results pass a gate, like
+    /// source records. The gate can therefore make a result wait until the time hook has handled the due rows.
     pub(crate) released_by: Option<Arc<str>>,
     pub(crate) run: ExpiryState,
 }
@@ -50,12 +51,12 @@ pub(crate) struct Expiry {
 /// The mutable part of an [`Expiry`].
 #[derive(Default)]
 pub(crate) struct ExpiryState {
-    /// The record caches upstream, and those that feed table joins.
+    /// The record caches to flush before due rows are handled: all upstream of the store or of a table join.
     pub(crate) caches: RefCell<Vec<TableCache>>,
-    /// The async operators that block firing while they are full.
+    /// While one of these async operators is full, the store's due rows are not handled.
     pub(crate) holders: RefCell<Vec<Rc<dyn AsyncOperator>>>,
     handler: RefCell<Option<Handler>>,
-    /// Shared with [`Deadlines`].
+    /// The due time of the row that the task is handling, in any store. Shared with [`Deadlines`].
     firing_at: Rc<Cell<Option<i64>>>,
     /// The highest timestamp of the sources in `fallback_sources`.
     source_time: Cell<Option<i64>>,
@@ -111,7 +112,7 @@ impl Expiry {
         self.run.caches.borrow().iter().try_for_each(TableCache::drain)
     }
 
-    /// Handles the earliest row if it is due at `due`. Otherwise only corrects the store's time index.
+    /// Handles the row of the earliest entry in the store's time index. If that entry is outdated, only corrects it.
     fn step(&self, cx: &TaskContext, due: i64) -> ProcessResult {
         let failed = |error| cx.store_failed(&self.node, error);
         let mut key = self.run.key.take();
@@ -154,6 +155,8 @@ impl TimedOperator for Expiry {
         &self.clock
     }
     fn stored_time(&self) -> (i64, i64) {
+        // Without a saved clock, `(-1, -1)` starts the clock at -1. `(0, i64::MAX)` means "unknown", and starts the
+        // clock at the highest timestamp of the sources.
         if self.is_delayed { (-1, -1) } else { (0, i64::MAX) }
     }
     #[inline]
@@ -164,7 +167,8 @@ impl TimedOperator for Expiry {
         if !self.clock.is_scheduled() {
             return cx.fire(Scope::EventTime, has_time).map(drop);
         }
-        // Another store that this operator writes may have been advanced further.
+        // The clock of another store of this operator may be further ahead. Setting `firing_at` makes `is_expired`
+        // check the rows of that store against this clock too.
         let outer = self.run.firing_at.replace(Some(self.clock.now()));
         let result = cx.effects.without_tracking(|| {
             while let Some(due) = self.next().filter(|due| *due <= self.clock.now()) {
@@ -201,8 +205,9 @@ pub(crate) struct Deadlines {
     /// Whether the caller of `process` retries a deferred record.
     may_defer: Cell<bool>,
     wall_clock_waits: Cell<bool>,
-    /// Wall-clock timers stay suspended until the input so far has passed the async operators. This has, for each async
-    /// operator checked so far, the sequence number below which all its records must have left.
+    /// Wall-clock timers stay suspended until the input so far has passed the async operators. Element `n` is a
+    /// sequence number: the async operator `n` must first forward all records with a lower number. The element for an
+    /// operator is added only after the operators before it have forwarded their records.
     awaited: RefCell<Vec<u64>>,
     fired: Cell<u64>,
     expired: Cell<u64>,
@@ -250,6 +255,7 @@ impl Drop for DeadlinesGuard {
     }
 }
 
+/// Selects the deadlines that `TaskContext::fire` handles.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scope<'a> {
     EventTime,
@@ -340,7 +346,8 @@ impl TaskContext {
 
 impl TaskGraph {
     /// Runs the first step of the time hook. Advances all clocks that follow the sources together, so that their rows
-    /// are handled in time order.
+    /// are handled in time order. `times` has the time that each source has reached. Only operators that are fewer than
+    /// `stages` topics away from the application's input are advanced.
     pub(super) fn advance_deadlines(
         &self,
         stages: u32,
@@ -380,7 +387,7 @@ impl TaskGraph {
         wall_clock_expiries.any(|expiry| expiry.rows.has_times(expiry.is_wall_clock_timer()).unwrap_or(true))
     }
 
-    /// Resumes wall-clock timers once the input so far has passed all async operators. Call it until they have resumed.
+    /// Resumes wall-clock timers if the input so far has passed all async operators. Repeat it until the timers resume.
     #[doc(hidden)]
     pub fn resume_wall_clock_timers(&self) {
         let mut awaited = self.context.deadlines.awaited.borrow_mut();
