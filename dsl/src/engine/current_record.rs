@@ -126,8 +126,8 @@ impl UpdateContext for Update<'_> {
     }
     fn place_in(&self, topic: &Rc<str>) -> Option<(i32, i64)> {
         let record = self.record;
-        let is_there = self.has_only_position() && Rc::ptr_eq(&record.topic.borrow(), topic);
-        is_there.then(|| (record.partition.get(), record.offset.get()))
+        let is_position_in_topic = self.has_only_position() && Rc::ptr_eq(&record.topic.borrow(), topic);
+        is_position_in_topic.then(|| (record.partition.get(), record.offset.get()))
     }
     fn origin(&self) -> Option<(Rc<str>, i32, i64)> {
         let record = self.record;
@@ -224,8 +224,8 @@ impl TaskContext {
 
     /// Runs `f` with `context` as the current record, to forward updates from a record cache.
     pub fn with_context<T>(&self, context: &RecordContext, f: impl FnOnce() -> T) -> T {
-        let place = (context.topic.clone(), context.partition, context.offset);
-        self.with_position(place, context.source.clone(), f)
+        let position = (context.topic.clone(), context.partition, context.offset);
+        self.with_position(position, context.source.clone(), f)
     }
     /// Like [`with_context`](Self::with_context), for a record that leaves a buffer.
     pub(crate) fn with_buffered<T>(&self, context: &RecordContext, key: &[u8], f: impl FnOnce() -> T) -> T {
@@ -237,8 +237,8 @@ impl TaskContext {
     }
     /// Runs `f` for a time-triggered result. It has its own key and the task's partition, but no topic or offset.
     pub(crate) fn in_deferred_result<T>(&self, key: &[u8], f: impl FnOnce() -> T) -> T {
-        let place = (self.record.no_topic.clone(), self.task_partition(), -1);
-        self.with_position(place, self.record.key_only(key), f)
+        let position = (self.record.no_topic.clone(), self.task_partition(), -1);
+        self.with_position(position, self.record.key_only(key), f)
     }
     pub(crate) fn in_punctuation<T>(&self, f: impl FnOnce() -> T) -> T {
         self.with_position((self.record.no_topic.clone(), -1, -1), None, f)

@@ -41,13 +41,14 @@ pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(),
 
 /// Returns only the headers that describe the failure, with truncated values.
 fn truncated_failure_headers(all: &Headers) -> Headers {
-    let kept = Headers::new();
+    let failure_headers = Headers::new();
     all.for_each(|name, value| {
         if FAILURE_HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-            let start = value.map(|value| String::from_utf8_lossy(value.get(..SHORT_HEADER_BYTES).unwrap_or(value)));
-            kept.remove(name);
-            kept.add(name, start.as_deref().map(str::as_bytes));
+            let truncated_value =
+                value.map(|value| String::from_utf8_lossy(value.get(..SHORT_HEADER_BYTES).unwrap_or(value)));
+            failure_headers.remove(name);
+            failure_headers.add(name, truncated_value.as_deref().map(str::as_bytes));
         }
     });
-    kept
+    failure_headers
 }

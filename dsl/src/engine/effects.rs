@@ -56,7 +56,7 @@ pub(crate) struct Effects {
     /// False in a punctuation, and for updates that leave a cache or a buffer.
     pub(super) in_source_record: Cell<bool>,
     has_effects: Cell<bool>,
-    held: RefCell<Vec<DeadLetter>>,
+    pending_dead_letters: RefCell<Vec<DeadLetter>>,
 }
 
 impl Effects {
@@ -83,7 +83,7 @@ impl Effects {
         self.in_source_record.set(true);
         let result = process();
         self.in_source_record.set(false);
-        if self.held.borrow().is_empty() {
+        if self.pending_dead_letters.borrow().is_empty() {
             return result;
         }
         self.write_dead_letters(collector, result)
@@ -97,7 +97,7 @@ impl Effects {
             Ok(()) => "safe",
         };
         let sent = self
-            .held
+            .pending_dead_letters
             .take()
             .into_iter()
             .try_for_each(|letter| letter.send_as(verdict, collector));
@@ -109,7 +109,7 @@ impl Effects {
         if !self.enabled.get() {
             letter.send(collector)
         } else if self.in_source_record.get() {
-            self.held.borrow_mut().push(letter);
+            self.pending_dead_letters.borrow_mut().push(letter);
             Ok(())
         } else if letter.is_source_record {
             // The record comes from a cache or a buffer, so it has already had an effect: it was written to a store.

@@ -55,8 +55,9 @@ impl TaskContext {
             self.attach_input(&mut error);
             self.operator_failed(error, record.timestamp, &record.headers)
         });
-        let skipped = || ProcessError::new(ProcessErrorKind::Store, &node, "a cached update cannot be skipped");
-        let mut error = handled.err().unwrap_or_else(skipped);
+        let cannot_skip_error =
+            || ProcessError::new(ProcessErrorKind::Store, &node, "a cached update cannot be skipped");
+        let mut error = handled.err().unwrap_or_else(cannot_skip_error);
         error.handler_state = HandlerState::Handled;
         error
     }
@@ -109,11 +110,11 @@ impl TaskContext {
             ProcessErrorKind::InvalidTimestamp => DropReason::InvalidTimestamp,
             _ => DropReason::Deserialization,
         };
-        let decided = self.call_handler(reason, error, raw.timestamp, headers, |context, error| {
+        let result = self.call_handler(reason, error, raw.timestamp, headers, |context, error| {
             handlers.deserialization.on_deserialization_error(context, error)
         });
         self.record.release_source();
-        decided
+        result
     }
     /// Calls the production handler for a record that could not be written.
     #[cold]
@@ -170,10 +171,10 @@ impl TaskContext {
 
     /// Sends a dead letter with the provenance headers of KIP-1034, which existing tools understand.
     fn send_dead_letter(&self, context: &ErrorContext<'_>, error: &ProcessError) -> ProcessResult {
-        let of_source = context
+        let topic_of_source = context
             .topic
             .and_then(|topic| self.errors.by_source.of(topic)?.dead_letter_topic.as_ref());
-        let Some(topic) = of_source.or(self.errors.handlers.dead_letter_topic.as_ref()) else {
+        let Some(topic) = topic_of_source.or(self.errors.handlers.dead_letter_topic.as_ref()) else {
             return Ok(());
         };
         let headers = context.headers.clone();

@@ -209,12 +209,15 @@ impl NodeScope<'_> {
     }
     /// Returns the downstream operators with their names.
     pub fn named_children<K: 'static, V: 'static>(&self) -> Result<Vec<Named<StreamPort<K, V>>>, Box<ProcessError>> {
-        self.typed::<StreamPort<K, V>>()
+        self.downcast_children::<StreamPort<K, V>>()
     }
     /// Returns the downstream operators.
     pub fn table_children<K: 'static, V: 'static>(&self) -> Result<TableChildren<K, V>, Box<ProcessError>> {
         Ok(TableChildren::new(
-            self.typed::<TablePort<K, V>>()?.into_iter().map(|(_, p)| p).collect(),
+            self.downcast_children::<TablePort<K, V>>()?
+                .into_iter()
+                .map(|(_, p)| p)
+                .collect(),
         ))
     }
     /// Removes and returns the child that receives late records, if there is one.
@@ -223,7 +226,7 @@ impl NodeScope<'_> {
         let port = self.children.remove(index).1.edge.downcast_ref::<StreamPort<K, V>>()?;
         Some(Children::One(port.clone()))
     }
-    fn typed<P: Clone + 'static>(&self) -> Result<Vec<Named<P>>, Box<ProcessError>> {
+    fn downcast_children<P: Clone + 'static>(&self) -> Result<Vec<Named<P>>, Box<ProcessError>> {
         self.children
             .iter()
             .map(|(name, any)| match any.edge.downcast_ref::<P>() {

@@ -11,35 +11,35 @@ use super::{TaskGraph, time::TimedNode};
 pub(crate) struct Grace {
     pub(crate) ms: Cell<i64>,
     /// The time up to which windows had closed when the task was opened.
-    floor: Cell<i64>,
+    closed_at_start: Cell<i64>,
 }
 
 impl Grace {
     pub(crate) fn of(ms: i64) -> Self {
         Self {
             ms: Cell::new(ms),
-            floor: Cell::new(i64::MIN),
+            closed_at_start: Cell::new(i64::MIN),
         }
     }
 
     /// Returns the time up to which windows have closed at the clock time `now`.
     #[inline]
     pub(crate) fn closed(&self, now: i64) -> i64 {
-        now.saturating_sub(self.ms.get()).max(self.floor.get())
+        now.saturating_sub(self.ms.get()).max(self.closed_at_start.get())
     }
 
     /// Whether more windows are closed than the current grace period alone would close.
     #[inline]
     pub(crate) fn is_ahead(&self, now: i64) -> bool {
-        self.floor.get() > now.saturating_sub(self.ms.get())
+        self.closed_at_start.get() > now.saturating_sub(self.ms.get())
     }
 
     pub(crate) fn close_until(&self, time: i64) {
-        self.floor.update(|known| known.max(time));
+        self.closed_at_start.update(|known| known.max(time));
     }
 
     pub(super) fn reopen(&self) {
-        self.floor.set(i64::MIN);
+        self.closed_at_start.set(i64::MIN);
     }
 }
 

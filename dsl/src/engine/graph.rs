@@ -61,7 +61,9 @@ impl TaskGraph {
     }
     #[inline]
     fn entry(&self, source: SourceIndex) -> Result<&SourceEntry, Box<ProcessError>> {
-        self.entries.get(source.0 as usize).ok_or_else(|| no_source(source))
+        self.entries
+            .get(source.0 as usize)
+            .ok_or_else(|| unknown_source_error(source))
     }
     /// Returns the timestamp from the source's extractor. If it is negative, `process` skips the record and counts it
     /// as dropped. `partition_time` is the highest timestamp seen on the partition, or -1.
@@ -96,8 +98,8 @@ impl TaskGraph {
     pub fn process(&self, source: SourceIndex, record: RawRecord<'_>, timestamp: i64) -> ProcessResult {
         let entry = self.entry(source)?;
         self.flush_on_source_change(source)?;
-        let by_pattern = record.topic.map(Rc::from);
-        self.enter(entry, by_pattern, &entry.with_topic(&record), timestamp)
+        let matched_topic = record.topic.map(Rc::from);
+        self.enter(entry, matched_topic, &entry.with_topic(&record), timestamp)
     }
     /// Combines [`extract_timestamp`](Self::extract_timestamp) and [`process`](Self::process), and returns the
     /// timestamp.
@@ -110,21 +112,21 @@ impl TaskGraph {
     ) -> Result<i64, Box<ProcessError>> {
         let entry = self.entry(source)?;
         self.flush_on_source_change(source)?;
-        let by_pattern = record.topic.map(Rc::from);
+        let matched_topic = record.topic.map(Rc::from);
         record.topic = record.topic.or(Some(&entry.topic));
         let timestamp = entry.port.extract_timestamp(&self.context, record, partition_time)?;
-        self.enter(entry, by_pattern, record, timestamp)?;
+        self.enter(entry, matched_topic, record, timestamp)?;
         Ok(timestamp)
     }
     #[inline]
     fn enter(
         &self,
         entry: &SourceEntry,
-        by_pattern: Option<Rc<str>>,
+        matched_topic: Option<Rc<str>>,
         record: &RawRecord<'_>,
         timestamp: i64,
     ) -> ProcessResult {
-        let topic = by_pattern.as_ref().unwrap_or(&entry.topic);
+        let topic = matched_topic.as_ref().unwrap_or(&entry.topic);
         self.context.enter_record(topic, record, entry.global);
         // All records reuse one `Headers`. This is safe because processing is never re-entrant: if output loops back to
         // a source, the caller queues it until the current record is done.
@@ -229,7 +231,7 @@ impl TaskGraph {
 }
 
 #[cold]
-fn no_source(source: SourceIndex) -> Box<ProcessError> {
+fn unknown_source_error(source: SourceIndex) -> Box<ProcessError> {
     let message = format!("there is no source {}", source.0);
     ProcessError::new(ProcessErrorKind::Other, &"task".into(), message)
 }

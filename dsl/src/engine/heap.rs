@@ -78,12 +78,12 @@ mod tests {
     }
 
     #[test]
-    fn the_earliest_comes_first() {
+    fn pop_returns_entries_in_time_order() {
         assert_eq!(drain(&[5, 1, 4, 2, 3]), [1, 3, 4, 2, 0]);
     }
 
     #[test]
-    fn equal_times_come_in_the_order_of_a_java_priority_queue() {
+    fn equal_times_pop_in_the_order_of_a_java_priority_queue() {
         // After the root leaves, the last entry is moved up and stays, because nothing is strictly smaller.
         assert_eq!(drain(&[7, 7, 7]), [0, 2, 1]);
         assert_eq!(drain(&[7, 7, 7, 7]), [0, 3, 2, 1]);

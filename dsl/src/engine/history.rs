@@ -44,7 +44,7 @@ struct AfterHistory {
     cut_over: i64,
     /// Records from this offset on were written after the history was loaded.
     end: i64,
-    late: RefCell<Throttle>,
+    late_warning_throttle: RefCell<Throttle>,
 }
 
 impl SourceWrapper for AfterHistory {
@@ -60,7 +60,7 @@ impl SourceWrapper for AfterHistory {
             return Ok(());
         }
         cx.count_dropped_as(DropReason::Late);
-        if let Some(count) = self.late.borrow_mut().add(cx.wall_clock_ms()) {
+        if let Some(count) = self.late_warning_throttle.borrow_mut().add(cx.wall_clock_ms()) {
             tracing::warn!(
                 topic = raw.topic,
                 partition = cx.partition(),
@@ -88,7 +88,7 @@ impl TaskGraph {
                 inner: entry.port.clone(),
                 cut_over,
                 end,
-                late: RefCell::default(),
+                late_warning_throttle: RefCell::default(),
             }));
         }
     }

@@ -111,7 +111,7 @@ impl TaskGraph {
 
     /// Whether all tasks have completed the same migrations. Each item of `tasks` is the committed metadata of a task.
     pub fn are_migrated<'a>(tasks: impl Iterator<Item = &'a [(String, i64)]>) -> bool {
-        let mut filled = BTreeSet::new();
+        let mut backfill_marks_of_tasks = BTreeSet::new();
         for entries in tasks {
             let of = |mark: Mark| entries.iter().filter(move |(name, _)| name.starts_with(mark.prefix()));
             if of(Mark::BackfillProgress).any(|(_, progress)| *progress != super::backfill::DONE)
@@ -120,9 +120,9 @@ impl TaskGraph {
             {
                 return false;
             }
-            filled.insert(BTreeSet::from_iter(of(Mark::BackfillProgress)));
+            backfill_marks_of_tasks.insert(BTreeSet::from_iter(of(Mark::BackfillProgress)));
         }
-        filled.iter().filter(|marks| !marks.is_empty()).count() <= 1
+        backfill_marks_of_tasks.iter().filter(|marks| !marks.is_empty()).count() <= 1
     }
 
     /// Returns the entries that [`restore_marks`](Self::restore_marks) needs. One input partition, the *carrier*,
@@ -162,9 +162,9 @@ impl TaskGraph {
     /// the record's offset and this mark, so the IDs stay unique. Repeating the same `Some(identity)` has no effect.
     pub fn restart_log(&self, topic: &str, identity: Option<u32>) {
         let marks = &self.context.marks;
-        let known = marks.get(Mark::Log, topic);
-        if self.has_async() && (identity.is_none() || known.map(|mark| mark as u32) != identity) {
-            let restarts = known.map_or(0, |mark| mark >> 32) + 1;
+        let previous_mark = marks.get(Mark::Log, topic);
+        if self.has_async() && (identity.is_none() || previous_mark.map(|mark| mark as u32) != identity) {
+            let restarts = previous_mark.map_or(0, |mark| mark >> 32) + 1;
             marks.set(Mark::Log, topic, (restarts << 32) | i64::from(identity.unwrap_or(0)));
         }
     }

@@ -155,7 +155,7 @@ impl TaskGraph {
     /// Starts calls and forwards results while `has_time` returns true. Returns whether there is something to commit.
     pub fn poll(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
         let cx = &*self.context;
-        let interrupted = self.is_emitting().then(|| cx.collector().stamp(false));
+        let interrupted_stamp = self.is_emitting().then(|| cx.collector().stamp(false));
         cx.leave_global();
         cx.poll.is_polling.set(true);
         let worked = self.release_results(has_time);
@@ -163,7 +163,7 @@ impl TaskGraph {
         // Forwarding the results has changed the collector's stamp. If a timed operator was interrupted while it
         // emitted results, restore the previous stamp, because that operator will resume with it. Otherwise set the
         // stamp of the oldest held record, so that output without an input record does not overtake the held records.
-        if let Some(stamp) = interrupted.or_else(|| self.held_stamp().filter(|_| !self.is_emitting())) {
+        if let Some(stamp) = interrupted_stamp.or_else(|| self.held_stamp().filter(|_| !self.is_emitting())) {
             cx.collector().set_stamp(stamp);
         }
         worked
@@ -177,10 +177,10 @@ impl TaskGraph {
                 // The caches upstream of a table join are flushed whenever the source changes. Each async operator
                 // counts as a separate source for this, with an index that no real source has.
                 self.flush_on_source_change(SourceIndex(u32::MAX - index as u32))?;
-                let (feed, stamp) = (InputOrigin::Results(index), holder.oldest_stamp().unwrap_or_default().0);
-                let is_free = || !self.holders().skip(index + 1).any(|later| later.is_full());
-                if !self.run_first(feed, stamp, &mut || has_time() && is_free())? {
-                    self.enter_feed(feed, stamp);
+                let (origin, stamp) = (InputOrigin::Results(index), holder.oldest_stamp().unwrap_or_default().0);
+                let downstream_has_room = || !self.holders().skip(index + 1).any(|later| later.is_full());
+                if !self.run_earliest_due_work(origin, stamp, &mut || has_time() && downstream_has_room())? {
+                    self.announce_next_stamp(origin, stamp);
                     holder.release(&self.context)?;
                     self.punctuate_delayed()?;
                 }

@@ -40,20 +40,20 @@ pub(super) struct Punctuations {
     /// How often the wall clock has changed, and its last value. The `steps` queue uses the count as its time.
     ticks: Cell<(i64, i64)>,
     /// The wrappers of operators, which also apply to their punctuations.
-    wrapped: RefCell<BTreeMap<Arc<str>, Rc<dyn Around>>>,
+    wrappers: RefCell<BTreeMap<Arc<str>, Rc<dyn Around>>>,
 }
 
 impl TaskContext {
     pub(super) fn has_wrappers(&self) -> bool {
-        !self.punctuations.wrapped.borrow().is_empty()
+        !self.punctuations.wrappers.borrow().is_empty()
     }
     /// Registers a wrapper for the operator `node`.
     pub(crate) fn wrap(&self, node: &Arc<str>, around: Rc<dyn Around>) {
-        self.punctuations.wrapped.borrow_mut().insert(node.clone(), around);
+        self.punctuations.wrappers.borrow_mut().insert(node.clone(), around);
     }
     /// Schedules `f` for the operator `node` every `interval_ms`.
     pub fn schedule(&self, node: &Arc<str>, interval_ms: i64, kind: PunctuationType, f: Punctuator) -> Cancellable {
-        let around = self.punctuations.wrapped.borrow().get(node).cloned();
+        let around = self.punctuations.wrappers.borrow().get(node).cloned();
         let f = match around {
             Some(around) => around_punctuator(node.clone(), around, kind, f),
             None => f,
@@ -94,9 +94,9 @@ impl TaskContext {
         queues.into_iter().filter_map(PunctuationQueue::next_due).min()
     }
     pub(crate) fn next_wall_clock_punctuation(&self) -> Option<i64> {
-        let (own, next_deadline) = (&self.punctuations, self.deadlines.next_by_wall_clock());
-        let next_step = own.steps.next_due().map(|_| own.ticks.get().1.saturating_add(1));
-        let due_times = [own.wall_clock.next_due(), next_step, next_deadline];
+        let (queues, next_deadline) = (&self.punctuations, self.deadlines.next_by_wall_clock());
+        let next_step = queues.steps.next_due().map(|_| queues.ticks.get().1.saturating_add(1));
+        let due_times = [queues.wall_clock.next_due(), next_step, next_deadline];
         due_times.into_iter().flatten().min()
     }
 }

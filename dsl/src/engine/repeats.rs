@@ -21,12 +21,12 @@ thread_local! {
 
 /// The recent warnings of an instance, by message.
 #[derive(Clone, Default)]
-pub struct Repeats(Arc<Mutex<BTreeMap<String, Pending>>>);
+pub struct Repeats(Arc<Mutex<BTreeMap<String, PendingWarning>>>);
 
 #[derive(Default)]
-struct Pending {
+struct PendingWarning {
     count: u64,
-    first: String,
+    first_location: String,
     due: Option<Duration>,
 }
 
@@ -43,7 +43,7 @@ pub fn warn_times(count: u64, message: &str, location: String) {
     let mut all = lock(&repeats.0);
     let pending = all.entry(message.to_owned()).or_default();
     if pending.count == 0 {
-        pending.first = location;
+        pending.first_location = location;
     }
     pending.count += count;
 }
@@ -71,7 +71,7 @@ impl Repeats {
             }
             let count = std::mem::take(&mut pending.count);
             if count > 0 {
-                log(message, count, &pending.first);
+                log(message, count, &pending.first_location);
             }
             pending.due = Some(now.saturating_add(INTERVAL));
             count > 0

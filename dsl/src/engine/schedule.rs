@@ -28,7 +28,7 @@ pub(crate) struct Scheduled {
     lane: usize,
     place: u64,
     /// The indices of the async operators upstream. Due work waits for the records that they hold.
-    calls: Vec<usize>,
+    upstream_async_operators: Vec<usize>,
     /// The async operator that feeds this operator, unless a repartition topic separates them.
     released_by: Option<usize>,
     /// The stamp of the operator's last input. If that input created work whose due time has already passed, the work
@@ -41,14 +41,14 @@ impl Scheduled {
     pub(crate) fn new(
         lane: usize,
         (rank, partition): (usize, i32),
-        calls: Vec<usize>,
+        upstream_async_operators: Vec<usize>,
         released_by: Option<usize>,
     ) -> Self {
         let operator = u64::from(u16::try_from(rank + 1).unwrap_or(u16::MAX));
         Self {
             lane,
             place: (operator << PARTITION_BITS) | u64::from(partition.unsigned_abs()),
-            calls,
+            upstream_async_operators,
             released_by,
             current: Cell::new(0),
         }
@@ -72,8 +72,8 @@ impl TimedNode {
     /// Returns the time that the operator's clock shows once all due work up to `stamp` has run. If the place of
     /// `stamp` is lower than the operator's place, the operator's work of that millisecond has not run yet.
     fn time_at(&self, scheduled: &Scheduled, stamp: u128) -> i64 {
-        let is_before_its_turn = (stamp as u64) < scheduled.place;
-        (time_of(stamp) - i64::from(is_before_its_turn)).saturating_sub(self.lag_ms)
+        let precedes_operator_place = (stamp as u64) < scheduled.place;
+        (time_of(stamp) - i64::from(precedes_operator_place)).saturating_sub(self.lag_ms)
     }
 
     fn enter(&self, scheduled: &Scheduled, stamp: u128) {
@@ -92,12 +92,12 @@ pub(super) enum InputOrigin {
 }
 
 impl TaskGraph {
-    fn scheduled(&self, feed: InputOrigin) -> impl Iterator<Item = (&TimedNode, &Scheduled)> {
+    fn scheduled(&self, origin: InputOrigin) -> impl Iterator<Item = (&TimedNode, &Scheduled)> {
         let all = self
             .timed
             .iter()
             .filter_map(|node| Some((node, node.scheduled.as_ref()?)));
-        all.filter(move |(_, scheduled)| match feed {
+        all.filter(move |(_, scheduled)| match origin {
             InputOrigin::Lane(lane) => lane.is_none_or(|lane| lane == scheduled.lane),
             InputOrigin::Results(holder) => scheduled.released_by == Some(holder),
         })
@@ -109,13 +109,13 @@ impl TaskGraph {
     /// are visited in topology order, so a clock never passes upstream work whose output may still reach its operator.
     fn first_due(
         &self,
-        feed: InputOrigin,
+        origin: InputOrigin,
         limit: u128,
     ) -> Result<Option<(u128, &TimedNode, &Scheduled)>, Box<ProcessError>> {
         let mut first: Option<(u128, _, _)> = None;
-        for (node, scheduled) in self.scheduled(feed) {
+        for (node, scheduled) in self.scheduled(origin) {
             let held = scheduled
-                .calls
+                .upstream_async_operators
                 .iter()
                 .filter_map(|n| self.holders[*n].operator.oldest_stamp());
             let held = held.filter(|_| !is_injected("DueWorkOvertakesCalls"));
@@ -136,18 +136,18 @@ impl TaskGraph {
     }
 
     /// Runs the earliest due work whose stamp is at most `limit`. Returns `false` if there is no such work.
-    pub(super) fn run_first(
+    pub(super) fn run_earliest_due_work(
         &self,
-        feed: InputOrigin,
+        origin: InputOrigin,
         limit: u128,
         has_time: HasTime<'_>,
     ) -> Result<bool, Box<ProcessError>> {
-        let Some((stamp, node, scheduled)) = self.first_due(feed, limit)? else {
+        let Some((stamp, node, scheduled)) = self.first_due(origin, limit)? else {
             return Ok(false);
         };
         let same_lane = self.scheduled(InputOrigin::Lane(Some(scheduled.lane)));
-        for (mate, place) in same_lane.filter(|(_, mate)| mate.released_by == scheduled.released_by) {
-            mate.enter(place, stamp.max(place.current.get()));
+        for (peer, place) in same_lane.filter(|(_, peer)| peer.released_by == scheduled.released_by) {
+            peer.enter(place, stamp.max(place.current.get()));
         }
         let cx = &*self.context;
         node.operator.clock().advance(node.time_at(scheduled, stamp));
@@ -161,10 +161,10 @@ impl TaskGraph {
     }
 
     /// Announces that the next record has this stamp. The due work that precedes it must have run.
-    pub(super) fn enter_feed(&self, feed: InputOrigin, stamp: u128) {
+    pub(super) fn announce_next_stamp(&self, origin: InputOrigin, stamp: u128) {
         let is_direct =
-            |scheduled: &Scheduled| matches!(feed, InputOrigin::Results(_)) || scheduled.released_by.is_none();
-        for (node, scheduled) in self.scheduled(feed).filter(|(_, scheduled)| is_direct(scheduled)) {
+            |scheduled: &Scheduled| matches!(origin, InputOrigin::Results(_)) || scheduled.released_by.is_none();
+        for (node, scheduled) in self.scheduled(origin).filter(|(_, scheduled)| is_direct(scheduled)) {
             node.enter(scheduled, stamp);
         }
     }
@@ -185,20 +185,22 @@ impl TaskGraph {
         limit: u128,
         has_time: &mut dyn FnMut() -> bool,
     ) -> Result<bool, Box<ProcessError>> {
-        self.run_first(InputOrigin::Lane(lane), limit, has_time)
+        self.run_earliest_due_work(InputOrigin::Lane(lane), limit, has_time)
     }
 
     /// Returns whether [`run_due`](Self::run_due) would find work, and a lower bound for the stamps of the lane's work.
     pub fn due_outlook(&self, lane: usize, limit: u128) -> Result<(bool, u128), Box<ProcessError>> {
-        let feed = InputOrigin::Lane(Some(lane));
-        let is_due = self.first_due(feed, limit)?.is_some();
-        let stamps = self.scheduled(feed).map(|(node, scheduled)| node.due_stamp(scheduled));
+        let origin = InputOrigin::Lane(Some(lane));
+        let is_due = self.first_due(origin, limit)?.is_some();
+        let stamps = self
+            .scheduled(origin)
+            .map(|(node, scheduled)| node.due_stamp(scheduled));
         Ok((is_due, stamps.min().unwrap_or(u128::MAX)))
     }
 
     /// Announces the stamp of a lane's next record. [`run_due`](Self::run_due) must have returned `false` for it.
     pub fn enter_stamp(&self, lane: usize, stamp: u128) {
-        self.enter_feed(InputOrigin::Lane(Some(lane)), stamp);
+        self.announce_next_stamp(InputOrigin::Lane(Some(lane)), stamp);
     }
 
     /// Returns a lower bound for the time of the task's next due work, or `None` if it has none.

@@ -31,8 +31,9 @@ impl ErrorsByTopic {
         let name = topic.full_name(application_id);
         if topic.is_pattern() {
             // An invalid pattern is reported when its topics are looked up.
-            let whole = Regex::new(&format!("^(?:{name})$")).ok();
-            self.patterns.extend(whole.map(|whole| (whole, errors)));
+            let anchored_regex = Regex::new(&format!("^(?:{name})$")).ok();
+            self.patterns
+                .extend(anchored_regex.map(|anchored_regex| (anchored_regex, errors)));
         } else {
             self.names.push((name, errors));
         }

@@ -46,7 +46,7 @@ pub(crate) struct Versions {
     pub(crate) are_used: Cell<bool>,
     complete: OnceCell<CompleteUntil>,
     /// The timestamp of the last record that had to wait.
-    awaited: Cell<Option<i64>>,
+    deferred_timestamp: Cell<Option<i64>>,
 }
 
 impl Versions {
@@ -87,7 +87,10 @@ impl TaskGraph {
     /// Returns the timestamp of the next input record, if it has to wait.
     pub fn awaited_version(&self) -> Option<i64> {
         let versions = &self.context.versions;
-        versions.awaited.get().filter(|time| versions.may_be_missing_at(*time))
+        versions
+            .deferred_timestamp
+            .get()
+            .filter(|time| versions.may_be_missing_at(*time))
     }
 }
 
@@ -103,7 +106,7 @@ impl SourceWrapper for VersionWaitingSource {
         if !cx.versions.may_be_missing_at(timestamp) {
             return self.0.process(cx, raw, timestamp, headers);
         }
-        cx.versions.awaited.set(Some(timestamp));
+        cx.versions.deferred_timestamp.set(Some(timestamp));
         let message = "the record waits for a versioned global table";
         let mut deferral = ProcessError::new(ProcessErrorKind::Other, &"source".into(), message);
         deferral.handler_state = HandlerState::Deferred;

@@ -73,12 +73,12 @@ pub(crate) struct Warnings {
 /// Returns a hint to append to a message if the timestamp seems not to be in milliseconds. That is assumed if it gives
 /// a date between 2001 and 2096 when it is read as seconds, microseconds or nanoseconds.
 pub(crate) fn unit_hint(timestamp: i64) -> &'static str {
-    let fits = |per_second: i64| (1_000_000_000..4_000_000_000).contains(&(timestamp / per_second));
-    if fits(1) {
+    let is_plausible_date = |per_second: i64| (1_000_000_000..4_000_000_000).contains(&(timestamp / per_second));
+    if is_plausible_date(1) {
         "; the timestamp seems to be in seconds, but must be in milliseconds"
-    } else if fits(1_000_000) {
+    } else if is_plausible_date(1_000_000) {
         "; the timestamp seems to be in microseconds, but must be in milliseconds"
-    } else if fits(1_000_000_000) {
+    } else if is_plausible_date(1_000_000_000) {
         "; the timestamp seems to be in nanoseconds, but must be in milliseconds"
     } else {
         ""
@@ -166,12 +166,12 @@ impl TaskContext {
             return;
         }
         let (from, now, hint) = (self.stream_time(), self.real_time_ms(), unit_hint(timestamp));
-        let written = if kafka_timestamp < 0 {
+        let latest_write_time = if kafka_timestamp < 0 {
             now
         } else {
             now.min(kafka_timestamp)
         };
-        let is_future = timestamp.saturating_sub(written) > MIN_JUMP_MS;
+        let is_future = timestamp.saturating_sub(latest_write_time) > MIN_JUMP_MS;
         // A jump to the present is normal after an idle period.
         let is_large = from >= 0 && timestamp - from > LARGE_JUMP_MS && now.saturating_sub(timestamp) > MIN_JUMP_MS;
         let is_suspect = is_future || is_large || !hint.is_empty();

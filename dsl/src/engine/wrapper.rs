@@ -129,26 +129,26 @@ impl<P> Wrapped<P> {
 }
 impl<K: 'static, V: 'static> Receiver<K, V> for Wrapped<StreamPort<K, V>> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        let seen = WrappedRecord {
+        let wrapped_record = WrappedRecord {
             key: record.key,
             value: Some(record.value),
             old_value: None,
             timestamp: record.timestamp,
             headers: record.headers,
         };
-        self.run(cx, &seen, &mut || self.inner.receive(cx, record))
+        self.run(cx, &wrapped_record, &mut || self.inner.receive(cx, record))
     }
 }
 impl<K: 'static, V: 'static> TableReceiver<K, V> for Wrapped<TablePort<K, V>> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        let seen = WrappedRecord {
+        let wrapped_record = WrappedRecord {
             key: change.key,
             value: change.new.map(|value| value as &dyn Any),
             old_value: change.old.map(|value| value as &dyn Any),
             timestamp: change.timestamp,
             headers: change.headers,
         };
-        self.run(cx, &seen, &mut || self.inner.receive_change(cx, change))
+        self.run(cx, &wrapped_record, &mut || self.inner.receive_change(cx, change))
     }
     fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, V>) -> ProcessResult {
         self.inner.receive_omitted(cx, tombstone)

@@ -146,11 +146,11 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         &self,
         f: impl Fn(&K, &V, A) -> Result<Option<A>, E> + Send + Sync + 'static,
     ) -> CogroupedKStream<K, A> {
-        let none = CogroupedKStream {
+        let empty_cogroup = CogroupedKStream {
             builder: self.builder().clone(),
             members: Vec::new(),
         };
-        none.try_cogroup(self, f)
+        empty_cogroup.try_cogroup(self, f)
     }
 }
 
@@ -304,9 +304,9 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
                 member.windowed(&initial, window_kind, plan, emission)
             })
         };
-        let place = (&table.store, Some(table.grace_ms()));
+        let store_and_grace = (&table.store, Some(table.grace_ms()));
         let name = materialized.operator.name();
-        let (node, name) = self.add(name, place, make, merge_factory::<Windowed<K>, A>());
+        let (node, name) = self.add(name, store_and_grace, make, merge_factory::<Windowed<K>, A>());
         let sources = Arc::new(BTreeSet::from([name.clone()]));
         table.table(&self.builder, (node, name), sources)
     }
@@ -316,7 +316,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
     #[track_caller]
     fn add(
         &self,
-        given: Option<&Arc<str>>,
+        explicit_name: Option<&Arc<str>>,
         (store, grace_ms): (&Arc<str>, Option<i64>),
         make: impl Fn(&Rc<dyn Member<K, A>>) -> StoreAndFactory,
         merge_factory: Arc<dyn NodeFactory>,
@@ -328,7 +328,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let mut builder = self.builder.borrow_mut();
         let mut nodes = Vec::new();
         for (index, (member, (parent, sources))) in self.members.iter().zip(&parents).enumerate() {
-            let name = given.map(|name| format!("{name}-cogroup-agg-{index}").into());
+            let name = explicit_name.map(|name| format!("{name}-cogroup-agg-{index}").into());
             let name = builder.name_consuming_index(name.as_ref(), AGGREGATE);
             let mut node = operator_node(name, make(member));
             node.grace_ms = grace_ms;
@@ -338,7 +338,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             }
             nodes.push(node);
         }
-        let name = given.map(|name| format!("{name}-cogroup-merge").into());
+        let name = explicit_name.map(|name| format!("{name}-cogroup-merge").into());
         let name = builder.name_consuming_index(name.as_ref(), MERGE);
         let sources: Vec<_> = parents
             .iter()

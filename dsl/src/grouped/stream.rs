@@ -502,10 +502,10 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             )
         };
         let null_check = self.null_check();
-        let made = table.operator(move |window_kind, plan, emission| {
+        let store_and_factory = table.operator(move |window_kind, plan, emission| {
             window_kind.operator(null_check.clone(), fold.clone(), plan, emission)
         });
-        let (parent, node) = self.attach(&name, made, Some(table.grace_ms()));
+        let (parent, node) = self.attach(&name, store_and_factory, Some(table.grace_ms()));
         if let Some(late) = self.late.take() {
             connect_late(&mut self.stream.builder.borrow_mut(), node, late, &parent.sources);
         }
@@ -514,9 +514,14 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
 
     /// Adds the node of an aggregation, after a repartition topic if the key may have changed.
     #[track_caller]
-    fn attach(&self, name: &Arc<str>, made: StoreAndFactory, grace_ms: Option<i64>) -> (KStream<K, V>, GraphId) {
-        let parent = self.partitioned(&made.0.spec.name);
-        let mut node = operator_node(name.clone(), made);
+    fn attach(
+        &self,
+        name: &Arc<str>,
+        store_and_factory: StoreAndFactory,
+        grace_ms: Option<i64>,
+    ) -> (KStream<K, V>, GraphId) {
+        let parent = self.partitioned(&store_and_factory.0.spec.name);
+        let mut node = operator_node(name.clone(), store_and_factory);
         node.grace_ms = grace_ms;
         let node = self.stream.builder.borrow_mut().add(&[parent.node], node);
         (parent, node)
@@ -541,9 +546,9 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
                 skip_repartition_names(&mut self.stream.builder.borrow_mut(), name);
                 return shared.clone();
             }
-            let made = self.repartition(name);
-            *self.repartitioned.borrow_mut() = Some(made.clone());
-            return made;
+            let new_stream = self.repartition(name);
+            *self.repartitioned.borrow_mut() = Some(new_stream.clone());
+            return new_stream;
         }
         self.repartition(store)
     }
@@ -558,9 +563,9 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     /// Returns the key serde of `grouped` or of the stream. If neither has a key serde and the stream must be
     /// repartitioned, returns the default serde.
     pub(super) fn key_serde(&self) -> Option<SharedSerde<K>> {
-        let given = self.grouped.key.clone().or_else(|| self.stream.key_serde.clone());
-        if given.is_some() || !self.stream.repartition_required {
-            return given;
+        let explicit_serde = self.grouped.key.clone().or_else(|| self.stream.key_serde.clone());
+        if explicit_serde.is_some() || !self.stream.repartition_required {
+            return explicit_serde;
         }
         self.stream.builder.borrow().default_serde::<K>()
     }

@@ -440,10 +440,10 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         let mut builder = self.builder.borrow_mut();
         // As in Kafka Streams, a generated store name has the prefix `AGGREGATE` even for `reduce`.
         let store = materialized.store_name(&mut builder, AGGREGATE);
-        let given = materialized.operator.name();
-        let sink = builder.suffixed(given, "-sink", "KSTREAM-SINK-");
-        let source = builder.suffixed(given, "-source", "KSTREAM-SOURCE-");
-        let name = builder.name_consuming_index(given, prefix);
+        let explicit_name = materialized.operator.name();
+        let sink = builder.suffixed(explicit_name, "-sink", "KSTREAM-SINK-");
+        let source = builder.suffixed(explicit_name, "-source", "KSTREAM-SOURCE-");
+        let name = builder.name_consuming_index(explicit_name, prefix);
         if materialized.ttl.is_some() {
             let problem = "an aggregate of a table cannot have a TTL, because rows would later be subtracted from an expired \
                            result: give the TTL to the table before `group_by`";
@@ -468,9 +468,9 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
             if let Some(shared) = self.repartitioned.borrow().clone() {
                 return shared;
             }
-            let made = self.add_repartition(name, sink, source);
-            *self.repartitioned.borrow_mut() = Some(made.clone());
-            return made;
+            let new_topic = self.add_repartition(name, sink, source);
+            *self.repartitioned.borrow_mut() = Some(new_topic.clone());
+            return new_topic;
         }
         self.add_repartition(store, sink, source)
     }

@@ -60,18 +60,20 @@ impl TimeWindowKind {
 impl<K: 'static, A: 'static> WindowKind<K, A> {
     fn settings(&self) -> Settings {
         let WindowExtent { size_ms, grace_ms, .. } = self.extent();
-        let of = |windows: &str, size| {
+        let base_settings = |windows: &str, size| {
             let settings = Settings::of(Kind::WindowedAggregation).with(Setting::WindowType, windows);
             settings.with_ms(size, size_ms).with_ms(Setting::Grace, grace_ms)
         };
         match self {
             Self::Time(TimeWindowKind::Aligned(windows)) => match windows.alignment() {
-                Alignment::Every(ms) => of("time", Setting::WindowSize).with_ms(Setting::Advance, ms),
-                Alignment::From(ms) => of("unlimited", Setting::WindowSize).with_ms(Setting::WindowStart, ms),
-                Alignment::Custom => of("custom", Setting::WindowSize),
+                Alignment::Every(ms) => base_settings("time", Setting::WindowSize).with_ms(Setting::Advance, ms),
+                Alignment::From(ms) => {
+                    base_settings("unlimited", Setting::WindowSize).with_ms(Setting::WindowStart, ms)
+                }
+                Alignment::Custom => base_settings("custom", Setting::WindowSize),
             },
-            Self::Time(TimeWindowKind::Sliding(_)) => of("sliding", Setting::WindowSize),
-            Self::Session(..) => of("session", Setting::Gap),
+            Self::Time(TimeWindowKind::Sliding(_)) => base_settings("sliding", Setting::WindowSize),
+            Self::Session(..) => base_settings("session", Setting::Gap),
         }
     }
     fn extent(&self) -> WindowExtent {

@@ -36,10 +36,10 @@ impl Gate {
         Self::select(cx, |expiry| expiry.released_by.as_ref() == Some(node))
     }
 
-    fn select(cx: &TaskContext, is_own: impl Fn(&Expiry) -> bool) -> Option<Self> {
+    fn select(cx: &TaskContext, is_selected: impl Fn(&Expiry) -> bool) -> Option<Self> {
         let all = cx.deadlines.all.borrow();
-        let own: Vec<usize> = (0..all.len()).filter(|n| is_own(&all[*n])).collect();
-        (!own.is_empty()).then_some(Self(own))
+        let store_indices: Vec<usize> = (0..all.len()).filter(|n| is_selected(&all[*n])).collect();
+        (!store_indices.is_empty()).then_some(Self(store_indices))
     }
 
     /// Advances the clocks to `timestamp`, and returns whether any row is due.
@@ -128,13 +128,13 @@ struct SourceGate<K, V> {
     source: Arc<str>,
     gate: Gate,
     /// The stores downstream of async operators. The source only saves its highest timestamp for `Gate::catch_up`.
-    delayed: Gate,
+    stores_after_async: Gate,
     children: Children<K, V>,
 }
 
 impl<K, V> Receiver<K, V> for SourceGate<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        let marked = |mut error: Box<ProcessError>, handler_state| {
+        let with_handler_state = |mut error: Box<ProcessError>, handler_state| {
             error.handler_state = handler_state;
             error
         };
@@ -143,15 +143,15 @@ impl<K, V> Receiver<K, V> for SourceGate<K, V> {
                 return Ok(());
             }
             let error = ProcessError::new(ProcessErrorKind::Other, &self.source, "the record waits for due timers");
-            return Err(marked(error, HandlerState::Deferred));
+            return Err(with_handler_state(error, HandlerState::Deferred));
         }
         // The error of a sink directly after a source must stop the task. Mark the error as handled, or the gate would
         // count as the operator before that sink, and the processing handler would be called.
         self.children
             .forward(cx, record)
-            .map_err(|error| marked(error, HandlerState::Handled))?;
-        if !self.delayed.0.is_empty() {
-            self.delayed.note_source_time(cx, record.timestamp);
+            .map_err(|error| with_handler_state(error, HandlerState::Handled))?;
+        if !self.stores_after_async.0.is_empty() {
+            self.stores_after_async.note_source_time(cx, record.timestamp);
         }
         // The record may have set timers in the past.
         if self.gate.is_due(cx) || is_injected("TimersAfterRecord") {
@@ -169,13 +169,13 @@ impl NodeScope<'_> {
     /// Returns the children of a source, wrapped in a gate if it advances timers or a TTL.
     pub(crate) fn source_children<K: 'static, V: 'static>(&self) -> Result<Children<K, V>, Box<ProcessError>> {
         let children = self.children()?;
-        let delayed = Gate::select(self.context, |expiry| expiry.fallback_sources.contains(self.name));
-        Ok(match (Gate::of(self.context, self.name), delayed) {
+        let stores_after_async = Gate::select(self.context, |expiry| expiry.fallback_sources.contains(self.name));
+        Ok(match (Gate::of(self.context, self.name), stores_after_async) {
             (None, None) => children,
-            (gate, delayed) => Children::One(Rc::new(SourceGate {
+            (gate, stores_after_async) => Children::One(Rc::new(SourceGate {
                 source: self.name.clone(),
                 gate: gate.unwrap_or_default(),
-                delayed: delayed.unwrap_or_default(),
+                stores_after_async: stores_after_async.unwrap_or_default(),
                 children,
             })),
         })

@@ -60,7 +60,7 @@ pub(crate) struct ExpiryState {
     firing_at: Rc<Cell<Option<i64>>>,
     /// The highest timestamp of the sources in `fallback_sources`.
     source_time: Cell<Option<i64>>,
-    is_busy: Cell<bool>,
+    is_handling_row: Cell<bool>,
     key: Cell<Vec<u8>>,
 }
 
@@ -114,12 +114,12 @@ impl Expiry {
 
     /// Handles the row of the earliest entry in the store's time index. If that entry is outdated, only corrects it.
     fn step(&self, cx: &TaskContext, due: i64) -> ProcessResult {
-        let failed = |error| cx.store_failed(&self.node, error);
+        let to_store_error = |error| cx.store_failed(&self.node, error);
         let mut key = self.run.key.take();
         if self
             .rows
             .earliest_row(self.is_wall_clock_timer(), &mut key)
-            .map_err(failed)?
+            .map_err(to_store_error)?
         {
             // A row that is due by the wall clock gets the current event time, if there is one. Event time may lag far
             // behind the wall clock, so a wall-clock timestamp could close the windows downstream too early.
@@ -129,20 +129,20 @@ impl Expiry {
                 due
             };
             let count = if self.timer_keys.is_some() {
-                &cx.deadlines.fired
+                &cx.deadlines.fired_timers
             } else {
-                &cx.deadlines.expired
+                &cx.deadlines.expired_rows
             };
             count.set(count.get() + 1);
-            self.run.is_busy.set(true);
+            self.run.is_handling_row.set(true);
             let result = match &*self.run.handler.borrow() {
                 Some(handler) => handler(cx, &key, time),
                 None => self
                     .rows
                     .put(&key, None, time, &cx.update_context(time, cx.no_headers()))
-                    .map_err(failed),
+                    .map_err(to_store_error),
             };
-            self.run.is_busy.set(false);
+            self.run.is_handling_row.set(false);
             result?;
         }
         self.run.key.set(key);
@@ -204,13 +204,13 @@ pub(crate) struct Deadlines {
     firing_at: Rc<Cell<Option<i64>>>,
     /// Whether the caller of `process` retries a deferred record.
     may_defer: Cell<bool>,
-    wall_clock_waits: Cell<bool>,
+    wall_clock_suspended: Cell<bool>,
     /// Wall-clock timers stay suspended until the input so far has passed the async operators. Element `n` is a
     /// sequence number: the async operator `n` must first forward all records with a lower number. The element for an
     /// operator is added only after the operators before it have forwarded their records.
-    awaited: RefCell<Vec<u64>>,
-    fired: Cell<u64>,
-    expired: Cell<u64>,
+    awaited_sequences: RefCell<Vec<u64>>,
+    fired_timers: Cell<u64>,
+    expired_rows: Cell<u64>,
 }
 
 impl Deadlines {
@@ -219,11 +219,11 @@ impl Deadlines {
         self.all.borrow_mut().push(Rc::new(expiry));
     }
 
-    pub(crate) fn select(&self, wanted: impl Fn(&Expiry) -> bool) -> Vec<Rc<Expiry>> {
+    pub(crate) fn select(&self, predicate: impl Fn(&Expiry) -> bool) -> Vec<Rc<Expiry>> {
         self.all
             .borrow()
             .iter()
-            .filter(|expiry| wanted(expiry))
+            .filter(|expiry| predicate(expiry))
             .cloned()
             .collect()
     }
@@ -241,7 +241,7 @@ impl Deadlines {
         let all = self.all.borrow();
         let running = all
             .iter()
-            .filter(|expiry| expiry.by_wall_clock && !self.wall_clock_waits.get() && !expiry.is_blocked());
+            .filter(|expiry| expiry.by_wall_clock && !self.wall_clock_suspended.get() && !expiry.is_blocked());
         running.filter_map(|expiry| expiry.next()).min()
     }
 }
@@ -281,7 +281,11 @@ impl TaskContext {
                 (_, false) if expiry.clock.is_scheduled() => return None,
                 (Scope::WallClock, true) => self.wall_clock_ms(),
                 (Scope::EventTime, false) => expiry.clock.now(),
-                (Scope::Nested(own), false) if own.contains(&n) && !expiry.run.is_busy.get() => expiry.clock.now(),
+                (Scope::Nested(store_indices), false)
+                    if store_indices.contains(&n) && !expiry.run.is_handling_row.get() =>
+                {
+                    expiry.clock.now()
+                }
                 _ => return None,
             };
             Some((expiry.next().filter(|due| *due <= now)?, n))
@@ -335,7 +339,7 @@ impl TaskContext {
     }
 
     pub(super) fn fire_by_wall_clock(&self, has_time: HasTime<'_>) -> Result<bool, Box<ProcessError>> {
-        let waits = self.deadlines.wall_clock_waits.get() || self.time.interrupted.get();
+        let waits = self.deadlines.wall_clock_suspended.get() || self.time.interrupted.get();
         if waits || !self.fire(Scope::WallClock, has_time)? {
             return Ok(false);
         }
@@ -369,14 +373,14 @@ impl TaskGraph {
         let deadlines = &self.context.deadlines;
         deadlines.may_defer.set(true);
         deadlines
-            .wall_clock_waits
+            .wall_clock_suspended
             .set(deadlines.all.borrow().iter().any(|expiry| expiry.by_wall_clock));
     }
 
     /// Returns whether wall-clock timers are suspended.
     #[doc(hidden)]
     pub fn wall_clock_timers_wait(&self) -> bool {
-        self.context.deadlines.wall_clock_waits.get()
+        self.context.deadlines.wall_clock_suspended.get()
     }
 
     /// Returns whether a wall-clock timer may be pending. A store error counts as pending, so that firing reports it.
@@ -390,23 +394,23 @@ impl TaskGraph {
     /// Resumes wall-clock timers if the input so far has passed all async operators. Repeat it until the timers resume.
     #[doc(hidden)]
     pub fn resume_wall_clock_timers(&self) {
-        let mut awaited = self.context.deadlines.awaited.borrow_mut();
+        let mut awaited_sequences = self.context.deadlines.awaited_sequences.borrow_mut();
         for (n, holder) in self.holders.iter().enumerate() {
             let held = holder.operator.sequences();
-            if awaited.len() == n {
-                awaited.push(held.end);
+            if awaited_sequences.len() == n {
+                awaited_sequences.push(held.end);
             }
-            if held.start < awaited[n] {
+            if held.start < awaited_sequences[n] {
                 return;
             }
         }
-        self.context.deadlines.wall_clock_waits.set(false);
+        self.context.deadlines.wall_clock_suspended.set(false);
     }
 
     /// Returns the numbers of timers fired and of rows expired since the last call.
     #[doc(hidden)]
     pub fn take_deadline_counts(&self) -> (u64, u64) {
         let deadlines = &self.context.deadlines;
-        (deadlines.fired.take(), deadlines.expired.take())
+        (deadlines.fired_timers.take(), deadlines.expired_rows.take())
     }
 }
