@@ -1,8 +1,8 @@
 //! Emits each window or session once, after it has closed and before its store expires it.
 //!
-//! The *time* of a row is the start of its window, or the end of its session. Rows are emitted in that order, and the
-//! *position* records how far that has got. The *clock* is the operator's own event time (`engine/time.rs`). If the
-//! clock is *scheduled*, as in an ordered topology, `engine/schedule.rs` triggers the emission instead of the records.
+//! The *time* of a row is the start of its window, or the end of its session. Rows are emitted in that order, and all
+//! rows before the *position* have been emitted. The *clock* is the operator's own event time (`engine/time.rs`).
+//! Normally, input records trigger the emission. If the clock is *scheduled*, `engine/schedule.rs` triggers it instead.
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
@@ -70,7 +70,7 @@ impl<W: WindowOperator> TimedOperator for W {
             _ => i64::MAX,
         }
     }
-    /// Closes the windows up to `time`, so that they cannot change between this fetch and their emission.
+    /// Closes the windows up to `time` before fetching them, so that no fetched row can change before it is emitted.
     fn assume_no_input_before(&self, cx: &TaskContext, time: i64) -> ProcessResult {
         let closed = self.closed();
         closed.clock.advance(time);
@@ -111,7 +111,7 @@ pub(crate) struct ClosedWindows {
     /// How long after its time a row closes.
     span_ms: i64,
     store: Rc<str>,
-    /// The amount that is added to a row time to get the committed position.
+    /// The position is committed as a row's time plus this offset, to match the value that Kafka Streams commits.
     offset_ms: i64,
     /// Until this wall-clock time, processing a record emits only the rows that would otherwise expire.
     throttled_until: Cell<i64>,
@@ -121,7 +121,7 @@ pub(crate) struct ClosedWindows {
 }
 
 impl ClosedWindows {
-    /// As in Kafka Streams, the position is committed under the store's name, as a row time plus `offset_ms`.
+    /// Registers the position for commits. As in Kafka Streams, it is committed under the store's name.
     pub(crate) fn open(
         scope: &mut NodeScope<'_>,
         store: &str,
@@ -151,7 +151,8 @@ impl ClosedWindows {
                 },
             );
         }
-        // In Kafka Streams each stream of a cogroup has its own clock, so one can update a window that another has closed.
+        // In Kafka Streams each stream of a cogroup has its own clock, so one stream can update a window that another
+        // stream has closed. A shared clock prevents that.
         let shares_clock = emission.shares_clock || scope.context().time.has_event_time_settings.get();
         let clock: Rc<Clock> = if shares_clock {
             scope.context().shared(store)
@@ -162,9 +163,9 @@ impl ClosedWindows {
         if on_close {
             let (store, clock, emitted) = (store.clone(), clock.clone(), emitted.clone());
             scope.on_flush(move |cx| {
-                // Positions inherited from the tasks before a change of the partition count are dropped once this task
-                // has reached them. A scheduled position stops just after the newest record, so it then counts as
-                // having reached them all.
+                // After a change of the partition count, a task inherits the positions of the old tasks. It drops them
+                // once its own position has reached them all. With a scheduled clock, the position never moves far past
+                // the newest record, so any position after that record counts as having reached them all.
                 let next = Some(emitted.next.get()).filter(|next| *next <= clock.newest() || !clock.is_scheduled());
                 cx.marks
                     .drop_reached_inherited(&store, next.map_or(i64::MAX, |next| next.saturating_add(offset_ms)));
@@ -209,8 +210,7 @@ impl ClosedWindows {
     ) -> ProcessResult {
         let to = self.last_closed().min(kept_from.saturating_sub(1));
         self.emit_until(cx, rows, to, headers, &mut || {
-            // Lift the throttle, so that this record emits the other closed rows too and the next records need no
-            // fetch.
+            // Lift the throttle, so that `after_record` emits the other closed rows and later records need no fetch.
             self.throttled_until.set(i64::MIN);
             true
         })

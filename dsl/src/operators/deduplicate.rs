@@ -1,8 +1,8 @@
 //! Drops the records that a source repeats: `deduplicate`.
 //!
 //! After a key change, the operator runs in two stages with a repartition topic between them. The first stage stays in
-//! the task of the input, because that task's store holds the IDs that earlier deployments without the repartition have
-//! seen. The first stage also finds duplicates that were given different keys.
+//! the task of the input. An earlier deployment may have run without the repartition topic, and the IDs that it saw are
+//! in that task's store. The first stage also finds duplicates that were given different keys.
 use std::{sync::Arc, time::Duration};
 
 use crate::{
@@ -28,9 +28,9 @@ struct DeduplicationRule<K, V, I> {
 struct Deduplicate<K, V, I> {
     rule: Arc<DeduplicationRule<K, V, I>>,
     store: Arc<str>,
-    /// The key serde, if this is a first stage that passes on duplicates with the key of their original. Dropping those
-    /// is better left to the second stage, which alone knows which records were finally forwarded. That needs an
-    /// ordered repartition, because otherwise a duplicate may reach the second stage too late to be recognized.
+    /// The key serde. It is set in the first stage if the repartition is ordered by time. That stage then forwards a
+    /// duplicate that has the same key as its original, because only the second stage knows whether the original was
+    /// finally forwarded. Without the ordering, the duplicate could reach the second stage too late to be recognized.
     key: Option<SharedSerde<K>>,
     /// The forwarded IDs by timestamp. The value is the serialized record key if `key` is set, and empty otherwise.
     forwarded_ids: Option<WindowStore<I, Vec<u8>>>,
@@ -75,7 +75,7 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
 
 impl<K: 'static, V: 'static, I: DefaultSerde> DeduplicationRule<K, V, I> {
     fn store(&self, name: String) -> Store<I, Vec<u8>> {
-        // Retention is twice the interval: a record may be one interval late, and looks back another.
+        // Retention is twice `within`: a record may be `within` late, and its original may be `within` older still.
         let mut store = Store::window(name, self.within.saturating_mul(2), self.within, false);
         store.content = Content::SeenIds;
         store.with(I::default_serde(), BytesSerde)
@@ -93,7 +93,7 @@ impl<K: 'static, V: 'static, I: DefaultSerde> DeduplicationRule<K, V, I> {
         })
     }
 
-    /// Lets the operator at the end of `stream` become two stages, if `build()` finds that safe.
+    /// Registers the two-stage form of the last operator of `stream`. `build()` uses that form if it is safe.
     #[track_caller]
     fn offer_repartition(self: Arc<Self>, stream: &KStream<K, V>) {
         let (builder, name) = (&mut *stream.builder.borrow_mut(), &stream.name);
@@ -137,8 +137,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// or be in its partition. Duplicates that arrive more than `within` late may be missed. Records with a null ID pass.
     ///
     /// If the key may have changed, the stream is repartitioned, and IDs are stored on both sides of the topic. Call
-    /// [`repartition`](Self::repartition) first to store them once. `build()` warns instead if a type has no serde, or if
-    /// the repartition would move another store or a merge to other tasks.
+    /// [`repartition`](Self::repartition) first to store them once. `build()` omits the repartition and warns if a type
+    /// has no serde, or if the repartition would move another store or a merge to other tasks.
     ///
     /// The comparison uses event time. IDs are kept in a state store, so they survive restarts.
     ///
@@ -196,7 +196,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         });
         let store = rule.store(format!("{name}-store"));
         let factory = rule.stage(store.name(), None);
-        // The result still counts as re-keyed, so later operators keep their repartition topics.
+        // The output stream keeps `repartition_required`, so later operators keep their repartition topics.
         let once = self.add_processor(name, self.same(), factory, Processing::new().with_store(store));
         if self.repartition_required {
             rule.offer_repartition(&once);

@@ -2,7 +2,8 @@
 use crate::stream::KStream;
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Maps each record to a new key and value, or drops it on `None`. The next grouping or join repartitions.
+    /// Maps each record to a new key and value, or drops it on `None`. The next grouping or join repartitions the
+    /// stream.
     ///
     /// For a name or a fallible function, use a form of [`flat_map`](Self::flat_map), which also accepts an `Option`.
     ///

@@ -6,7 +6,7 @@ use crate::{
     serde::SharedSerde,
 };
 
-/// The result after a record.
+/// The aggregate after a record has been applied.
 pub(crate) enum FoldResult<'a, A> {
     /// A value returned by the user's function.
     Owned(A),
@@ -63,8 +63,8 @@ impl<K, V, A> Fold<K, V, A> {
         let initial = self.initial.as_ref().map(|initial| cx.call(node, || initial()));
         initial.transpose()
     }
-    /// Returns the old value to forward with the first update of a key. As in Kafka Streams, it is the initial value,
-    /// unless the topology has `EventTime` settings. It is then `None`.
+    /// Returns the old value to forward with the first update of a key. As in Kafka Streams, that is the initial value.
+    /// If the topology has `EventTime` settings, it is `None` instead.
     pub(crate) fn old_of_first(
         &self,
         cx: &TaskContext,

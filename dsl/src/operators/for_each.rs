@@ -23,7 +23,7 @@ impl<K, V, F: Fn(&K, &V) -> Result<(), BoxError>> Receiver<K, V> for ForEach<F> 
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Calls `function` with each record. After a failure it may see a record again.
+    /// Calls `function` with each record. After a failure, it may be called again with the same record.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

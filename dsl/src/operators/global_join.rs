@@ -1,7 +1,8 @@
 //! Joins of a stream with a global table by any key: `join_global` and `left_join_global`.
 //!
-//! Only the stream triggers results, and it sees the current row or, in a versioned table, the row as of its timestamp. A
-//! record with a null value is dropped and counted. So is one without a lookup key, except that a left join emits it without a row.
+//! Only stream records trigger results. A record is joined with the current row or, in a versioned table, the row as of
+//! the record's timestamp. A record with a null value is dropped and counted. If a record has no lookup key, an inner
+//! join drops and counts it, and a left join joins it with `None`.
 use std::{rc::Rc, sync::Arc};
 
 use crate::{

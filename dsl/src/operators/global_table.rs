@@ -36,9 +36,9 @@ impl StreamsBuilder {
     pub fn global_table<K: 'static, V: 'static>(&self, consumed: impl Into<Consumed<K, V>>) -> GlobalKTable<K, V> {
         self.global_table_with(consumed, Materialized::new())
     }
-    /// Like [`global_table`](Self::global_table), with store options. The store never has a changelog or record cache;
-    /// for versions, see [`versioned_global_table`](Self::versioned_global_table). Rows keep their record timestamps: as in Kafka Streams, a timestamp extractor is
-    /// ignored.
+    /// Like [`global_table`](Self::global_table), with store options. The store never has a changelog or record cache.
+    /// To keep old versions of rows, see [`versioned_global_table`](Self::versioned_global_table). As in Kafka Streams,
+    /// a timestamp extractor is ignored, so rows keep their record timestamps.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

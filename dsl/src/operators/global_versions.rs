@@ -1,7 +1,8 @@
 //! Global tables that keep every version of their rows: `StreamsBuilder::versioned_global_table`.
 //!
-//! The time at which a version takes effect depends only on its record, so every instance and every run agree on it. The
-//! store is always loaded from the topic, so that it never holds times from another lead time or extractor.
+//! The time at which a version takes effect depends only on its record, so every instance and every run agree on it.
+//! The store is loaded from the topic at every start, because a new lead time or timestamp extractor changes those
+//! times.
 use std::{rc::Rc, sync::Arc, time::Duration};
 
 use millstream_state::{Headers, StoreBackend, StoreKind};
@@ -15,9 +16,10 @@ use crate::{
     window::whole_millis,
 };
 
-/// The history retention, the segment interval and the latest effective time, so that nothing ever expires.
+/// Used as the history retention and segment interval, so that nothing expires. It also caps a version's effective
+/// time.
 const FOREVER_MS: i64 = i64::MAX / 4;
-/// A shorter lead time would need end offsets more than ten times a second.
+/// With a shorter lead time, an instance would have to request the topic's end offsets more than ten times a second.
 const MIN_LEAD_TIME: Duration = Duration::from_secs(1);
 
 impl StreamsBuilder {
@@ -25,8 +27,8 @@ impl StreamsBuilder {
     /// the record's timestamp, so reprocessing and replays give the results of the live run.
     ///
     /// A version takes effect `lead_time` (at least 1 s) after its Kafka timestamp, or at its
-    /// [`event_time`](Consumed::event_time) if that is later. The lead time lets all instances read it first. A record
-    /// waits if the table may still lack a version for its time.
+    /// [`event_time`](Consumed::event_time) if that is later. The lead time lets all instances read the version before
+    /// it applies. A stream record waits if a version for its timestamp may still be unread.
     ///
     /// The topic needs `cleanup.policy=delete`, `retention.ms=-1` and `message.timestamp.type=LogAppendTime`, and the
     /// clock of an instance must not be ahead of the brokers' by half the lead time.

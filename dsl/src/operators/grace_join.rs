@@ -1,8 +1,8 @@
 //! Stream-table joins with a grace period. Stream records are buffered, so that late rows of the versioned table still
 //! match.
 //!
-//! A record is buffered until stream time has advanced by the grace period. A record that is later than that is joined
-//! immediately.
+//! A record is buffered until stream time has advanced by the grace period. A record that is already older than the
+//! grace period when it arrives is joined immediately.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -32,7 +32,6 @@ use crate::{
 
 use super::row_join::{RowJoin, SameKey};
 
-/// The buffer and the serdes for its records.
 pub(super) struct GraceBuffer<K, V> {
     store: Arc<str>,
     grace_ms: i64,
@@ -110,7 +109,7 @@ impl<K: 'static, V: 'static> GraceBuffer<K, V> {
     }
 }
 
-/// The row keys of the buffer. Rows are never looked up, so they can keep any encoding.
+/// The key codec of the buffer. Rows are never looked up by key, so their keys need no migration to a new encoding.
 struct BufferedKeys<K>(SharedSerde<K>);
 
 impl<K: 'static> KeyCodec for BufferedKeys<K> {
@@ -126,13 +125,12 @@ impl<K: 'static> KeyCodec for BufferedKeys<K> {
     }
 }
 
-/// A join that buffers its stream records.
 pub(super) struct GraceJoin<K, V, VT, VR> {
     join: RowJoin<K, V, VT, VR, SameKey<K, VT>>,
     grace_buffer: Arc<GraceBuffer<K, V>>,
     buffer: Rc<RecordBuffer>,
     clock: Clock,
-    /// The clock time at which all due records were last released.
+    /// The time of `clock` when the buffer last had no due records left, or `i64::MIN` if a release was interrupted.
     released_at: Cell<i64>,
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
@@ -186,8 +184,8 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         let key = encode::key(node, &plan.key, record.key, reusable, key_buffer)?;
         write(&*plan.value, record.value, value_buffer).map_err(|e| faults::write("value", node, e))?;
         let context = cx.update_context(record.timestamp, record.headers);
-        // `i64::MAX` makes the buffer accept any record. The operator's clock has already decided that this one must
-        // wait. The buffer's own time cannot decide that, because unlike the clock it cannot be advanced or rewound.
+        // Passing `i64::MAX` disables the buffer's own check for late records. `self.clock` has already decided that
+        // this record must wait. The buffer's time could disagree, because only the clock can be advanced or rewound.
         self.buffer
             .put(key, value_buffer, &context, i64::MAX)
             .map_err(|e| faults::store(node, e))

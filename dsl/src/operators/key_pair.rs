@@ -11,7 +11,6 @@ pub(super) struct KeyPair {
 }
 
 impl KeyPair {
-    /// Resets the pair for the next update.
     pub(super) fn clear(&mut self) {
         self.written = false;
     }

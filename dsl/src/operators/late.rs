@@ -1,6 +1,6 @@
 //! The stream of the records that came too late for a windowed aggregation or a stream-stream join.
 //!
-//! Its node is created before the operator, and later becomes the operator's child.
+//! The node of this stream is created before that aggregation or join. `connect_late` later makes it their child.
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::merge::PassThrough;
@@ -66,7 +66,8 @@ pub(crate) fn connect_late(builder: &mut Builder, operator: GraphId, late: Graph
 }
 
 impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
-    /// Returns the late records of the left and the right stream of the join that gets these options.
+    /// Returns two streams with the late records of `left` and `right`. Pass these options to the join of those
+    /// streams.
     ///
     /// A record is late if its join window and the grace period have passed. It then goes to this stream unchanged, and is
     /// neither joined nor counted as dropped. The two operators are called `<name>-left` and `<name>-right`.

@@ -1,4 +1,4 @@
-//! The numbers that rolling features aggregate and `top_n` ranks by, and their errors.
+//! The number types and the errors of rolling features and `top_n`.
 use std::sync::Arc;
 
 use crate::serde::DefaultSerde;

@@ -8,7 +8,8 @@ use crate::{
 };
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Calls `function` with each record and passes the record on. After a failure it may see a record again.
+    /// Calls `function` with each record and passes the record on. After a failure, the same record may be passed
+    /// again.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

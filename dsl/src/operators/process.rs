@@ -12,7 +12,8 @@ use crate::{
 
 type AddStore = Box<dyn AnyStore>;
 
-/// A store with its key and value types erased. A closure would hide the user's source line from build errors.
+/// A store with its key and value types erased. This is a trait because a closure cannot have `#[track_caller]`, which
+/// build errors need to name the user's source line.
 pub(crate) trait AnyStore {
     #[track_caller]
     fn resolve_boxed(self: Box<Self>, builder: &mut Builder) -> StoreBuilder;
@@ -202,10 +203,11 @@ impl Processing {
         self.timers = Some(name.into());
         self
     }
-    /// Declares that the processor forwards no record whose timestamp is more than `hold` behind the record, timer or
-    /// punctuation that causes it. With [`EventTime::ordered`](crate::topology::EventTime::ordered), operators downstream
-    /// then follow the clock of the whole input, `hold` behind it. Otherwise they follow only their own records, and
-    /// `build` warns if that affects a result. Use `Duration::ZERO` if the processor keeps the timestamps.
+    /// Declares that the timestamp of an output record is at most `hold` older than the record, timer or punctuation
+    /// that causes it. Use `Duration::ZERO` if the processor keeps the timestamps. With
+    /// [`EventTime::ordered`](crate::topology::EventTime::ordered), the event time of downstream operators is then that
+    /// of the whole input minus `hold`. Without this declaration, their event time advances only with the records that
+    /// they receive, and `build` warns if that affects a result.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -230,6 +232,7 @@ impl Processing {
     }
 
     #[track_caller]
+    /// Returns the names of all stores to connect to the processor, and the stores to add to the topology.
     pub(crate) fn resolve(self, builder: &mut Builder) -> (Vec<Arc<str>>, Vec<StoreBuilder>) {
         if let Some(name) = &self.timers {
             builder.invalid_argument(name, "only the processors of a stream can have timers");
@@ -363,8 +366,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             }
         };
         let mut node = GraphNode::new(name.clone(), write);
-        // As in Kafka Streams, a downstream repartition topic may move upstream of the processor. It must not if the
-        // processor can change keys, which would misplace records, or if it changes the record type.
+        // As in Kafka Streams, a downstream repartition topic may move upstream of the processor. Forbid that if the
+        // processor can change keys, because records would reach the wrong partition, or if it changes the value type.
         node.value_changing = derived.key_changing || TypeId::of::<V>() != TypeId::of::<V2>();
         self.derived(builder.add(&[self.node], node), name, derived)
     }

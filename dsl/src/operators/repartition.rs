@@ -37,7 +37,7 @@ struct Names {
     source: Arc<str>,
 }
 impl Names {
-    /// Consumes three indices, as Kafka Streams does: sink, filter and source.
+    /// Advances the counter for generated names by three, as Kafka Streams does: for the sink, filter and source.
     fn new(builder: &mut Builder, name: &str) -> Self {
         let topic = repartition_topic(name);
         let mut node_name = |prefix: &str, suffix: &str| -> Arc<str> {
@@ -56,7 +56,7 @@ impl Names {
     }
 }
 
-/// Returns the repartition topic name for an operator or a given name.
+/// Appends `-repartition` to `name`, unless it already has that suffix.
 pub(crate) fn repartition_topic(name: &str) -> Arc<str> {
     if name.ends_with("-repartition") {
         name.into()
@@ -65,7 +65,8 @@ pub(crate) fn repartition_topic(name: &str) -> Arc<str> {
     }
 }
 
-/// Consumes the names of a topic that is shared instead of created, and returns its source name.
+/// Advances the name counter as if a repartition topic were created, and returns the name that its source would have.
+/// Used when an existing topic is shared instead.
 #[track_caller]
 pub(crate) fn skip_repartition_names(builder: &mut Builder, name: &str) -> Arc<str> {
     Names::new(builder, name).source
@@ -233,8 +234,8 @@ fn repartition<K: 'static, V: 'static>(
     }
 }
 
-/// Returns a function that writes a repartition topic after a node and returns its source. The topic keeps null keys, and
-/// changes no generated name or sub-topology ID.
+/// Returns a function that adds a repartition topic downstream of a node, and returns the name of the topic's source.
+/// Records with a null key are kept. Adding the topic changes no generated name and no sub-topology ID.
 pub(super) fn added_repartition<K: 'static, V: 'static>(
     builder: &mut Builder,
     name: &str,
@@ -286,7 +287,8 @@ pub(crate) fn keyed_input<K: 'static, V: 'static>(
     input
 }
 
-/// Returns whether `name` matches `KSTREAM.*-[0-9]{10}`. The nodes around such a topic keep their generated names.
+/// Returns whether `name` matches `KSTREAM.*-[0-9]{10}`. The sink, filter and source of such a topic get generated
+/// names, instead of names derived from the topic.
 fn is_generated(name: &str) -> bool {
     let Some((head, digits)) = name.rsplit_once('-') else {
         return false;

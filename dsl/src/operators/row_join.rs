@@ -49,6 +49,7 @@ impl<K, V, VT> Lookup<K, V, VT> for SameKey<K, VT> {
 /// Joins a record with the row that it finds.
 pub(super) struct RowJoin<K, V, VT, VR, L> {
     pub(super) node: Arc<str>,
+    /// Whether this is a left join.
     pub(super) left: bool,
     pub(super) value: Option<SharedSerde<V>>,
     pub(super) lookup: L,

@@ -24,7 +24,7 @@ use super::{
     fold::Fold,
 };
 
-/// Joins the results of two sessions that a record has connected.
+/// Merges the aggregates of two sessions when a record falls within the inactivity gap of both.
 pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Result<Option<A>, BoxError> + Send + Sync>;
 
 /// Returns the merger that calls `f` only if there are two aggregates.
@@ -51,7 +51,6 @@ struct SessionAggregate<K, V, A> {
     buffers: RefCell<Buffers>,
 }
 
-/// Scratch buffers, reused for each record.
 #[derive(Default)]
 struct Buffers {
     key: Vec<u8>,
@@ -124,7 +123,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             record.timestamp.saturating_add(self.windows.gap_ms),
         );
         // Kafka Streams lets a record extend a closed session as long as the store still has that session. Its records
-        // are then counted in two final results. In the strict cases below, closed sessions are left out of the search.
+        // are then counted in two final results. If `is_strict`, closed sessions are left out of the search.
         let is_strict = self.late.is_some()
             || clock.is_ahead()
             || cx.time.has_event_time_settings.get()
@@ -191,8 +190,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             for row in found.rows() {
                 let (start, end) = row.session();
                 self.store.put(key, start, end, None, &context).map_err(failed)?;
-                // Forwarding may flush the cache. With decoded aggregates, that must wait until `decoded.keep` below
-                // has received the merged session.
+                // Forwarding may flush the record cache. If aggregates are kept deserialized (`decoded`), the cached
+                // bytes can be stale, so no flush may happen before `decoded.keep` below has the merged session.
                 if decoded.is_none() {
                     let old = self.output.send_old.then(|| self.read(row.value)).transpose()?;
                     self.forward(cx, key, Window { start, end }, None, old.as_ref())?;
@@ -204,7 +203,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             cx.drop_record(&self.node, DropReason::Late);
         }
         let Some(decoded) = decoded else {
-            // A session of one timestamp is replaced without a tombstone. Kafka Streams omits its old value.
+            // A session that starts and ends at the record's timestamp is overwritten without a tombstone. Kafka
+            // Streams forwards no old value for it. With `EventTime` settings, the old value is forwarded.
             let replaced = found
                 .rows()
                 .next()

@@ -29,7 +29,7 @@ use super::{
 
 struct SlidingAggregate<K, V, A> {
     windows: SlidingWindows,
-    /// Identifies null values.
+    /// The value serde, used only to detect null values.
     value: Option<SharedSerde<V>>,
     results: WindowResults<K, V, A>,
     /// The windows around a record, before it is applied.
@@ -60,13 +60,15 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
 struct CurrentInput<'a, K, V> {
     record: &'a Record<'a, K, V>,
     key: &'a [u8],
+    /// Windows that end before this time have closed.
     closed: i64,
 }
 
 /// The neighbouring windows from which a record's new windows are derived.
 #[derive(Default)]
 struct Neighbours<'a> {
-    /// A window that contains the record and later ones. Its contents determine the record's right window.
+    /// An existing window that contains the record and may contain later records. The record's right window starts as a
+    /// copy of its aggregate.
     right: Option<ListedRow<'a>>,
     right_exists: bool,
     /// The newest window that ends before the record.
@@ -115,7 +117,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             return Ok(());
         }
         if self.windows.difference_ms == 0 {
-            // Kafka Streams also detects this only here.
+            // Like Kafka Streams, report this error when a record is processed, not when the topology is built.
             let what = "sliding windows need a time difference of at least a millisecond: a window without length has no record";
             let error = ProcessError::new(ProcessErrorKind::InvalidArgument, &self.results.node, what);
             return Err(error);
@@ -139,7 +141,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         results.closed.after_record(cx, results, record.headers)
     }
 
-    /// Reads the windows that hold the record, newest first, and the newest one that ends before it.
+    /// Reads the windows that contain the record, newest first, and then the newest window that ends before the record.
     fn find_neighbours(&self, step: &CurrentInput<'_, K, V>, found: &mut WindowList) -> ProcessResult {
         let timestamp = step.record.timestamp;
         let from = timestamp.saturating_sub(self.windows.difference_ms.saturating_mul(2));
@@ -186,7 +188,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         Ok(Some(neighbours))
     }
 
-    /// Creates the new windows that the record defines.
+    /// Creates the previous record's right window and this record's left and right windows, where they are needed.
     fn create_windows(
         &self,
         cx: &TaskContext,
@@ -263,7 +265,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
                 neighbours.right_exists = true;
             }
         }
-        // If no other window contains the record, the shared left window supplies any later records.
+        // If only `[0, difference]` contains the record, the right window is copied from it, if it has later records.
         if neighbours.right.is_none() {
             neighbours.right = combined.filter(|known| known.timestamp > timestamp);
         }

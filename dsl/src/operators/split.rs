@@ -269,7 +269,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     }
     #[track_caller]
     fn branch_stream(&self, name: Arc<str>) -> KStream<K, V> {
-        // Kafka Streams consumes an index for each branch.
+        // Kafka Streams advances the counter for generated names for each branch, so do the same.
         self.stream.builder.borrow_mut().new_processor_name(&name);
         let splitter = KStream {
             node: self.node,

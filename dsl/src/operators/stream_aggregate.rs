@@ -1,6 +1,6 @@
 //! One result per key of a stream: `count`, `reduce` and `aggregate` without windows.
 //!
-//! A record without key or value is dropped and counted. The result's timestamp is the highest of the records in it.
+//! A record with a null key or value is dropped and counted. A result has the highest timestamp of its records.
 use std::{rc::Rc, sync::Arc};
 
 use crate::{
@@ -21,7 +21,7 @@ use super::{
 struct StreamAggregate<K, V, A> {
     node: Arc<str>,
     fold: Fold<K, V, A>,
-    /// Identifies null values. `None` if the type has no serde, and hence no null.
+    /// The value serde, used only to detect null values. `None` if the type has no serde, and therefore no null.
     value: Option<SharedSerde<V>>,
     rows: Rows<K, A>,
     output: Rc<Forwarder<K, A>>,
@@ -85,7 +85,7 @@ impl<K, V, A: 'static> StreamAggregate<K, V, A> {
             None => stored.map(|_| self.rows.decode(value_buffer)).transpose()?,
             kept => kept,
         };
-        // The function consumes the old result, so it is deserialized again if it must be forwarded.
+        // The aggregator takes ownership of the old result, so a second copy is deserialized if it must be forwarded.
         let forwarded_old = if !self.output.send_old || self.rows.store.is_cached() {
             None
         } else if stored.is_some() {

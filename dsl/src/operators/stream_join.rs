@@ -1,6 +1,6 @@
 //! Windowed stream-stream joins: `join_stream`, `left_join_stream` and `outer_join_stream`.
 //!
-//! A record with a null value is dropped and counted. So is one with a null key, unless its side emits unmatched
+//! A record with a null value is dropped and counted. A record with a null key is too, unless its side emits unmatched
 //! records. A result has the higher timestamp of its two records. An unmatched record is emitted when its window and
 //! grace period have passed.
 use std::{collections::BTreeSet, sync::Arc};
@@ -50,7 +50,7 @@ impl Kind {
     };
 }
 
-/// Names of operators and stores, in the order in which Kafka Streams takes them from the counter.
+/// The names of the operators and stores, in the order in which Kafka Streams numbers generated names.
 struct Names {
     this_windowed: Arc<str>,
     other_windowed: Arc<str>,
@@ -314,7 +314,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             sources: Arc::new(sources.clone()),
             repartition_required: false,
         };
-        // A record's key bytes come from its own stream's serde.
+        // Incoming key bytes were written by the stream's serde, so they can be reused only if the join uses it too.
         let reuse = |own: &Option<SharedSerde<K>>| KeyReuse::of(&key, joined.key.is_none() && own.is_some());
         let (reuse_this, reuse_other) = (reuse(&this.key_serde), reuse(&other.key_serde));
         let stores = Stores::new(&joined, &names, windows, (&key, &value, &other_value));
@@ -384,7 +384,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             connect_late(&mut builder, this_windowed, left, &this.sources);
             connect_late(&mut builder, other_windowed, right, &other.sources);
         } else {
-            // Only a join without streams of late records may become a self-join, because those streams need two sides.
+            // The optimizer may turn this into a self-join. With streams of late records it must not: they need both
+            // sides.
             node.role = Role::StreamJoin { other_windowed };
         }
         let node = builder.add(&[this.node, other.node], node);

@@ -1,4 +1,4 @@
-//! The key format of the store of an outer join's unmatched records, for key migration.
+//! The key format of the store that holds an outer join's unmatched records. It is used to re-encode or move its rows.
 use std::sync::Arc;
 
 use super::stream_join_outer::{count, split_row};
@@ -15,7 +15,7 @@ pub(super) fn unmatched_keys<K: 'static>(key: &SharedSerde<K>) -> KeyFormat {
     }
 }
 
-/// Concatenates two lists. Each starts with a tag (1 byte) and a count (4 bytes), whose presence `count` checks.
+/// Concatenates two lists. Each starts with a tag (1 byte) and a count (4 bytes). `count` fails if these are missing.
 fn concatenate(first: &[u8], second: &[u8]) -> Result<Vec<u8>, SerdeError> {
     let length = count(first)?.saturating_add(count(second)?);
     Ok([&first[..1], &length.to_be_bytes(), &first[5..], &second[5..]].concat())

@@ -1,7 +1,7 @@
 //! Stores the unmatched records of a left or outer join, which are called *waiting* until their window closes.
 //!
-//! Rows are `time(8) ++ side(1: 1 = left, 0 = right) ++ key` to a list of `side(1) ++ value`, as Kafka Streams has them:
-//! `0x01 ++ count(4) ++ { length(4) ++ element }`.
+//! The format is that of Kafka Streams. The row key is `time(8) ++ side(1: 1 = left, 0 = right) ++ key`. The row value
+//! is a list, `0x01 ++ count(4) ++ { length(4) ++ element }`, in which each element is `side(1) ++ value`.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, RowList, UpdateContext};
@@ -12,7 +12,6 @@ use crate::{
     table::faults,
 };
 
-/// The side of the join that a record belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JoinSide {
     Left,
@@ -42,6 +41,7 @@ pub(crate) struct JoinTime {
     pub(crate) earliest_waiting: Cell<i64>,
     /// Whether the store is known to be empty. Initially `false`, because rows may have survived a restart.
     pub(crate) empty: Cell<bool>,
+    /// The wall-clock time at which the emit interval next allows a scan for closed windows.
     pub(crate) next_emission_ms: Cell<i64>,
     /// A lower bound, in key order, for the times of waiting rows. Scans start here to avoid the tombstones of emitted
     /// rows.
@@ -63,7 +63,6 @@ impl Default for JoinTime {
 }
 
 impl JoinTime {
-    /// Registers a new unmatched record.
     fn register_unmatched(&self, timestamp: i64) {
         self.earliest_waiting.set(self.earliest_waiting.get().min(timestamp));
         self.empty.set(false);
@@ -73,18 +72,17 @@ impl JoinTime {
     }
 }
 
-/// Maps a time to key order, in which times before the epoch sort last.
+/// Converts a time to a number that sorts like the row keys. Negative times sort last.
 pub(crate) fn in_key_order(time: i64) -> u64 {
     u64::from_be_bytes(time.to_be_bytes())
 }
 
-/// The store of the waiting records.
 pub(crate) struct WaitingStore {
     pub(crate) node: Arc<str>,
     pub(crate) store: Rc<KeyValueStore>,
 }
 
-/// A decoded row of unmatched records.
+/// The decoded key of a row of unmatched records.
 pub(crate) struct WaitingRow<'a> {
     pub(crate) time: i64,
     pub(crate) side: JoinSide,
@@ -112,17 +110,15 @@ pub(crate) fn split_row(row: &[u8]) -> Result<WaitingRow<'_>, SerdeError> {
         key,
     })
 }
-/// The number of values in a list, and where they begin.
+/// Returns the number of values in a list, and the bytes of its elements.
 fn split_count(list: &[u8]) -> Result<(u32, &[u8]), SerdeError> {
     let (_, rest) = list.split_first().ok_or_else(too_short_error)?;
     let (count, rest) = rest.split_first_chunk::<4>().ok_or_else(too_short_error)?;
     Ok((u32::from_be_bytes(*count), rest))
 }
-/// How many values are in a list.
 pub(crate) fn count(list: &[u8]) -> Result<u32, SerdeError> {
     Ok(split_count(list)?.0)
 }
-/// The values in a list.
 pub(crate) fn values(list: &[u8]) -> Result<impl Iterator<Item = Result<&[u8], SerdeError>>, SerdeError> {
     let (count, mut rest) = split_count(list)?;
     Ok((0..count).map(move |_| {
@@ -160,7 +156,6 @@ fn append<V>(list: &mut Vec<u8>, side: JoinSide, value: &V, serde: &dyn Serde<V>
 }
 
 impl WaitingStore {
-    /// Adds a record.
     pub(crate) fn add<V>(
         &self,
         time: &JoinTime,
@@ -203,7 +198,6 @@ impl WaitingStore {
             .list(from, max_rows, list)
             .map_err(|e| faults::store(&self.node, e))
     }
-    /// Deletes a row.
     pub(crate) fn remove(&self, row: &[u8], context: &dyn UpdateContext) -> Result<(), Box<ProcessError>> {
         self.store
             .put(row, None, context.timestamp(), context)

@@ -133,7 +133,7 @@ struct Side<K, V, VO, VR> {
     waiting: Option<WaitingStore>,
     time: Rc<JoinTime>,
     children: Children<K, VR>,
-    /// Scratch buffers. The cell is empty while they are in use.
+    /// Scratch buffers, or `None` while they are in use.
     buffers: Cell<Option<Box<Buffers<K, V, VO>>>>,
 }
 
@@ -189,7 +189,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             return Ok(());
         }
         let open_until = to.saturating_add(plan.windows.grace_ms);
-        // Kafka Streams ignores the grace period here.
+        // Kafka Streams ignores the grace period when it decides whether to wait. `EventTime` settings include it.
         let waits_until = if cx.time.has_event_time_settings.get() {
             open_until
         } else {
@@ -234,8 +234,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
 
     /// Returns whether a record at `time` can still be matched by one that is up to `ahead` milliseconds later.
     ///
-    /// The sum wraps on overflow, as in Kafka Streams. If no waiting record is known, `time` is `i64::MAX`, so the
-    /// wrapped sum counts as closed. The store is then scanned, and that scan starts a new emit interval.
+    /// The sum deliberately wraps on overflow, as in Kafka Streams. If no waiting record is known, `time` is
+    /// `i64::MAX`. The wrapped sum then counts as closed, so the caller scans the store and starts a new emit interval.
     fn is_open(&self, time: i64, ahead: i64) -> bool {
         time.wrapping_add(ahead).wrapping_add(self.plan.windows.grace_ms) >= self.time.clock.now()
     }
@@ -274,7 +274,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         self.emit_rows(cx, record, waiting, buffers)
     }
 
-    /// Emits waiting rows in time order, until it has found one on each side that can still be matched.
+    /// Emits waiting rows in time order, as Kafka Streams does. Stops once both sides have a row that can still match.
     fn emit_rows(
         &self,
         cx: &TaskContext,
@@ -335,7 +335,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             let Some(last) = last else { break };
             from.clear();
             from.extend_from_slice(last);
-            // The smallest following key.
+            // Appending a zero byte gives the smallest key after `last`.
             from.push(0);
             rows = (rows * 4).min(most);
         }
@@ -343,7 +343,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         Ok(())
     }
 
-    /// Emits exactly the waiting records whose window has closed, and reads few others.
+    /// Emits all waiting records whose window has closed. Unlike `emit_rows`, it reads few rows that are still open.
     fn emit_closed(
         &self,
         cx: &TaskContext,
@@ -363,8 +363,9 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 .saturating_add(plan.windows.grace_ms)
         };
         let mut open_until = i64::MAX;
-        // The first pass covers the times at which both sides have closed, the second those at which only the shorter
-        // window has.
+        // The two sides can have windows of different lengths. The first pass reads the rows that are old enough to
+        // have closed on either side. The second reads newer rows, which have closed only on the side with the shorter
+        // window.
         for (cursor, ahead) in [
             (&time.scan_from, own.max(other)),
             (&time.short_side_scan_from, own.or(other).min(other.or(own))),
@@ -465,7 +466,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for Side<K,
     }
 }
 
-/// Stores one stream's records for the other side, after they have looked up their own matches.
+/// Forwards each record to its side of the join, and then stores it so that records of the other stream can match it.
 struct StoreRecords<K, V> {
     node: Arc<str>,
     key: SharedSerde<K>,
@@ -474,7 +475,7 @@ struct StoreRecords<K, V> {
     store: Rc<WindowStore>,
     late: Option<Children<K, V>>,
     time: Rc<JoinTime>,
-    /// How long after its timestamp a record is on time, apart from the grace period.
+    /// A record is late once its timestamp plus this duration plus the grace period is behind the clock.
     on_time_ms: i64,
     children: Children<K, V>,
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,

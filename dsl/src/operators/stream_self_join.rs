@@ -1,4 +1,4 @@
-//! A stream joined with itself, with one store instead of two: the same results in the same order.
+//! Joins a stream with itself using one store instead of two. The results and their order are those of the normal join.
 //!
 //! Each record is joined with itself, and with each earlier record as both the left and the right side.
 use std::{any::Any, cell::Cell, rc::Rc, sync::Arc};
@@ -17,7 +17,7 @@ use crate::{
 
 use super::stream_join_side::SidePlan;
 
-/// Takes the plan of the left side. `V` and `VO` are the same type, which the generic join code cannot express.
+/// `plan` is the plan of the left side. `V` and `VO` are the same type, which the generic join code cannot express.
 pub(crate) fn self_join_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     plan: Arc<SidePlan<K, V, VO, VR>>,
 ) -> Arc<dyn NodeFactory> {

@@ -1,7 +1,7 @@
 //! Stream-table joins by key: `join` and `left_join`.
 //!
-//! Only the stream triggers results, which have the record's timestamp. A record with a null value is dropped and
-//! counted. So is one with a null key, except that a left join emits it without a row.
+//! Only stream records trigger results, and a result has the record's timestamp. A record with a null value is dropped
+//! and counted. If the key is null, an inner join drops and counts the record, and a left join joins it with `None`.
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
@@ -224,7 +224,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .or_else(|| table.key_serde.clone());
         let value = joined.value.clone().or_else(|| stream.value_serde.clone());
         let value = value.or_else(|| builder.default_serde::<V>());
-        // A buffered record has to be serialized.
+        // With a grace period, records are buffered in a store, so both serdes are required.
         let waiting = joined.grace_ms.map(|grace_ms| {
             if !table.view.is_versioned() {
                 let problem = "a join with a grace period needs a table with history: make it versioned";
@@ -302,8 +302,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             self.builder.borrow_mut().generated_names.push(topic);
             let shared = self.builder.borrow().join_topic::<K, V>(self.node);
             if let Some(shared) = shared {
-                // The names of the unused topic are still consumed. Kafka Streams continues with that source name, and
-                // requires co-partitioning with it only if it equals the name of the existing source.
+                // Kafka Streams still generates names for the topic that it does not create, and records the generated
+                // source as the stream's source. Co-partitioning is required only if that name equals the shared
+                // source's.
                 let mut builder = self.builder.borrow_mut();
                 let source = skip_repartition_names(&mut builder, &self.name);
                 if source != shared.source {

@@ -1,8 +1,8 @@
 //! `suppress`: buffers the updates of a table and forwards only the latest per key.
 //!
-//! An update is buffered until it is due by the time of the records that this operator has seen. Later updates of the
-//! key replace it without restarting the wait. The emitted record has the timestamp, headers and origin of the last
-//! update.
+//! An update is buffered until it is due. Time is measured by the operator's own *clock*, which follows the timestamps
+//! that it receives. Later updates of the key replace the buffered one without restarting the wait. The emitted record
+//! has the timestamp, headers, topic, partition and offset of the last update.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -38,7 +38,6 @@ use crate::{
 
 const PREFIX: &str = "KTABLE-SUPPRESS-";
 
-/// The rule that decides when a buffered update is due.
 struct SuppressRule<K> {
     until: Until<K>,
     wait_ms: i64,
@@ -70,10 +69,11 @@ struct Suppress<K, V> {
     buffer: Rc<SuppressBuffer>,
     children: TableChildren<K, V>,
     clock: Clock,
-    /// The clock time at which all due updates were last released.
+    /// The time of `clock` when the buffer last had no due updates left, or `i64::MIN` if a release was interrupted.
     released_at: Cell<i64>,
     /// The timestamp of a buffered update when the task was opened.
     stored_time: i64,
+    /// Shows whether a backfill is passing through this operator; see `receive_change`.
     switch: Option<Rc<BackfillSwitch>>,
     buffers: RefCell<Buffers>,
 }
@@ -228,6 +228,7 @@ impl<K, V> ValueGetter<K, V> for SuppressGetter<K, V> {
         let Buffers { key: written, old, .. } = &mut *buffers;
         write_key(&*self.serdes.key, key, written).map_err(|e| faults::write("key", &self.node, e))?;
         let prior = self.buffer.prior(written, old);
+        // `None` means that the key has no buffered update. Otherwise the flag says whether it had an earlier value.
         match prior.map_err(|e| faults::store(&self.node, e))? {
             None => self.parent.get(cx, key, key_bytes),
             Some(false) => Ok(None),
@@ -342,7 +343,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             key,
             value,
         });
-        // The value before the buffered updates is the old value of the first one.
+        // Lookups must see a key's value from before its buffered updates. That is the old value of the first update.
         self.view.enable_old_values(true);
         let rule = Arc::new(SuppressRule {
             until: suppressed.until,
@@ -441,7 +442,7 @@ fn suppress_factory<K: 'static, V: 'static>(
     }))
 }
 
-/// Returns the operator and store names. As in Kafka Streams, a given name consumes no index.
+/// Returns the operator and store names. As in Kafka Streams, a given name does not advance the name counter.
 #[track_caller]
 fn names(builder: &mut Builder, given: Option<&Arc<str>>) -> (Arc<str>, Arc<str>) {
     match given {

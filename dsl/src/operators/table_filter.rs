@@ -158,8 +158,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> Self {
         self.filter_with(move |k, v| !predicate(k, v), materialized)
     }
-    /// Like [`filter`](Self::filter), with a fallible predicate; errors go to the processing handler. Without options,
-    /// generated names are numbered as for `filter`.
+    /// Like [`filter`](Self::filter), with a fallible predicate; errors go to the processing handler. If `materialized`
+    /// is `None`, the topology has the same generated names as with `filter`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -184,7 +184,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let (with_options, materialized) = (materialized.is_some(), materialized.unwrap_or_default());
         let predicate: Predicate<K, V> = Arc::new(move |k: &K, v: &V| predicate(k, v).map_err(Into::into));
         let mut builder = self.builder.borrow_mut();
-        // Kafka Streams consumes an index for the name of a store here, although the result gets no store.
+        // Kafka Streams generates a store name here, although it creates no store. Do the same to keep later names
+        // equal.
         if with_options && materialized.stored && materialized.name.is_none() {
             builder.new_store_name(PREFIX);
         }

@@ -1,7 +1,8 @@
 //! `group_by` of a table: re-keys rows for an aggregation.
 //!
-//! An update becomes a subtraction from the old group and an addition to the new one. That is one record if the group
-//! is unchanged, and otherwise two, the subtraction first. A null key or value from the selector produces no record.
+//! An update becomes a subtraction from the old group and an addition to the new one. If the group is unchanged, both
+//! are sent in one record. Otherwise two records are sent, the subtraction first. A null key or value from the selector
+//! produces no record.
 use std::{cell::RefCell, sync::Arc};
 
 use crate::{
@@ -30,7 +31,7 @@ struct TableGroupBy<K, V, K2, V2> {
     keys: RefCell<KeyPair>,
 }
 
-/// A group, and what changes in it.
+/// The key of a group, and the values to subtract from it and add to it.
 type Regrouped<K2, V2> = (K2, GroupedChange<V2>);
 
 pub(crate) fn table_group_by<K: 'static, V: 'static, K2: 'static, V2: 'static>(

@@ -1,7 +1,7 @@
 //! Table-table joins by key: `join`, `left_join` and `outer_join`.
 //!
-//! An update of either side triggers a result with the higher timestamp of the two rows. Old values are enabled for
-//! each side whose deletion can delete a result.
+//! An update of either table triggers a result with the higher timestamp of the two rows. If a row of one table has a
+//! result even without a match, as in a left or outer join, that table must send its old values.
 //!
 //! If a deployment adds the join, a *backfill* sends it the existing rows of the first table, then those of the second.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
@@ -39,7 +39,7 @@ enum Side {
     Outer,
 }
 impl Side {
-    /// Whether there is a result for these rows.
+    /// Whether there is a result. `own` and `other` say whether this side and the other side have a row.
     fn has_result(self, own: bool, other: bool) -> bool {
         match self {
             Self::Inner => own && other,
@@ -58,7 +58,7 @@ struct TableJoin<K, V, VO, VR> {
     other: Rc<dyn ValueGetter<K, VO>>,
     joiner: Joiner<V, VO, VR>,
     children: TableChildren<K, VR>,
-    /// Set if this operator only receives a backfill of existing rows. `true` if they are the rows of the second table.
+    /// `Some(is_second_table)` if this operator only receives a backfill of existing rows, otherwise `None`.
     backfill: Option<bool>,
 }
 
@@ -77,7 +77,7 @@ impl<K, V, VO, VR> TableJoin<K, V, VO, VR> {
         change: &Change<'_, K, V>,
     ) -> Result<Option<(Option<VR>, Option<VR>, i64)>, Box<ProcessError>> {
         let other = self.other.get(cx, change.key, change.key_bytes)?;
-        // During a backfill, matched rows have already been sent from the first table.
+        // A backfill skips tombstones. It also skips matched rows of the second table: the first table has sent those.
         if self
             .backfill
             .is_some_and(|is_second| change.new.is_none() || (is_second && other.is_some()))
@@ -113,7 +113,7 @@ impl<K, V, VO, VR> TableReceiver<K, V> for TableJoin<K, V, VO, VR> {
         }
         match self.results(cx, &change) {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
-            // A backfill needs no tombstone for a row without a result, or one that was sent from the first table.
+            // In a backfill, the row has no result or its result was already sent. Neither case needs a tombstone.
             Ok(None) if self.backfill.is_some() => Ok(()),
             Ok(None) => self.children.omit(cx, change),
             Ok(Some((new, old, timestamp))) => {
@@ -195,7 +195,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TableView<K, VR> for Join
             return Some(plan.view());
         }
         let (left, right) = (self.left.view.view()?, self.right.view.view()?);
-        // The order affects the output of `describe` if two names share a bucket of a Java hash set.
+        // Keep this order. `describe` imitates a Java `HashSet`, which lists names in one bucket in insertion order.
         let mut stores = left.stores.clone();
         stores.extend(right.stores.iter().filter(|s| !left.stores.contains(s)).cloned());
         let (side, joiner) = (self.side, self.joiner.clone());

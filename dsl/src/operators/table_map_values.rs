@@ -32,7 +32,7 @@ pub(super) trait MapRow<K, V, V2> {
         value: Option<&V>,
         origin: (i64, &Headers),
     ) -> Result<Option<V2>, Box<ProcessError>>;
-    /// Maps a row for a table lookup. A missing row has no timestamp.
+    /// Maps a row for a table lookup. For a missing row, `value` is `None` and `timestamp` is -1.
     fn read(
         &self,
         cx: &TaskContext,
@@ -254,8 +254,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let make = make.clone();
             let factory = factory(move |scope| {
                 scope.set_table_role(TableRole::Derived);
-                // Open the output first, so that its cache is flushed first. A transformer flushes all stores of its
-                // node, including the output's, and would not forward the cached updates.
+                // Open the output first, so that its flush hook runs first. A transformer's hook flushes all stores of
+                // the node, including the output's store, but does not forward the cached updates.
                 let output = Output::open(scope, plan.as_ref(), send_old)?;
                 let mapping = make(scope)?;
                 Ok(table_port(TableMapValues { mapping, output }))

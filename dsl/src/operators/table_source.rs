@@ -107,7 +107,6 @@ struct WrittenRow<'a, V> {
     put_outcome: PutOutcome,
 }
 
-/// Writes the row. Returns the key bytes, and the old value if a downstream operator needs it.
 fn put<'a, K: 'static, V: 'static>(
     cx: &TaskContext,
     rows: &Rows<K, V>,
@@ -263,8 +262,9 @@ impl StreamsBuilder {
             make_source,
         } = TopicTable::new(&mut builder, &consumed, &materialized);
         let view = materialized.source_view(store, Some(&planned.plan));
-        // The source topic can replace the changelog only if reading it again gives the same rows. It still has the
-        // records that `max_ahead` has rejected or the TTL has expired, and it lacks the history of a warm start.
+        // The source topic can serve as the changelog only if reading it again gives the same rows. That is not so if
+        // `max_ahead` has rejected records or a TTL has expired rows, because the topic still has them. It is also not
+        // so after a warm start (`cut_over`), because the topic lacks the history that was loaded.
         let is_replayable = consumed.max_ahead.is_none() && materialized.ttl.is_none() && consumed.cut_over.is_none();
         let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source.clone(), view.clone());
         if topics.single().is_none() {
@@ -306,8 +306,8 @@ impl StreamsBuilder {
     }
 }
 
-/// Adapts a table's timestamp extractor. It sees nulls only if the type can represent them; otherwise the record's own
-/// timestamp is used.
+/// Adapts a table's timestamp extractor to nullable keys and values. If the key or value is null and its type cannot
+/// represent null, the extractor is not called, and the record's own timestamp is used.
 fn nullable_extractor<K: 'static, V: 'static>(
     extractor: TimestampExtractor<K, V>,
     key: &SharedSerde<K>,
@@ -345,7 +345,7 @@ fn nullable_extractor<K: 'static, V: 'static>(
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Creates a table of the latest value of each key. A value that is null by its serde deletes the row; see
+    /// Creates a table of the latest value of each key. A value that its serde writes as null deletes the row; see
     /// [`to_table_opt`](KStream::to_table_opt) for streams of `Option`.
     ///
     /// ```

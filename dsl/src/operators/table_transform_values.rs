@@ -44,7 +44,7 @@ impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'stati
         this
     }
 
-    /// Runs user code at the time of a row.
+    /// Calls the transformer with the timestamp and headers of a row.
     fn call<R>(
         &self,
         cx: &TaskContext,
@@ -81,7 +81,8 @@ impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'stati
     ) -> Result<Option<V2>, Box<ProcessError>> {
         self.call(cx, origin, |t, ctx| t.transform(ctx, key, value))
     }
-    /// A lookup does not know the topic, partition or offset of the record that wrote the row.
+    /// Runs without a topic, partition or offset, like a punctuation. A lookup does not know which record wrote the
+    /// row.
     fn read(
         &self,
         cx: &TaskContext,

@@ -61,8 +61,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         self.add_sink(produced, Some(topic_of_pair(topic)));
     }
     /// Like [`to_dynamic_with`](Self::to_dynamic_with), with a fallible function that receives the whole record and its
-    /// origin. Errors and empty topic names (null in Kafka Streams) go to the processing handler. If it continues, the
-    /// upstream operator resumes with its next record. Directly after a source, an error stops the task.
+    /// origin. An empty topic name is an error, like null in Kafka Streams. Errors go to the processing handler. If the
+    /// handler continues, the upstream operator resumes with its next record. If the parent is a source, an error stops
+    /// the task.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -14,7 +14,7 @@ struct ToStream<K, V> {
 }
 impl<K, V: Clone + 'static> TableReceiver<K, V> for ToStream<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        // A stream record refers to an `Option<V>`, which has to own its value.
+        // A stream record needs an `&Option<V>`, but the change has an `Option<&V>`, so the value must be cloned.
         let value = change.new.cloned();
         let _json_guard = cx.encoded.transfer_to_clone(change.new, &value);
         let record = Record {

@@ -1,7 +1,7 @@
 //! One result per key and window: `count`, `reduce` and `aggregate` in tumbling, hopping and unlimited windows.
 //!
 //! A record with a null key is dropped and counted; null values are aggregated. A closed window accepts no more
-//! records, and each closed window that a record misses counts as one dropped record.
+//! records. A late record is counted as dropped once for each closed window that it belongs to.
 use std::{cell::RefCell, sync::Arc};
 
 use millstream_state::Headers;

@@ -21,7 +21,7 @@ use crate::{
 pub(crate) enum BaseAggregate<'a> {
     /// The window has no result yet.
     Initial,
-    /// A result with its timestamp.
+    /// The window's serialized result and its timestamp.
     Result(&'a [u8], i64),
     /// The window is new, and starts with the result of another sliding window.
     Neighbour(&'a [u8], i64),
@@ -35,8 +35,7 @@ pub(crate) struct WindowResults<K, V, A> {
     emission: Emission,
     pub(crate) closed: ClosedWindows,
     late: Option<Children<K, V>>,
-    /// The number of closed windows that the current record has missed. Counted only if there is a stream of late
-    /// records.
+    /// How many of the current record's windows have closed. Counted only if there is a stream of late records.
     missed_windows: Cell<u32>,
     /// Whether the current record has been added to any window.
     is_aggregated: Cell<bool>,
@@ -50,6 +49,7 @@ pub(crate) struct WindowResults<K, V, A> {
 }
 
 impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
+    /// `times_ms` is `(span_ms, grace_ms, offset_ms)` for `ClosedWindows::open`.
     pub(crate) fn open(
         scope: &mut NodeScope<'_>,
         fold: &Fold<K, V, A>,
@@ -76,8 +76,8 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         })
     }
 
-    /// Keeps cached results deserialized. Valid only if each window reads just its own row, through
-    /// [`update`](Self::update).
+    /// Keeps the aggregates in the record cache deserialized. Their stored bytes can then be stale, so this is valid
+    /// only if a window's row is read solely to [`update`](Self::update) that same window.
     pub(crate) fn keeping_decoded(self, scope: &NodeScope<'_>) -> Self {
         let emits_updates = self.emission.strategy == EmitStrategy::OnWindowUpdate;
         if emits_updates && self.store.is_cached() && !self.store.keeps_headers() {
@@ -156,7 +156,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
                 time.max(record.timestamp),
             ),
         };
-        // The function consumes the old result, so it is deserialized again if it must be forwarded.
+        // The aggregator takes ownership of the old result, so a second copy is deserialized if it must be forwarded.
         let forwarded_old = match base {
             _ if !self.emission.send_old || !self.forwards_immediately() => None,
             BaseAggregate::Neighbour(..) if cx.time.has_event_time_settings.get() => None,
@@ -250,7 +250,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         self.last_is_current.set(true);
         result
     }
-    /// Returns the windowed key, reusing one key for all windows of a record and its buffer for the next record.
+    /// Returns the windowed key. The key is deserialized once per record, into the allocation of the previous key.
     fn last_windowed(&self, bytes: &[u8], window: Window) -> Result<Windowed<K>, Box<ProcessError>> {
         let Some(mut last) = self.last.take() else {
             return self.windowed(bytes, window);
@@ -268,7 +268,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         Ok(Windowed { key, window })
     }
 
-    /// Returns bounds for the time of the newest record, which is in the store's newest window.
+    /// Returns the first and last timestamp of the store's newest window. The newest record is between them.
     pub(crate) fn stored_time(&self, last_offset_ms: i64) -> (i64, i64) {
         let start = self.store.observed_time();
         (start, start.saturating_add(last_offset_ms))

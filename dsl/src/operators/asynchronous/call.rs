@@ -15,15 +15,15 @@ pub struct Call<K, V> {
     pub timestamp: i64,
     /// The idempotency key.
     pub id: CallId,
-    /// The number of the attempt, from 1. It starts again when the task restarts.
+    /// The number of the attempt, starting at 1. It is reset to 1 when the task restarts.
     pub attempt: u32,
 }
 
 /// The idempotency key of a call. Its text is `application/operator/topic/partition/offset/number`, where the number
 /// distinguishes the calls of one source record.
 ///
-/// It is the same for each retry and after a restart. The exception is a record that comes from a record cache, a buffer,
-/// a timer or a punctuation: if it is emitted again after a failure, it gets a new ID.
+/// The ID is the same for each retry and after a restart. The exception is a record that comes from a record cache, a
+/// buffer, a timer or a punctuation. If such a record is emitted again after a failure, its call has a new ID.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CallId {
     pub(super) prefix: Arc<str>,
@@ -48,7 +48,8 @@ pub trait AsyncProcessor<K, V>: Send + Sync + 'static {
 
     /// Processes one record. Calls for the same key run one at a time, in input order.
     ///
-    /// `state` is a copy, which is stored together with the outputs if the call succeeds. `None` deletes it.
+    /// `state` is a copy of the key's state. If the call succeeds, the copy is stored together with the outputs. Set it
+    /// to `None` to delete the state.
     async fn process(&self, call: Call<K, V>, state: &mut Option<Self::State>) -> Result<Vec<Self::Out>, BoxError>;
 }
 

@@ -1,4 +1,5 @@
-//! Assigns the idempotency key (`CallId`) of each call. It consists of the position of the source record and a number.
+//! Assigns each call its idempotency key (`CallId`): the topic, partition and offset of the source record, and a
+//! number.
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -11,13 +12,13 @@ use super::{
 use crate::engine::{TaskContext, marks::Mark, poll::ForwardCause};
 
 pub(super) struct CallIds {
-    /// `application/operator`.
+    /// The first part of every ID: `application/operator`.
     operator: String,
     partition: i32,
     /// The topic of the last ID, and the part of that ID before the offset.
     prefix: Option<(Rc<str>, Arc<str>)>,
-    /// The origin of the last record: its topic, its offset, and an optional ID. That ID identifies the upstream async
-    /// call that produced the record, or else the incarnation of a topic whose offsets have started over.
+    /// The topic, the offset and an optional ID of the last record. The ID identifies the upstream async call that
+    /// produced the record. Without such a call, it identifies the current log of a topic whose offsets were reset.
     last: Option<(Rc<str>, i64, Option<u64>)>,
     /// The number of records before the last one that had the same origin.
     count: u64,
@@ -37,10 +38,10 @@ impl CallIds {
 
     /// Returns the number that distinguishes the current record from the others derived from the same source record.
     ///
-    /// Records that arrive in one uninterrupted run are simply counted. That does not work for a record from a cache, a
-    /// buffer or a timer: two could get the same number, and a service would skip the second call as a repetition. Such
-    /// records get a hash instead. If a topic's offsets have started over, the number also depends on the incarnation
-    /// of its log.
+    /// Records that derive directly from one source record arrive consecutively, so they are counted: 0, 1, 2. Records
+    /// from a cache, a buffer or a timer do not. Counting could give two of them the same ID, and the called service
+    /// would skip the second call as a duplicate. Their number is therefore a hash. If a topic's offsets were reset,
+    /// the number also depends on the ID of its current log, because the same offsets occur again.
     pub(super) fn number(
         &mut self,
         cx: &TaskContext,

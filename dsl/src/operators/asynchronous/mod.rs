@@ -1,4 +1,5 @@
-//! Async operators. Outputs and state follow the processing guarantee, calls are at-least-once, and no commit waits for one.
+//! Async operators. Their outputs and state follow the processing guarantee, but the calls themselves are
+//! at-least-once. A commit never waits for a call.
 mod call;
 mod ids;
 mod node;
@@ -25,7 +26,7 @@ use crate::{
     stream::KStream,
 };
 
-/// Adapts a function of one record. The pool gives it batches of one.
+/// Wraps a function of one record as a batch function. The pool calls it with one record per batch.
 fn single<I: 'static, O: 'static, F>(function: impl Fn(I) -> F + Send + Sync + 'static) -> Function<I, O>
 where
     F: Future<Output = Result<O, BoxError>> + Send + 'static,
@@ -59,7 +60,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
     /// Replaces each value with the result of an async call. The calls run concurrently on the tokio runtime that started
     /// the application. A result has the timestamp and the headers of its input.
     ///
-    /// A call may be repeated after a failure, also under exactly-once. [`Call::id`] identifies the repetitions.
+    /// A call may be repeated after a failure, also under exactly-once. A repeated call has the same [`Call::id`].
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -127,8 +128,8 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         self.add_async(options, kind)
     }
 
-    /// Makes an async call for each record, at least once. Use [`CallOrder::Key`] if the calls of one key must not overlap,
-    /// as when they overwrite a row.
+    /// Makes an async call for each record, at least once. Use [`CallOrder::Key`] if the calls of one key must not
+    /// overlap, for example because they overwrite the same database row.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -28,6 +28,7 @@ pub(super) struct Kind<K, V, W, S, K2, V2> {
     pub(super) forward: Forward<K, W, K2, V2>,
 }
 
+/// Wraps the operator's factory, to report to `build()` whether the operator keeps its records in order.
 struct Factory(Holding, Arc<dyn NodeFactory>);
 
 impl NodeFactory for Factory {

@@ -38,8 +38,8 @@ use crate::{
     table::{encode, faults, getter},
 };
 
-/// Held records are normally stored at the next commit. A record above this size is stored on arrival instead, so that
-/// the production handler can still skip that record if the changelog rejects it.
+/// Held records are normally stored at the next commit. A record above this size is stored on arrival instead. If it is
+/// then too large for the changelog, the production exception handler can still skip that one record.
 const LARGE_RECORD_BYTES: usize = 64 << 10;
 
 type Fallible<T> = Result<T, Box<ProcessError>>;
@@ -68,11 +68,14 @@ pub(super) struct Operator<K, V, W, S> {
     queue: RefCell<Queue<W>>,
     ids: RefCell<CallIds>,
     connection: OnceCell<PoolConnection<K, V, W, S>>,
+    /// Whether the configured limits on held records and bytes apply. If not, `is_full` is always false.
     is_bounded: Cell<bool>,
     /// The arrival time has been set for all records below this sequence number.
     arrival_set_below_sequence: Cell<u64>,
+    /// The stream time at which the last result was forwarded.
     released_time: Cell<i64>,
     fallbacks: RefCell<Throttle>,
+    /// The downstream timers and TTLs whose time advances with this operator's results.
     gate: Option<Gate>,
     buffer: RefCell<Vec<u8>>,
 }
@@ -115,10 +118,11 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         let rows = storage.load()?;
         let first = rows
             .last()
+            // The upper 64 bits of a row key are the record's sequence number.
             .map_or(0, |(key, _)| (u128::from_be_bytes(*key) >> 64) as u64 + 1);
         let mut queue = Queue::new(plan.settings.order, plan.state.is_some(), first);
         for (row, mut held) in rows {
-            // The stored key may have an earlier encoding than new records of the same key.
+            // An earlier deployment may have serialized this key differently. Serialize it again to match new records.
             if let Some(bytes) = held.input.key.as_mut().filter(|_| !plan.key.has_unique_encoding()) {
                 let written = plan
                     .key
@@ -269,8 +273,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                 }
                 Err(_) => {
                     let own = hash(&[self.ids.borrow_mut().id(held).to_string().as_bytes()]);
-                    // The records of a failed batch share one delay. Otherwise each would be retried in a call of its
-                    // own.
+                    // The records of a failed batch use the same jitter, so that they are retried as one batch.
                     let jitter = if settings.batch.is_some() {
                         *batch_jitter.get_or_insert(own)
                     } else {
@@ -290,8 +293,8 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         Ok(())
     }
 
-    /// Fires the downstream timers that are due before the next result. Returns `false` if too many are due. The result
-    /// must then wait until the task's time hook (`engine/time.rs`) has fired the rest.
+    /// Fires the downstream timers that are due before the next result. Returns `false` if there was no time to fire
+    /// them all. The result must then wait until `engine/time.rs` has fired the rest.
     fn pass_gate(&self, cx: &TaskContext) -> Fallible<bool> {
         let Some(gate) = &self.gate else { return Ok(true) };
         let queue = self.queue.borrow();
@@ -419,8 +422,8 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             return Ok(());
         };
         let (timestamp, headers) = (held.context.timestamp, &held.context.headers);
-        // Downstream operators see the stream time of the record's arrival, or that of the previous result if it is
-        // higher. The task's current time is the upper limit, because it may have been rewound since then.
+        // Downstream operators see the stream time at which the record arrived, or the stream time of the previous
+        // result if that is higher. It is capped at the task's current stream time, which may have been rewound.
         let time = self.released_time.get().max(held.stream_time).min(cx.stream_time());
         self.released_time.set(time);
         cx.collector().set_stamp(held.stamp);

@@ -20,14 +20,14 @@ use crate::engine::{
     mutants::is_injected,
 };
 
-/// The number of immediately ready calls after which a worker yields to other futures.
+/// A worker yields to other futures after this many calls, in case none of the calls had to wait.
 const CALLS_PER_TURN: usize = 32;
 
 type Results<O> = Vec<Result<O, BoxError>>;
 pub(super) type Function<I, O> = Arc<dyn Fn(Vec<I>) -> BoxFuture<Result<Results<O>, BoxError>> + Send + Sync>;
 pub(super) type Response<O> = (AttemptId, Result<O, CallError>);
 
-/// Identifies an attempt.
+/// Identifies one attempt for one record. The derived order puts the oldest record first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct AttemptId {
     /// When the task first saw the record.
@@ -41,6 +41,7 @@ pub(super) struct AttemptId {
 struct Mailbox<O> {
     responses: Vec<Response<O>>,
     notify: Notify,
+    /// The number of records that the task has in this operator, for metrics.
     held: usize,
 }
 
@@ -75,7 +76,7 @@ impl<I: Send + 'static, O: Send + 'static> SharedCalls for Pool<I, O> {
     }
 }
 
-/// The connection of one incarnation of a task. Dropping it cancels its calls.
+/// Connects a task to the pool while the task is open. Dropping the connection cancels the task's calls.
 pub(super) struct Connection<I, O> {
     pub(super) pool: Arc<Pool<I, O>>,
     pub(super) mailbox: u64,
@@ -93,6 +94,7 @@ impl<I, O> Connection<I, O> {
 
 impl<I, O> Drop for Connection<I, O> {
     fn drop(&mut self) {
+        // A mutation test injects this bug, to check that the simulation detects it.
         if is_injected("StaleResultTaken") {
             return;
         }
@@ -105,7 +107,7 @@ impl<I, O> Drop for Connection<I, O> {
     }
 }
 
-/// Notifies the tasks if the executor drops a future, whose records would otherwise be held forever.
+/// Notifies the tasks if the executor drops an unfinished future. They would otherwise wait for its results forever.
 struct ShutdownGuard<I, O>(Option<Arc<Pool<I, O>>>);
 
 impl<I, O> ShutdownGuard<I, O> {
@@ -195,8 +197,8 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         }));
     }
 
-    /// Takes a batch and a concurrency slot. If only a partial batch is waiting, the error is the time at which it is
-    /// due.
+    /// Removes the next batch from the queue and counts it as in flight. Returns `Err(Some(time))` if a partial batch
+    /// must linger until `time`, and `Err(None)` if the queue is empty or the concurrency limit is reached.
     fn take_batch(&self, state: &mut State<I, O>, now: Duration) -> Result<(Vec<AttemptId>, Vec<I>), Option<Duration>> {
         let (size, linger) = self.settings.batch.unwrap_or((1, Duration::ZERO));
         let has_slot = state.metrics.in_flight < self.settings.concurrency as u64;
@@ -260,7 +262,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         }
     }
 
-    /// Runs one call with its timeout. Returns `None` if the tasks of all its records have closed.
+    /// Runs one call with its timeout. Returns `None` if all tasks that wait for the call have closed.
     async fn attempt(
         &self,
         tags: &[AttemptId],

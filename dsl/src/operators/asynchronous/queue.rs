@@ -1,5 +1,5 @@
-//! The records of one task whose results have not been forwarded yet, which are called *held*. Decides which calls may
-//! start and which result is forwarded next. Records get consecutive sequence numbers as they arrive.
+//! Queues the *held* records of one task. A record is held until its result is forwarded. The queue decides which calls
+//! may start and which result is forwarded next. Records get consecutive sequence numbers as they arrive.
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     time::Duration,
@@ -30,7 +30,7 @@ pub(super) struct Entry<W> {
     /// Whether a response to `attempt` is expected.
     pub(super) is_in_flight: bool,
     pub(super) outcome: Option<Outcome<W>>,
-    /// The size of the copy of the state that the record's call or outcome holds.
+    /// The serialized size of the key's state. The record's call, and later its outcome, keeps a copy of that state.
     state_bytes: usize,
 }
 
@@ -38,13 +38,13 @@ pub(super) struct Entry<W> {
 #[derive(Default)]
 struct KeyQueue {
     sequences: VecDeque<u64>,
-    /// The number of records with an outcome. The call for the next record is ready or in flight.
+    /// How many records at the front of `sequences` have an outcome. The next record's call is ready or in flight.
     finished: usize,
-    /// The state after the finished records, if one has succeeded. It is stored only when the result is forwarded.
+    /// The state that the last successful call returned. It is stored only when that call's result is forwarded.
     state: Option<StateBytes>,
 }
 
-/// The minimum of a sliding range of sequence numbers.
+/// Tracks the minimum value in a sliding range of sequence numbers. Each element is `(sequence, value)`.
 #[derive(Default)]
 struct SlidingMinimum<T>(VecDeque<(u64, T)>);
 
@@ -126,7 +126,7 @@ impl<W> Queue<W> {
         self.entries.insert(sequence, entry);
     }
 
-    /// Returns the state of a key if it may be newer than that in the store.
+    /// Returns the state from the key's last successful call, if the key is queued. The store may have an older state.
     pub(super) fn state(&self, key: &[u8]) -> Option<&StateBytes> {
         self.key_queues.as_ref()?.get(key)?.state.as_ref()
     }
@@ -150,7 +150,7 @@ impl<W> Queue<W> {
         self.finished.extend((self.order == CallOrder::Key).then_some(sequence));
     }
 
-    /// Returns the record whose result is next, if it has one.
+    /// Returns the sequence number of the next result to forward, or `None` if that result is not ready.
     pub(super) fn next_result(&self) -> Option<u64> {
         match self.order {
             CallOrder::Input => self.entries.get(&self.first)?.outcome.as_ref().map(|_| self.first),
@@ -158,8 +158,8 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Returns the next record to call. Once the copies of state reach `limit` bytes, only the oldest record may be
-    /// called.
+    /// Returns the sequence number of the next call to start. If the records' copies of key state total `limit` bytes
+    /// or more, only the call of the oldest record may start.
     pub(super) fn next_call(&self, limit: usize) -> Option<u64> {
         self.ready
             .first()
@@ -200,7 +200,8 @@ impl<W> Queue<W> {
     fn update_minimums(&mut self) {
         self.timestamps.start_at(self.first);
         self.stamps.start_at(self.first);
-        // Any number of records can overtake a call that hangs, so rebuild the minimums to bound their memory.
+        // While one call hangs, `first` cannot advance, so the two `SlidingMinimum`s keep the values of all records
+        // that overtake it. Rebuild them from the held records to bound their memory.
         if self.timestamps.0.len().max(self.stamps.0.len()) > 2 * self.entries.len() + 1024 {
             let mut held: Vec<_> = self
                 .entries

@@ -3,9 +3,10 @@
 //! Key: `sequence(8) hash of the value(8)`. Under at-least-once, a replaced instance may still write with sequence numbers
 //! that the new owner uses. The hash keeps those writes from overwriting or deleting the new owner's records.
 //!
-//! Value, big-endian: `version(1) timestamp(8) stream time(8) stamp(16) lane(4) partition(4) offset(8) number(8) topic key
-//! value source(1) [source key, source value] {header name, header value}`. Fields without a size have a length of 4 bytes,
-//! where -1 is null. `docs/ordered-repartition.md` defines the stamp and the lane.
+//! Value, big-endian: `version(1) timestamp(8) stream time(8) stamp(16) lane(4) partition(4) offset(8) number(8) topic
+//! key value source(1) [source key, source value] {header name, header value}`. A field without a size is prefixed with
+//! its length (4 bytes, -1 for null). The stamp is the record's position in time order, and the lane is the group of
+//! inputs that it came from; see `docs/ordered-repartition.md`.
 use std::rc::Rc;
 
 use millstream_state::{Headers, RecordContext, SourceRecord};

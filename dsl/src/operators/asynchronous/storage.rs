@@ -1,4 +1,4 @@
-//! Keeps the records that wait for a call in a logged store, so that a commit need not wait for their calls.
+//! Keeps the records that wait for an async call in a store with a changelog, so that a commit need not wait for calls.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -22,9 +22,9 @@ type RowKey = [u8; 16];
 pub(super) struct Storage {
     node: Arc<str>,
     store: Rc<KeyValueStore>,
-    /// The held records below this sequence number are stored.
+    /// All waiting records below this sequence number have been written to the store.
     stored_below: Cell<u64>,
-    /// Rows whose results are forwarded, but not acknowledged yet.
+    /// The rows to delete after the next commit. Their results are forwarded, but not yet acknowledged by the broker.
     forwarded: RefCell<Vec<RowKey>>,
     buffer: RefCell<Vec<u8>>,
 }
@@ -44,7 +44,7 @@ impl Storage {
         faults::row::<T>(&self.node, self.store.name(), error)
     }
 
-    /// Returns all rows in input order, even if they exceed the current limits.
+    /// Returns all rows in input order, even if there are more than the operator is now configured to hold.
     pub(super) fn load(&self) -> Result<Vec<(RowKey, HeldRecord)>, Box<ProcessError>> {
         let rows = self.store.range(None, None, false).map(|row| {
             let row = row.map_err(|e| faults::store(&self.node, e))?;
@@ -88,6 +88,7 @@ impl Storage {
 
     /// Deletes the row of a record whose result has been forwarded.
     pub(super) fn delete(&self, cx: &TaskContext, key: RowKey) -> ProcessResult {
+        // Under at-least-once, the deletion could reach the changelog while the result is lost, so it must wait.
         if cx.defers_deletions() && !is_injected("DeletionLoggedEarly") {
             self.forwarded.borrow_mut().push(key);
             return Ok(());

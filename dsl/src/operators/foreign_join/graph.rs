@@ -29,7 +29,7 @@ use super::{
     wire::{PrimaryKeySerde, Subscription, SubscriptionResponse, SubscriptionResponseSerde, SubscriptionSerde, shared},
 };
 
-/// The names of all parts except the result, in the order in which they consume indices.
+/// The names of the join's nodes, topics and store, in the order in which Kafka Streams numbers generated names.
 struct Names {
     registration_topic: Arc<str>,
     subscribe: Arc<str>,
@@ -73,7 +73,6 @@ impl Names {
     }
 }
 
-/// The components from which the nodes are built.
 struct Parts<K, V, KO, VO, VR> {
     names: Names,
     left: bool,
@@ -108,8 +107,9 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         };
         self.write_subscribe(writer);
         writer.copartition(&with(foreign, &names.registration_source));
-        // A response normally goes to the partition that its subscription names. But rows downstream of a repartition
-        // topic can move to other partitions. Responses to them are partitioned by key, as that topic (the route) is.
+        // A response normally goes to the partition that is recorded in its subscription. If the primary table is
+        // downstream of a repartition topic, the row may have moved to another partition since it subscribed. Responses
+        // are then partitioned by key in the same way as that topic. `route` describes that partitioning.
         let route = writer.common_route(primary_sources);
         let route = route.filter(|_| self.joined.partitioner.is_none());
         let of_responses = route.clone().map(|route| (names.response_source.clone(), route));
@@ -278,11 +278,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         writer.add_source(&names.response_source, SourceTopics::Internal(topic), None, source);
     }
 
-    /// Returns the partitioner that routes a response to the subscribing row: by the route of its table, by the
-    /// partition in the subscription, or by the user's partitioner.
+    /// Returns the partitioner that sends a response to the task of its primary row. It uses the user's partitioner if
+    /// there is one, otherwise the response's `key_hash`, and otherwise the partition from the subscription.
     fn response_partitioner(&self) -> Arc<dyn Partitioner<Vec<u8>, SubscriptionResponse>> {
         let Some(choose) = self.joined.partitioner.clone() else {
-            // Earlier versions wrote partition -1 outside a record. Such a response is partitioned by its key.
+            // Earlier versions wrote partition -1 if no input record was being processed. Partition those by key.
             return Arc::new(|_: &str, _: &Vec<u8>, response: &SubscriptionResponse, count: i32| {
                 let hashed = response.key_hash.map(|hash| partition_of_hash(hash, count));
                 hashed.or(response.partition.filter(|p| *p >= 0)).map(|p| vec![p])
@@ -291,8 +291,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let serde = self.key.clone();
         Arc::new(
             move |topic: &str, key: &Vec<u8>, _: &SubscriptionResponse, count: i32| {
-                // An undeserializable key falls back to the default partitioner, and its reader calls the deserialization
-                // handler.
+                // If the key cannot be deserialized, use the default partitioner. The task that reads the response then
+                // calls the deserialization exception handler.
                 let key = read(&*serde, Some(key)).ok()?;
                 choose(topic, &key, count).map(|p| vec![p])
             },
@@ -399,7 +399,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         }
     }
 
-    /// Returns `None` if a table has no view. The node of that table reports the error.
+    /// Returns `None` if one of the tables cannot be looked up by key. The node of that table reports the build error.
     #[expect(clippy::type_complexity, reason = "what the caller has, unnamed")]
     #[track_caller]
     fn parts<KO: 'static, VO: 'static, VR: 'static>(

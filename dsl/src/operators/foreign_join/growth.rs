@@ -1,5 +1,5 @@
-//! Moves subscriptions when partitions are added. Each follows its foreign key and gets the new partition of its
-//! primary row.
+//! Moves stored subscriptions when partitions are added. A subscription moves to the new partition of its foreign key,
+//! and its `partition` field is set to the new partition of its primary row.
 use std::sync::Arc;
 
 use super::{keys::SubscriptionKeys, wire::SubscriptionSerde};

@@ -1,7 +1,7 @@
 //! The 128-bit Murmur3 hash that Kafka Streams uses to detect responses for outdated rows.
 //!
-//! The x64 variant of Austin Appleby's public-domain algorithm with Kafka Streams' seed. The two words go over the wire
-//! big endian.
+//! The x64 variant of Austin Appleby's public-domain algorithm with Kafka Streams' seed. The two 64-bit words are
+//! serialized in big-endian order.
 
 /// Hash of a row's value.
 pub(super) type Hash = [u64; 2];

@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// Finds the partition of a primary row that is downstream of a repartition topic.
+/// Computes the partition of a primary row from its key. Holds `None` unless the row came through a repartition topic.
 pub(super) struct Router(Option<(KeyRoute, Arc<dyn KeyCodec>)>);
 
 impl Router {

@@ -1,5 +1,5 @@
-//! Tracks the latest subscription of each row in a task. The hash in a response can differ from that of its row because
-//! the row has changed, or only because an equal row serializes differently. This map tells the two cases apart.
+//! Tracks the latest subscription of each row in a task. A response carries the hash of the row's value. If the row now
+//! has another hash, it has either changed or only serializes differently. Only a changed row has subscribed again.
 use std::cell::RefCell;
 
 use rustc_hash::FxHashMap;
@@ -12,7 +12,7 @@ use super::{
 /// The number of rows at which the map is cleared. That is safe: at worst, a row's latest result is emitted twice.
 const MAX_ROWS: usize = 4_096;
 
-/// The hash of each row's latest subscription, by the hash of its primary key.
+/// Maps the hash of a primary key to the value hash in that row's latest subscription (`None` for a deleted row).
 #[derive(Default)]
 pub(super) struct LatestSubscriptions(RefCell<FxHashMap<Hash, Option<Hash>>>);
 

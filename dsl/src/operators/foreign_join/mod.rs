@@ -1,9 +1,9 @@
 //! Foreign-key joins of tables: `join_on` and `left_join_on`.
 //!
-//! The foreign row is partitioned by its own key, so it is usually in another task. A row therefore subscribes to its
-//! foreign key through a topic (`subscribe.rs`). The foreign side stores the subscription, and responds immediately and
-//! whenever the foreign row changes (`respond.rs`). The response returns through a second topic and is joined if the row
-//! is unchanged (`resolve.rs`). `graph.rs` connects the nodes.
+//! The foreign row is partitioned by its own key, so it is usually in another task. The primary row therefore
+//! subscribes to its foreign key through a topic (`subscribe.rs`). The foreign side stores the subscription, and
+//! responds immediately and whenever the foreign row changes (`respond.rs`). The response returns through a second
+//! topic and is joined if the primary row is unchanged (`resolve.rs`). `graph.rs` connects the nodes.
 #[cfg(test)]
 mod decoders;
 mod graph;

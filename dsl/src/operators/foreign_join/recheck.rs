@@ -1,9 +1,10 @@
 //! Keeps an inner join from losing the deletion of a result.
 //!
-//! A response is dropped if its row has changed since it subscribed. That response may have reported a missing foreign
-//! row, which should delete the result. The row's newer subscription may not report it again, because an inner join
-//! usually subscribes with `KeepAndRespondIfFound`. The primary side therefore *rechecks* the row's current foreign
-//! key, and the foreign side responds only if the row has no result.
+//! A response is dropped if its primary row has changed since it subscribed. The dropped response may have reported
+//! that the foreign row is missing, which should delete the join result. The row's newer subscription may not repair
+//! this: it usually has the instruction `KeepAndRespondIfFound`, so a missing foreign row causes no response. The
+//! primary side therefore *rechecks* the row's current foreign key. The foreign side responds only if the row has no
+//! join result.
 //!
 //! A recheck is a subscription with a special header. The foreign side never stores it, because it may be for a version
 //! of the row that is still in the record cache. No later update would cancel such a subscription.
@@ -27,7 +28,7 @@ use super::{
 /// The header that marks a recheck. It holds the foreign key, and is copied to the response.
 const HEADER: &str = "__millstream.fk.recheck";
 
-/// The task's sink for subscriptions. It is shared rather than linked, so that the topology description is unchanged.
+/// The task's sink for subscriptions. `Resolve` shares it without being its parent, so `describe()` shows no new edge.
 pub(super) type SubscriptionSink<KO> = OnceCell<Children<Option<KO>, Subscription>>;
 
 pub(super) fn is_recheck(headers: &Headers) -> bool {
@@ -42,8 +43,8 @@ pub(super) fn take_rechecked_key(headers: &Headers) -> Option<Rc<[u8]>> {
 }
 
 impl<K: 'static, V: 'static, KO: 'static, VO, VR> Resolve<K, V, KO, VO, VR> {
-    /// Handles an outdated response without a foreign row. Returns true if the current row has no result either.
-    /// If that is unknown, sends a recheck.
+    /// Handles an outdated response that reports a missing foreign row. Returns true if the current primary row is
+    /// known to have no join result either. Otherwise sends a recheck and returns false.
     pub(super) fn confirm_no_result(
         &self,
         cx: &TaskContext,

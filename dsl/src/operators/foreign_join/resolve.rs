@@ -21,6 +21,7 @@ pub(super) type Joiner<V, VO, VR> = Arc<dyn Fn(&V, Option<&VO>) -> Result<Option
 
 pub(super) struct Resolve<K, V, KO, VO, VR> {
     pub(super) node: Arc<str>,
+    /// Whether this is a left join.
     pub(super) left: bool,
     pub(super) primary: Rc<dyn ValueGetter<K, V>>,
     pub(super) value: SharedSerde<V>,
@@ -31,7 +32,7 @@ pub(super) struct Resolve<K, V, KO, VO, VR> {
     pub(super) foreign_key: SharedSerde<KO>,
     pub(super) joiner: Joiner<V, VO, VR>,
     pub(super) children: Children<K, Option<VR>>,
-    /// The sink for rechecks.
+    /// The sink through which `recheck.rs` asks the foreign side whether a row still has a join result.
     pub(super) sink: Rc<SubscriptionSink<KO>>,
     pub(super) buffer: RefCell<Vec<u8>>,
 }
@@ -43,7 +44,8 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
     }
 
     /// Returns whether a row still has the foreign key that a response names. If so, the response is valid even if its
-    /// hash differs, because the hash of an unchanged row also varies with `HashMap` order and with the row's schema.
+    /// hash differs. An unchanged row can have another hash, because its bytes depend on `HashMap` order and on the
+    /// schema.
     fn refers_to(
         &self,
         cx: &TaskContext,
@@ -68,7 +70,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         }
     }
 
-    /// Returns the result, or `None` if the row has changed and another response is in flight.
+    /// Returns `Some(result)`, where a result of `None` is a tombstone. Returns `None` if the response is outdated.
     fn resolve(
         &self,
         cx: &TaskContext,

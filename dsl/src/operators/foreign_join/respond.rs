@@ -19,7 +19,7 @@ pub(super) struct StoreSubscription<KO> {
     pub(super) node: Arc<str>,
     pub(super) store: Rc<KeyValueStore>,
     pub(super) foreign_key: SharedSerde<KO>,
-    /// Present if a subscription from an earlier version can have its primary key in another encoding.
+    /// Re-encodes the primary key. Set if an earlier version may have serialized the same key differently.
     pub(super) primary_key: Option<Arc<dyn KeyCodec>>,
     pub(super) children: Children<Option<KO>, Subscription>,
     pub(super) scratch: RefCell<StoreSubscriptionScratch>,
@@ -33,7 +33,8 @@ pub(super) struct StoreSubscriptionScratch {
 }
 
 impl<KO> StoreSubscription<KO> {
-    /// Applies the subscription to the store. Returns `false` for a recheck of a row that has no subscription.
+    /// Applies the subscription to the store. A recheck (see `recheck.rs`) only reads the store, and returns `false` if
+    /// the primary row has no stored subscription.
     fn store_subscription(
         &self,
         cx: &TaskContext,

@@ -23,6 +23,7 @@ pub(super) type Extractor<K, V, KO> = Arc<dyn Fn(&K, &V) -> Result<Option<KO>, B
 
 pub(super) struct Subscribe<K, V, KO> {
     pub(super) node: Arc<str>,
+    /// Whether this is a left join.
     pub(super) left: bool,
     pub(super) versioned: bool,
     pub(super) extractor: Extractor<K, V, KO>,
@@ -31,7 +32,7 @@ pub(super) struct Subscribe<K, V, KO> {
     pub(super) reuse_key_bytes: bool,
     pub(super) value: SharedSerde<V>,
     pub(super) foreign_key: SharedSerde<KO>,
-    /// Present if responses include their foreign key.
+    /// The latest subscription of each row. Set only if equal values can serialize to different bytes.
     pub(super) latest: Option<Rc<LatestSubscriptions>>,
     pub(super) children: Children<Option<KO>, Subscription>,
     pub(super) scratch: RefCell<Scratch>,
@@ -44,7 +45,7 @@ pub(super) struct Scratch {
     foreign_keys: KeyPair,
 }
 
-/// The subscriptions that one update sends: first one for the row's old foreign key, then one for its new foreign key.
+/// The foreign key and instruction of up to two subscriptions: first for the row's old foreign key, then for the new.
 type Plan<KO> = [Option<(Option<KO>, Instruction)>; 2];
 
 impl<K, V, KO> Subscribe<K, V, KO> {

@@ -21,14 +21,14 @@ const RESPONSE_VERSION: u8 = 0;
 /// How the foreign side handles a subscription. The values are part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Instruction {
-    /// Delete it without responding. The row has a new foreign key, whose response is in flight.
+    /// Delete the subscription without responding. The row subscribes to a new foreign key, which causes a response.
     #[default]
     Forget = 0,
-    /// Delete it and respond that there is no row.
+    /// Delete the subscription, and respond that there is no foreign row.
     ForgetAndRespond = 1,
-    /// Store it and respond, even if there is no foreign row.
+    /// Store the subscription and respond, even if there is no foreign row.
     KeepAndRespond = 2,
-    /// Store it and respond only if there is a foreign row.
+    /// Store the subscription, and respond only if there is a foreign row.
     KeepAndRespondIfFound = 3,
 }
 impl Instruction {
@@ -104,7 +104,7 @@ impl Serde<Subscription> for SubscriptionSerde {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SubscriptionResponse {
     pub(super) hash: Option<Hash>,
-    /// The serialized foreign value. Empty means absent, because Kafka Streams cannot distinguish the two.
+    /// The serialized foreign value. Empty means that there is no foreign row, as in Kafka Streams' wire format.
     pub(super) foreign: Vec<u8>,
     /// The destination partition, which is not serialized.
     pub(super) partition: Option<i32>,
@@ -162,7 +162,7 @@ fn take_hash(first: u8, rest: &[u8]) -> Option<(Option<Hash>, &[u8])> {
     Some((Some([u64::from_be_bytes(*high), u64::from_be_bytes(*low)]), rest))
 }
 
-/// The serde of a primary key that stays serialized. It still partitions windowed keys as the inner serde does.
+/// Passes through a primary key that is already serialized. The inner serde selects the bytes that are partitioned on.
 pub(super) struct PrimaryKeySerde<K>(pub(super) SharedSerde<K>);
 impl<K> Serde<Vec<u8>> for PrimaryKeySerde<K> {
     fn has_unique_encoding(&self) -> bool {
@@ -189,7 +189,6 @@ pub(super) fn put_prefix(foreign_key: &[u8], out: &mut Vec<u8>) -> Result<(), Se
     Ok(())
 }
 
-/// Wraps a serde in a `SharedSerde`.
 pub(super) fn shared<T>(serde: impl Serde<T> + 'static) -> SharedSerde<T> {
     Arc::new(serde)
 }

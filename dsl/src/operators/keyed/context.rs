@@ -12,10 +12,11 @@ pub enum KeyedEvent<'a, V> {
     Timer(&'a str),
 }
 
-/// The outputs and timer changes of one call, which are applied if it succeeds. The buffers are reused.
+/// The outputs and timer changes of one call. They are applied only if the call succeeds. The buffers are reused.
 pub(super) struct PendingEffects<O> {
     pub(super) outputs: Vec<O>,
     names: String,
+    /// For each change, the range of the timer's name in `names`, and its new time.
     timers: Vec<(Range<usize>, Option<At>)>,
 }
 

@@ -58,8 +58,8 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
         }
     }
 
-    /// Deletes the state of a key this long, in event time, after its newest record or the last timer that changed it.
-    /// Pending timers still fire, with the default state.
+    /// Deletes the state of a key after `ttl` of event time without activity. Activity is a record of the key, or a
+    /// timer that changes its state. Pending timers still fire, with the default state.
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
@@ -78,7 +78,7 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
         self
     }
 
-    /// Like [`ttl`](Self::ttl), by the wall clock.
+    /// Like [`ttl`](Self::ttl), but measured in wall-clock time.
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;
@@ -97,7 +97,8 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
         self
     }
 
-    /// Keeps state and timers in memory only; restored from the changelogs. Default: the application's default backend.
+    /// Keeps state and timers in memory and restores them from the changelogs. Default: the application's store
+    /// backend.
     ///
     /// ```
     /// # use millstream_dsl::prelude::*;

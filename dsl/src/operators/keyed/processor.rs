@@ -79,7 +79,7 @@ impl<K, S: Default> States<K, S> {
             write(&*self.serdes.value, state, &mut self.new).map_err(|e| faults::write("state", name, e))?;
         let new = Some(self.new.as_slice()).filter(|new| has_bytes && self.default.as_deref() != Some(*new));
         let now = self.ttl.as_ref().map_or(cx.current_time(), |ttl| ttl.row_time(cx));
-        // A record renews the row's timestamp even without a TTL, because one may be added later.
+        // A record updates the row's timestamp even without a TTL, because a later deployment may add a TTL.
         let renews = is_record && self.old_timestamp.is_some_and(|old| old < now);
         if new == self.old_timestamp.map(|_| self.old.as_slice()) && !renews {
             return Ok(());

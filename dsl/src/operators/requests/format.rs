@@ -16,7 +16,7 @@ fn header(headers: &Headers, name: &str) -> Option<Rc<[u8]>> {
     headers.last(name)?.value
 }
 
-/// Returns the ID of a request, or `None` for a record without a caller.
+/// Returns the ID of a request, or `None` for an ordinary record, which expects no reply.
 pub(super) fn request_id(headers: &Headers) -> Option<Rc<[u8]>> {
     header(headers, REQUEST_ID).or_else(|| header(headers, CORRELATION_ID))
 }
@@ -38,7 +38,8 @@ impl Address {
         }
     }
 
-    /// Rejects IDs that could merge requests or fill a store. An overlong correlation ID is cut for the error reply.
+    /// Rejects an empty ID, which different requests would share, and an overlong ID, which could fill the store. An
+    /// overlong correlation ID is truncated, so that the error reply can carry it.
     pub(super) fn check_ids(&mut self, id: &[u8]) -> Result<(), String> {
         let is_valid = |id: &[u8]| (1..=MAX_ID_BYTES).contains(&id.len());
         if is_valid(id) && is_valid(&self.correlation) {

@@ -6,7 +6,7 @@ use crate::{
     topology::growth::{Destination, OpenMover, by_key},
 };
 
-/// Returns the mover for request IDs. Each ID follows the key of its request.
+/// Returns the mover for request IDs. Each ID moves to the new partition of its request's key.
 pub(super) fn ids<K: 'static>(key: SharedSerde<K>) -> OpenMover {
     Arc::new(move |router, _| {
         let key = key.clone();
@@ -14,7 +14,7 @@ pub(super) fn ids<K: 'static>(key: SharedSerde<K>) -> OpenMover {
             let mut row = Reader(row);
             row.bytes()?;
             match row.0 {
-                // The key may have been null, which selects no partition.
+                // The key may have been null, so copy the ID to every partition that takes keys from the old one.
                 [] => Ok(Destination::Successors),
                 stored => router.route(&key, from, stored),
             }
@@ -22,8 +22,8 @@ pub(super) fn ids<K: 'static>(key: SharedSerde<K>) -> OpenMover {
     })
 }
 
-/// Returns the mover for replies that are stored in the task of their ID. They lack the key of their request, so each
-/// successor partition gets a copy.
+/// Returns the mover for replies that are stored in the same task as their request ID. A stored reply does not contain
+/// the request's key, so it is copied to every new partition that takes keys from the old partition.
 pub(super) fn local_replies() -> OpenMover {
     Arc::new(|_, _| Ok(by_key(|_, _| Ok(Destination::Successors))))
 }

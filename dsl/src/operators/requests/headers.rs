@@ -10,9 +10,10 @@ pub const REPLY_PARTITION: &str = "kafka_replyPartition";
 pub const REQUEST_ID: &str = "millstream.request-id";
 /// Why a reply has no result, in UTF-8.
 pub const ERROR: &str = "millstream.error";
-/// Accompanies [`ERROR`] if the request was processed. Without it, the request was rejected and has left no trace.
+/// Accompanies [`ERROR`] if the request was processed. If it is absent, the request was rejected and changed no state.
 pub const NO_RESULT: &str = "millstream.no-result";
-/// Carries the ticket from the source to `reply`. It is null if no caller is waiting for a reply.
+/// Carries the reply address and reply store key from the source to `reply`. Null if no caller expects a reply.
 pub(crate) const TICKET: &str = "millstream.request";
-/// How often a requester refreshes its metadata to find added partitions. A move of state waits for that refresh.
+/// How often a requester refreshes its metadata to find added partitions. The application waits for that refresh before
+/// it finishes moving state to the new partitions.
 pub const METADATA_MAX_AGE: std::time::Duration = std::time::Duration::from_secs(1);

@@ -7,7 +7,8 @@
 //!                               +-> reply topic
 //! ```
 //!
-//! If the user's operators leave the task or wait for calls, both edges to `repeat` go through repartition topics.
+//! `repeat` stores each reply and sends it to retries. If the user's operators include a repartition or an async call,
+//! both edges to `repeat` go through repartition topics.
 mod format;
 mod growth;
 #[doc(hidden)]
@@ -34,7 +35,7 @@ use crate::{
     },
 };
 
-/// A reply outlives its ID by this long, because a retry needs time to travel from one store to the other.
+/// A reply is kept this much longer than its request ID, because a retry reaches the reply store after the ID store.
 const REPLY_MARGIN: Duration = Duration::from_secs(60);
 
 /// Where the replies to [requests](StreamsBuilder::requests) go, and how long they are kept.
@@ -91,7 +92,7 @@ fn store<V: 'static>(
     value: impl Serde<V> + 'static,
     ttl: Duration,
 ) -> StoreBuilder {
-    // Event time is the caller's: one timestamp from the future would expire every ID.
+    // Expire by wall-clock time. Callers set the event time, so one timestamp in the future could expire every ID.
     let store = Store::<Vec<u8>, V>::key_value(name).ttl_by_clock(ttl);
     store.with(BytesSerde, value).resolve(builder)
 }
@@ -103,8 +104,9 @@ impl StreamsBuilder {
     /// attempt. An unreadable or oversized request gets an error reply. Records without request headers are read as by
     /// [`stream`](Self::stream), and get no reply.
     ///
-    /// A request that is older than its predecessor in the partition gets the predecessor's time, and one that is more than
-    /// [`max_ahead`](Consumed::max_ahead) (default: 1 s) in the future is rejected. A custom event time is taken as it is.
+    /// If a request has a lower timestamp than the previous one in its partition, it is given that previous timestamp.
+    /// A request that is more than [`max_ahead`](Consumed::max_ahead) (default: 1 s) in the future is rejected. A
+    /// timestamp from a custom extractor is used unchanged.
     ///
     /// The IDs and the replies are kept in the stores `TOPIC-request-ids` and `TOPIC-replies`.
     ///
@@ -201,9 +203,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Sends each value to the caller whose [request](StreamsBuilder::requests) caused it.
     ///
     /// Call it once for each topic of requests, after merging any branches. A request should lead to one record here.
-    /// Further records are dropped with a warning. Without one, the caller gets an error reply, or a timeout if the request
-    /// has reached a repartition, an async call or a custom processor. Tables on the way forward every update.
-    /// `build()` rejects operators on the way that merge records or hold them until event time advances.
+    /// Further records are dropped with a warning. If no record arrives, the caller gets an error reply. It times out
+    /// instead if the request was dropped after a repartition, an async call or a custom processor. Tables between
+    /// `requests` and `reply` forward every update. `build()` rejects operators between them that merge records or
+    /// buffer them until event time advances.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

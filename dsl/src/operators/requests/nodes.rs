@@ -22,7 +22,7 @@ use crate::{
     stream::factory,
 };
 
-/// How many retries of one request can wait for its result. A further one replaces the oldest.
+/// How many retries of one request can wait for its result. A further retry replaces the oldest.
 const MAX_WAITING_RETRIES: usize = 16;
 
 type Failure = Box<ProcessError>;
@@ -54,11 +54,11 @@ const SECOND_RESULT: &str =
 const DROPPED: &str = "an operator has dropped the request: a filter, a join without a match, a late record, or an error \
                        that a handler has skipped";
 
-/// Forwards the first attempt of a request with a ticket, and diverts the others.
+/// Forwards the first attempt of a request with a ticket. Sends retries to `RepeatReply` instead.
 struct AdmitRequest<K, V> {
     name: Arc<str>,
     key: SharedSerde<K>,
-    /// The token of each key and ID.
+    /// Maps a request ID and a record key to the request's token.
     tokens: KeyValueStore<Vec<u8>, Vec<u8>>,
     retries: StreamPort<Vec<u8>, ReplyState>,
     children: Children<K, V>,
@@ -95,7 +95,7 @@ impl<K, V> AdmitRequest<K, V> {
     }
 
     fn forward(&self, cx: &TaskContext, record: Record<'_, K, V>, ticket: Option<&Ticket>) -> ProcessResult {
-        // A caller must not supply its own ticket. Dead letters of the source keep the original headers.
+        // Replace any ticket that the caller has sent. Work on a copy, so that dead letters keep the original headers.
         let headers = record.headers.clone();
         headers.remove(TICKET);
         headers.add(TICKET, ticket.map(Ticket::encode).as_deref());
@@ -147,7 +147,7 @@ impl<K, V> Receiver<K, V> for AdmitRequest<K, V> {
     }
 }
 
-/// Sends a result to its caller, and then to the reply store, so the caller never waits for a repartition to the store.
+/// Sends a result to its caller first, and then to the reply store, which may be behind a repartition topic.
 struct SendReply<V> {
     name: Arc<str>,
     value: SharedSerde<V>,
@@ -230,7 +230,7 @@ pub(super) fn repeat(topics: Vec<Arc<str>>) -> Arc<dyn NodeFactory> {
 }
 
 impl RepeatReply {
-    /// Applies an update. Returns the reply and its addresses if waiting retries can now get it.
+    /// Applies an update to the reply store. If retries can now be served, returns the reply and their addresses.
     fn update(
         &self,
         cx: &TaskContext,

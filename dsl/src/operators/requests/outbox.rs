@@ -36,7 +36,8 @@ impl Serde<Delivery> for DeliverySerde {
     }
 }
 
-/// By default a task writes to its own partition number, so the open transaction of a crashed task blocks few others.
+/// Returns the requested partition. The default is the task's own partition number: if the task crashes, its open
+/// transaction then blocks `read_committed` consumers on only that partition.
 fn partition(_: &str, (): &(), delivery: &Delivery, count: i32) -> Option<Vec<i32>> {
     let own = delivery.task_partition.rem_euclid(count.max(1));
     Some(vec![delivery.address.partition_among(count).unwrap_or(own)])
@@ -86,7 +87,8 @@ pub(super) fn add_sinks(
     }
 }
 
-/// Removes and returns the named child, whose record types differ from those of the other children.
+/// Removes the named child from `scope` and returns it. Its key and value types differ from those of the other
+/// children.
 pub(super) fn take_child<K: 'static, V: 'static>(
     scope: &mut NodeScope<'_>,
     name: &str,
@@ -99,7 +101,7 @@ pub(super) fn take_child<K: 'static, V: 'static>(
     taken?.pop().map(|(_, port)| port).ok_or_else(missing)
 }
 
-/// The sinks of one node. The first is the default.
+/// The reply topics of one node, each with its sink. The first topic is the default.
 pub(super) struct Outbox(Vec<(Arc<str>, StreamPort<(), Delivery>)>);
 
 impl Outbox {
@@ -114,8 +116,8 @@ impl Outbox {
         self.0.iter().position(|(topic, _)| topic.as_bytes() == &**wanted)
     }
 
-    /// Returns the sink for an address, or the default sink if its topic is not allowed, for example after a
-    /// deployment.
+    /// Returns the sink for an address. Returns the default sink if the address names a topic that is not allowed, for
+    /// example because a deployment has removed it.
     fn sink(&self, address: &Address) -> &(Arc<str>, StreamPort<(), Delivery>) {
         &self.0[self.position(address).unwrap_or(0)]
     }

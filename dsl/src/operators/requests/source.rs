@@ -15,15 +15,14 @@ use crate::{
     serde::{SerdeContext, SerdeError, SharedSerde, read_at},
 };
 
-/// The default `max_ahead` of a request. Without a limit, a future timestamp would carry over to the following
-/// requests.
+/// The default `max_ahead` of a request. Without it, one future timestamp would raise those of all following requests.
 pub(super) const MAX_AHEAD_MS: i64 = 1_000;
 
 pub(super) struct RequestChecks<K, V> {
     pub(super) topic: Arc<str>,
     /// Whether timestamps are raised so that they follow the order of arrival. Callers set timestamps before sending,
-    /// so a request can arrive after one with a higher timestamp. Features as of its own time would then leave that
-    /// other request out, and two requests could both pass a limit that they exceed together.
+    /// so request B can arrive after request A with a lower timestamp. Rolling features at B's time would then not
+    /// count A, and both requests could pass a limit that they exceed together.
     pub(super) in_arrival_order: bool,
     /// The limit for future timestamps. `None` if the source has its own limit or a custom event time.
     pub(super) max_ahead_ms: Option<i64>,
@@ -38,7 +37,7 @@ struct CheckedSourceFactory<K, V>(Arc<dyn SourceFactory>, Arc<RequestChecks<K, V
 
 impl<K: 'static, V: 'static> SourceFactory for CheckedSourceFactory<K, V> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
-        // A replay builds the source alone to extract timestamps, and gives it no record to process.
+        // A replay creates the source without children, only to extract timestamps. It then has no reply sinks.
         let topics: &[Arc<str>] = match scope.children.is_empty() {
             true => &[],
             false => &self.1.reply_topics,
@@ -96,7 +95,7 @@ where
             return Ok(());
         }
         match cx.call(&self.name, || self.checks.read(raw, headers)) {
-            // The request may be valid, so the source stops the task.
+            // The serde is unavailable, so the request may be valid. Pass it to the source, which stops the task.
             Ok(Err((_, error))) if error.is_unavailable() => Ok(()),
             Ok(Err((part, error))) => Err(format!("the {part} cannot be deserialized: {error}")),
             Ok(Ok(())) => Ok(()),
@@ -104,8 +103,8 @@ where
         }
     }
 
-    /// Warns if a request is not in the default partition of its key. That is no error: all callers may use another
-    /// partitioner.
+    /// Warns if a request is not in the default partition of its key. The request is not rejected, because all callers
+    /// may have agreed on another partitioner.
     fn check_partition(&self, cx: &TaskContext, key: &[u8]) {
         let RequestChecks { topic, key: serde, .. } = &*self.checks;
         let hash = murmur2(serde.partition_bytes(key).unwrap_or(key));
@@ -131,7 +130,7 @@ where
             let (task, offset) = (cx.task_id(), cx.offset());
             tracing::warn!(task, offset, count, "requests got an error reply: {why}");
         }
-        // The broker could reject the caller's timestamp.
+        // Use the request's timestamp only if it is in the past, because the broker could reject any other value.
         let timestamp = Some(timestamp).filter(|time| (0..now).contains(time)).unwrap_or(now);
         self.outbox.send(cx, address, &Reply::error(why), timestamp)
     }
@@ -152,6 +151,7 @@ impl<K: 'static, V: 'static> SourceWrapper for CheckedSource<K, V> {
             |time: i64| (self.checks.max_ahead_ms).is_some_and(|ms| time.saturating_sub(ms) > cx.real_time_ms());
         let is_behind = |time: i64| self.checks.in_arrival_order && (0..partition_time).contains(&time);
         match self.inner.extract_timestamp(cx, raw, partition_time) {
+            // A timestamp of -1 makes `intercept` send an error reply.
             Err(_) if is_request() => Ok(-1),
             Ok(time) if is_ahead(time) && is_request() => Ok(-1),
             Ok(time) if is_behind(time) && is_request() => Ok(partition_time),

@@ -1,4 +1,5 @@
-//! The row that lists the features of a store: JSON `[generation, [input or null], {feature: time}]`.
+//! The catalog is the store row that lists the rolling features: JSON `[generation, [input or null], {feature: time}]`.
+//! An *input* is a value extracted from each record, and its *slot* is its position in the stored rows.
 use std::collections::BTreeMap;
 
 use millstream_state::{KeyValueStore, UpdateContext};
@@ -9,7 +10,7 @@ use super::{
 };
 
 pub(super) const KEY: &[u8] = &[0];
-/// The entry for the retention. It is stored among the features, so that earlier versions can still read the row.
+/// The retention is stored under this key in the map of features, so that earlier versions can still parse the row.
 pub(super) const RETENTION: &str = "retention";
 
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -18,9 +19,9 @@ pub(super) struct Catalog {
     pub(super) generation: u64,
     /// The input in each slot, or `None` if it has been removed.
     pub(super) inputs: Vec<Option<String>>,
-    /// For each feature, the time after which it is complete.
+    /// The event time at which each feature was added. The feature has counted all records after that time.
     pub(super) added: BTreeMap<String, i64>,
-    /// The retention by which keys are indexed for expiry. Earlier versions did not record it.
+    /// The retention from which the expiry times of keys were computed. `None` if an earlier version wrote the row.
     pub(super) retention: Option<i64>,
 }
 

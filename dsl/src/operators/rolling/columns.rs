@@ -100,13 +100,13 @@ impl Columns {
 
 struct Column {
     name: Range<usize>,
-    /// The indexes of its input, its feature, and its element of a list.
+    /// Indexes into `Plan::inputs`, into `Features::values` and, for a `last` feature, into its list of values.
     input: usize,
     feature: usize,
     element: usize,
 }
 
-/// Formats a horizon in its largest whole unit. `lt` marks one that excludes its start, such as one day less 1 ms.
+/// Formats a duration in its largest whole unit, such as `7d`. One day minus 1 ms is `lt1d` ("less than one day").
 fn suffix(ms: i64) -> String {
     const UNITS: [(i64, &str); 4] = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
     let whole = |ms: i64| {
@@ -128,7 +128,7 @@ impl Plan {
                 Kind::Last(list) => (1..=list.length).map(|n| format!("{name}_{n}")).collect(),
                 _ => vec![name],
             };
-            // A horizon may be listed twice.
+            // If the user has listed a horizon twice, create its columns only once.
             let first = names.first().map(String::as_str);
             if columns.all.iter().any(|column| Some(columns.name(column)) == first) {
                 continue;
@@ -151,11 +151,11 @@ impl Plan {
 /// An owned copy of [`Features`], as named columns in the order of their definition.
 ///
 /// It serializes as a map, so `#[serde(flatten)]` makes the columns part of a row. A name consists of the operator, the
-/// feature and the horizon, such as `card_spent_7d`. Integers and floats keep their types. The format must describe itself,
-/// as JSON and MessagePack do.
+/// feature and the horizon, such as `card_spent_7d`. Integers and floats keep their types. The format must be
+/// self-describing, as JSON and MessagePack are.
 ///
-/// A flattened field reads all columns that no earlier field has taken. Give a row only one, as its last field, and add
-/// the features of further operators with [`and`](Self::and).
+/// A flattened `FeatureColumns` deserializes all columns that no earlier field has read. A row should therefore have
+/// only one such field, as its last. Add the features of further operators with [`and`](Self::and).
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -260,8 +260,9 @@ impl Features {
 }
 
 impl Topology {
-    /// Returns a sample row with the columns of all rolling features, each with a value of its type: `0`, `0.0`, `""` or
-    /// `false`, or null for a custom type. A writer of files needs it for a column that has only nulls.
+    /// Returns a sample row with the columns of all rolling features, each with a value of its type: `0`, `0.0`, `""`
+    /// or `false`, or null for a custom type. A file writer uses it to find the type of a column whose values are all
+    /// null.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -27,8 +27,8 @@ const MAX_LAST_VALUES: usize = 100;
 /// a histogram.
 const MAX_MAGNITUDE: f64 = 1e19;
 
-/// Writes a record's cell to an empty buffer, or only its value if the cell depends on the time or the store. Returns
-/// `false` if the record does not count for this input.
+/// Writes the encoded aggregate of one record to an empty buffer. If that aggregate depends on the time or the store,
+/// writes only the extracted value. Returns `false` if the aggregation ignores the record.
 pub(super) type Extract<V> = Box<dyn Fn(&V, &mut Vec<u8>) -> Result<bool> + Send + Sync>;
 
 pub(super) type Predicate<V> = Box<dyn Fn(&V) -> bool + Send + Sync>;
@@ -36,8 +36,9 @@ pub(super) type Predicate<V> = Box<dyn Fn(&V) -> bool + Send + Sync>;
 /// Defines the features that [`KGroupedStream::rolling`](crate::grouped::KGroupedStream::rolling) computes for records
 /// of type `V`.
 ///
-/// Each aggregation stores one value per record and returns a handle for each of its horizons. Its name identifies the
-/// stored values across deployments, so choose a new one when the meaning changes.
+/// A *horizon* is the period before a record over which a feature aggregates, such as 7 days. Each aggregation stores
+/// one value per record and returns a handle for each of its horizons. The aggregation's name identifies the stored
+/// values across deployments, so choose a new name when their meaning changes.
 pub struct Rolling<V> {
     pub(super) plan: Plan,
     pub(super) extractors: Vec<Extract<V>>,
@@ -70,7 +71,8 @@ impl<V: 'static> Rolling<V> {
     }
 
     /// Rounds the start of each horizon that is longer than `exact_up_to` down to a multiple of `size`. Records that
-    /// only these horizons need are merged into tiles of that size. By default, all horizons are exact.
+    /// are too old for the shorter horizons are merged into *tiles*, which each cover `size`. By default, all horizons
+    /// are exact.
     #[must_use]
     pub fn tiles(mut self, size: Duration, exact_up_to: Duration) -> Self {
         (self.plan.tile, self.plan.exact_up_to) = (whole_millis(size), whole_millis(exact_up_to));
@@ -109,7 +111,7 @@ impl<V: 'static> Rolling<V> {
         })
     }
 
-    /// Adds numbers. The sum of none is 0.
+    /// Adds numbers. The sum is 0 if the horizon has no records.
     pub fn sum<N: Numeric, const H: usize>(
         &mut self,
         name: &str,
@@ -169,11 +171,11 @@ impl<V: 'static> Rolling<V> {
         self.statistic(name, Kind::StdDev, horizons, number)
     }
 
-    /// Finds the smallest number that at least a `share` (0 to 1) of the numbers does not exceed, as SQL's
-    /// `PERCENTILE_DISC`.
+    /// Computes the quantile at `share` (0 to 1) by the nearest-rank method, as SQL's `PERCENTILE_DISC`. For example,
+    /// 0.5 gives the median.
     ///
-    /// The result is that number rounded to seven significant bits, so it is off by at most 0.79 %. Magnitudes below
-    /// 2.4e-10 may count as 0.
+    /// The result is rounded to seven significant bits, so it is off by at most 0.79 %. Magnitudes below 2.4e-10 may
+    /// count as 0.
     #[doc(alias("percentile", "median"))]
     pub fn quantile<N: Numeric, const H: usize>(
         &mut self,
@@ -209,8 +211,9 @@ impl<V: 'static> Rolling<V> {
         self.statistic(name, Kind::Decayed(Op::Mean, whole_millis(half_life)), horizons, number)
     }
 
-    /// Lists the values of the last `n` records (1 to 100), newest first, so a record's own value is the first. Of records
-    /// with equal times, the later arrival is newer. A value has at most 1,024 bytes. `None` is left out.
+    /// Lists the values of the last `n` records (1 to 100), newest first, so a record's own value is the first. If
+    /// timestamps are equal, the record that arrived later is newer. A value has at most 1,024 bytes. `None` is left
+    /// out.
     #[doc(alias = "lag")]
     pub fn last<D: DefaultSerde + Clone + Send + Sync, const H: usize>(
         &mut self,
@@ -241,8 +244,8 @@ impl<V: 'static> Rolling<V> {
         })
     }
 
-    /// Measures the milliseconds since the newest other record in the horizon that matches a predicate. A query measures
-    /// them from the newest such record to its own time.
+    /// Measures the milliseconds since the previous record in the horizon that matches a predicate. For an interactive
+    /// query, the result is the time from the newest matching record to the time of the query.
     pub fn since_previous<const H: usize>(
         &mut self,
         name: &str,

@@ -1,8 +1,9 @@
 //! Exact distinct counts in constant amortized time.
 //!
-//! Each value has a row with its newest timestamp. A counter holds the number of values that were last seen at or after
-//! the start of its horizon. Moving the start visits only the entries between the old and the new start.
-//! `mod.rs` defines horizon, entry, tile, cell and slot.
+//! Each distinct value has a row with its newest timestamp. A `Counter` counts the values that were last seen within
+//! its *horizon*, the period that the feature covers. When the horizon moves, only the log entries between its old and
+//! new start are visited. An *entry* is one record, or a *tile* of merged records. It has one encoded *cell* per
+//! *slot*.
 use std::ops::Range;
 
 use rustc_hash::FxHashMap;
@@ -14,7 +15,7 @@ use super::{
 };
 use crate::serde::framing::{Reader, put_varint};
 
-/// The cell of a distinct count.
+/// One occurrence of a value, as stored in the cell of a distinct count.
 #[derive(Clone, Copy)]
 pub(super) struct Occurrence<'a> {
     /// The value's newest timestamp before this record arrived, or -1.
@@ -39,8 +40,8 @@ impl<'a> Occurrence<'a> {
         out.extend_from_slice(self.value);
     }
 
-    /// Returns whether this entry represents its value: it is the first in the newest millisecond or tile that has the
-    /// value.
+    /// Returns whether this is the one occurrence by which the value is counted. That is the first one to arrive in the
+    /// value's newest millisecond or, for a tiled horizon, in its newest tile.
     pub(super) fn is_newest(self, rows: &mut Rows, slot: usize, horizon: Horizon, time: i64) -> Result<bool> {
         let tile = horizon.round(time);
         Ok(self.previous < tile && horizon.round(rows.last_seen(slot, self.value)?) == tile)
@@ -55,11 +56,12 @@ pub(super) struct Counter {
     /// only partly written before a crash under at-least-once processing.
     period: i64,
     start: i64,
+    /// For each period, its number (`time / period`) and the count of values that were last seen in it.
     counts: Vec<(i64, u64)>,
     /// The time range between the previous and the current `start`.
     pub(super) passed_range: Range<i64>,
-    /// Used for a time before the key's newest record: whether each value occurs later, and whether it occurs in the
-    /// horizon.
+    /// Used if the horizon ends before the key's newest record. Maps a value to `(occurs after the horizon, occurs
+    /// within the horizon)`. A value with `(true, false)` is subtracted from the count.
     reordered: FxHashMap<Vec<u8>, (bool, bool)>,
 }
 
@@ -76,7 +78,7 @@ impl Counter {
         }
     }
 
-    /// Makes the next move count all values again.
+    /// Discards the counts, so that all values are counted again after the next `move_to`.
     pub(super) fn reset(&mut self) {
         self.start = i64::MAX;
         self.counts.clear();
@@ -108,7 +110,7 @@ impl Counter {
         }
     }
 
-    /// Moves the horizon to end at `time`. The caller must then [`visit`](Self::visit) the entries that it has passed.
+    /// Moves the horizon to end at `time`. The caller must then [`visit`](Self::visit) the entries in `passed_range`.
     pub(super) fn move_to(&mut self, time: i64) {
         let start = self.horizon.start(time);
         let first = start / self.period;
@@ -132,8 +134,8 @@ impl Counter {
         Ok(())
     }
 
-    /// Must be called for every entry that arrived since the first one later than `end`. Their `previous` times cover
-    /// all earlier entries.
+    /// Fills `reordered` for a horizon that ends at `end`. Call it for the first entry with a time after `end`, and for
+    /// every entry that arrived later. Earlier entries need no call, because `previous` carries their times.
     pub(super) fn visit_reordered(&mut self, end: i64, time: i64, cells: &[u8]) -> Result<()> {
         let Some(Occurrence { previous, value }) = Occurrence::read(cells, self.slot)? else {
             return Ok(());
@@ -146,7 +148,7 @@ impl Counter {
         Ok(())
     }
 
-    /// Counts a new record, after the move to its time.
+    /// Counts a new record. `move_to` must have been called with the record's time.
     pub(super) fn add(&mut self, time: i64, cells: &[u8]) -> Result<()> {
         if let Some(Occurrence { previous, .. }) = Occurrence::read(cells, self.slot)?
             && previous < time

@@ -1,7 +1,8 @@
 //! Computes all features of a key in one walk through its logs.
 //!
-//! All horizons end at the same time, so their starts cut time into *bands*. Each entry is added to the band that
-//! contains it, and a horizon is the sum of the bands that it covers. `mod.rs` defines horizon, entry, cell and slot.
+//! A *horizon* is the period that a feature covers. All horizons end at the same time, so their starts cut time into
+//! *bands*: horizons of 1 h and 24 h give the bands 0-1 h and 1-24 h ago. Each log entry is added to its band, and a
+//! horizon is the sum of its bands. An entry has a *cell* (a partial aggregate) for each *slot* (an aggregated value).
 use std::ops::RangeInclusive;
 
 use super::{
@@ -29,7 +30,7 @@ struct BandVisitor<'a> {
     bands: &'a mut Bands,
     counters: &'a mut [Counter],
     end: i64,
-    /// Whether the key has entries after `end`. The counters include them.
+    /// Whether the key has entries after `end`. The distinct counters include those entries and must subtract them.
     is_reordered: bool,
 }
 
@@ -78,7 +79,7 @@ impl Visitor for BandVisitor<'_> {
                 }
             })?;
         }
-        // Consecutive entries are mostly in one band, and have the same length.
+        // Consecutive entries usually have the same band and byte length, so they are added together as a `Run`.
         let (layout, mut entries) = (self.layout, Reader(entries));
         while !entries.is_empty() {
             let (times, totals) = self.span(Reader(entries.0).long()?);
@@ -94,7 +95,7 @@ impl Visitor for BandVisitor<'_> {
 }
 
 impl Bands {
-    /// Aggregates the horizons that end at `end`, and moves the counters there.
+    /// Aggregates the horizons that end at `end`, and moves the distinct counters to `end`.
     pub(super) fn fill(&mut self, rows: &mut Rows, layout: &Layout, history: &mut History, end: i64) -> Result<()> {
         let slots = layout.slots.len();
         self.starts.clear();

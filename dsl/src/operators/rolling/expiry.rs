@@ -1,8 +1,8 @@
 //! Deletes the rows of keys that no longer affect any result.
 //!
 //! Expiry follows the operator's own event time, which also decides which records are late. A store TTL is not used,
-//! because it could run ahead of that time. Each key has one row in an index by expiry time. Records do not update that
-//! row. If it becomes due while the key has newer records, it is moved to a later time.
+//! because it could run ahead of that time. Each key has one row in an index by expiry time. New records do not update
+//! the index. If the index row becomes due and the key has newer records, the row is moved to a later time.
 use std::{cell::Cell, rc::Rc};
 
 use millstream_state::{KeyValueStore, UpdateContext};
@@ -98,7 +98,7 @@ impl IdleKeys {
 
     /// Deletes all rows of a key. Returns `false` if it ran out of time.
     fn delete(&self, key: &[u8], context: &dyn UpdateContext, has_time: HasTime<'_>) -> Result<bool> {
-        // A resumed scan must skip all tombstones written so far, so each step deletes a large batch.
+        // A resumed scan is slow, as it skips the tombstones of all earlier steps. So check the time only rarely.
         for (count, row) in (1_u64..).zip(self.store.prefix(&prefix_of(key))) {
             self.store.put(&row?.key, None, -1, context)?;
             if count % 8192 == 0 && !has_time() {

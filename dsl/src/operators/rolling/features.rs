@@ -10,8 +10,9 @@ use crate::serde::{
     framing::{Reader, put_field},
 };
 
-/// Selects one value of type `T` from [`Features`]. The methods of [`Rolling`](super::Rolling) return these handles.
+/// A handle that selects a value of type `T` from [`Features`]. The methods of [`Rolling`](super::Rolling) return it.
 pub struct Feature<T> {
+    /// The hash of the name of the `Rolling` that created this handle.
     pub(super) owner: u64,
     pub(super) index: usize,
     pub(super) value: PhantomData<fn() -> T>,
@@ -39,7 +40,7 @@ pub(super) enum Value {
 }
 
 impl Value {
-    /// Returns `None` on overflow.
+    /// Converts the aggregate of a period that ends at `end` to the feature's value. Returns `None` on overflow.
     #[inline(always)]
     pub(super) fn of(kind: &Kind, total: &Partial, end: i64) -> Option<Self> {
         Some(match (kind, total) {
@@ -63,7 +64,7 @@ impl Value {
         })
     }
 
-    /// The fast path of [`of`](Self::of), which overwrites a plain number. Returns false if it does not apply.
+    /// The fast path of [`of`](Self::of) for a plain integer or float. Overwrites `self`, or returns false otherwise.
     #[inline(always)]
     pub(super) fn update(&mut self, kind: &Kind, total: &Partial) -> bool {
         match (self, total) {
@@ -155,7 +156,7 @@ impl<T: 'static> Index<Feature<T>> for Features {
 #[derive(Clone)]
 pub(super) struct FeaturesSerde {
     pub(super) plan: Arc<Plan>,
-    /// Detects a response from an instance with other features, during a rolling upgrade.
+    /// A hash of the feature definitions. During a rolling upgrade, it detects a response with different features.
     pub(super) fingerprint: [u8; 8],
 }
 

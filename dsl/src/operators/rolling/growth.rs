@@ -28,8 +28,8 @@ pub(super) fn mover(key: Arc<dyn KeyCodec>) -> OpenMover {
     })
 }
 
-/// Combines two catalogs, or returns `None` if their layouts differ. A feature is complete from the later of its two
-/// times.
+/// Merges the catalog rows (`catalog.rs`) of two old partitions, or returns `None` if they list different features. If
+/// a feature was added at different times, the later time is kept.
 fn combine(first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
     let parse = |row| serde_json::from_slice::<(u64, serde_json::Value, BTreeMap<String, i64>)>(row).ok();
     let ((generation, inputs, mut added), other) = (parse(first)?, parse(second)?);

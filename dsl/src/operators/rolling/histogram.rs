@@ -5,12 +5,12 @@
 use super::rows::Result;
 use crate::serde::framing::{Reader, put_varint};
 
-/// The bits of an `f64` that rounding removes.
+/// The number of low mantissa bits of an `f64` that rounding removes.
 const DROPPED_BITS: u32 = 46;
-/// The remaining bits of 2^-32. That and smaller magnitudes count as 0, which bounds the number of buckets.
+/// The bits of the `f64` 2^-32 after rounding. Magnitudes up to 2^-32 count as 0, which bounds the number of buckets.
 const ZERO: i64 = (1023 - 32) << (52 - DROPPED_BITS);
 
-/// Buckets with their counts. They may be unordered and repeated; `sorted` normalizes them on demand.
+/// `(bucket, count)` pairs. Buckets may be unordered and repeated; `sorted` sorts and combines them.
 #[derive(Clone, Default)]
 pub(super) struct Histogram(Vec<(i64, u64)>);
 
@@ -42,7 +42,7 @@ impl Histogram {
 
     fn sorted(&self) -> Vec<(i64, u64)> {
         let mut buckets = self.0.clone();
-        // Each merged cell is already a sorted run, and a stable sort merges such runs efficiently.
+        // Each merged histogram has appended a sorted run, and a stable sort merges such runs efficiently.
         buckets.sort_by_key(|(bucket, _)| *bucket);
         buckets.dedup_by(|(bucket, count), (kept, total)| {
             if bucket == kept {
@@ -63,7 +63,7 @@ impl Histogram {
         }
     }
 
-    /// Returns the smallest number that at least this share of the numbers does not exceed.
+    /// Returns the quantile at `fraction`, by the nearest-rank method.
     pub(super) fn quantile(&self, share: f64) -> Option<f64> {
         let all: f64 = self.0.iter().map(|(_, count)| *count as f64).sum();
         let mut seen = 0.0;

@@ -1,5 +1,6 @@
-//! The head row of a key, and how its entries age: single records become tiles, and tiles are deleted.
-//! `mod.rs` defines head row, horizon, entry, tile, cell and slot.
+//! The *head row* of a key, which points to its two logs and holds their newest entries. An old record leaves the log
+//! of records and is merged into a *tile*, the aggregate of a fixed period. Old tiles are deleted. Each log entry has a
+//! *cell* (a partial aggregate) for each *slot* (an aggregated value). A *horizon* is the period that a feature covers.
 use millstream_state::UpdateContext;
 
 use super::{
@@ -16,7 +17,7 @@ pub(super) struct History {
     pub(super) newest: i64,
     pub(super) records: Log,
     pub(super) tiles: Log,
-    /// One for each of [`Layout::distinct`].
+    /// One distinct counter for each element of [`Layout::distinct`].
     pub(super) counters: Vec<Counter>,
 }
 
@@ -49,6 +50,7 @@ impl History {
         self.records.read(&mut head)?;
         self.tiles.read(&mut head)?;
         self.counters.iter_mut().for_each(Counter::reset);
+        // If the set of features has changed, the stored distinct counters do not apply and are counted again.
         if head.varint()? != layout.generation {
             return Ok(());
         }
@@ -64,7 +66,7 @@ impl History {
         self.counters.iter().for_each(|counter| counter.write(head));
     }
 
-    /// Whether the entries that remain give the right result for a horizon that ends at `time`.
+    /// Whether the logs still have all entries that are needed for a horizon that ends at `time`.
     pub(super) fn covers(&self, horizon: Horizon, time: i64) -> bool {
         let (start, singles_from) = (horizon.start(time), self.records.complete_from);
         match horizon.is_tiled() {
@@ -99,7 +101,7 @@ impl History {
     }
 }
 
-/// Deletes the rows of the distinct values whose last entry leaves the log that serves `horizon`.
+/// Called when an entry leaves the log for `horizon`. Deletes the row of each distinct value that has no newer entry.
 fn release_values(rows: &mut Rows, layout: &Layout, horizon: Horizon, time: i64, cells: &[u8]) -> Result<()> {
     for (index, slot) in layout.slots.iter().enumerate() {
         if slot
@@ -114,8 +116,8 @@ fn release_values(rows: &mut Rows, layout: &Layout, horizon: Horizon, time: i64,
     Ok(())
 }
 
-/// Takes an entry of the record's tile out of the log, and returns it merged with the record. An entry holds one
-/// distinct value per slot, so a tile can have several entries.
+/// Removes the tile entry for the record's time from `tiles`, and returns it merged with the record. An entry has room
+/// for only one distinct value per slot, so a tile can consist of several entries.
 fn merge_into_tile(tiles: &mut Log, rows: &mut Rows, layout: &Layout, time: i64, cells: &[u8]) -> Result<Vec<u8>> {
     let mut values = Vec::new();
     for (index, slot) in layout.slots.iter().enumerate() {

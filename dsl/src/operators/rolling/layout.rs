@@ -1,7 +1,8 @@
 //! The definition of the features, and where a store keeps each input.
 //!
-//! Entries have one cell per slot. A catalog row assigns slots to inputs by name and never reuses one, so that features
-//! can be added, removed and reordered without rewriting a row. `mod.rs` defines input, entry, cell, slot and tile.
+//! An *input* is a value that is extracted from each record. A log entry has one *cell*, an encoded partial aggregate,
+//! per input. The cell's position is the input's *slot*. The catalog row assigns slots by name and never reuses a slot,
+//! so features can be added, removed and reordered without rewriting rows. `mod.rs` defines horizon and tile.
 use std::{iter::once, sync::Arc};
 
 use millstream_state::KeyValueStore;
@@ -21,7 +22,7 @@ pub(super) struct Input {
     pub(super) name: Arc<str>,
     pub(super) kind: Kind,
     pub(super) horizons: Vec<i64>,
-    /// A value of the type of its columns.
+    /// A sample value that shows the type of the input's columns, such as 0.0 for a mean.
     pub(super) sample: Cell,
 }
 
@@ -39,7 +40,7 @@ pub(super) struct Plan {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Horizon {
     pub(super) length: i64,
-    /// 1 if the horizon is exact.
+    /// The tile size in milliseconds. The horizon's start is rounded down to a multiple of it, so 1 means exact.
     pub(super) tile: i64,
 }
 
@@ -56,7 +57,7 @@ impl Horizon {
         }
     }
 
-    /// The oldest timestamp that counts at `time`.
+    /// Returns the oldest timestamp within the horizon that ends at `time`.
     pub(super) fn start(self, time: i64) -> i64 {
         self.round(time.saturating_sub(self.length).max(0))
     }
@@ -94,7 +95,7 @@ impl Plan {
         inputs.flat_map(move |input| input.horizons.iter().map(move |length| (input, self.horizon(*length))))
     }
 
-    /// The horizon for which single records are kept.
+    /// Returns the longest horizon without tiles. Individual records are kept for this long.
     fn longest_exact(&self) -> Horizon {
         let exact = self.features().map(|(_, horizon)| horizon).filter(|h| !h.is_tiled());
         exact.max().unwrap_or(Horizon { length: 0, tile: 1 })
@@ -113,7 +114,7 @@ impl Plan {
     pub(super) fn input_id(&self, input: &Input) -> String {
         let id = format!("{} {}", input.kind.name(), input.name);
         match input.kind.is_distinct() && self.is_tiled(input) {
-            // The rows of its values match the logs only under the same settings.
+            // The rows of distinct values are valid only for these two settings, so a change must create a new input.
             true => format!("{}/{} {id}", self.tile, self.longest_exact().length),
             false => id,
         }
@@ -154,15 +155,15 @@ pub(super) struct Layout {
     pub(super) distinct: Vec<(usize, Horizon)>,
     /// Whether an input needs the order of records with equal times.
     pub(super) orders_ties: bool,
-    /// The distinct horizons, shortest first.
+    /// All horizons without duplicates, shortest first.
     pub(super) horizons: Vec<Horizon>,
     pub(super) longest_exact: Horizon,
     pub(super) longest: Horizon,
 }
 
 impl Layout {
-    /// Reads the layout, and returns a new catalog too if the definition has changed. New features count as added at
-    /// `now`, or at `first` in a new store.
+    /// Reads the layout. If the definition has changed, also returns the new catalog to write. A new feature is
+    /// recorded as added at `now`, or at `added_at_if_new` if the store has no catalog yet.
     pub(super) fn read(plan: &Plan, store: &KeyValueStore, now: i64, first: i64) -> Result<(Self, Option<Catalog>)> {
         let stored = Catalog::read(store)?;
         let now = if stored.is_some() { now } else { first };
@@ -229,8 +230,8 @@ impl Layout {
         self.add_from(0, totals, cells)
     }
 
-    /// Like [`add`](Self::add), for consecutive entries of `length` bytes each, whose cells start at `offset`. It sums one
-    /// slot at a time for as long as all entries have short cells.
+    /// Like [`add`](Self::add), for consecutive entries of `length` bytes each, whose cells start at `offset`. It sums
+    /// one slot at a time with `Sum::add_short`. From the first slot where that fails, it adds entry by entry.
     #[inline]
     pub(super) fn add_all(
         &self,
@@ -262,7 +263,7 @@ impl Layout {
         Ok(())
     }
 
-    /// Merges the first cell, and returns the others.
+    /// Merges the first cell into `total`, and returns the remaining cells.
     #[inline(never)]
     fn add_cell<'a>(&self, slot: usize, total: &mut Partial, cells: &'a [u8]) -> Result<&'a [u8]> {
         let mut cells = Reader(cells);

@@ -1,9 +1,9 @@
 //! An append-only log of entries in arrival order, which aggregates a time range in logarithmic time.
 //!
 //! The newest entries are in the head row. Full pages are immutable rows. As in a Fenwick tree, page `n` has summaries
-//! of the last 1, 2, 4 ... pages, for each power of two that divides `n + 1`. A walk from the end takes the largest
-//! summary that crosses no boundary of interest, so it reads single entries only near a boundary.
-//! `mod.rs` defines head row, entry, cell and tile.
+//! of the last 1, 2, 4 ... pages, for each power of two that divides `n + 1`. For example, page 3 summarizes page 3,
+//! pages 2-3 and pages 0-3. A read starts at the newest page and uses the largest summary that the `Visitor` accepts,
+//! so it reads single entries only near the ends of a time range. `mod.rs` defines head row, entry, cell and tile.
 use std::{
     ops::{Range, RangeInclusive},
     rc::Rc,
@@ -21,7 +21,7 @@ use crate::serde::framing::{Malformed, Reader, put_field, put_varint};
 const PAGE_ENTRIES: u64 = 16;
 /// Logs with more pages use the page cache.
 const LONG_LOG_PAGES: u64 = 32;
-/// Limits the work of one record after a long gap. Later records trim the rest.
+/// The most pages that one record removes from a log. It limits the work after a long gap; later records do the rest.
 const MAX_TRIMMED_PAGES: usize = 4;
 
 pub(super) trait Visitor {
@@ -38,13 +38,14 @@ pub(super) type Removed<'a> = &'a mut dyn FnMut(&mut Rows, i64, &[u8]) -> Result
 pub(super) struct Log {
     series: LogKind,
     pages: Range<u64>,
-    /// A lower bound of the highest time in the first page, which saves reading it.
+    /// A lower bound for the highest time in the first page. It lets `trim` skip reading a page that has not expired.
     first_newest: i64,
     /// The highest time in any page.
     max_time: i64,
     /// Entries before this time may have been removed.
     pub(super) complete_from: i64,
     tail_entries: u64,
+    /// The newest entries, which are stored in the head row until they fill a page.
     tail: Vec<u8>,
 }
 
@@ -65,7 +66,7 @@ impl<'a> Page<'a> {
         })
     }
 
-    /// Returns the time range and cells of the next larger summary.
+    /// Returns the next larger summary as `(oldest time, newest time, cells)`.
     #[inline]
     fn next_summary(&mut self) -> Result<Option<(i64, i64, &'a [u8])>> {
         let summaries = &mut self.summaries;
@@ -94,7 +95,7 @@ pub(super) struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Takes the longest run whose times are all in a range. Returns `None` if there is no entry, or the first is outside.
+    /// Reads the longest leading run with times in `times`. Returns `None` if there is no first entry in that range.
     #[inline(always)]
     pub(super) fn take(entries: &mut Reader<'a>, times: &RangeInclusive<i64>) -> Result<Option<Self>> {
         let (all, mut first, range) = (entries.0, *entries, *times.start()..=*times.end());
@@ -103,7 +104,7 @@ impl<'a> Run<'a> {
         }
         let cells = first.bytes()?;
         let (length, mut rest) = (all.len() - first.0.len(), first.0);
-        // Only a length below 128 is the single byte after the time.
+        // An entry starts with its time (8 bytes) and a varint length. Compare only lengths that fit in one byte.
         while let Some([time @ .., length_byte @ ..0x80]) = rest.first_chunk::<9>()
             && *length_byte == all[8]
             && range.contains(&i64::from_be_bytes(*time))
@@ -253,7 +254,7 @@ impl Log {
                 break;
             }
             let (mut largest, mut size) = (None, 1);
-            // A summary that includes trimmed pages would repeat what has moved to the tiles.
+            // Skip summaries that include removed pages. Their records may now be in tiles, and would count twice.
             while size <= end - self.pages.start
                 && let Some((oldest, newest, cells)) = page.next_summary()?
                 && visitor.accepts(oldest, newest, page.max_time)

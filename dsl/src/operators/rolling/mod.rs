@@ -1,9 +1,9 @@
-//! Rolling features: each record with aggregates of its key's recent records.
+//! Rolling features: enriches each record with aggregates over the recent records of its key.
 //!
-//! All state is in one logged key-value store, so memory is bounded by the row cache and a standby replica can serve
-//! queries. A key has a head row (`history`), immutable pages of older records (`log`), and a row for each distinct
-//! value (`distinct`). The head is written after the pages that it refers to and before any deletion, so every prefix of
-//! the changelog is a usable state.
+//! All state is in one key-value store with a changelog, so memory is bounded by the row cache and a standby replica
+//! can serve queries. A key has a head row (`history`), immutable pages of older records (`log`), and a row for each
+//! distinct value (`distinct`). The head is written after the pages that it refers to and before any deletion, so every
+//! prefix of the changelog is a usable state.
 //!
 //! An *input* is a value that is extracted from each record, and a *feature* aggregates one input over a *horizon*, the
 //! period that ends at the record's time. A log *entry* is one record, or a *tile* of merged older records. It has one

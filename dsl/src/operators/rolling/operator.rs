@@ -1,4 +1,4 @@
-//! The operator: computes the result for a record, and stores the record only if that succeeds.
+//! The `rolling` operator. It computes the result for a record, and stores the record only if that succeeds.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use millstream_state::KeyValueStore;
@@ -104,8 +104,8 @@ impl<V: 'static> Rolling<V> {
     }
 }
 
-/// The offset metadata records when this operator was added to the application. Once the store's catalog row holds that
-/// time too, this removes it from the metadata to save space.
+/// The offset metadata records when this operator was added to the application (`Mark::AddedAt`). Once the store's list
+/// of features (`Catalog`) has that time too, a flush removes it from the metadata to save space.
 fn remove_added_at_once_cataloged(scope: &mut NodeScope<'_>, store: Rc<KeyValueStore>) {
     let name = scope.name().clone();
     scope.on_flush(move |cx| {
@@ -199,6 +199,7 @@ impl<K, V, W> TimedOperator for Operator<K, V, W> {
     fn grace(&self) -> Option<&Grace> {
         Some(&self.grace)
     }
+    /// Records up to `lost_until` may have been dropped or expired, so all features count as added at that time.
     fn rewound(&self, cx: &TaskContext, lost_until: i64) -> ProcessResult {
         let failed = |fault: RollingError| fault.in_node(&self.definition.plan.name);
         let Some(mut catalog) = Catalog::read(&self.store).map_err(failed)? else {

@@ -49,13 +49,13 @@ pub(super) struct List {
     pub(super) element: Element,
 }
 
-/// Returns one element of a list as a column.
+/// Returns the element at an index of a `last` list, as the value of a column.
 type Element = Box<dyn Fn(&Folded, usize) -> Cell + Send + Sync>;
 
-/// The `Option<A>` of a fold.
+/// The aggregate of a custom fold: an `Option<A>` with its type erased.
 pub(super) type Folded = Box<dyn Any + Send + Sync>;
 
-/// A partial aggregate. It has an explicit tag, which is faster to match than a niche in a `Vec`.
+/// A partial aggregate. `repr(u8)` forces an explicit tag, which is faster to match than one packed into a `Vec`.
 #[derive(Default)]
 #[repr(u8)]
 pub(super) enum Partial {
@@ -63,7 +63,7 @@ pub(super) enum Partial {
     Empty,
     /// Wider than the result, so that overflow does not depend on how records are grouped.
     Int(i128),
-    /// A float, with the number of records that a mean needs.
+    /// A sum, minimum or maximum, and the number of records. Only a mean uses that number.
     Float(f64, u64),
     Folded(Folded),
     Moments(Moments),
@@ -80,13 +80,15 @@ pub(super) enum Sum {
 }
 
 impl Sum {
-    /// Adds the first cell of each item to `total` if all have the most common length, and returns that length.
+    /// Adds the first cell of each item to `total`, if all those cells have the short encoding: 2 bytes for an integer,
+    /// 10 for a float. Returns that length. Otherwise returns `None` and leaves `total` unchanged.
     #[inline(always)]
     pub(super) fn add_short<'a>(self, total: &mut Partial, items: impl Iterator<Item = &'a [u8]>) -> Option<usize> {
         match self {
             Self::Int => {
                 let mut sum = 0_i64;
                 for cells in items {
+                    // A cell's first byte is its length plus one, so 2 means a one-byte integer.
                     let [2, n, ..] = cells else { return None };
                     sum += i64::from(*n as i8);
                 }
@@ -124,7 +126,7 @@ impl Kind {
         }
     }
 
-    /// Returns whether the cell of one record can take a result out of range.
+    /// Returns whether the cell of one record can make a sum overflow.
     pub(super) fn may_overflow(&self, cell: &[u8]) -> Result<bool> {
         Ok(match self {
             Self::Int(Op::Sum | Op::Mean) => true,
@@ -157,7 +159,7 @@ impl Kind {
         })
     }
 
-    /// Returns the parameter that affects the result but not the stored values, so it can change without losing them.
+    /// Returns a quantile's fraction as a name suffix. It does not affect stored values, so changing it keeps them.
     pub(super) fn setting(&self) -> String {
         match self {
             Self::Quantile(share) => format!("-{share}"),
@@ -288,7 +290,7 @@ impl Kind {
     }
 }
 
-/// Appends what `write` appends as a field.
+/// Calls `write`, and puts a length prefix before the bytes that it appends, in the format of `put_field`.
 pub(super) fn put_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     write(out);
@@ -339,7 +341,7 @@ pub(super) fn put_float(x: f64, count: u64, out: &mut Vec<u8>) {
     out[start] = (out.len() - start) as u8;
 }
 
-/// Returns the cell of one slot. Rows that are older than the slot have none.
+/// Returns the cell of one slot. Returns `None` for a row that was written before the slot was added.
 pub(super) fn cell(cells: &[u8], slot: usize) -> std::result::Result<Option<&[u8]>, Malformed> {
     let (mut cells, mut cell) = (Reader(cells), None);
     for _ in 0..=slot {

@@ -1,4 +1,4 @@
-//! Interactive queries: computes the features of a key from committed rows, also with a record that has not arrived.
+//! Interactive queries: computes the features of a key from committed rows. A *preview* includes a hypothetical record.
 use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::KeyValueStore;
@@ -27,10 +27,11 @@ const LATE: &str =
 const OTHER_TYPE: &str = "the previewed record does not have the type of the `Rolling`";
 const OTHER_FEATURES: &str = "the instance that hosts the key defines other features";
 
+/// The time of the features and their serialized values, or `None` if the key is unknown.
 type Found = Option<(i64, Vec<u8>)>;
 /// The error is the reason that the time cannot be served.
 type Outcome = Result<Found, &'static str>;
-/// Appends a field with each input of a record.
+/// Appends the values that the features extract from a record, each with a length prefix.
 type ExtractAll = Box<dyn Fn(&dyn Any, &mut Vec<u8>) -> Result<(), AssembleError> + Send + Sync>;
 
 pub(super) struct Assembler {
@@ -38,8 +39,8 @@ pub(super) struct Assembler {
     extract: ExtractAll,
 }
 
-/// Calls `read` with the key's head row, and retries if the head has changed in the meantime. Reads have no snapshot,
-/// but every record changes the head.
+/// Calls `read` with the key's head row, and retries if that row has changed in the meantime. Queries have no snapshot
+/// of the store. Every record changes the head row, so an unchanged head row shows that the read was consistent.
 fn read_unchanged(
     store: &Rc<KeyValueStore>,
     key: &[u8],
@@ -88,7 +89,7 @@ impl Assembler {
     }
 }
 
-/// Returns the key, the fingerprint and the inputs.
+/// Splits a preview request into the key, the hash of the feature definitions and the record's extracted values.
 #[expect(clippy::type_complexity, reason = "the three parts of one request")]
 fn parse(request: &[u8]) -> Result<(&[u8], [u8; 8], Vec<Option<&[u8]>>), Malformed> {
     let mut request = Reader(request);

@@ -1,8 +1,8 @@
-//! The newest records of a horizon, for the last values and the time since the previous record.
+//! Keeps the newest records of a period, for the features `last` and `since_previous`.
 use super::rows::Result;
 use crate::serde::framing::{Reader, put_field, put_varint};
 
-/// The sort key of a record among those of its key. It is needed because merges see records in no fixed order.
+/// Orders the records of one key. It is stored with each record, because aggregates are merged in no fixed order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub(super) time: i64,

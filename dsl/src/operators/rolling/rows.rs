@@ -22,7 +22,7 @@ use crate::{
 const PAGE_CACHE_BYTES: usize = 1 << 20;
 const VALUE: u8 = 2;
 
-/// Returns the slot if this is the key of the row of a distinct value.
+/// If `row_key` belongs to a `Row::Value`, returns its slot: the position that identifies its distinct count.
 pub(super) fn slot_of_value(row_key: &[u8]) -> Option<usize> {
     let (_, rest) = unescape(row_key.strip_prefix(&[KEYED])?)?;
     usize::try_from(Reader(rest.strip_prefix(&[VALUE])?).varint().ok()?).ok()
@@ -96,11 +96,12 @@ pub(super) enum Row<'a> {
     Page(LogKind, u64),
     /// The newest timestamp of a distinct value in a slot.
     Value(usize, &'a [u8]),
-    /// Sorts last, so that expiry deletes it last.
+    /// The key's main row (`history.rs`). It sorts after the key's other rows, so expiry deletes it last.
     Head,
 }
 
-/// Caches the pages of keys with long logs. Each record rereads the same few, and a full row cache admits no new rows.
+/// Caches the pages of keys with long logs. Each record rereads the same few pages, and the store's own row cache does
+/// not admit them once it is full.
 #[derive(Default)]
 struct PageCache {
     pages: FxHashMap<Vec<u8>, Rc<Vec<u8>>>,
@@ -188,7 +189,7 @@ impl Rows {
     pub(super) fn put(&mut self, row: Row<'_>, value: &[u8], context: &dyn UpdateContext) -> Result<()> {
         self.seek(row);
         if matches!(row, Row::Page(..)) {
-            // A key that has expired starts at page 0 again.
+            // Pages are immutable, but a key that has expired reuses page numbers from 0, so the cache may be stale.
             self.cache.pages.remove(&self.key);
         }
         Ok(self.store.put(&self.key, Some(value), -1, context)?)

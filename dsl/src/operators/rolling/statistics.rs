@@ -37,7 +37,7 @@ impl Moments {
         }
     }
 
-    /// The pairwise update of Chan, Golub and LeVeque.
+    /// Merges two sets of moments with the pairwise formula of Chan, Golub and LeVeque.
     pub(super) fn merge(&mut self, other: &Self) {
         let (count, distance) = (self.count.saturating_add(other.count), other.mean - self.mean);
         let shift = distance * (other.count as f64 / count as f64);

@@ -23,7 +23,7 @@ pub(super) struct Sweep {
     from: RefCell<Option<Vec<u8>>>,
 }
 
-/// Returns the first row that the change from a catalog to a plan can affect.
+/// Returns the row key at which the pass must start, or `None` if the change from `catalog` to `plan` needs no pass.
 fn first_affected(catalog: &Catalog, plan: &Plan) -> Option<Vec<u8>> {
     let reduced = catalog.reduced_to(plan);
     let mut removed = catalog
@@ -64,8 +64,8 @@ impl Sweep {
         let Some(from) = self.from.borrow().clone() else {
             return Ok(());
         };
-        // Write the position first, because the new catalog no longer shows the change. Write the catalog before any
-        // deletion, because it must not list a feature that has lost rows.
+        // Write `POSITION` first: once the catalog (the stored list of features) is updated, nothing else shows after a
+        // crash that a pass is needed. Write the catalog before any deletion, so it never lists a feature without rows.
         let stored = Catalog::read(&self.store)?.unwrap_or_default();
         let catalog = stored.reduced_to(plan);
         if catalog != stored {

@@ -1,5 +1,5 @@
-//! Applies one record to its key: first computes the features without writing, then writes the new rows.
-//! `mod.rs` defines input, cell and slot.
+//! Applies one record to its key: first computes the features without writing, then writes the new rows. An *input* is
+//! a value extracted from the record. It is stored as a *cell*, at the position called its *slot*.
 use std::sync::Arc;
 
 use millstream_state::UpdateContext;
@@ -20,13 +20,13 @@ use crate::{
     serde::framing::{Reader, put_field},
 };
 
-/// The encoding of a cell whose input has left the record out.
+/// The cell that is stored if an input ignores the record, for example because its value is `None`.
 const NULL_CELL: u8 = 0;
 
 /// The state for processing one record. Only `layout` and the page cache carry information over to the next record.
 pub(super) struct Update {
     layout: Layout,
-    /// The catalog row, until it is written.
+    /// The changed list of features, if it has yet to be written to the store.
     catalog: Option<Catalog>,
     pub(super) rows: Rows,
     history: History,
@@ -38,7 +38,7 @@ pub(super) struct Update {
 }
 
 impl Update {
-    /// Reads the layout of the store. New features count as added at `now`, or at `first` in a new store.
+    /// Reads the layout of the store. New features count as added at `now`, or at `added_at_if_new` in a new store.
     pub(super) fn open(plan: &Arc<Plan>, rows: Rows, now: i64, first: i64) -> Result<Box<Self>> {
         let (layout, catalog) = Layout::read(plan, &rows.store, now, first)?;
         Ok(Box::new(Self {
@@ -125,6 +125,7 @@ impl Update {
             .finish(layout, history, time, &self.cells, &mut self.features)
     }
 
+    /// Writes the record that `evaluate` has prepared. `cutoff` is the oldest timestamp that is not late.
     pub(super) fn store(&mut self, idle: &IdleKeys, cutoff: i64, context: &dyn UpdateContext) -> Result<()> {
         let Self {
             layout, rows, history, ..

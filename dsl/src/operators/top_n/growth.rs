@@ -1,8 +1,8 @@
-//! Moves a ranking when partitions are added.
+//! Moves the state of `top_n` when partitions are added.
 //!
-//! A *list* holds the top N rows of one group in one task, so it cannot be copied to tasks that have other rows. The
-//! lists on both sides of the repartition topic are therefore computed again from the ranked rows. If each new task
-//! sent its lists after starting instead, the results would be wrong until the last list had arrived.
+//! A *list* holds the top N rows of one group in one task. The new tasks own different rows, so lists cannot be copied.
+//! The mover therefore recomputes the lists on both sides of the repartition topic. If each new task sent its lists
+//! only after starting, the merged results would be wrong until the last list had arrived.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -31,12 +31,12 @@ struct TopNMover {
     ranks: Arc<str>,
     n: usize,
     keys: (Router, Arc<dyn KeyCodec>),
-    /// Present for the store after the repartition topic.
+    /// Finds the new partition of a group. Set only when moving the store downstream of the repartition topic.
     groups: Option<(Router, Arc<dyn KeyCodec>)>,
     /// The old partition that is being read, and its rows other than the index and the lists.
     from: i32,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The top N ranks, by new partition and group.
+    /// The top N ranks (`score ++ key`, in sortable form), by new partition and group.
     lists: BTreeMap<(i32, Vec<u8>), BTreeSet<Vec<u8>>>,
     task_rows: DerivedRows,
     obstacle: Option<Obstacle>,

@@ -1,4 +1,4 @@
-//! The store in which a task ranks its own rows. Each kind of row starts with its own byte.
+//! The store in which a task ranks its own rows. The first byte of a store key gives the kind of row.
 //!
 //! A *rank* is a row's score and key in sortable form (`rank.rs`). A *list* holds the top N ranks of one group. The
 //! *place* of a row is its group and its rank.
@@ -16,11 +16,11 @@ use crate::{
 /// A single row with the score type and the N for which the lists were built.
 pub(super) const SETTINGS: u8 = 0;
 // Byte 1 starts the index rows: one `prefix_of(group) ++ rank` for each ranked row.
-/// `key -> score ++ group`. An index row that disagrees with it is left over from a crash.
+/// Maps a row's key to `score ++ group`. An index row that disagrees with this is stale, left by a crash.
 pub(super) const PLACE: u8 = 2;
-/// `group -> list`, which saves a scan for updates outside the top N.
+/// Maps a group to its list, so that an update outside the top N needs no scan of the index.
 pub(super) const TOP: u8 = 3;
-/// `group`: marks a group whose list may be outdated, or may not have reached the repartition topic.
+/// Keyed by group. Marks a group whose list may be outdated, or may not have reached the repartition topic.
 pub(super) const UNCONFIRMED: u8 = 4;
 
 /// The group of a row, and its rank in that group.
@@ -107,7 +107,8 @@ impl Index {
         Ok(ranks.get(self.n - 1).is_none_or(|last| place.rank[..] <= **last))
     }
 
-    /// Returns the list of a group after a row has moved. `old` and `new` are its places in the top N of any group.
+    /// Returns the list of a group after a row has moved from the place `old` to the place `new`. Each is `None` unless
+    /// that place is in the top N of its group, which need not be `group`.
     pub(super) fn updated_list(
         &self,
         group: &[u8],
@@ -135,7 +136,8 @@ impl Index {
         Ok(list)
     }
 
-    /// Reads a list of up to `count` ranks from the index. Starting after a known rank skips the tombstones before it.
+    /// Reads up to `count` ranks that follow `after` in the index, and deletes stale index rows. Starting at `after`
+    /// avoids scanning the tombstones before it.
     pub(super) fn list_after(
         &self,
         group: &[u8],

@@ -26,9 +26,9 @@ use crate::{
     table::{encode, faults, getter},
 };
 
-/// The number of lists rebuilt between two commit opportunities after N has changed.
+/// After N has changed, lists are rebuilt in steps of this many. The task can commit between steps.
 pub(super) const LISTS_RESIZED_PER_STEP: usize = 256;
-/// The number of marked groups that triggers a commit request.
+/// The task requests a commit when this many groups are unconfirmed.
 const MAX_UNCONFIRMED_GROUPS: usize = 100_000;
 
 type Select<K, V, G> = Box<dyn Fn(&K, &V) -> (G, Option<Number>) + Send + Sync>;
@@ -143,6 +143,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         self.stored(self.index.put(SETTINGS, &[], &self.settings(), &context))
     }
 
+    /// Runs once after the task is opened. Updates `SETTINGS`, and sends the lists of unconfirmed groups again.
     fn recover(&self, cx: &TaskContext) -> ProcessResult {
         if self.is_recovered.replace(true) {
             return Ok(());
@@ -269,7 +270,7 @@ impl<K: 'static, V: 'static, G: 'static> TableReceiver<K, V> for Rc<Local<K, V, 
             }
             Err(error) => return failed(faults::write("key", &self.node, error)),
         }
-        // Even if the handler skips the update, the row's old score is outdated, so the row is no longer ranked.
+        // If `select` fails and the exception handler continues, the old score is outdated, so unrank the row.
         let new = self
             .select(cx, &change, &key)
             .or_else(|error| failed(error).map(|()| None))?;

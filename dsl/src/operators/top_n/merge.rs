@@ -34,7 +34,7 @@ struct Merge<G, L> {
     plan: RowsPlan<G, L>,
     n: usize,
     is_float: bool,
-    /// `prefix_of(group) ++ partition -> list`
+    /// The latest list from each upstream task. The store key is `prefix_of(group) ++ partition`.
     lists: Rc<KeyValueStore>,
     results: Rc<KeyValueStore>,
     output: Output<G, L>,
@@ -79,7 +79,8 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         result.map_err(|error| faults::store(&self.plan.store, error))
     }
 
-    /// Schedules a new merge of all results. The committed N is known only after `init`, so `check_n` may cancel it.
+    /// Schedules a new merge of all results, in case N has changed. The previous N is in the committed offset metadata
+    /// (`Mark::MergedFor`), which is available only after `init`. `check_n` cancels the merge if N is unchanged.
     fn schedule_resize(self: &Rc<Self>, cx: &TaskContext) -> ProcessResult {
         if self.results.range(None, None, false).next().is_none() {
             return Ok(());
@@ -108,6 +109,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         self.mark_n(cx);
     }
 
+    /// Records N in the offset metadata, or 0 while the results are being merged again.
     fn mark_n(&self, cx: &TaskContext) {
         let n = if self.resizing.borrow().is_some() {
             0
@@ -129,7 +131,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         let rows: Vec<_> = self.stored(rows.collect())?;
         for row in rows.iter().take(LISTS_RESIZED_PER_STEP) {
             let result = self.stored(self.merge(&row.key))?;
-            // A result whose key has been migrated to another encoding has no lists under it.
+            // If the group's key was migrated to another encoding, no lists are found. Keep the stored result then.
             if *result != *row.value && !result.is_empty() {
                 let key = encode::decode(&self.plan.store, self.results.name(), &self.plan.key, &row.key)?;
                 let origin = (row.timestamp, cx.no_headers());
@@ -176,7 +178,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         )?;
         let result = self.stored(self.merge(&group))?;
         let stored_at = self.stored(self.results.get(&group, &mut old))?;
-        // Under at-least-once processing, a stored result may never have been delivered.
+        // Skip an unchanged result, except under at-least-once: there, a stored result may never have been delivered.
         if result == old && !cx.defers_deletions() {
             return Ok(());
         }

@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// Names the operator that ranks the rows of a task, and its store.
+/// Returns the name of the operator that ranks the rows of a task. Its store has the same name.
 fn ranks_name(ranking: &str) -> Arc<str> {
     format!("{ranking}-ranks").into()
 }

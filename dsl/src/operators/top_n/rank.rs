@@ -1,4 +1,5 @@
-//! A rank is `score(8) ++ key`, encoded so that byte order puts the highest score first. A list has one field per rank.
+//! A *rank* is a row's `score(8) ++ key`, encoded so that byte order puts the highest score first. A *list* is a
+//! sequence of ranks, each with a length prefix.
 use crate::{
     operators::number::sealed::Number,
     serde::framing::{Malformed, Reader},
@@ -12,7 +13,7 @@ pub(super) fn flip(bits: [u8; 8], is_float: bool) -> [u8; 8] {
     }
 }
 
-/// Returns `None` for NaN and infinity.
+/// Encodes a score so that higher scores sort first. Returns `None` for NaN and infinity.
 pub(super) fn sortable(score: Number) -> Option<[u8; 8]> {
     match score {
         Number::Int(n) => Some(flip(n.to_be_bytes(), false)),
