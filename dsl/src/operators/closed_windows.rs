@@ -43,7 +43,7 @@ pub(crate) trait WindowOperator {
     fn closed(&self) -> &ClosedWindows;
     fn rows(&self) -> &dyn ClosedRows;
     /// See [`TimedOperator::stored_time`].
-    fn stored_bounds(&self) -> (i64, i64);
+    fn stored_time_bounds(&self) -> (i64, i64);
 }
 
 impl<W: WindowOperator> TimedOperator for W {
@@ -51,7 +51,7 @@ impl<W: WindowOperator> TimedOperator for W {
         &self.closed().clock
     }
     fn stored_time(&self) -> (i64, i64) {
-        self.stored_bounds()
+        self.stored_time_bounds()
     }
     fn grace(&self) -> Option<&Grace> {
         Some(&self.closed().grace)
@@ -61,12 +61,14 @@ impl<W: WindowOperator> TimedOperator for W {
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         let closed = self.closed();
-        closed.emit_until(cx, self.rows(), closed.last_closed(), cx.no_headers(), has_time)
+        closed.emit_until(cx, self.rows(), closed.last_closed_time(), cx.no_headers(), has_time)
     }
     fn next_due(&self) -> i64 {
         let closed = self.closed();
         match closed.emitted.next.get() {
-            next if closed.on_close && next <= closed.clock.newest() => next.saturating_add(closed.span_ms.max(1)),
+            next if closed.emits_on_close && next <= closed.clock.newest() => {
+                next.saturating_add(closed.span_ms.max(1))
+            }
             _ => i64::MAX,
         }
     }
@@ -75,7 +77,7 @@ impl<W: WindowOperator> TimedOperator for W {
         let closed = self.closed();
         closed.clock.advance(time);
         if self.next_due() <= closed.clock.now() && closed.fetched.borrow().is_empty() {
-            let fetched = closed.fetch(cx, self.rows(), closed.last_closed())?;
+            let fetched = closed.fetch(cx, self.rows(), closed.last_closed_time())?;
             closed.move_position_to_first(&fetched);
             closed.fetched.replace(fetched);
         }
@@ -107,7 +109,7 @@ pub(crate) struct ClosedWindows {
     pub(crate) emitted: Rc<EmitPosition>,
     pub(crate) grace: Rc<Grace>,
     /// Whether the aggregation emits final results rather than updates.
-    on_close: bool,
+    emits_on_close: bool,
     /// How long after its time a row closes.
     span_ms: i64,
     store: Rc<str>,
@@ -129,8 +131,8 @@ impl ClosedWindows {
         (span_ms, grace_ms, offset_ms): (i64, i64, i64),
     ) -> Self {
         let (emitted, grace) = (Rc::new(EmitPosition::default()), Rc::new(Grace::of(grace_ms)));
-        let on_close = emission.strategy == EmitStrategy::OnWindowClose;
-        if on_close {
+        let emits_on_close = emission.strategy == EmitStrategy::OnWindowClose;
+        if emits_on_close {
             scope.set_table_role(TableRole::Final);
             let (get, set, grace) = (emitted.clone(), emitted.clone(), grace.clone());
             scope.keep_metadata(
@@ -160,7 +162,7 @@ impl ClosedWindows {
             Rc::default()
         };
         let store: Rc<str> = store.into();
-        if on_close {
+        if emits_on_close {
             let (store, clock, emitted) = (store.clone(), clock.clone(), emitted.clone());
             scope.on_flush(move |cx| {
                 // After a change of the partition count, a task inherits the positions of the old tasks. It drops them
@@ -178,7 +180,7 @@ impl ClosedWindows {
             offset_ms,
             emitted,
             grace,
-            on_close,
+            emits_on_close,
             span_ms,
             throttled_until: Cell::new(i64::MIN),
             fetched: RefCell::default(),
@@ -192,12 +194,12 @@ impl ClosedWindows {
         self.grace.closed(self.clock.now())
     }
 
-    fn last_closed(&self) -> i64 {
+    fn last_closed_time(&self) -> i64 {
         self.clock.now().saturating_sub(self.span_ms.max(1))
     }
 
     pub(crate) fn is_due(&self) -> bool {
-        self.on_close && self.emitted.next.get() <= self.last_closed()
+        self.emits_on_close && self.emitted.next.get() <= self.last_closed_time()
     }
 
     /// Emits the closed rows before `kept_from`. Call it before a write that makes the store expire them.
@@ -208,7 +210,7 @@ impl ClosedWindows {
         kept_from: i64,
         headers: &Headers,
     ) -> ProcessResult {
-        let to = self.last_closed().min(kept_from.saturating_sub(1));
+        let to = self.last_closed_time().min(kept_from.saturating_sub(1));
         self.emit_until(cx, rows, to, headers, &mut || {
             // Lift the throttle, so that `after_record` emits the other closed rows and later records need no fetch.
             self.throttled_until.set(i64::MIN);
@@ -218,12 +220,12 @@ impl ClosedWindows {
 
     /// Emits the closed windows after a record, at most once per emit interval.
     pub(crate) fn after_record(&self, cx: &TaskContext, rows: &dyn ClosedRows, headers: &Headers) -> ProcessResult {
-        if !self.on_close || self.clock.is_scheduled() || cx.wall_clock_ms() < self.throttled_until.get() {
+        if !self.emits_on_close || self.clock.is_scheduled() || cx.wall_clock_ms() < self.throttled_until.get() {
             return Ok(());
         }
         self.throttled_until
             .set(cx.wall_clock_ms().saturating_add(cx.emit_interval_ms()));
-        self.emit_until(cx, rows, self.last_closed(), headers, &mut cx.inline_budget())
+        self.emit_until(cx, rows, self.last_closed_time(), headers, &mut cx.inline_budget())
     }
 
     /// Returns the rows up to `to` that have not been emitted.

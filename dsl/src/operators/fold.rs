@@ -65,7 +65,7 @@ impl<K, V, A> Fold<K, V, A> {
     }
     /// Returns the old value to forward with the first update of a key. As in Kafka Streams, that is the initial value.
     /// If the topology has `EventTime` settings, it is `None` instead.
-    pub(crate) fn old_of_first(
+    pub(crate) fn first_old_value(
         &self,
         cx: &TaskContext,
         node: &Arc<str>,

@@ -137,13 +137,13 @@ pub(super) struct GraceJoin<K, V, VT, VR> {
 
 impl<K, V, VT, VR> Receiver<K, V> for GraceJoin<K, V, VT, VR> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        self.take(cx, &record)
+        self.buffer_or_join(cx, &record)
             .or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))
     }
 }
 
 impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
-    fn take(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
+    fn buffer_or_join(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
         let null_key = self.grace_buffer.key.is_null(record.key);
         if self.grace_buffer.value.is_null(record.value) || (null_key && !self.join.left) {
             cx.drop_record(&self.join.node, DropReason::Null);
@@ -155,7 +155,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             let error = ProcessError::new(ProcessErrorKind::NullKey, &self.join.node, message);
             return Err(error);
         }
-        if record.timestamp < self.due() || !self.buffer_record(cx, record)? {
+        if record.timestamp < self.due_up_to() || !self.buffer_record(cx, record)? {
             return self.join.join_record(cx, record);
         }
         self.clock.observe(record.timestamp);
@@ -164,11 +164,11 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         }
         self.release(|row| self.emit(cx, row), &mut cx.inline_budget())
     }
-    fn due(&self) -> i64 {
+    fn due_up_to(&self) -> i64 {
         self.clock.now().saturating_sub(self.grace_buffer.grace_ms)
     }
     fn release(&self, emit: impl Fn(&Waited<'_>) -> ProcessResult, has_time: HasTime<'_>) -> ProcessResult {
-        let released = self.buffer.release_until(self.due(), |row| {
+        let released = self.buffer.release_until(self.due_up_to(), |row| {
             emit(&row).map(|()| has_time()).map_err(Failed::Callback)
         });
         let is_complete = released.map_err(|failed| failed.in_node(&self.join.node))?;

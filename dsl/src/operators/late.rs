@@ -48,13 +48,13 @@ pub(crate) fn connect_late(builder: &mut Builder, operator: GraphId, late: Graph
     let Some(name) = builder.nodes.get(late.0).map(|node| node.name.clone()) else {
         return;
     };
-    let (mut open, mut seen) = (vec![late], BTreeSet::new());
-    while let Some(id) = open.pop() {
-        if let Some(node) = builder.nodes.get(id.0).filter(|_| seen.insert(id)) {
-            open.extend(&node.children);
+    let (mut to_visit, mut downstream_nodes) = (vec![late], BTreeSet::new());
+    while let Some(id) = to_visit.pop() {
+        if let Some(node) = builder.nodes.get(id.0).filter(|_| downstream_nodes.insert(id)) {
+            to_visit.extend(&node.children);
         }
     }
-    if seen.contains(&operator) || sources.contains(&name) {
+    if downstream_nodes.contains(&operator) || sources.contains(&name) {
         return builder.violation(
             &name,
             "late records cannot be an input of the operator that rejects them",

@@ -172,8 +172,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         let context = cx.update_context(record.timestamp, record.headers);
         // Do all fallible work first, so that the merged sessions survive if the record is skipped.
         let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, result))?;
-        let extended = found.rows().next().filter(|_| found.rows().nth(1).is_none());
-        let deferred = extended
+        let only_session = found.rows().next().filter(|_| found.rows().nth(1).is_none());
+        let deferred = only_session
             .map(|row| row.value)
             .filter(|stored| decoded.is_some_and(|decoded| decoded.can_defer(cx, new.owned(), key, stored)));
         let bytes = match deferred {
@@ -278,7 +278,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowOperator for SessionAggregate<K, 
     fn rows(&self) -> &dyn ClosedRows {
         self
     }
-    fn stored_bounds(&self) -> (i64, i64) {
+    fn stored_time_bounds(&self) -> (i64, i64) {
         (self.store.observed_time(), self.store.observed_time())
     }
 }

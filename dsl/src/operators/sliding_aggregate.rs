@@ -122,10 +122,10 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             let error = ProcessError::new(ProcessErrorKind::InvalidArgument, &self.results.node, what);
             return Err(error);
         }
-        let step = CurrentInput { record, key, closed };
+        let input = CurrentInput { record, key, closed };
         if record.timestamp < self.windows.difference_ms {
             // Kafka Streams does not emit closed windows for such early records.
-            return self.add_early(cx, &step, found, buffer);
+            return self.add_early(cx, &input, found, buffer);
         }
         let results = &self.results;
         if results.closed.is_due() {
@@ -134,23 +134,23 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
                 .closed
                 .emit_before_expiry(cx, results, kept_from, record.headers)?;
         }
-        self.find_neighbours(&step, found)?;
-        if let Some(neighbours) = self.update_existing(cx, &step, found, buffer)? {
-            self.create_windows(cx, &step, &neighbours, found, buffer)?;
+        self.find_neighbours(&input, found)?;
+        if let Some(neighbours) = self.update_existing(cx, &input, found, buffer)? {
+            self.create_windows(cx, &input, &neighbours, found, buffer)?;
         }
         results.closed.after_record(cx, results, record.headers)
     }
 
     /// Reads the windows that contain the record, newest first, and then the newest window that ends before the record.
-    fn find_neighbours(&self, step: &CurrentInput<'_, K, V>, found: &mut WindowList) -> ProcessResult {
-        let timestamp = step.record.timestamp;
+    fn find_neighbours(&self, input: &CurrentInput<'_, K, V>, found: &mut WindowList) -> ProcessResult {
+        let timestamp = input.record.timestamp;
         let from = timestamp.saturating_sub(self.windows.difference_ms.saturating_mul(2));
         // Read one millisecond further to include the record's right window.
         let to = timestamp.saturating_add(1);
         let ends_before = &mut |start| self.window(start).end < timestamp;
         self.results
             .store
-            .fetch_back_into(step.key, (from, to), found, ends_before)
+            .fetch_back_into(input.key, (from, to), found, ends_before)
             .map_err(|e| faults::store(&self.results.node, e))
     }
 
@@ -159,11 +159,11 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     fn update_existing<'a>(
         &self,
         cx: &TaskContext,
-        step: &CurrentInput<'_, K, V>,
+        input: &CurrentInput<'_, K, V>,
         found: &'a WindowList,
         buffer: &mut Vec<u8>,
     ) -> Result<Option<Neighbours<'a>>, Box<ProcessError>> {
-        let timestamp = step.record.timestamp;
+        let timestamp = input.record.timestamp;
         let mut neighbours = Neighbours::default();
         for row in found.rows() {
             let window = self.window(row.window_start());
@@ -172,10 +172,10 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
                 neighbours.right_exists = true;
             } else if window.end > timestamp {
                 neighbours.right.get_or_insert(row);
-                self.update(cx, step, window, base, buffer)?;
+                self.update(cx, input, window, base, buffer)?;
             } else if window.end == timestamp {
                 neighbours.left_exists = true;
-                self.update(cx, step, window, base, buffer)?;
+                self.update(cx, input, window, base, buffer)?;
                 if row.timestamp >= timestamp {
                     return Ok(None);
                 }
@@ -192,16 +192,16 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     fn create_windows(
         &self,
         cx: &TaskContext,
-        step: &CurrentInput<'_, K, V>,
+        input: &CurrentInput<'_, K, V>,
         neighbours: &Neighbours<'_>,
         found: &WindowList,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
-        let timestamp = step.record.timestamp;
+        let timestamp = input.record.timestamp;
         if let Some(previous) = neighbours.previous {
             let right_of_previous = self.window(previous.saturating_add(1));
-            if !is_among(found, right_of_previous) && right_of_previous.end >= timestamp {
-                self.update(cx, step, right_of_previous, BaseAggregate::Initial, buffer)?;
+            if !contains_window(found, right_of_previous) && right_of_previous.end >= timestamp {
+                self.update(cx, input, right_of_previous, BaseAggregate::Initial, buffer)?;
             }
         }
         let left = Window {
@@ -210,28 +210,28 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         };
         if !neighbours.left_exists {
             let base = match (&neighbours.left, neighbours.previous) {
-                (Some(known), Some(previous)) if left.start <= previous => {
-                    BaseAggregate::Neighbour(known.value, timestamp)
+                (Some(neighbour), Some(previous)) if left.start <= previous => {
+                    BaseAggregate::Neighbour(neighbour.value, timestamp)
                 }
                 _ => BaseAggregate::Initial,
             };
-            self.update(cx, step, left, base, buffer)?;
+            self.update(cx, input, left, base, buffer)?;
         }
-        self.create_right_window(cx, step, neighbours)
+        self.create_right_window(cx, input, neighbours)
     }
     fn create_right_window(
         &self,
         cx: &TaskContext,
-        step: &CurrentInput<'_, K, V>,
+        input: &CurrentInput<'_, K, V>,
         neighbours: &Neighbours<'_>,
     ) -> ProcessResult {
-        let timestamp = step.record.timestamp;
+        let timestamp = input.record.timestamp;
         match &neighbours.right {
-            Some(known) if !neighbours.right_exists && known.timestamp > timestamp => {
+            Some(neighbour) if !neighbours.right_exists && neighbour.timestamp > timestamp => {
                 let window = self.window(timestamp.saturating_add(1));
-                let place = (step.key, window);
+                let place = (input.key, window);
                 self.results
-                    .start(cx, step.record, place, (known.value, known.timestamp))
+                    .start(cx, input.record, place, (neighbour.value, neighbour.timestamp))
             }
             _ => Ok(()),
         }
@@ -241,60 +241,60 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     fn add_early(
         &self,
         cx: &TaskContext,
-        step: &CurrentInput<'_, K, V>,
+        input: &CurrentInput<'_, K, V>,
         found: &mut WindowList,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
-        let timestamp = step.record.timestamp;
+        let timestamp = input.record.timestamp;
         self.results
             .store
-            .fetch_into(step.key, 0, timestamp.saturating_add(1), found)
+            .fetch_into(input.key, 0, timestamp.saturating_add(1), found)
             .map_err(|e| faults::store(&self.results.node, e))?;
         let mut neighbours = Neighbours::default();
-        let mut combined = None;
+        let mut first_window = None;
         for row in found.rows() {
             let start = row.window_start();
             if start == 0 {
-                combined = Some(row);
+                first_window = Some(row);
                 neighbours.previous = Some(row.timestamp).filter(|previous| *previous < timestamp);
             } else if start <= timestamp {
                 neighbours.right = Some(row);
                 let base = BaseAggregate::Result(row.value, row.timestamp);
-                self.update(cx, step, self.window(start), base, buffer)?;
+                self.update(cx, input, self.window(start), base, buffer)?;
             } else {
                 neighbours.right_exists = true;
             }
         }
         // If only `[0, difference]` contains the record, the right window is copied from it, if it has later records.
         if neighbours.right.is_none() {
-            neighbours.right = combined.filter(|known| known.timestamp > timestamp);
+            neighbours.right = first_window.filter(|neighbour| neighbour.timestamp > timestamp);
         }
-        self.create_right_window(cx, step, &neighbours)?;
+        self.create_right_window(cx, input, &neighbours)?;
         if let Some(previous) = neighbours.previous {
             let right_of_previous = self.window(previous.saturating_add(1));
-            if !is_among(found, right_of_previous) {
-                self.update(cx, step, right_of_previous, BaseAggregate::Initial, buffer)?;
+            if !contains_window(found, right_of_previous) {
+                self.update(cx, input, right_of_previous, BaseAggregate::Initial, buffer)?;
             }
         }
-        let base = combined.map_or(BaseAggregate::Initial, |known| {
-            BaseAggregate::Result(known.value, known.timestamp)
+        let base = first_window.map_or(BaseAggregate::Initial, |neighbour| {
+            BaseAggregate::Result(neighbour.value, neighbour.timestamp)
         });
-        self.update(cx, step, self.window(0), base, buffer)
+        self.update(cx, input, self.window(0), base, buffer)
     }
 
     fn update(
         &self,
         cx: &TaskContext,
-        step: &CurrentInput<'_, K, V>,
+        input: &CurrentInput<'_, K, V>,
         window: Window,
         base: BaseAggregate<'_>,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
-        if window.end < step.closed {
-            self.results.drop_late(cx, step.record.timestamp, window, step.closed);
+        if window.end < input.closed {
+            self.results.drop_late(cx, input.record.timestamp, window, input.closed);
             return Ok(());
         }
-        self.results.update(cx, step.record, (step.key, window), base, buffer)
+        self.results.update(cx, input.record, (input.key, window), base, buffer)
     }
 }
 
@@ -305,11 +305,11 @@ impl<K: 'static, V: 'static, A: 'static> WindowOperator for SlidingAggregate<K, 
     fn rows(&self) -> &dyn ClosedRows {
         &self.results
     }
-    fn stored_bounds(&self) -> (i64, i64) {
+    fn stored_time_bounds(&self) -> (i64, i64) {
         self.results.stored_time(self.windows.difference_ms)
     }
 }
 
-fn is_among(found: &WindowList, window: Window) -> bool {
+fn contains_window(found: &WindowList, window: Window) -> bool {
     found.rows().any(|row| row.window_start() == window.start)
 }

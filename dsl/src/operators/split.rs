@@ -87,9 +87,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             branches: Vec::new(),
             default: None,
         }));
-        let made = rules.clone();
+        let shared_rules = rules.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let rules: &Rules<K, V> = &made.borrow();
+            let rules: &Rules<K, V> = &shared_rules.borrow();
             let (branches, default) = (rules.branches.clone(), rules.default.clone());
             let factory = factory(move |scope| split_port(scope, &branches, default.as_ref()));
             writer.add_processor(name, parents, factory);

@@ -91,7 +91,7 @@ impl<K, V, A: 'static> StreamAggregate<K, V, A> {
         } else if stored.is_some() {
             Some(self.rows.decode(value_buffer)?)
         } else {
-            self.fold.old_of_first(cx, &self.node, &self.rows.value)?
+            self.fold.first_old_value(cx, &self.node, &self.rows.value)?
         };
         let mut new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, old))?;
         let timestamp = stored.map_or(record.timestamp, |stored| stored.max(record.timestamp));

@@ -73,7 +73,7 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
             }),
             None => None,
         };
-        let side = Side {
+        let side = JoinSideOperator {
             left: getter::window(scope, &plan.join)?,
             node: scope.name().clone(),
             plan: plan.clone(),
@@ -125,7 +125,7 @@ impl<K, V, VO> Default for Buffers<K, V, VO> {
     }
 }
 
-struct Side<K, V, VO, VR> {
+struct JoinSideOperator<K, V, VO, VR> {
     node: Arc<str>,
     plan: Arc<SidePlan<K, V, VO, VR>>,
     left: Rc<WindowStore>,
@@ -137,7 +137,7 @@ struct Side<K, V, VO, VR> {
     buffers: Cell<Option<Box<Buffers<K, V, VO>>>>,
 }
 
-impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Receiver<K, V> for Side<K, V, VO, VR> {
+impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Receiver<K, V> for JoinSideOperator<K, V, VO, VR> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         let mut buffers = self.buffers.take().unwrap_or_default();
         let result = self.join(cx, &record, &mut buffers);
@@ -146,7 +146,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Receiver<K, V> for Side<K
     }
 }
 
-impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
+impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO, VR> {
     fn join(&self, cx: &TaskContext, record: &Record<'_, K, V>, buffers: &mut Buffers<K, V, VO>) -> ProcessResult {
         let plan = &*self.plan;
         self.time.clock.observe(record.timestamp);
@@ -299,7 +299,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         let (mut scan_from, mut has_time) = (None, cx.inline_budget());
         from.clear();
         from.extend_from_slice(&self.time.scan_from.get().to_be_bytes());
-        let (mut rows, most) = ROWS_PER_READ;
+        let (mut rows, max_rows) = ROWS_PER_READ;
         'all: loop {
             waiting.list(from, rows, list)?;
             let mut last = None;
@@ -337,7 +337,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             from.extend_from_slice(last);
             // Appending a zero byte gives the smallest key after `last`.
             from.push(0);
-            rows = (rows * 4).min(most);
+            rows = (rows * 4).min(max_rows);
         }
         self.time.scan_from.set(scan_from.map_or(u64::MAX, in_key_order));
         Ok(())
@@ -439,7 +439,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
     }
 }
 
-impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for Side<K, V, VO, VR> {
+impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for JoinSideOperator<K, V, VO, VR> {
     fn clock(&self) -> &Clock {
         &self.time.clock
     }

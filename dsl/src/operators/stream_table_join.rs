@@ -225,7 +225,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let value = joined.value.clone().or_else(|| stream.value_serde.clone());
         let value = value.or_else(|| builder.default_serde::<V>());
         // With a grace period, records are buffered in a store, so both serdes are required.
-        let waiting = joined.grace_ms.map(|grace_ms| {
+        let buffer = joined.grace_ms.map(|grace_ms| {
             if !table.view.is_versioned() {
                 let problem = "a join with a grace period needs a table with history: make it versioned";
                 builder.invalid_argument(&name, problem);
@@ -238,11 +238,11 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let key_serde = joined.key.or_else(|| stream.key_serde.clone());
         let sources: BTreeSet<_> = stream.sources.union(&table.sources).cloned().collect();
         let copartitioned: Vec<_> = sources.iter().cloned().collect();
-        let in_buffer = waiting.clone();
+        let in_buffer = buffer.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(view) = view.clone() else { return };
             let (joiner, key, value, get) = (joiner.clone(), key.clone(), value.clone(), view.factory);
-            let waiting = waiting.clone();
+            let buffer = buffer.clone();
             let factory = factory(move |scope| {
                 let join = RowJoin {
                     node: scope.name().clone(),
@@ -255,16 +255,16 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     joiner: joiner.clone(),
                     children: scope.children()?,
                 };
-                match &waiting {
-                    Some(waiting) => waiting.open(scope, join).map(|join| port(scope.on_time(join))),
+                match &buffer {
+                    Some(buffer) => buffer.open(scope, join).map(|join| port(scope.on_time(join))),
                     None => Ok(port(join)),
                 }
             });
             let factory: Arc<dyn crate::engine::NodeFactory> = Arc::new(crate::engine::factory::ObservesOrder(factory));
-            let timed = in_buffer.as_ref().map(|waiting| waiting.timing().of(factory.clone()));
+            let timed = in_buffer.as_ref().map(|buffer| buffer.timing().of(factory.clone()));
             writer.add_processor(name, parents, timed.unwrap_or(factory));
-            if let Some(waiting) = &in_buffer {
-                waiting.write(name, &view.stores, writer);
+            if let Some(buffer) = &in_buffer {
+                buffer.write(name, &view.stores, writer);
             }
             for store in &view.stores {
                 writer.connect(name, store);
@@ -324,14 +324,14 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             }
         }
         let name = name.unwrap_or(&self.name);
-        let made = implicit_repartition(self, name, key, value);
+        let repartitioned = implicit_repartition(self, name, key, value);
         let topic = JoinTopic {
-            node: made.node,
-            source: made.name.clone(),
-            key: made.key_serde.clone(),
-            value: made.value_serde.clone(),
+            node: repartitioned.node,
+            source: repartitioned.name.clone(),
+            key: repartitioned.key_serde.clone(),
+            value: repartitioned.value_serde.clone(),
         };
         self.builder.borrow_mut().keep_join_topic(self.node, topic);
-        made
+        repartitioned
     }
 }

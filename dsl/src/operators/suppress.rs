@@ -444,8 +444,8 @@ fn suppress_factory<K: 'static, V: 'static>(
 
 /// Returns the operator and store names. As in Kafka Streams, a given name does not advance the name counter.
 #[track_caller]
-fn names(builder: &mut Builder, given: Option<&Arc<str>>) -> (Arc<str>, Arc<str>) {
-    match given {
+fn names(builder: &mut Builder, given_name: Option<&Arc<str>>) -> (Arc<str>, Arc<str>) {
+    match given_name {
         Some(name) => {
             builder.check_name(name);
             (name.clone(), format!("{name}-store").into())

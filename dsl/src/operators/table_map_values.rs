@@ -94,8 +94,11 @@ impl<K: 'static, V: 'static, V2: 'static> TableReceiver<K, V> for TableMapValues
 /// The timestamp of a missing row.
 const NO_TIME: i64 = -1;
 
-/// Returns a mapped view of the upstream table. `used` lists the stores that the mapping itself reads.
-fn mapped<K: 'static, V: 'static, V2: 'static>(make: MakeMapRow<K, V, V2>, used: Vec<Arc<str>>) -> Derive<K, V, V2> {
+/// Returns a mapped view of the upstream table. `used_stores` lists the stores that the mapping itself reads.
+fn mapped<K: 'static, V: 'static, V2: 'static>(
+    make: MakeMapRow<K, V, V2>,
+    used_stores: Vec<Arc<str>>,
+) -> Derive<K, V, V2> {
     Box::new(move |View { factory, stores }| {
         let make = make.clone();
         View {
@@ -107,7 +110,7 @@ fn mapped<K: 'static, V: 'static, V2: 'static>(make: MakeMapRow<K, V, V2>, used:
                     Ok(mapped.map(|mapped| (mapped, timestamp)))
                 }))
             }),
-            stores: stores.into_iter().chain(used.iter().cloned()).collect(),
+            stores: stores.into_iter().chain(used_stores.iter().cloned()).collect(),
         }
     })
 }
@@ -239,9 +242,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let mut builder = self.builder.borrow_mut();
         let operator = materialized.operator.name().or_else(|| processing.name.name());
         let name = builder.name_consuming_index(operator, prefix);
-        let (used, added) = processing.resolve(&mut builder);
+        let (used_stores, added_stores) = processing.resolve(&mut builder);
         let planned = materialized.planned(&mut builder, self.key_serde.as_ref(), None);
-        let derive = mapped(make.clone(), used.clone());
+        let derive = mapped(make.clone(), used_stores.clone());
         let view = Rc::new(DerivedView::new(self, planned.as_ref(), derive));
         let key_serde = materialized.key.clone().or_else(|| self.key_serde.clone());
         let value_serde = materialized
@@ -261,10 +264,10 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 Ok(table_port(TableMapValues { mapping, output }))
             });
             writer.add_processor(name, parents, factory);
-            for store in &added {
+            for store in &added_stores {
                 writer.add_store(store.clone(), &[]);
             }
-            for store in &used {
+            for store in &used_stores {
                 writer.connect(name, store);
             }
             if let Some(planned) = &planned {

@@ -385,8 +385,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     pub fn to_table_with(&self, materialized: impl Into<Materialized<K, V>>) -> KTable<K, V> {
         let materialized = materialized.into();
         let value = materialized.value.clone().or_else(|| self.value_serde.clone());
-        let sent = materialized.value.clone();
-        self.make_table(materialized, value.as_ref(), sent, |serde| {
+        let repartition_serde = materialized.value.clone();
+        self.make_table(materialized, value.as_ref(), repartition_serde, |serde| {
             Arc::new(move |value: &V| -> Option<&V> { (!serde.is_null(value)).then_some(value) })
         })
     }
@@ -397,7 +397,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         materialized: Materialized<K, U>,
         inherited_value: Option<&SharedSerde<U>>,
         sent_value: Option<SharedSerde<V>>,
-        present: impl FnOnce(SharedSerde<U>) -> UnwrapNullable<V, U>,
+        unwrap_value: impl FnOnce(SharedSerde<U>) -> UnwrapNullable<V, U>,
     ) -> KTable<K, U> {
         let name = self.next_name(&materialized.operator, TO_TABLE);
         let store = materialized.store_name(&mut self.builder.borrow_mut(), TO_TABLE);
@@ -412,7 +412,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let (key_serde, value_serde) = (Some(planned.plan.key.clone()), Some(planned.plan.value.clone()));
         let key = planned.plan.key.clone();
         let key: UnwrapNullable<K, K> = Arc::new(move |k: &K| -> Option<&K> { (!key.is_null(k)).then_some(k) });
-        let value = present(planned.plan.value.clone());
+        let value = unwrap_value(planned.plan.value.clone());
         let state = view.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let stored = state.materialized.get();
@@ -476,10 +476,10 @@ impl<K: 'static, V: 'static> KStream<K, Option<V>> {
     pub fn to_table_opt_with(&self, materialized: impl Into<Materialized<K, V>>) -> KTable<K, V> {
         let materialized = materialized.into();
         let value = materialized.value.clone();
-        let sent = value
+        let repartition_serde = value
             .clone()
             .map(|serde| -> SharedSerde<Option<V>> { Arc::new(OptionSerde::new(serde)) });
-        self.make_table(materialized, value.as_ref(), sent, |_| {
+        self.make_table(materialized, value.as_ref(), repartition_serde, |_| {
             Arc::new(|value: &Option<V>| value.as_ref())
         })
     }

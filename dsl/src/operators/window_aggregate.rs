@@ -154,7 +154,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowOperator for WindowAggregate<K, V
     fn rows(&self) -> &dyn ClosedRows {
         self
     }
-    fn stored_bounds(&self) -> (i64, i64) {
+    fn stored_time_bounds(&self) -> (i64, i64) {
         self.results.stored_time(self.windows.size_ms().saturating_sub(1))
     }
 }

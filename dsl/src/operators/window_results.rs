@@ -161,7 +161,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             _ if !self.emission.send_old || !self.forwards_immediately() => None,
             BaseAggregate::Neighbour(..) if cx.time.has_event_time_settings.get() => None,
             BaseAggregate::Result(bytes, _) | BaseAggregate::Neighbour(bytes, _) => Some(self.read(bytes)?),
-            BaseAggregate::Initial => self.fold.old_of_first(cx, &self.node, &self.plan.value)?,
+            BaseAggregate::Initial => self.fold.first_old_value(cx, &self.node, &self.plan.value)?,
         };
         let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, old))?;
         let deferred = match (decoded, base) {

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Wraps a function of one record as a batch function. The pool calls it with one record per batch.
-fn single<I: 'static, O: 'static, F>(function: impl Fn(I) -> F + Send + Sync + 'static) -> Function<I, O>
+fn as_batch_function<I: 'static, O: 'static, F>(function: impl Fn(I) -> F + Send + Sync + 'static) -> Function<I, O>
 where
     F: Future<Output = Result<O, BoxError>> + Send + 'static,
 {
@@ -46,7 +46,7 @@ fn stateless<K: 'static, V: 'static, W: 'static, E: Into<BoxError>, F>(
 where
     F: Future<Output = Result<W, E>> + Send + 'static,
 {
-    single(move |(call, _): Input<K, V, ()>| {
+    as_batch_function(move |(call, _): Input<K, V, ()>| {
         let call = function(call);
         async move { without_state(call.await) }
     })
@@ -234,7 +234,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
             keyed_input(self, &options.settings.name, key, value),
         );
         let kind = Kind::<K, V, Vec<P::Out>, P::State, K, P::Out> {
-            function: single(move |(call, mut state): Input<K, V, P::State>| {
+            function: as_batch_function(move |(call, mut state): Input<K, V, P::State>| {
                 let processor = processor.clone();
                 async move {
                     let outputs = processor.process(call, &mut state).await;

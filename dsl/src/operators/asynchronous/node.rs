@@ -29,9 +29,9 @@ pub(super) struct Kind<K, V, W, S, K2, V2> {
 }
 
 /// Wraps the operator's factory, to report to `build()` whether the operator keeps its records in order.
-struct Factory(Holding, Arc<dyn NodeFactory>);
+struct AsyncFactory(Holding, Arc<dyn NodeFactory>);
 
-impl NodeFactory for Factory {
+impl NodeFactory for AsyncFactory {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
         self.1.instantiate(scope)
     }
@@ -102,7 +102,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
                     Box::new(move |cx, record| forward(&children, cx, record)),
                 )
             });
-            writer.add_processor(name, parents, Arc::new(Factory(holding, open)));
+            writer.add_processor(name, parents, Arc::new(AsyncFactory(holding, open)));
             for store in &stores {
                 writer.add_store(store.clone(), std::slice::from_ref(name));
             }

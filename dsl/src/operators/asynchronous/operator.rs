@@ -74,7 +74,7 @@ pub(super) struct Operator<K, V, W, S> {
     arrival_set_below_sequence: Cell<u64>,
     /// The stream time at which the last result was forwarded.
     released_time: Cell<i64>,
-    fallbacks: RefCell<Throttle>,
+    fallback_warning: RefCell<Throttle>,
     /// The downstream timers and TTLs whose time advances with this operator's results.
     gate: Option<Gate>,
     buffer: RefCell<Vec<u8>>,
@@ -96,7 +96,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             is_bounded: Cell::new(false),
             arrival_set_below_sequence: Cell::new(0),
             released_time: Cell::new(-1),
-            fallbacks: RefCell::default(),
+            fallback_warning: RefCell::default(),
             gate: Gate::after(scope.context(), &name),
             buffer: RefCell::default(),
             name,
@@ -128,7 +128,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                     .key
                     .deserialize(bytes)
                     .and_then(|key| write_key(&*plan.key, &key, bytes));
-                written.map_err(|e| storage.unreadable::<K>(e))?;
+                written.map_err(|e| storage.unreadable_row_error::<K>(e))?;
             }
             queue.push(held, Some(row));
         }
@@ -235,7 +235,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         }
     }
 
-    fn succeeded(&self, (result, state): Output<W, S>) -> Outcome<W> {
+    fn outcome_of_success(&self, (result, state): Output<W, S>) -> Outcome<W> {
         let bytes = self.plan.state.as_ref().map(|serde| {
             self.serialize("state", |out| {
                 state.map_or(Ok(false), |state| write(&**serde, &state, out))
@@ -258,32 +258,32 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         let responses = responses.ok_or_else(|| ProcessError::new(ProcessErrorKind::Other, &self.name, message))?;
         let settings = &self.plan.settings;
         let (mut retries, mut batch_jitter) = (BTreeMap::<Duration, Vec<_>>::new(), None);
-        for (tag, result) in responses {
+        for (attempt_id, result) in responses {
             let entry = queue
                 .entries
-                .get(&tag.sequence)
-                .filter(|entry| entry.is_in_flight && entry.attempt == tag.attempt);
+                .get(&attempt_id.sequence)
+                .filter(|entry| entry.is_in_flight && entry.attempt == attempt_id.attempt);
             let Some(held) = entry.map(|entry| &entry.held) else {
                 continue;
             };
             match result {
-                Ok(output) => queue.finish(tag.sequence, self.succeeded(output)),
-                Err(error) if tag.attempt > settings.retries || error.is_permanent() => {
-                    queue.finish(tag.sequence, Outcome::Failed(error.without_permanent_mark()));
+                Ok(output) => queue.finish(attempt_id.sequence, self.outcome_of_success(output)),
+                Err(error) if attempt_id.attempt > settings.retries || error.is_permanent() => {
+                    queue.finish(attempt_id.sequence, Outcome::Failed(error.without_permanent_mark()));
                 }
                 Err(_) => {
-                    let own = hash(&[self.ids.borrow_mut().id(held).to_string().as_bytes()]);
+                    let record_jitter = hash(&[self.ids.borrow_mut().id(held).to_string().as_bytes()]);
                     // The records of a failed batch use the same jitter, so that they are retried as one batch.
                     let jitter = if settings.batch.is_some() {
-                        *batch_jitter.get_or_insert(own)
+                        *batch_jitter.get_or_insert(record_jitter)
                     } else {
-                        own
+                        record_jitter
                     };
-                    let at = now.saturating_add(settings.backoff(tag.attempt, jitter));
+                    let at = now.saturating_add(settings.backoff(attempt_id.attempt, jitter));
                     retries
                         .entry(at)
                         .or_default()
-                        .extend(self.attempt(queue, connection.mailbox, tag.sequence));
+                        .extend(self.attempt(queue, connection.mailbox, attempt_id.sequence));
                 }
             }
         }
@@ -295,7 +295,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
 
     /// Fires the downstream timers that are due before the next result. Returns `false` if there was no time to fire
     /// them all. The result must then wait until `engine/time.rs` has fired the rest.
-    fn pass_gate(&self, cx: &TaskContext) -> Fallible<bool> {
+    fn fire_downstream_timers(&self, cx: &TaskContext) -> Fallible<bool> {
         let Some(gate) = &self.gate else { return Ok(true) };
         let queue = self.queue.borrow();
         let next = queue.next_result().and_then(|next| queue.entries.get(&next));
@@ -321,7 +321,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
 
     fn fall_back(&self, cx: &TaskContext, key: &K, held: &HeldRecord, error: CallError) -> Fallible<W> {
         if let Some(fallback) = &self.plan.fallback {
-            if let Some(count) = self.fallbacks.borrow_mut().add(cx.wall_clock_ms()) {
+            if let Some(count) = self.fallback_warning.borrow_mut().add(cx.wall_clock_ms()) {
                 // The service's error message may contain record data.
                 let cause = match error {
                     CallError::Timeout(_) => "timeout",
@@ -414,7 +414,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 
     fn release(&self, cx: &TaskContext) -> ProcessResult {
-        if !self.pass_gate(cx)? {
+        if !self.fire_downstream_timers(cx)? {
             return Ok(());
         }
         let entry = self.queue.borrow_mut().pop();
@@ -452,11 +452,11 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 
     fn lowest_timestamp(&self) -> Option<i64> {
-        self.queue.borrow().lowest().map(|(timestamp, _)| timestamp)
+        self.queue.borrow().lower_bounds().map(|(timestamp, _)| timestamp)
     }
 
     fn oldest_stamp(&self) -> Option<Stamp> {
-        self.queue.borrow().lowest().map(|(_, stamp)| stamp)
+        self.queue.borrow().lower_bounds().map(|(_, stamp)| stamp)
     }
 
     fn stream_time(&self) -> Option<i64> {

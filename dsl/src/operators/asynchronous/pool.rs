@@ -100,7 +100,7 @@ impl<I, O> Drop for Connection<I, O> {
         }
         let mut state = lock(&self.pool.state);
         state.mailboxes.remove(&self.mailbox);
-        state.queue.retain(|tag, _| tag.mailbox != self.mailbox);
+        state.queue.retain(|attempt_id, _| attempt_id.mailbox != self.mailbox);
         let wakers = std::mem::take(&mut state.wakers);
         drop(state);
         wakers.into_values().for_each(Waker::wake);
@@ -238,16 +238,16 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
 
     async fn work(self: Arc<Self>, mut batch: (Vec<AttemptId>, Vec<I>)) {
         for count in 1usize.. {
-            let ((tags, inputs), start) = (batch, self.executor.now());
-            let outcome = self.attempt(&tags, inputs, start).await;
+            let ((attempt_ids, inputs), start) = (batch, self.executor.now());
+            let outcome = self.attempt(&attempt_ids, inputs, start).await;
             let next = {
                 let now = self.executor.now();
                 let mut state = lock(&self.state);
-                state.wakers.remove(&tags[0]);
+                state.wakers.remove(&attempt_ids[0]);
                 state.metrics.in_flight -= 1;
                 if let Some(outcome) = outcome {
                     state.metrics.call_time += now.saturating_sub(start);
-                    self.respond(&mut state, tags, outcome);
+                    self.respond(&mut state, attempt_ids, outcome);
                 }
                 self.take_batch(&mut state, now)
             };
@@ -265,12 +265,12 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
     /// Runs one call with its timeout. Returns `None` if all tasks that wait for the call have closed.
     async fn attempt(
         &self,
-        tags: &[AttemptId],
+        attempt_ids: &[AttemptId],
         inputs: Vec<I>,
         start: Duration,
     ) -> Option<Result<Results<O>, CallError>> {
         let timeout = self.settings.timeout;
-        let (mut call, mut deadline) = (pin!(self.call(tags, inputs, start)), None);
+        let (mut call, mut deadline) = (pin!(self.call(attempt_ids, inputs, start)), None);
         poll_fn(|cx| {
             match catch_unwind(AssertUnwindSafe(|| call.as_mut().poll(cx))) {
                 Ok(Poll::Pending) => {}
@@ -285,62 +285,71 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
                 return Poll::Ready(Some(Err(CallError::Timeout(timeout))));
             }
             let mut state = lock(&self.state);
-            if !tags.iter().any(|tag| state.mailboxes.contains_key(&tag.mailbox)) {
+            if !attempt_ids
+                .iter()
+                .any(|attempt_id| state.mailboxes.contains_key(&attempt_id.mailbox))
+            {
                 return Poll::Ready(None);
             }
-            state.wakers.insert(tags[0], cx.waker().clone());
+            state.wakers.insert(attempt_ids[0], cx.waker().clone());
             Poll::Pending
         })
         .await
     }
 
-    async fn call(&self, tags: &[AttemptId], inputs: Vec<I>, start: Duration) -> Result<Results<O>, CallError> {
+    async fn call(&self, attempt_ids: &[AttemptId], inputs: Vec<I>, start: Duration) -> Result<Results<O>, CallError> {
         let mut results = (self.function)(inputs).await;
         // A simulation never fails the last attempt, so that the results do not depend on the seed.
         if let Some((latency, is_lost)) = self.executor.interference() {
             self.executor
                 .sleep_until(start + latency.min(self.settings.timeout))
                 .await;
-            if is_lost && tags.iter().all(|tag| tag.attempt <= self.settings.retries) {
+            if is_lost
+                && attempt_ids
+                    .iter()
+                    .all(|attempt_id| attempt_id.attempt <= self.settings.retries)
+            {
                 results = Err("the simulator has dropped the response".into());
             }
         }
         match results {
-            Ok(results) if results.len() == tags.len() => Ok(results),
+            Ok(results) if results.len() == attempt_ids.len() => Ok(results),
             Ok(results) => Err(CallError::BatchLength {
-                expected: tags.len(),
+                expected: attempt_ids.len(),
                 found: results.len(),
             }),
             Err(error) => Err(CallError::Failed(error.into())),
         }
     }
 
-    fn respond(&self, state: &mut State<I, O>, tags: Vec<AttemptId>, outcome: Result<Results<O>, CallError>) {
+    fn respond(&self, state: &mut State<I, O>, attempt_ids: Vec<AttemptId>, outcome: Result<Results<O>, CallError>) {
         state.metrics.calls += 1;
         state.metrics.timeouts += u64::from(matches!(outcome, Err(CallError::Timeout(_))));
-        let mut deliver = |tag: AttemptId, result: Result<O, CallError>| {
-            let Some(mailbox) = state.mailboxes.get_mut(&tag.mailbox) else {
+        let mut deliver = |attempt_id: AttemptId, result: Result<O, CallError>| {
+            let Some(mailbox) = state.mailboxes.get_mut(&attempt_id.mailbox) else {
                 return;
             };
             match &result {
                 Ok(_) => {}
-                Err(error) if tag.attempt <= self.settings.retries && !error.is_permanent() => {
+                Err(error) if attempt_id.attempt <= self.settings.retries && !error.is_permanent() => {
                     state.metrics.retries += 1
                 }
                 Err(_) => state.metrics.failed += 1,
             }
-            mailbox.responses.push((tag, result));
+            mailbox.responses.push((attempt_id, result));
             if mailbox.responses.len() == 1 {
                 (mailbox.notify)();
             }
         };
         match outcome {
             Ok(results) => {
-                for (tag, result) in tags.into_iter().zip(results) {
-                    deliver(tag, result.map_err(|error| CallError::Failed(error.into())));
+                for (attempt_id, result) in attempt_ids.into_iter().zip(results) {
+                    deliver(attempt_id, result.map_err(|error| CallError::Failed(error.into())));
                 }
             }
-            Err(error) => tags.into_iter().for_each(|tag| deliver(tag, Err(error.clone()))),
+            Err(error) => attempt_ids
+                .into_iter()
+                .for_each(|attempt_id| deliver(attempt_id, Err(error.clone()))),
         }
     }
 }

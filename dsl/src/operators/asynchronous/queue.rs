@@ -237,7 +237,7 @@ impl<W> Queue<W> {
 
     /// Returns lower bounds for the timestamps and the stamps (positions in an ordered repartition) of the held
     /// records.
-    pub(super) fn lowest(&self) -> Option<(i64, Stamp)> {
+    pub(super) fn lower_bounds(&self) -> Option<(i64, Stamp)> {
         self.timestamps.get().zip(self.stamps.get())
     }
 }

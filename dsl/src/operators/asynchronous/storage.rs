@@ -25,7 +25,7 @@ pub(super) struct Storage {
     /// All waiting records below this sequence number have been written to the store.
     stored_below: Cell<u64>,
     /// The rows to delete after the next commit. Their results are forwarded, but not yet acknowledged by the broker.
-    forwarded: RefCell<Vec<RowKey>>,
+    rows_to_delete: RefCell<Vec<RowKey>>,
     buffer: RefCell<Vec<u8>>,
 }
 
@@ -35,12 +35,12 @@ impl Storage {
             node,
             store,
             stored_below: Cell::new(0),
-            forwarded: RefCell::default(),
+            rows_to_delete: RefCell::default(),
             buffer: RefCell::default(),
         }
     }
 
-    pub(super) fn unreadable<T>(&self, error: SerdeError) -> Box<ProcessError> {
+    pub(super) fn unreadable_row_error<T>(&self, error: SerdeError) -> Box<ProcessError> {
         faults::row::<T>(&self.node, self.store.name(), error)
     }
 
@@ -50,7 +50,7 @@ impl Storage {
             let row = row.map_err(|e| faults::store(&self.node, e))?;
             let key = RowKey::try_from(&*row.key).ok().filter(|key| key[0] == 0);
             key.zip(HeldRecord::decode(&row.value))
-                .ok_or_else(|| self.unreadable::<HeldRecord>(SerdeError::new("unknown row format")))
+                .ok_or_else(|| self.unreadable_row_error::<HeldRecord>(SerdeError::new("unknown row format")))
         });
         rows.collect()
     }
@@ -90,18 +90,18 @@ impl Storage {
     pub(super) fn delete(&self, cx: &TaskContext, key: RowKey) -> ProcessResult {
         // Under at-least-once, the deletion could reach the changelog while the result is lost, so it must wait.
         if cx.defers_deletions() && !is_injected("DeletionLoggedEarly") {
-            self.forwarded.borrow_mut().push(key);
+            self.rows_to_delete.borrow_mut().push(key);
             return Ok(());
         }
         self.put(cx, &key, None)
     }
 
     pub(super) fn unacknowledged(&self) -> usize {
-        self.forwarded.borrow().len()
+        self.rows_to_delete.borrow().len()
     }
 
     pub(super) fn delete_acknowledged(&self, cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
-        let keys = self.forwarded.take();
+        let keys = self.rows_to_delete.take();
         keys.iter().try_for_each(|key| self.put(cx, key, None))?;
         Ok(!keys.is_empty())
     }

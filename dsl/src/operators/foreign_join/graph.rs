@@ -47,8 +47,8 @@ struct Names {
 }
 impl Names {
     #[track_caller]
-    fn new(builder: &mut Builder, given: Option<&Arc<str>>) -> Self {
-        let mut name = |suffix: &str, kind: &str| builder.suffixed(given, suffix, &format!("KTABLE-{kind}-"));
+    fn new(builder: &mut Builder, given_name: Option<&Arc<str>>) -> Self {
+        let mut name = |suffix: &str, kind: &str| builder.suffixed(given_name, suffix, &format!("KTABLE-{kind}-"));
         let topic = |name: Arc<str>| -> Arc<str> { format!("{name}-topic").into() };
         const REGISTRATION: &str = "FK-JOIN-SUBSCRIPTION-REGISTRATION";
         const PROCESSOR: &str = "FK-JOIN-SUBSCRIPTION-PROCESSOR";
@@ -112,8 +112,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         // are then partitioned by key in the same way as that topic. `route` describes that partitioning.
         let route = writer.common_route(primary_sources);
         let route = route.filter(|_| self.joined.partitioner.is_none());
-        let of_responses = route.clone().map(|route| (names.response_source.clone(), route));
-        writer.hashed_sources.extend(of_responses);
+        let response_route = route.clone().map(|route| (names.response_source.clone(), route));
+        writer.hashed_sources.extend(response_route);
         self.write_responders(writer, route);
         self.write_response(writer);
         writer.copartition(&with(primary_sources, &names.response_source));

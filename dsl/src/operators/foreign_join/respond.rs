@@ -146,8 +146,8 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
         if subscription.instruction == Instruction::Forget {
             return Ok(None);
         }
-        let is_repeated = subscription.instruction == Instruction::KeepAndRespond && is_recheck(record.headers);
-        let sends_row = !is_repeated && subscription.instruction != Instruction::ForgetAndRespond;
+        let is_recheck_request = subscription.instruction == Instruction::KeepAndRespond && is_recheck(record.headers);
+        let sends_row = !is_recheck_request && subscription.instruction != Instruction::ForgetAndRespond;
         let found = match record.key {
             None => None,
             Some(key) if sends_row => self.read(cx, key, record.key_bytes, &mut response.foreign)?,
@@ -156,7 +156,7 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
         if found.is_none() && subscription.instruction == Instruction::KeepAndRespondIfFound {
             return Ok(None);
         }
-        if found.is_some() && is_repeated {
+        if found.is_some() && is_recheck_request {
             // This response has already been sent for the stored subscription.
             return Ok(None);
         }

@@ -74,23 +74,23 @@ impl Serde<Subscription> for SubscriptionSerde {
     }
 
     fn deserialize_into(&self, bytes: &[u8], into: &mut Subscription) -> Result<(), SerdeError> {
-        let short = || SerdeError::new("too short for a subscription of a foreign-key join");
-        let (first, rest) = bytes.split_first().ok_or_else(short)?;
+        let too_short_error = || SerdeError::new("too short for a subscription of a foreign-key join");
+        let (first, rest) = bytes.split_first().ok_or_else(too_short_error)?;
         let version = first & !NO_HASH;
         if version > SUBSCRIPTION_VERSION {
             return Err(SerdeError::new(format!(
                 "version {version} of a subscription is not known"
             )));
         }
-        let (instruction, rest) = rest.split_first().ok_or_else(short)?;
+        let (instruction, rest) = rest.split_first().ok_or_else(too_short_error)?;
         into.instruction = Instruction::of(*instruction)
             .ok_or_else(|| SerdeError::new(format!("instruction {instruction} of a subscription is not known")))?;
-        let (hash, rest) = take_hash(*first, rest).ok_or_else(short)?;
+        let (hash, rest) = take_hash(*first, rest).ok_or_else(too_short_error)?;
         into.hash = hash;
         let (key, partition) = if version == 0 {
             (rest, None)
         } else {
-            let (key, partition) = rest.split_last_chunk::<4>().ok_or_else(short)?;
+            let (key, partition) = rest.split_last_chunk::<4>().ok_or_else(too_short_error)?;
             (key, Some(i32::from_be_bytes(*partition)))
         };
         into.partition = partition;
@@ -128,13 +128,13 @@ impl Serde<SubscriptionResponse> for SubscriptionResponseSerde {
     }
 
     fn deserialize_into(&self, bytes: &[u8], into: &mut SubscriptionResponse) -> Result<(), SerdeError> {
-        let short = || SerdeError::new("too short for a foreign-key join response");
-        let (first, rest) = bytes.split_first().ok_or_else(short)?;
+        let too_short_error = || SerdeError::new("too short for a foreign-key join response");
+        let (first, rest) = bytes.split_first().ok_or_else(too_short_error)?;
         let version = first & !NO_HASH;
         if version != RESPONSE_VERSION {
             return Err(SerdeError::new(format!("version {version} of a response is not known")));
         }
-        let (hash, foreign) = take_hash(*first, rest).ok_or_else(short)?;
+        let (hash, foreign) = take_hash(*first, rest).ok_or_else(too_short_error)?;
         into.hash = hash;
         into.foreign.clear();
         into.foreign.extend_from_slice(foreign);
@@ -197,7 +197,7 @@ pub(super) fn shared<T>(serde: impl Serde<T> + 'static) -> SharedSerde<T> {
 mod tests {
     use super::*;
 
-    fn written<T>(serde: &impl Serde<T>, value: &T) -> Vec<u8> {
+    fn to_bytes<T>(serde: &impl Serde<T>, value: &T) -> Vec<u8> {
         let mut out = Vec::new();
         assert!(serde.serialize(value, &mut out).is_ok());
         out
@@ -212,7 +212,7 @@ mod tests {
             partition: Some(3),
         };
         let bytes = b"\x01\x03\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02a\0\0\0\x03";
-        assert_eq!(written(&SubscriptionSerde, &subscription), bytes);
+        assert_eq!(to_bytes(&SubscriptionSerde, &subscription), bytes);
         assert_eq!(SubscriptionSerde.deserialize(bytes).ok(), Some(subscription));
     }
 
@@ -224,7 +224,7 @@ mod tests {
             primary_key: b"b".to_vec(),
             partition: Some(0),
         };
-        assert_eq!(written(&SubscriptionSerde, &subscription), b"\x81\x01b\0\0\0\0");
+        assert_eq!(to_bytes(&SubscriptionSerde, &subscription), b"\x81\x01b\0\0\0\0");
     }
 
     #[test]
@@ -234,7 +234,7 @@ mod tests {
             ..Subscription::default()
         };
         let bytes = b"\x80\x00a";
-        assert_eq!(written(&SubscriptionSerde, &subscription), bytes);
+        assert_eq!(to_bytes(&SubscriptionSerde, &subscription), bytes);
         assert_eq!(SubscriptionSerde.deserialize(bytes).ok(), Some(subscription));
     }
 
@@ -246,13 +246,13 @@ mod tests {
                 foreign: foreign.to_vec(),
                 ..SubscriptionResponse::default()
             };
-            let bytes = written(&SubscriptionResponseSerde, &response);
+            let bytes = to_bytes(&SubscriptionResponseSerde, &response);
             assert_eq!(SubscriptionResponseSerde.deserialize(&bytes).ok(), Some(response));
         }
     }
 
     #[test]
-    fn garbage_is_an_error() {
+    fn malformed_bytes_fail_to_deserialize() {
         for bytes in [
             &b""[..],
             b"\x01",

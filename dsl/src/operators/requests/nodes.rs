@@ -35,13 +35,13 @@ fn own_store<V: 'static>(scope: &NodeScope<'_>) -> Result<KeyValueStore<Vec<u8>,
         .map_err(|why| ProcessError::new(ProcessErrorKind::StoreNotConnected, scope.name(), why))
 }
 
-fn failed(node: &Arc<str>, failure: StoreFailure) -> Failure {
+fn store_error(node: &Arc<str>, failure: StoreFailure) -> Failure {
     ProcessError::caused(failure.kind(), node, failure)
 }
 
 /// Counts a dropped result and logs a throttled warning.
 #[cold]
-fn discard(cx: &TaskContext, warning: &RefCell<Throttle>, operator: &str, why: &str) {
+fn drop_result(cx: &TaskContext, warning: &RefCell<Throttle>, operator: &str, why: &str) {
     cx.count_dropped();
     if let Some(count) = warning.borrow_mut().add(cx.wall_clock_ms()) {
         tracing::warn!(task = cx.task_id(), operator, count, "results were dropped: {why}");
@@ -51,7 +51,7 @@ fn discard(cx: &TaskContext, warning: &RefCell<Throttle>, operator: &str, why: &
 const SECOND_RESULT: &str =
     "their request already has a result; give reply() one record per request, and use exactly-once processing";
 
-const DROPPED: &str = "an operator has dropped the request: a filter, a join without a match, a late record, or an error \
+const REQUEST_DROPPED: &str = "an operator has dropped the request: a filter, a join without a match, a late record, or an error \
                        that a handler has skipped";
 
 /// Forwards the first attempt of a request with a ticket. Sends retries to `RepeatReply` instead.
@@ -84,13 +84,13 @@ impl<K, V> AdmitRequest<K, V> {
         cx.try_call(&self.name, || write_key(&*self.key, record.key, &mut key))?;
         put_field(Some(id), &mut row);
         row.extend(key);
-        if let Some(token) = self.tokens.get(&row).map_err(|e| failed(&self.name, e))? {
+        if let Some(token) = self.tokens.get(&row).map_err(|e| store_error(&self.name, e))? {
             return Ok((token, is_injected("RetryProcessedAgain")));
         }
         let place = [cx.partition().into(), cx.offset(), record.timestamp].map(i64::to_be_bytes);
         let token = [id, place.as_flattened()].concat();
         cx.with_record_time(record.timestamp, None, || self.tokens.put(&row, &token))
-            .map_err(|e| failed(&self.name, e))?;
+            .map_err(|e| store_error(&self.name, e))?;
         Ok((token, true))
     }
 
@@ -130,7 +130,7 @@ impl<K, V> Receiver<K, V> for AdmitRequest<K, V> {
             }
             // The user's operators have dropped the request, so no result can follow and contradict an error reply.
             // Store that reply, and let this attempt wait for it like a retry, so that `RepeatReply` sends it.
-            let reply = Reply::error(DROPPED);
+            let reply = Reply::error(REQUEST_DROPPED);
             reply.headers.add(NO_RESULT, Some(&[]));
             self.send_to_store(cx, &ticket.token, &ReplyState::Replied(reply), record.timestamp)?;
         }
@@ -190,11 +190,11 @@ impl<K, V> Receiver<K, V> for SendReply<V> {
         };
         let Some(Ticket { token, address }) = ticket else {
             let why = "they belong to no request; a processor before reply() must forward the headers of its input";
-            discard(cx, &self.warning, &self.name, why);
+            drop_result(cx, &self.warning, &self.name, why);
             return Ok(());
         };
         if *self.last_token.borrow() == token {
-            discard(cx, &self.warning, &self.name, SECOND_RESULT);
+            drop_result(cx, &self.warning, &self.name, SECOND_RESULT);
             return Ok(());
         }
         self.last_token.borrow_mut().clone_from(&token);
@@ -254,7 +254,7 @@ impl RepeatReply {
                 self.rows.put(token, &ReplyState::Awaited(retries))?;
             }
             (Some(ReplyState::Replied(first)), ReplyState::Replied(second)) if first != *second => {
-                discard(cx, &self.warning, &self.name, SECOND_RESULT);
+                drop_result(cx, &self.warning, &self.name, SECOND_RESULT);
             }
             (Some(ReplyState::Replied(_)), ReplyState::Replied(_)) => {}
         }
@@ -269,7 +269,7 @@ impl Receiver<Vec<u8>, ReplyState> for RepeatReply {
             Ok(Some((reply, retries))) => retries
                 .iter()
                 .try_for_each(|address| self.outbox.send(cx, address, &reply, record.timestamp)),
-            Err(failure) => cx.operator_failed(failed(&self.name, failure), record.timestamp, record.headers),
+            Err(failure) => cx.operator_failed(store_error(&self.name, failure), record.timestamp, record.headers),
         }
     }
 }

@@ -107,7 +107,7 @@ struct Column {
 }
 
 /// Formats a duration in its largest whole unit, such as `7d`. One day minus 1 ms is `lt1d` ("less than one day").
-fn suffix(ms: i64) -> String {
+fn horizon_suffix(ms: i64) -> String {
     const UNITS: [(i64, &str); 4] = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
     let whole = |ms: i64| {
         let (size, unit) = UNITS.iter().find(|(size, _)| ms > 0 && ms % size == 0)?;
@@ -123,7 +123,7 @@ impl Plan {
         let features = inputs.flat_map(|(index, input)| input.horizons.iter().map(move |ms| (index, *ms)));
         let mut columns = Columns::default();
         for (feature, (input, ms)) in features.enumerate() {
-            let name = format!("{}_{}_{}", self.name, self.inputs[input].name, suffix(ms));
+            let name = format!("{}_{}_{}", self.name, self.inputs[input].name, horizon_suffix(ms));
             let names = match &self.inputs[input].kind {
                 Kind::Last(list) => (1..=list.length).map(|n| format!("{name}_{n}")).collect(),
                 _ => vec![name],
@@ -383,7 +383,7 @@ impl<'de> Deserialize<'de> for Cell {
 
 struct CellVisitor;
 
-fn other(json: impl Into<Json>) -> Cell {
+fn json_cell(json: impl Into<Json>) -> Cell {
     Cell::Other(Box::new(json.into()))
 }
 
@@ -406,21 +406,21 @@ impl<'de> Visitor<'de> for CellVisitor {
         Ok(Cell::Int(n))
     }
     fn visit_u64<E>(self, n: u64) -> Result<Cell, E> {
-        Ok(i64::try_from(n).map_or_else(|_| other(n), Cell::Int))
+        Ok(i64::try_from(n).map_or_else(|_| json_cell(n), Cell::Int))
     }
     fn visit_f64<E>(self, x: f64) -> Result<Cell, E> {
         Ok(Cell::Float(x))
     }
     fn visit_bool<E>(self, value: bool) -> Result<Cell, E> {
-        Ok(other(value))
+        Ok(json_cell(value))
     }
     fn visit_str<E>(self, text: &str) -> Result<Cell, E> {
-        Ok(other(text))
+        Ok(json_cell(text))
     }
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Cell, A::Error> {
-        Json::deserialize(de::value::SeqAccessDeserializer::new(items)).map(other)
+        Json::deserialize(de::value::SeqAccessDeserializer::new(items)).map(json_cell)
     }
     fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<Cell, A::Error> {
-        Json::deserialize(de::value::MapAccessDeserializer::new(entries)).map(other)
+        Json::deserialize(de::value::MapAccessDeserializer::new(entries)).map(json_cell)
     }
 }

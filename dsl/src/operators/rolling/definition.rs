@@ -6,7 +6,7 @@ use super::{
     features::{Feature, Features},
     histogram::Histogram,
     layout::{Input, Plan},
-    partial::{Fold, Folded, Kind, List, Op, put_float, put_int, put_with, typed},
+    partial::{Fold, Folded, Kind, List, Op, downcast_folded, put_float, put_int, put_with},
     rows::{Result, RollingError},
     statistics::Moments,
 };
@@ -231,7 +231,7 @@ impl<V: 'static> Rolling<V> {
                 merge: |list: Vec<D>, _: &Vec<D>| list,
             }),
             element: Box::new(move |list: &Folded, index: usize| {
-                let value = typed::<Vec<D>>(list).and_then(|list| list.get(index));
+                let value = downcast_folded::<Vec<D>>(list).and_then(|list| list.get(index));
                 value.map_or(Cell::Null, |value| Cell::of_element(&*of_element, value))
             }),
         }));

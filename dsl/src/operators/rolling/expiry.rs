@@ -73,12 +73,12 @@ impl IdleKeys {
 
     pub(super) fn expire(&self, now: i64, context: &dyn UpdateContext, has_time: HasTime<'_>) -> Result<()> {
         let (now, from) = (now.min(NEVER - 1), index_key(self.next_due.replace(NEVER), &[]));
-        let (mut rows, mut continues) = (Rows::new(self.store.clone()), true);
+        let (mut rows, mut has_time_left) = (Rows::new(self.store.clone()), true);
         for row in self.store.range(Some(&from), None, false) {
             let row = row?;
             let mut fields = Reader(row.key.get(1..).unwrap_or_default());
             let (due, key) = (fields.long()?, fields.0);
-            if due > now || !continues {
+            if due > now || !has_time_left {
                 self.lower_next_due(due);
                 break;
             }
@@ -91,7 +91,7 @@ impl IdleKeys {
                 break;
             }
             self.store.put(&row.key, None, -1, context)?;
-            continues = has_time();
+            has_time_left = has_time();
         }
         Ok(())
     }

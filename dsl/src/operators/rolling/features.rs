@@ -3,7 +3,7 @@ use std::{any::Any, fmt, marker::PhantomData, ops::Index, sync::Arc};
 
 use super::{
     layout::Plan,
-    partial::{Folded, Kind, Op, Partial, typed},
+    partial::{Folded, Kind, Op, Partial, downcast_folded},
 };
 use crate::serde::{
     Serde, SerdeError,
@@ -52,7 +52,7 @@ impl Value {
             (_, Partial::Float(x, _)) => Self::Float(Some(*x)),
             (Kind::StdDev, Partial::Moments(moments)) => Self::Float(moments.sample_variance().map(f64::sqrt)),
             (_, Partial::Moments(moments)) => Self::Float(moments.sample_variance()),
-            (Kind::Quantile(share), Partial::Histogram(histogram)) => Self::Float(histogram.quantile(*share)),
+            (Kind::Quantile(fraction), Partial::Histogram(histogram)) => Self::Float(histogram.quantile(*fraction)),
             (Kind::Decayed(Op::Mean, _), Partial::Decayed(decayed)) => Self::Float(Some(decayed.mean())),
             (Kind::Decayed(_, half_life), Partial::Decayed(decayed)) => {
                 Self::Float(Some(decayed.sum_at(end, *half_life)))
@@ -89,7 +89,7 @@ impl Value {
         match self {
             Self::Int(number) => plain_or_optional(number),
             Self::Float(number) => plain_or_optional(number),
-            Self::Folded(folded) => folded.downcast_ref().or_else(|| typed(folded)),
+            Self::Folded(folded) => folded.downcast_ref().or_else(|| downcast_folded(folded)),
         }
     }
 }

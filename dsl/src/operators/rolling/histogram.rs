@@ -64,12 +64,12 @@ impl Histogram {
     }
 
     /// Returns the quantile at `fraction`, by the nearest-rank method.
-    pub(super) fn quantile(&self, share: f64) -> Option<f64> {
+    pub(super) fn quantile(&self, fraction: f64) -> Option<f64> {
         let all: f64 = self.0.iter().map(|(_, count)| *count as f64).sum();
         let mut seen = 0.0;
         self.sorted().into_iter().find_map(|(bucket, count)| {
             seen += count as f64;
-            (seen >= share * all).then(|| Self::number(bucket))
+            (seen >= fraction * all).then(|| Self::number(bucket))
         })
     }
 }

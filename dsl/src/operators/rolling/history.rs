@@ -68,10 +68,10 @@ impl History {
 
     /// Whether the logs still have all entries that are needed for a horizon that ends at `time`.
     pub(super) fn covers(&self, horizon: Horizon, time: i64) -> bool {
-        let (start, singles_from) = (horizon.start(time), self.records.complete_from);
+        let (start, records_from) = (horizon.start(time), self.records.complete_from);
         match horizon.is_tiled() {
-            true => start >= self.tiles.complete_from && time.saturating_add(1) >= singles_from,
-            false => start >= singles_from,
+            true => start >= self.tiles.complete_from && time.saturating_add(1) >= records_from,
+            false => start >= records_from,
         }
     }
 

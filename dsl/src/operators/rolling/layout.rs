@@ -154,7 +154,7 @@ pub(super) struct Layout {
     /// The slots and horizons of the distinct counts, sorted.
     pub(super) distinct: Vec<(usize, Horizon)>,
     /// Whether an input needs the order of records with equal times.
-    pub(super) orders_ties: bool,
+    pub(super) needs_arrival_order: bool,
     /// All horizons without duplicates, shortest first.
     pub(super) horizons: Vec<Horizon>,
     pub(super) longest_exact: Horizon,
@@ -164,9 +164,14 @@ pub(super) struct Layout {
 impl Layout {
     /// Reads the layout. If the definition has changed, also returns the new catalog to write. A new feature is
     /// recorded as added at `now`, or at `added_at_if_new` if the store has no catalog yet.
-    pub(super) fn read(plan: &Plan, store: &KeyValueStore, now: i64, first: i64) -> Result<(Self, Option<Catalog>)> {
+    pub(super) fn read(
+        plan: &Plan,
+        store: &KeyValueStore,
+        now: i64,
+        added_at_if_new: i64,
+    ) -> Result<(Self, Option<Catalog>)> {
         let stored = Catalog::read(store)?;
-        let now = if stored.is_some() { now } else { first };
+        let now = if stored.is_some() { now } else { added_at_if_new };
         let stored = stored.unwrap_or_default();
         let Catalog {
             inputs: mut ids,
@@ -210,7 +215,7 @@ impl Layout {
             slots,
             features,
             distinct,
-            orders_ties: plan.inputs.iter().any(|input| matches!(input.kind, Kind::Last(_))),
+            needs_arrival_order: plan.inputs.iter().any(|input| matches!(input.kind, Kind::Last(_))),
             longest_exact: plan.longest_exact(),
             longest: horizons.last().copied().unwrap_or(plan.longest_exact()),
             horizons,

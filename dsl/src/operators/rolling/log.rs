@@ -33,10 +33,10 @@ pub(super) trait Visitor {
 }
 
 /// Receives the entries that leave a log.
-pub(super) type Removed<'a> = &'a mut dyn FnMut(&mut Rows, i64, &[u8]) -> Result<()>;
+pub(super) type OnRemovedEntry<'a> = &'a mut dyn FnMut(&mut Rows, i64, &[u8]) -> Result<()>;
 
 pub(super) struct Log {
-    series: LogKind,
+    log_kind: LogKind,
     pages: Range<u64>,
     /// A lower bound for the highest time in the first page. It lets `trim` skip reading a page that has not expired.
     first_newest: i64,
@@ -122,9 +122,9 @@ impl<'a> Run<'a> {
 }
 
 impl Log {
-    pub(super) fn new(series: LogKind, complete_from: i64) -> Self {
+    pub(super) fn new(log_kind: LogKind, complete_from: i64) -> Self {
         Self {
-            series,
+            log_kind,
             pages: 0..0,
             first_newest: 0,
             max_time: 0,
@@ -159,7 +159,11 @@ impl Log {
 
     /// Reads a page. A page is missing only if its key has expired, and a crash came before the head row was deleted.
     fn page(&self, rows: &mut Rows, number: u64) -> Result<Option<Rc<Vec<u8>>>> {
-        rows.page(self.series, number, self.pages.end - self.pages.start > LONG_LOG_PAGES)
+        rows.page(
+            self.log_kind,
+            number,
+            self.pages.end - self.pages.start > LONG_LOG_PAGES,
+        )
     }
 
     /// Returns an arrival number that is higher than those of earlier entries with this time. Only entries with the
@@ -240,7 +244,7 @@ impl Log {
         put_field(Some(&summaries), &mut row);
         row.append(&mut self.tail);
         (self.tail_entries, self.pages.end) = (0, number + 1);
-        rows.put(Row::Page(self.series, number), &row, context)
+        rows.put(Row::Page(self.log_kind, number), &row, context)
     }
 
     /// Visits each entry from time `from` on exactly once, alone or in a summary. It may also visit older ones.
@@ -272,7 +276,7 @@ impl Log {
     }
 
     /// Removes entries before time `floor` from the start of the log.
-    pub(super) fn trim(&mut self, rows: &mut Rows, floor: i64, removed: Removed<'_>) -> Result<()> {
+    pub(super) fn trim(&mut self, rows: &mut Rows, floor: i64, removed: OnRemovedEntry<'_>) -> Result<()> {
         for _ in 0..MAX_TRIMMED_PAGES {
             if self.pages.is_empty() || self.first_newest >= floor {
                 break;
@@ -284,7 +288,7 @@ impl Log {
                     break;
                 }
                 each_entry(page.entries, |time, cells| removed(rows, time, cells))?;
-                rows.delete_later(Row::Page(self.series, self.pages.start));
+                rows.delete_later(Row::Page(self.log_kind, self.pages.start));
                 self.complete_from = self.complete_from.max(self.first_newest + 1);
             }
             (self.pages.start, self.first_newest) = (self.pages.start + 1, 0);

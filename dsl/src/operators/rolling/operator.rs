@@ -136,10 +136,10 @@ impl<K, V, W> Operator<K, V, W> {
         let mut update = match self.update.take() {
             Some(update) => update,
             None => {
-                let first = cx.marks.get(Mark::AddedAt, &plan.name).unwrap_or(-1);
+                let added_at_if_new = cx.marks.get(Mark::AddedAt, &plan.name).unwrap_or(-1);
                 let now = self.clock.now().max(cx.stream_time());
-                let update = Update::open(plan, Rows::new(self.store.clone()), now, first).map_err(failed)?;
-                update.warn_of_new_features(&plan.name, [now, first]);
+                let update = Update::open(plan, Rows::new(self.store.clone()), now, added_at_if_new).map_err(failed)?;
+                update.warn_of_new_features(&plan.name, [now, added_at_if_new]);
                 update
             }
         };

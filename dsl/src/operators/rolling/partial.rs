@@ -162,7 +162,7 @@ impl Kind {
     /// Returns a quantile's fraction as a name suffix. It does not affect stored values, so changing it keeps them.
     pub(super) fn setting(&self) -> String {
         match self {
-            Self::Quantile(share) => format!("-{share}"),
+            Self::Quantile(fraction) => format!("-{fraction}"),
             _ => String::new(),
         }
     }
@@ -364,7 +364,7 @@ pub(super) struct Fold<A, M> {
     pub(super) merge: M,
 }
 
-pub(super) fn typed<A: 'static>(folded: &Folded) -> Option<&A> {
+pub(super) fn downcast_folded<A: 'static>(folded: &Folded) -> Option<&A> {
     folded.downcast_ref::<Option<A>>()?.as_ref()
 }
 
@@ -375,19 +375,20 @@ impl<A: Clone + Send + Sync + 'static, M: Fn(A, &A) -> A + Send + Sync> AnyFold 
     }
     fn put(&self, folded: &Folded, out: &mut Vec<u8>) -> std::result::Result<(), SerdeError> {
         let mut bytes = Vec::new();
-        let is_present = typed::<A>(folded).map_or(Ok(false), |value| write(&*self.serde, value, &mut bytes))?;
+        let is_present =
+            downcast_folded::<A>(folded).map_or(Ok(false), |value| write(&*self.serde, value, &mut bytes))?;
         put_field(is_present.then_some(&bytes), out);
         Ok(())
     }
     fn copy(&self, folded: Option<&Folded>) -> Folded {
-        Box::new(folded.and_then(typed::<A>).cloned())
+        Box::new(folded.and_then(downcast_folded::<A>).cloned())
     }
     fn merge(&self, total: &mut Folded, other: &Folded) {
-        if let (Some(total), Some(other)) = (total.downcast_mut::<Option<A>>(), typed::<A>(other)) {
+        if let (Some(total), Some(other)) = (total.downcast_mut::<Option<A>>(), downcast_folded::<A>(other)) {
             *total = total.take().map(|total| (self.merge)(total, other));
         }
     }
     fn json(&self, folded: &Folded) -> Option<String> {
-        typed::<A>(folded).map_or_else(|| Some("null".to_owned()), |value| value_json(&*self.serde, value))
+        downcast_folded::<A>(folded).map_or_else(|| Some("null".to_owned()), |value| value_json(&*self.serde, value))
     }
 }

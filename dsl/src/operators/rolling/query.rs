@@ -28,9 +28,9 @@ const OTHER_TYPE: &str = "the previewed record does not have the type of the `Ro
 const OTHER_FEATURES: &str = "the instance that hosts the key defines other features";
 
 /// The time of the features and their serialized values, or `None` if the key is unknown.
-type Found = Option<(i64, Vec<u8>)>;
+type FeaturesAtTime = Option<(i64, Vec<u8>)>;
 /// The error is the reason that the time cannot be served.
-type Outcome = Result<Found, &'static str>;
+type Outcome = Result<FeaturesAtTime, &'static str>;
 /// Appends the values that the features extract from a record, each with a length prefix.
 type ExtractAll = Box<dyn Fn(&dyn Any, &mut Vec<u8>) -> Result<(), AssembleError> + Send + Sync>;
 
@@ -45,7 +45,7 @@ fn read_unchanged(
     store: &Rc<KeyValueStore>,
     key: &[u8],
     read: impl Fn(Rows, Option<&[u8]>) -> Result<Outcome, RollingError>,
-) -> Result<Found, AssembleError> {
+) -> Result<FeaturesAtTime, AssembleError> {
     let rows = || {
         let mut rows = Rows::new(store.clone());
         rows.select(key);
@@ -80,7 +80,7 @@ impl Assembler {
         }
     }
 
-    fn found(&self, time: i64, features: &Features) -> Result<Outcome, RollingError> {
+    fn serialize_result(&self, time: i64, features: &Features) -> Result<Outcome, RollingError> {
         let mut bytes = Vec::new();
         self.serde
             .serialize(features, &mut bytes)
@@ -101,7 +101,12 @@ fn parse(request: &[u8]) -> Result<(&[u8], [u8; 8], Vec<Option<&[u8]>>), Malform
 }
 
 impl Assemble for Assembler {
-    fn value(&self, store: &Rc<KeyValueStore>, key: &[u8], as_of: Option<i64>) -> Result<Found, AssembleError> {
+    fn value(
+        &self,
+        store: &Rc<KeyValueStore>,
+        key: &[u8],
+        as_of: Option<i64>,
+    ) -> Result<FeaturesAtTime, AssembleError> {
         let plan = &self.serde.plan;
         read_unchanged(store, key, |mut rows, head| {
             let Some(head) = head else { return Ok(Ok(None)) };
@@ -116,7 +121,7 @@ impl Assemble for Assembler {
             let (mut bands, mut features) = (Bands::default(), Features::new(plan));
             bands.fill(&mut rows, &layout, &mut history, time)?;
             bands.finish(&layout, &history, time, &[], &mut features)?;
-            self.found(time, &features)
+            self.serialize_result(time, &features)
         })
     }
 
@@ -135,7 +140,7 @@ impl Assemble for Assembler {
         request: &[u8],
         time: i64,
         or_new: bool,
-    ) -> Result<Found, AssembleError> {
+    ) -> Result<FeaturesAtTime, AssembleError> {
         let plan = &self.serde.plan;
         let is_known = |fingerprint, inputs| fingerprint == self.serde.fingerprint && inputs == plan.inputs.len();
         let request = parse(request)
@@ -158,7 +163,7 @@ impl Assemble for Assembler {
                 out.extend_from_slice(inputs[input].unwrap_or_default());
                 Ok(inputs[input].is_some())
             })?;
-            self.found(time, &update.features)
+            self.serialize_result(time, &update.features)
         })
     }
 }

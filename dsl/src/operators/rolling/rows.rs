@@ -144,8 +144,8 @@ impl Rows {
     fn seek(&mut self, row: Row<'_>) {
         self.key.truncate(self.prefix_len);
         match row {
-            Row::Page(series, number) => {
-                self.key.push(series as u8);
+            Row::Page(log_kind, number) => {
+                self.key.push(log_kind as u8);
                 put_varint(number, &mut self.key);
             }
             Row::Value(slot, value) => {
@@ -168,8 +168,8 @@ impl Rows {
         Ok(row.map_or(Ok(-1), |row| Reader(row).long())?)
     }
 
-    pub(super) fn page(&mut self, series: LogKind, number: u64, cache: bool) -> Result<Option<Rc<Vec<u8>>>> {
-        self.seek(Row::Page(series, number));
+    pub(super) fn page(&mut self, log_kind: LogKind, number: u64, cache: bool) -> Result<Option<Rc<Vec<u8>>>> {
+        self.seek(Row::Page(log_kind, number));
         if cache && let Some(page) = self.cache.pages.get(&self.key) {
             return Ok(Some(page.clone()));
         }

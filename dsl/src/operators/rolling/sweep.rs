@@ -72,10 +72,10 @@ impl Sweep {
             self.store.put(POSITION, Some(&from), -1, context)?;
             catalog.write(&self.store, context)?;
         }
-        let (mut rows, mut next, mut continues) = (Rows::new(self.store.clone()), None, true);
+        let (mut rows, mut next, mut has_time_left) = (Rows::new(self.store.clone()), None, true);
         for row in self.store.range(Some(&from), None, false) {
             let key = row?.key;
-            if !continues {
+            if !has_time_left {
                 next = Some(key.to_vec());
                 break;
             }
@@ -84,7 +84,7 @@ impl Sweep {
             } else if slot_of_value(&key).is_some_and(|slot| catalog.inputs.get(slot) == Some(&None)) {
                 self.store.put(&key, None, -1, context)?;
             }
-            continues = has_time();
+            has_time_left = has_time();
         }
         self.store.put(POSITION, next.as_deref(), -1, context)?;
         self.from.replace(next);

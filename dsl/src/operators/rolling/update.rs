@@ -39,8 +39,8 @@ pub(super) struct Update {
 
 impl Update {
     /// Reads the layout of the store. New features count as added at `now`, or at `added_at_if_new` in a new store.
-    pub(super) fn open(plan: &Arc<Plan>, rows: Rows, now: i64, first: i64) -> Result<Box<Self>> {
-        let (layout, catalog) = Layout::read(plan, &rows.store, now, first)?;
+    pub(super) fn open(plan: &Arc<Plan>, rows: Rows, now: i64, added_at_if_new: i64) -> Result<Box<Self>> {
+        let (layout, catalog) = Layout::read(plan, &rows.store, now, added_at_if_new)?;
         Ok(Box::new(Self {
             history: History::new(&layout),
             layout,
@@ -67,7 +67,7 @@ impl Update {
     }
 
     fn make_cells(&mut self, time: i64, extract: impl Fn(usize, &mut Vec<u8>) -> Result<bool>) -> Result<()> {
-        let arrival = match self.layout.orders_ties {
+        let arrival = match self.layout.needs_arrival_order {
             true => self.history.records.next_arrival(time)?,
             false => 0,
         };

@@ -43,7 +43,7 @@ pub(super) struct Ranking<K, V, G> {
     pub(super) select: Select<K, V, G>,
 }
 
-struct Local<K, V, G> {
+struct LocalRanker<K, V, G> {
     node: Arc<str>,
     ranking: Arc<Ranking<K, V, G>>,
     index: Index,
@@ -57,7 +57,7 @@ struct Local<K, V, G> {
 pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V, G>) -> Arc<dyn NodeFactory> {
     let ranking = Arc::new(ranking);
     factory(move |scope| {
-        let local = Rc::new(Local {
+        let local = Rc::new(LocalRanker {
             node: scope.name().clone(),
             ranking: ranking.clone(),
             index: Index {
@@ -69,7 +69,7 @@ pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V
             unconfirmed: RefCell::default(),
             resizing: RefCell::default(),
         });
-        let is_new = local.stored(local.index.get(SETTINGS, &[]))?.is_empty();
+        let is_new = local.map_error(local.index.get(SETTINGS, &[]))?.is_empty();
         scope.set_table_role(TableRole::Consumer {
             id: local.node.clone(),
             is_new,
@@ -87,8 +87,8 @@ fn outside_record(cx: &TaskContext) -> impl UpdateContext + '_ {
     cx.update_context(cx.stream_time().max(0), cx.no_headers())
 }
 
-impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
-    fn stored<T>(&self, result: Result<T, StateError>) -> Result<T, Box<ProcessError>> {
+impl<K: 'static, V: 'static, G: 'static> LocalRanker<K, V, G> {
+    fn map_error<T>(&self, result: Result<T, StateError>) -> Result<T, Box<ProcessError>> {
         result.map_err(|error| faults::store(&self.node, error))
     }
 
@@ -103,7 +103,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
     }
 
     fn check_settings(self: &Rc<Self>, cx: &TaskContext) -> ProcessResult {
-        let (stored, wanted) = (self.stored(self.index.get(SETTINGS, &[]))?, self.settings());
+        let (stored, wanted) = (self.map_error(self.index.get(SETTINGS, &[]))?, self.settings());
         if stored.is_empty() || stored == wanted {
             return Ok(());
         }
@@ -129,7 +129,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
             return Ok(());
         };
         let (groups, context) = (
-            self.stored(self.index.groups(TOP, &from, LISTS_RESIZED_PER_STEP + 1))?,
+            self.map_error(self.index.groups(TOP, &from, LISTS_RESIZED_PER_STEP + 1))?,
             outside_record(cx),
         );
         for group in groups.iter().take(LISTS_RESIZED_PER_STEP) {
@@ -140,7 +140,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
             return Ok(());
         }
         punctuation.cancel();
-        self.stored(self.index.put(SETTINGS, &[], &self.settings(), &context))
+        self.map_error(self.index.put(SETTINGS, &[], &self.settings(), &context))
     }
 
     /// Runs once after the task is opened. Updates `SETTINGS`, and sends the lists of unconfirmed groups again.
@@ -149,13 +149,13 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
             return Ok(());
         }
         let context = outside_record(cx);
-        if self.stored(self.index.get(SETTINGS, &[]))? != self.settings() {
-            self.stored(self.index.put(SETTINGS, &[], &self.settings(), &context))?;
+        if self.map_error(self.index.get(SETTINGS, &[]))? != self.settings() {
+            self.map_error(self.index.put(SETTINGS, &[], &self.settings(), &context))?;
         }
-        for group in self.stored(self.index.groups(UNCONFIRMED, &[], usize::MAX))? {
+        for group in self.map_error(self.index.groups(UNCONFIRMED, &[], usize::MAX))? {
             self.rebuild(cx, &group, &context)?;
             if !cx.defers_deletions() {
-                self.stored(self.index.put(UNCONFIRMED, &group, &[], &context))?;
+                self.map_error(self.index.put(UNCONFIRMED, &group, &[], &context))?;
             }
         }
         Ok(())
@@ -164,7 +164,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
     fn mark_unconfirmed(&self, cx: &TaskContext, group: &[u8], context: &dyn UpdateContext) -> ProcessResult {
         let mut unconfirmed = self.unconfirmed.borrow_mut();
         if cx.defers_deletions() && !unconfirmed.contains(group) && !is_injected("TopNListNotResent") {
-            self.stored(self.index.put(UNCONFIRMED, group, &[1], context))?;
+            self.map_error(self.index.put(UNCONFIRMED, group, &[1], context))?;
             unconfirmed.insert(group.to_vec());
             if unconfirmed.len() >= MAX_UNCONFIRMED_GROUPS {
                 cx.request_commit();
@@ -176,19 +176,19 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
     fn confirm(&self, cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
         let groups = self.unconfirmed.take();
         for group in &groups {
-            self.stored(self.index.put(UNCONFIRMED, group, &[], &outside_record(cx)))?;
+            self.map_error(self.index.put(UNCONFIRMED, group, &[], &outside_record(cx)))?;
         }
         Ok(!groups.is_empty())
     }
 
     fn rebuild(&self, cx: &TaskContext, group: &[u8], context: &dyn UpdateContext) -> ProcessResult {
         self.mark_unconfirmed(cx, group, context)?;
-        let list = self.stored(self.index.list_after(group, &[], self.ranking.n, context))?;
+        let list = self.map_error(self.index.list_after(group, &[], self.ranking.n, context))?;
         self.publish(cx, group, &list, context)
     }
 
     fn publish(&self, cx: &TaskContext, group: &[u8], list: &[u8], context: &dyn UpdateContext) -> ProcessResult {
-        self.stored(self.index.put(TOP, group, list, context))?;
+        self.map_error(self.index.put(TOP, group, list, context))?;
         let group = encode::decode(&self.node, &self.node, &self.ranking.group, group)?;
         let message = [&cx.task_partition().to_be_bytes()[..], list].concat();
         self.children.forward(
@@ -227,7 +227,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         new: Option<GroupRank>,
         context: &dyn UpdateContext,
     ) -> ProcessResult {
-        let old = self.stored(self.index.place(key))?;
+        let old = self.map_error(self.index.place(key))?;
         if old == new {
             return Ok(());
         }
@@ -235,26 +235,26 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         let (mut top, mut groups) = ([old.as_ref(), new.as_ref()], Vec::new());
         for slot in &mut top {
             let Some(place) = *slot else { continue };
-            if is_resizing || self.stored(self.index.is_top(place))? {
+            if is_resizing || self.map_error(self.index.is_top(place))? {
                 self.mark_unconfirmed(cx, &place.group, context)?;
                 groups.push(&place.group);
             } else {
                 *slot = None;
             }
         }
-        self.stored(self.index.move_row(key, old.as_ref(), new.as_ref(), context))?;
+        self.map_error(self.index.move_row(key, old.as_ref(), new.as_ref(), context))?;
         groups.dedup();
         groups.into_iter().try_for_each(|group| {
             if is_resizing {
                 return self.rebuild(cx, group, context);
             }
-            let list = self.stored(self.index.updated_list(group, top[0], top[1], context))?;
+            let list = self.map_error(self.index.updated_list(group, top[0], top[1], context))?;
             self.publish(cx, group, &list, context)
         })
     }
 }
 
-impl<K: 'static, V: 'static, G: 'static> TableReceiver<K, V> for Rc<Local<K, V, G>> {
+impl<K: 'static, V: 'static, G: 'static> TableReceiver<K, V> for Rc<LocalRanker<K, V, G>> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         if self.ranking.versioned && !change.is_latest {
             return Ok(());

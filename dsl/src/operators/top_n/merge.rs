@@ -75,7 +75,7 @@ fn parse(message: &[u8]) -> Result<([u8; 4], &[u8]), Malformed> {
 }
 
 impl<G: 'static, L: 'static> Merge<G, L> {
-    fn stored<T>(&self, result: Result<T, StateError>) -> Result<T, Box<ProcessError>> {
+    fn map_error<T>(&self, result: Result<T, StateError>) -> Result<T, Box<ProcessError>> {
         result.map_err(|error| faults::store(&self.plan.store, error))
     }
 
@@ -128,9 +128,9 @@ impl<G: 'static, L: 'static> Merge<G, L> {
             .results
             .range(Some(&from), None, false)
             .take(LISTS_RESIZED_PER_STEP + 1);
-        let rows: Vec<_> = self.stored(rows.collect())?;
+        let rows: Vec<_> = self.map_error(rows.collect())?;
         for row in rows.iter().take(LISTS_RESIZED_PER_STEP) {
-            let result = self.stored(self.merge(&row.key))?;
+            let result = self.map_error(self.merge(&row.key))?;
             // If the group's key was migrated to another encoding, no lists are found. Keep the stored result then.
             if *result != *row.value && !result.is_empty() {
                 let key = encode::decode(&self.plan.store, self.results.name(), &self.plan.key, &row.key)?;
@@ -172,12 +172,12 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         self.check_n(cx);
         let context = cx.update_context(record.timestamp, record.headers);
         let row_key = [&prefix_of(&group)[..], &partition].concat();
-        self.stored(
+        self.map_error(
             self.lists
                 .put(&row_key, (!list.is_empty()).then_some(list), -1, &context),
         )?;
-        let result = self.stored(self.merge(&group))?;
-        let stored_at = self.stored(self.results.get(&group, &mut old))?;
+        let result = self.map_error(self.merge(&group))?;
+        let stored_at = self.map_error(self.results.get(&group, &mut old))?;
         // Skip an unchanged result, except under at-least-once: there, a stored result may never have been delivered.
         if result == old && !cx.defers_deletions() {
             return Ok(());
