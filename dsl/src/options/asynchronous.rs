@@ -1,4 +1,7 @@
-//! The settings of an async operator, and the error that its fallback gets.
+//! The settings and the error type of async operators.
+//!
+//! A *call* is one invocation of the user's async function, for one record or one batch. The operator *holds* each
+//! input record until it has forwarded the record's result. Held records are saved in a state store.
 use std::{error::Error, sync::Arc, time::Duration};
 
 use crate::{
@@ -12,22 +15,23 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallOrder {
-    /// The order of the task's input. Calls overlap, also for one key, and a slow call delays all later results.
+    /// Results are forwarded in the order of the task's input. Calls run concurrently, even for the same key. A slow
+    /// call delays all later results.
     #[default]
     Input,
-    /// Input order for each key, with one call per key at a time. A slow call delays only its key. Records with a null key
-    /// wait for no other record.
+    /// Results with the same key are forwarded in input order, and only one call per key runs at a time. A slow call
+    /// delays only the results of its own key. A record with a null key does not wait for any other record.
     Key,
 }
 
-/// The reason why the last attempt of a call failed. The processing handler gets it as the source of its error.
+/// The reason why the last attempt of a call failed. It is the `source` of the error passed to the processing handler.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
     /// The call did not complete within this time, and its future was dropped.
     #[error("the call timed out after {0:?}")]
     Timeout(Duration),
-    /// The call returned this error. The records of a batch share it.
+    /// The call returned this error. If the call was for a batch, every record of the batch fails with this error.
     #[error("the call failed: {0}")]
     Failed(#[source] Arc<dyn Error + Send + Sync>),
     /// The call panicked with this message.
@@ -54,7 +58,7 @@ impl CallError {
         matches!(self, Self::Failed(error) if error.is::<Permanent>())
     }
 
-    /// Removes the mark of [`permanent`](Self::permanent).
+    /// Removes the `Permanent` wrapper that [`permanent`](Self::permanent) put around the user's error.
     pub(crate) fn without_permanent_mark(self) -> Self {
         match &self {
             Self::Failed(error) => error.downcast_ref().map(|Permanent(inner)| Self::Failed(inner.clone())),
@@ -95,7 +99,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Returns the delay after a failed attempt. `jitter` scales it to between half and all of its full length.
+    /// Returns the exponential backoff after a failed attempt. `jitter` scales the delay by a factor from 0.5 to 1.
     pub(crate) fn backoff(&self, attempt: u32, jitter: u64) -> Duration {
         let doubled = self
             .backoff
@@ -171,22 +175,23 @@ impl<K: 'static, V: 'static, W> Async<K, V, W> {
         self
     }
 
-    /// Allows other records to overtake a slow call upstream of a window, a join, a timer or an ordered repartition,
-    /// where its result may then be late. By default, `build` rejects such a topology.
+    /// Allows other records to overtake the result of a slow call, even if a window, a join, a timer or an ordered
+    /// repartition is downstream. That operator may then treat the overtaken result as a late record. By default,
+    /// `build` rejects a topology in which this can happen.
     pub fn allow_reordering(mut self) -> Self {
         self.settings.allows_reordering = true;
         self
     }
 
-    /// Also makes calls for the history of a [warm start](crate::stream::Consumed::history_before). Default: such records
-    /// are skipped, and do not reach the operators downstream.
+    /// Also makes calls for the old records that a [warm start](crate::stream::Consumed::history_before) reads to build
+    /// up state. By default, these records are skipped and do not reach the operators downstream.
     pub fn with_history(mut self) -> Self {
         self.settings.takes_history = true;
         self
     }
 
-    /// Limits the number and the serialized size of the records that each task holds. At either limit the task takes no
-    /// more input. Default: 16,384 records and 16 MiB.
+    /// Limits the number and the serialized size of the input records that wait for their results in each task. When
+    /// either limit is reached, the task pauses its input. Default: 16,384 records and 16 MiB.
     pub fn hold(mut self, records: usize, bytes: usize) -> Self {
         self.settings.hold = (records, bytes);
         self
@@ -199,13 +204,14 @@ impl<K: 'static, V: 'static, W> Async<K, V, W> {
         self
     }
 
-    /// Sets the serdes of the held input. Default: those of the stream, or of the types.
+    /// Sets the serdes for storing input records. Default: the stream's serdes, or else the types' default serdes.
     pub fn with(mut self, key: impl Serde<K> + 'static, value: impl Serde<V> + 'static) -> Self {
         self.serdes = Some((Arc::new(key), Arc::new(value)));
         self
     }
 
-    /// Supplies the result for a record whose last attempt has failed. Without it, the processing handler decides.
+    /// Supplies the result for a record whose last attempt has failed. Without a fallback, the error goes to the
+    /// processing handler, which drops the record or stops the task.
     pub fn or_else(mut self, fallback: impl Fn(&K, &V, &CallError) -> W + Send + Sync + 'static) -> Self {
         self.fallback = Some(Box::new(fallback));
         self

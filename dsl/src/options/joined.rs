@@ -15,7 +15,7 @@ pub struct Joined<K, V> {
     pub(crate) name: Named,
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
-    /// How long records wait for the table, in milliseconds.
+    /// The grace period in milliseconds: how long a stream record is buffered before it is joined with the table.
     pub(crate) grace_ms: Option<i64>,
 }
 impl<K, V> Default for Joined<K, V> {
@@ -135,7 +135,7 @@ pub struct StreamJoined<K, V1, V2> {
     pub(crate) backend: Option<StoreBackend>,
     pub(crate) logging: bool,
     pub(crate) topic_config: Vec<(String, String)>,
-    /// The nodes that receive the late records of each side.
+    /// The graph nodes that receive records which arrive too late for the join, as (left stream, right stream).
     pub(crate) late: Option<(crate::topology::GraphId, crate::topology::GraphId)>,
 }
 impl<K, V1, V2> Default for StreamJoined<K, V1, V2> {

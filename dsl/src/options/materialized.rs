@@ -43,13 +43,14 @@ pub struct Materialized<K, V> {
     /// `None` uses the application's default.
     backend: Option<StoreBackend>,
     max_entries: Option<usize>,
-    /// Whether the record cache is enabled. `None` enables it unless ordering needs every update.
+    /// Whether the record cache is enabled. `None` means enabled, unless `build` finds that a downstream operator must
+    /// see every update, as in a topology with `EventTime::ordered`.
     caching: Option<bool>,
     logging: bool,
     topic_config: Vec<(String, String)>,
     retention_ms: Option<i64>,
     pub(crate) ttl: Option<Ttl>,
-    /// History retention and length of segments, in milliseconds.
+    /// (history retention, segment interval) in milliseconds. `None` if the table is not versioned.
     history_ms: Option<(i64, i64)>,
 }
 impl<K, V> Default for Materialized<K, V> {
@@ -124,8 +125,9 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.operator = name.into();
         self
     }
-    /// Sets only a name or serdes without forcing a store, like `Named` in Kafka Streams. This applies to table
-    /// filters, value mappings and joins. Aggregations and tables with a TTL are always materialized.
+    /// Applies the name and serdes of these options without materializing the table, like `Named` in Kafka Streams.
+    /// This works for table filters, value mappings and joins. Aggregations and tables with a TTL are always
+    /// materialized.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -205,8 +207,9 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.max_entries = Some(max_entries);
         self.in_memory()
     }
-    /// Enables the record cache, which holds updates until the commit and forwards the last one per key. Default: true,
-    /// but with [`EventTime::ordered`](crate::topology::EventTime::ordered) only for a table that goes straight to a topic.
+    /// Enables the record cache, which holds updates until the commit and forwards only the last update per key.
+    /// Default: true. With [`EventTime::ordered`](crate::topology::EventTime::ordered), the default is true only if the
+    /// table's updates are written directly to a topic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -224,7 +227,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.caching = Some(caching);
         self
     }
-    /// Makes the table versioned, retaining history for this long before its newest row. Stream joins then use the row
+    /// Makes the table versioned. Old versions of a row are retained for `history_retention`, measured back from the
+    /// newest timestamp in the table. A stream-table join then uses the version of the row
     /// that was valid at the record's timestamp, and out-of-order updates do not overwrite newer ones. The table must
     /// be named and is never cached. Kafka Streams: `Stores.persistentVersionedKeyValueStore`.
     ///
@@ -309,7 +313,7 @@ impl<K: 'static, V: 'static> From<&str> for Materialized<K, V> {
 /// The extent of a window definition, in milliseconds.
 #[derive(Clone, Copy)]
 pub(crate) struct WindowExtent {
-    /// Length of a window; the gap of sessions.
+    /// The window size. For session windows, this is the inactivity gap.
     pub(crate) size_ms: i64,
     pub(crate) grace_ms: i64,
     /// How long rows must be kept for the operator to work.
@@ -321,8 +325,8 @@ pub(crate) struct WindowExtent {
 }
 
 impl<K: 'static, V: 'static> Materialized<K, V> {
-    /// Returns the given store name or generates one, which consumes an index and is rejected if explicit names are
-    /// required.
+    /// Returns the store name that the user set, or generates a name. Generating a name advances the counter that
+    /// numbers all generated names. If the application requires explicit names, `build` rejects the generated name.
     #[track_caller]
     pub(crate) fn store_name(&self, builder: &mut Builder, prefix: &str) -> Arc<str> {
         match &self.name {
@@ -338,7 +342,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         }
     }
 
-    /// Plans the store of an operator that is materialized only if named.
+    /// Like `plan`, for an operator whose store is optional, such as a table filter. Returns `None` if the user did not
+    /// name the store or called `not_stored`.
     #[track_caller]
     pub(crate) fn planned(
         &self,
@@ -351,7 +356,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         Some(self.plan(builder, store, inherited_key, inherited_value))
     }
 
-    /// Plans a timestamped key-value store.
+    /// Returns the definition of a timestamped key-value store, together with the *plan*: the store name and serdes
+    /// with which the operator opens the store in a task. The inherited serdes are those of the upstream operator.
     #[track_caller]
     pub(crate) fn plan(
         &self,
@@ -419,7 +425,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.history_ms.is_some()
     }
 
-    /// Returns the view of a source table, which gets its store only if it has a name or an operator needs the rows.
+    /// Returns the view through which downstream operators look up the rows of a source table. The table is
+    /// materialized only if the user named its store, or if a downstream operator later requests its rows.
     pub(crate) fn source_view(&self, store: Arc<str>, plan: Option<&RowsPlan<K, V>>) -> Rc<SourceView<K, V>> {
         Rc::new(SourceView {
             store,
@@ -430,7 +437,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         })
     }
 
-    /// Plans a timestamped window store or a session store.
+    /// Like `plan`, for a timestamped window store or a session store. `on_close` means emit on window close.
     #[track_caller]
     pub(crate) fn plan_windowed(
         &self,
@@ -488,7 +495,8 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
                 value,
                 size_ms: extent.size_ms,
                 windows: None,
-                // Kafka Streams' stores of sliding windows have an index by key.
+                // `cached_on_close` is false for sliding windows. Kafka Streams indexes their store by key, so its
+                // scans return rows in a different order.
                 order_on_close: if extent.cached_on_close {
                     RowOrder::ByStart
                 } else {

@@ -1,9 +1,10 @@
-//! Options for the stores that an operator creates, for types with the fields `backend`, `logging` and `topic_config`.
+//! The store setters that `Materialized` and `StreamJoined` share.
 
-/// Generates the methods that configure the store backend and changelog.
+/// Generates the methods that configure the store backend and changelog. The options type must have the fields
+/// `backend`, `logging` and `topic_config`.
 ///
-/// The arguments are the doc example's code before and after the method call, for an operator on the streams `left` and
-/// `right`.
+/// `$before` and `$after` are Rust code for the doc examples. Each example puts the call of its method between the two.
+/// The code can use the streams `left` and `right`.
 macro_rules! store_options {
     ($options:ident<$($type:ident),+>, $before:literal, $after:literal) => {
         impl<$($type: 'static),+> $options<$($type),+> {

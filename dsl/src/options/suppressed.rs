@@ -39,7 +39,7 @@ pub struct BufferConfig<F> {
     full: PhantomData<fn() -> F>,
 }
 
-/// A buffer configuration without its type-level marker.
+/// The settings of a `BufferConfig`, without its `Strict` or `Eager` type parameter.
 #[derive(Clone, Debug)]
 pub(crate) struct Bounds {
     pub(crate) max_records: u64,
@@ -50,8 +50,8 @@ pub(crate) struct Bounds {
 }
 
 impl BufferConfig<Strict> {
-    /// Creates an unbounded buffer, kept in the task's state rather than on the heap. Only this buffer and those that
-    /// [shut down](Self::shut_down_when_full) guarantee one result per window.
+    /// Creates an unbounded buffer, which is kept in a state store rather than on the heap. To guarantee one result per
+    /// window, a buffer must be unbounded or must [shut down](Self::shut_down_when_full) when it is full.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -243,7 +243,7 @@ impl<F> BufferConfig<F> {
     pub fn emit_early_when_full(self) -> BufferConfig<Eager> {
         self.when_full(WhenFull::Emit)
     }
-    /// Enables the buffer's changelog. Without it, buffered updates are lost with the disk. Default: true.
+    /// Enables the buffer's changelog. Without it, buffered updates are lost if the local state is lost. Default: true.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -312,7 +312,7 @@ pub struct Suppressed<K> {
     pub(crate) until: Until<K>,
 }
 
-/// When an update is due.
+/// The time at which a buffered update is emitted.
 pub(crate) enum Until<K> {
     /// When the window end plus the grace period has passed. The function returns the window end.
     WindowCloses(fn(&K) -> i64),
@@ -359,8 +359,9 @@ impl<K> Suppressed<Windowed<K>> {
     }
 }
 impl<K> Suppressed<K> {
-    /// Limits the update rate: emits each key's latest update `wait` after its first buffered one, in stream time. A
-    /// later record triggers the emission, not the wall clock.
+    /// Limits the update rate of each key. The first update of a key starts a delay of `wait`. When the delay ends, the
+    /// key's latest update is emitted. The delay is measured in stream time, not by the wall clock, so it ends only
+    /// when a later record arrives.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

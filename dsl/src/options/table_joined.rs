@@ -6,8 +6,8 @@ use crate::stream::Named;
 /// Chooses a partition from the topic, the key and the partition count. `None` selects the default partitioner.
 type ChoosePartition<K> = Arc<dyn Fn(&str, &K, i32) -> Option<i32> + Send + Sync>;
 
-/// Options of a foreign-key join of tables. `K` is the key of the left table, and `KO` that of the other one.
-/// Kafka Streams: `TableJoined`.
+/// Options of a foreign-key join of tables. `K` is the key type of the left table, and `KO` is the key type of the
+/// other table. Kafka Streams: `TableJoined`.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
@@ -76,7 +76,8 @@ impl<K: 'static, KO: 'static> TableJoined<K, KO> {
             ..Self::default()
         }
     }
-    /// Declares a custom partitioner for the left table, so that join responses reach their rows. `choose` receives the
+    /// Declares that the left table uses a custom partitioner. The join needs this partitioner to send each
+    /// subscription response to the partition that holds the row of the left table. `choose` receives the
     /// topic, key and partition count, and returns `None` to use the default partitioner.
     ///
     /// ```

@@ -311,8 +311,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
         Err(self.node.error(ProcessErrorKind::InvalidTimestamp, message))
     }
     /// Schedules `punctuate` every `interval`. Stream-time punctuation fires on the first record, then at multiples of
-    /// the interval. Wall-clock punctuation first fires one interval from now. Missed runs collapse into one. As in
-    /// Kafka Streams, an interval below 1 ms is an error
+    /// the interval. Wall-clock punctuation first fires one interval from now. If several intervals have passed,
+    /// `punctuate` is called only once. As in Kafka Streams, an interval below 1 ms is an error
     /// ([`InvalidArgument`](crate::engine::ProcessErrorKind::InvalidArgument)).
     ///
     /// ```

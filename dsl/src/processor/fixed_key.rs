@@ -93,7 +93,8 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     pub fn timestamp(&self) -> i64 {
         self.0.timestamp
     }
-    /// Returns the headers, which all holders of this record share. If the record is forwarded, children see additions.
+    /// Returns the headers, which all copies of this record share. A header that is added before the record is
+    /// forwarded is visible to the child processors.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -111,6 +112,7 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
     pub fn headers(&self) -> &'a Headers {
         self.0.headers
     }
+    /// Marks the record as a copy, so that a child processor clones the headers before it can change them.
     fn copied(self) -> Record<'a, K, V> {
         Record {
             is_copy: true,
@@ -525,7 +527,7 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     /// Handles a timer that was set with [`FixedKeyContext::set_timer`].
     ///
     /// # Errors
-    /// Errors go to the processing handler. By default it fails, so that no timer is lost unnoticed.
+    /// Errors go to the processing handler. The default implementation fails, so that no timer is silently ignored.
     fn on_timer(&mut self, ctx: &FixedKeyContext<'_, '_, K, VOut>, timer: Timer<'_, K>) -> Result<(), BoxError> {
         let _ = (ctx, timer);
         Err("a timer has fired, but the processor does not implement on_timer".into())
@@ -572,7 +574,7 @@ impl<K: 'static, V, VOut: 'static, P: FixedKeyProcessor<K, V, VOut>> Processor<K
         self.0.init(&FixedKeyContext(ctx))
     }
     fn process(&mut self, ctx: &ProcessorContext<'_, K, VOut>, record: Record<'_, K, V>) -> Result<(), BoxError> {
-        // Kafka Streams creates a new record here, so its headers are not shared.
+        // Kafka Streams creates a new record here, so header changes must not affect the upstream record.
         let headers = record.headers.clone();
         let record = record.with_own_headers(&headers);
         self.0.process(&FixedKeyContext(ctx), FixedKeyRecord(record))

@@ -142,7 +142,7 @@ pub trait Processor<K, V, KOut, VOut> {
     /// Handles a timer that was set with [`ProcessorContext::set_timer`].
     ///
     /// # Errors
-    /// Errors go to the processing handler. By default it fails, so that no timer is lost unnoticed.
+    /// Errors go to the processing handler. The default implementation fails, so that no timer is silently ignored.
     fn on_timer(&mut self, ctx: &ProcessorContext<'_, KOut, VOut>, timer: Timer<'_, K>) -> Result<(), BoxError> {
         let _ = (ctx, timer);
         Err("a timer has fired, but the processor does not implement on_timer".into())
@@ -192,9 +192,10 @@ pub(crate) struct ProcessorConnections<K, V> {
     pub(crate) name: Arc<str>,
     pub(crate) children: Vec<(Arc<str>, StreamPort<K, V>)>,
     pub(crate) stores: Vec<StoreAccess>,
-    /// The `Timers` of the input's key type.
+    /// The processor's timer store, if any. It is a type-erased `Timers<K>`, where `K` is the input key type.
     pub(crate) timers: Option<Rc<dyn Any>>,
     pub(crate) next_schedule: Cell<u64>,
+    /// The running processor, which scheduled punctuations call. It points to a `NoPunctuator` placeholder at first.
     pub(crate) this: RefCell<Weak<dyn Punctuate>>,
 }
 
@@ -229,8 +230,8 @@ impl<K, V> ProcessorConnections<K, V> {
             this: RefCell::new(unset),
         }
     }
-    /// Returns whether any store needs the record's headers, to keep them with cached updates or to log them with
-    /// tombstones.
+    /// Returns whether any store needs the headers of the current record. A cached store keeps the headers with each
+    /// cached update, and a store with headers writes them to the changelog with each tombstone.
     pub(crate) fn keeps_headers(&self) -> bool {
         self.stores.iter().any(|store| store.keeps_headers || store.is_cached())
     }
@@ -285,6 +286,7 @@ where
         let timers = Timers::<K>::open(scope)?;
         connected.timers = timers.clone().map(|timers| -> Rc<dyn Any> { timers });
         let node = RunningProcessor::<K, V, K2, V2, P>::start(supplier(), connected, scope);
+        // Event-time timers and wall-clock timers become due separately, but share one timer store.
         for (timeline, timers) in timelines(scope).iter().zip(timers.into_iter().cycle()) {
             let node = node.clone();
             timeline.on_due(move |cx, key, time| {
@@ -304,7 +306,7 @@ where
     V2: 'static,
     P: Processor<K, V, K2, V2>,
 {
-    /// Hooks the processor into its task.
+    /// Wraps the processor, and registers its init, close and flush callbacks with the task.
     fn start(processor: P, connected: ProcessorConnections<K2, V2>, scope: &mut NodeScope<'_>) -> Rc<Self>
     where
         K: 'static,

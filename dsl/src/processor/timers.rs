@@ -1,4 +1,4 @@
-//! Durable timers of a processor: one for each key and name.
+//! Durable timers of a processor. A timer is identified by a record key and a name, and is one row of a state store.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-/// A timer that fires. It has been removed, and can be set again.
+/// The timer that is passed to `on_timer`. It has already been removed from the timer store, and can be set again.
 #[derive(Debug)]
 pub struct Timer<'a, K> {
     key: &'a K,
@@ -40,7 +40,8 @@ impl<'a, K> Timer<'a, K> {
     pub fn due(&self) -> At {
         self.due
     }
-    /// Returns the event time in milliseconds: the due time, or for a wall-clock timer the event time reached so far.
+    /// Returns the timestamp for the timer's output records, in milliseconds. For an event-time timer, this is the due
+    /// time. For a wall-clock timer, it is the current event time.
     pub fn timestamp(&self) -> i64 {
         self.timestamp
     }
@@ -60,6 +61,7 @@ pub(crate) struct Timers<K> {
     rows: Rc<KeyValueStore>,
     key: SharedSerde<K>,
     row_key: RefCell<Vec<u8>>,
+    /// The due time of the timer whose `on_timer` call is running, if any.
     firing: Cell<Option<At>>,
 }
 
@@ -67,7 +69,8 @@ fn invalid(node: &Arc<str>, message: impl Into<String>) -> Box<ProcessError> {
     ProcessError::new(ProcessErrorKind::InvalidArgument, node, message)
 }
 
-/// Returns the event-time and the wall-clock timers of a node.
+/// Returns the *timelines* of a node. Each timer store has two: an `Expiry` that fires its event-time timers, and an
+/// `Expiry` that fires its wall-clock timers.
 pub(super) fn timelines(scope: &NodeScope<'_>) -> Vec<Rc<Expiry>> {
     scope
         .context()
@@ -123,7 +126,8 @@ impl<K: 'static> Timers<K> {
     pub(crate) fn write(&self, cx: &TaskContext, key: &K, name: &str, mut at: Option<At>) -> ProcessResult {
         self.check(name, at)?;
         if let (Some(At::WallClock(ms)), Some(_)) = (&mut at, self.firing.get()) {
-            // A periodic timer does not repeat the runs that it has missed, and cannot loop.
+            // A wall-clock timer that is set from `on_timer` is moved into the future. Otherwise a timer that sets
+            // itself again would fire once for each missed interval, or could fire endlessly.
             *ms = (*ms).max(cx.wall_clock_ms().saturating_add(1));
         }
         let row_key = &mut *self.row_key.borrow_mut();
@@ -201,12 +205,13 @@ impl<KOut, VOut> ProcessorContext<'_, KOut, VOut> {
         })
     }
 
-    /// Sets the durable timer of a key and name, replacing an earlier one. It calls
-    /// [`on_timer`](super::Processor::on_timer) in this task. A timer in the past fires after the current record.
+    /// Sets a durable timer, replacing any timer with the same key and name. When the timer is due, this task calls
+    /// [`on_timer`](super::Processor::on_timer). A timer in the past fires after the current record.
     ///
     /// # Errors
-    /// Fails without [`with_timers`](crate::operators::Processing::with_timers), if `K` is not the input's key type, if the
-    /// time is negative, or if an event-time timer sets one that is not later than itself.
+    /// Fails if the processor was added without [`with_timers`](crate::operators::Processing::with_timers), if `K` is
+    /// not the input's key type, or if the time is negative. While an event-time timer is firing, a new event-time
+    /// timer is also rejected unless it is later than the firing timer.
     pub fn set_timer<K: 'static>(&self, key: &K, name: &str, at: At) -> Result<(), ForwardError> {
         self.timers::<K>()?
             .write(self.cx, key, name, Some(at))
@@ -225,7 +230,8 @@ impl<KOut, VOut> ProcessorContext<'_, KOut, VOut> {
 }
 
 impl<K: 'static, V> FixedKeyContext<'_, '_, K, V> {
-    /// Sets a durable timer. Its output is not repartitioned, so use only keys that this task has received.
+    /// Sets a durable timer. Use only keys that this task has received. The output of a fixed-key processor is not
+    /// repartitioned, so a record with any other key could be in the wrong partition.
     ///
     /// # Errors
     /// See [`ProcessorContext::set_timer`].

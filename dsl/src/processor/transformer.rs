@@ -1,4 +1,7 @@
 //! Stateful transformers of table values.
+//!
+//! A transformer runs for each *update* of its input table. If its result is not materialized, it also runs for each
+//! *lookup*, which is a read of one row by a downstream operator such as a join.
 use millstream_state::Headers;
 
 use crate::engine::{BoxError, PunctuationType};
@@ -261,8 +264,8 @@ pub trait ValueTransformer<K, V, VOut> {
         let _ = ctx;
         Ok(())
     }
-    /// Returns a row's new value, or `None` to delete it. `value` is `None` if the input row was deleted. Lookups also
-    /// call this unless the result is materialized, so it should be deterministic.
+    /// Returns a row's new value, or `None` to delete it. `value` is `None` if the input row was deleted. If the result
+    /// is not materialized, each downstream lookup of the row calls this method again, so it should be deterministic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -21,7 +21,7 @@ pub(crate) fn check_round_trip<T: PartialEq + Debug>(serde: &impl Serde<T>, byte
         .serialize(&value, &mut written)
         .expect("what was read can be written");
     let again = serde.deserialize(&written).expect("what was written can be read");
-    // A NaN equals nothing, but has the same bytes.
+    // Compare the serialized bytes instead of the values, because NaN is not equal to itself.
     let mut twice = Vec::new();
     serde.serialize(&again, &mut twice).expect("again");
     assert!(written == twice, "{value:?} became {again:?}");

@@ -10,8 +10,9 @@ use super::{
 
 /// A type with a default serde: primitive types, strings, bytes, custom implementations, and `Option` of these.
 ///
-/// For JSON, use [`json_serde!`](crate::json_serde), which needs nothing else. A builder learns of a handwritten
-/// implementation when it reads a topic by name, as in `stream::<String, Order>("orders")`, or from
+/// For JSON, use [`json_serde!`](crate::json_serde), which implements this trait and registers the type globally. A
+/// handwritten implementation must be registered with each builder. That happens automatically when the builder reads
+/// the type from a topic name, as in `stream::<String, Order>("orders")`. Otherwise call
 /// [`use_serde_of`](crate::stream::StreamsBuilder::use_serde_of).
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no default serde",
@@ -50,6 +51,7 @@ pub trait DefaultSerde: Sized + 'static {
     }
 }
 
+/// Implements `DefaultSerde` for each type, and defines the function `$find`, which looks up their serdes by type ID.
 macro_rules! defaults {
     ($find:ident: $($type:ty => $serde:expr),* $(,)?) => {
         $(impl DefaultSerde for $type {
@@ -99,13 +101,14 @@ impl<T: DefaultSerde> DefaultSerde for Option<T> {
     }
 }
 
-/// Finds the serde of a standard or registered type without a `DefaultSerde` bound, e.g. for the result of `map`.
+/// Returns the default serde of `T`, if `T` is in the second list above or was registered by `json_serde!`. This is for
+/// callers that have no `T: DefaultSerde` bound, for example for the result type of `map`.
 pub(crate) fn default_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
     let wanted = TypeId::of::<T>();
     typed(standard(wanted).or_else(|| registered(wanted)))
 }
 
-/// Like [`default_serde_of`], for the remaining primitive types.
+/// Like [`default_serde_of`], for the primitive types that use `ScalarSerde`, such as `bool` and `u64`.
 pub(crate) fn scalar_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
     typed(scalar(TypeId::of::<T>()))
 }

@@ -10,7 +10,7 @@ pub(crate) fn put_varint(mut n: u64, out: &mut Vec<u8>) {
     out.push(n as u8);
 }
 
-/// Appends the length plus one and the bytes, or 0 for null.
+/// Appends a *field*: a varint of `length + 1`, followed by the bytes. A null field is just the varint 0.
 #[inline]
 pub(crate) fn put_field(field: Option<&[u8]>, out: &mut Vec<u8>) {
     put_varint(field.map_or(0, |bytes| bytes.len() as u64 + 1), out);
@@ -59,7 +59,9 @@ impl<'a> Reader<'a> {
     }
 
     fn long_varint(&mut self) -> Result<u64, Malformed> {
-        // A timestamp takes six bytes, so join up to eight groups of seven bits at once.
+        // Fast path for varints of up to eight bytes, such as timestamps, which have six. Read eight bytes as one word.
+        // The first byte whose top bit is clear ends the varint. Mask out the later bytes, then pack the 7-bit groups
+        // together in three steps: into 14, 28 and 56 bits.
         if let Some(word) = self.0.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
             && let ends @ 1.. = !word & 0x8080_8080_8080_8080
         {

@@ -1,7 +1,10 @@
 //! The format of a table update in the repartition topic of a grouped table.
 //!
-//! The flag is the last byte: `old ++ 0`, `new ++ 1`, `varint(len of new) ++ new ++ old ++ 2`. Readers also take the
-//! forms with an `is_latest` byte before the flag: 3, 4 and 5. `varint` is Kafka's signed one (zig-zag).
+//! The last byte is a flag that says which values are present. Flag 0 follows the old value, and flag 1 follows the new
+//! value. Flag 2 follows the length of the new value (a zig-zag varint), the new value and the old value.
+//!
+//! Kafka Streams also has the flags 3, 4 and 5. They correspond to 0, 1 and 2, with an `is_latest` byte before the
+//! flag. This serde reads these forms, but never writes them.
 use super::{
     Serde, SerdeError, SharedSerde,
     framing::{Reader, put_varint},
@@ -93,7 +96,7 @@ impl<V> Serde<GroupedChange<V>> for GroupedChangeSerde<V> {
 }
 
 impl<V> GroupedChangeSerde<V> {
-    /// Absent bytes mean no value, regardless of how the serde decodes null.
+    /// Deserializes the old or the new value. If `bytes` is `None`, so is the result, even if `V` can represent null.
     fn read_part(&self, bytes: Option<&[u8]>, into: &mut Option<V>) -> Result<(), SerdeError> {
         if bytes.is_some() {
             return read_into(&*self.0, bytes, into);
@@ -107,7 +110,7 @@ impl<V> GroupedChangeSerde<V> {
 fn read_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut reader = Reader(bytes);
     let value = reader.varint().ok()?;
-    // An odd value is a negative number.
+    // In zig-zag encoding, an odd value stands for a negative number, which is not a valid length.
     if value & 1 == 1 || bytes.len() - reader.0.len() > 5 {
         return None;
     }

@@ -1,4 +1,5 @@
-//! Describes JSON errors without payload. Only field and type names, which come from the program, are included.
+//! Converts `serde_json` errors into messages that are safe to log. The original messages may quote the record's
+//! payload. The converted messages quote only field names and type names, which come from the program.
 use serde::de::DeserializeOwned;
 use serde_json::{Value, error::Category};
 use serde_path_to_error::Segment;
@@ -8,8 +9,8 @@ use super::{
     strict::{NOT_FINITE, NOT_ORDERED},
 };
 
-/// Prefixes of error messages in which the text after `, expected ` comes from the type, and the text before it may
-/// quote the value.
+/// The serde messages of the form `<prefix><found>, expected <type>`. The `<found>` part may quote the payload. Each
+/// entry is (prefix, replacement for the found part). An empty replacement stands for the matching entry of `KINDS`.
 const MISMATCH_PREFIXES: [(&str, &str); 5] = [
     ("invalid type: ", ""),
     ("invalid value: ", "another value, "),
@@ -17,7 +18,7 @@ const MISMATCH_PREFIXES: [(&str, &str); 5] = [
     ("unknown variant ", "an unknown variant, "),
     ("unknown field ", "an unknown field, "),
 ];
-/// The descriptions of a value's kind that precede the quoted value.
+/// The words that serde puts before a quoted value, such as `string` in `invalid type: string "abc"`.
 const KINDS: [&str; 9] = [
     "string",
     "integer",
@@ -31,7 +32,7 @@ const KINDS: [&str; 9] = [
 ];
 /// Prefixes of messages that name a field of the type.
 const FIELD_NAME_PREFIXES: [&str; 2] = ["missing field ", "duplicate field "];
-/// A key that no value contains.
+/// A JSON key that is not the name of any struct field. `is_field` renames an entry to this key.
 const OTHER_KEY: &str = "\u{1}";
 
 /// Converts a serialization error.
@@ -70,7 +71,8 @@ pub(super) fn deserialize_error<T: DeserializeOwned>(text: &[u8], error: &serde_
     })
 }
 
-/// Returns the expected and the actual kind, or `None` if the message may contain payload.
+/// Removes the payload from a serde message: `invalid type: string "abc", expected i64` becomes `string, expected i64`.
+/// Returns `None` for a message of an unknown form, because such a message may contain payload anywhere.
 pub(super) fn mismatch(text: &str) -> Option<String> {
     if FIELD_NAME_PREFIXES.iter().any(|named| text.starts_with(named)) {
         return Some(text.to_owned());
@@ -111,8 +113,10 @@ fn field_of<T: DeserializeOwned>(text: &[u8]) -> Option<String> {
     Some(name).filter(|name| !name.is_empty())
 }
 
-/// Returns whether `key` is a field of the type. Renaming a field makes it missing or ignored, whereas a renamed map
-/// entry fails as before.
+/// Returns whether `key` is the name of a struct field, which may be logged, or a map key, which is payload.
+///
+/// The error path does not distinguish the two, so this renames the entry and deserializes again. If the entry was a
+/// struct field, deserialization now succeeds or reports a missing field. If it was a map entry, it fails as before.
 fn is_field<T: DeserializeOwned>(text: &[u8], parents: &[&Segment], key: &str) -> Option<bool> {
     let mut whole: Value = serde_json::from_slice(text).ok()?;
     let mut place = &mut whole;
@@ -130,7 +134,8 @@ fn is_field<T: DeserializeOwned>(text: &[u8], parents: &[&Segment], key: &str) -
     object.insert(OTHER_KEY.to_owned(), value);
     Some(match serde_path_to_error::deserialize::<_, T>(whole) {
         Ok(_) => true,
-        // Any other error may come from a map entry or an earlier position.
+        // Only a missing field in this object proves that it is a struct. Any other error may come from a map entry, or
+        // from an earlier part of the document.
         Err(error) => {
             error.path().iter().count() == parents.len()
                 && error.inner().to_string().starts_with(FIELD_NAME_PREFIXES[0])

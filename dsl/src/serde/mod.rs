@@ -1,7 +1,7 @@
 //! Serialization and deserialization of keys and values.
 //!
 //! A [`Serde`] handles one type. Types with an obvious format implement [`DefaultSerde`]; others need an explicit serde
-//! such as [`json`]. Only `Option` represents null, which its serde reports through [`Serde::is_null`].
+//! such as [`json`]. A key or value that may be null has the type `Option`; see [`Serde::is_null`].
 #[cfg(test)]
 pub(crate) mod decoders;
 mod default;
@@ -51,7 +51,8 @@ pub struct SerdeError {
     fault: Fault,
 }
 
-/// The cause of an error, which determines the handler that receives it.
+/// The cause of an error: an invalid record, a bug in the program, or an unavailable dependency. Only an invalid record
+/// is passed to an error handler. The other two stop the task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Record,
@@ -229,7 +230,8 @@ pub trait Serde<T>: Send + Sync {
         None
     }
 
-    /// Returns the key bytes used for partitioning, or `None` for all of them. Windowed keys use the inner key.
+    /// Returns the part of a serialized key that determines its partition, or `None` if the whole key is used. For a
+    /// windowed key, this is the inner key without the window.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -341,8 +343,9 @@ pub trait Serde<T>: Send + Sync {
     }
     /// Declares that each value has exactly one encoding, in topics and in stores. Default: false.
     ///
-    /// The bytes of an input key are then reused instead of serializing the key again, and stored keys are never migrated.
-    /// All serdes of one type that declare this in a topology must have the same format.
+    /// If this is true, operators reuse the bytes of an input key instead of serializing the key again. Stored keys are
+    /// also never migrated to another encoding. If a topology has several serdes for one type that return true, they
+    /// must all produce the same bytes.
     fn has_unique_encoding(&self) -> bool {
         false
     }
@@ -354,7 +357,8 @@ pub trait Serde<T>: Send + Sync {
     fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.serialize(key, out)
     }
-    /// Announces a topic whose keys the serde reads. Stored keys can be serialized before its first record arrives.
+    /// Notifies the serde that it will deserialize the keys of this topic. A schema registry serde derives its subject
+    /// from the topic, and may have to serialize stored keys before it has read the topic's first record.
     #[doc(hidden)]
     fn reads_keys_of(&self, _topic: &str) {}
     /// Whether this is [`json`], whose bytes depend only on the value.
@@ -367,7 +371,7 @@ pub trait Serde<T>: Send + Sync {
 /// A shared serde, as stored in a topology.
 pub type SharedSerde<T> = Arc<dyn Serde<T>>;
 
-/// A shared serde is itself a serde, so that options accept both.
+/// Forwards to the inner serde, so that a `SharedSerde` can be passed wherever a serde is expected.
 impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
     fn has_unique_encoding(&self) -> bool {
         (**self).has_unique_encoding()
@@ -415,7 +419,7 @@ impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
 
 /// Conversion into a shared serde.
 pub trait IntoSerde<T> {
-    /// Shares the serde.
+    /// Wraps the serde in an `Arc`.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

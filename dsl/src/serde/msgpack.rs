@@ -38,7 +38,8 @@ pub fn msgpack<T: Serialize + DeserializeOwned>() -> impl Serde<T> + Clone {
 
 struct MessagePack<T>(PhantomData<fn(T) -> T>);
 
-/// Writes types such as `Uuid` in their readable form, which serde expects in flattened and untagged fields.
+/// Serializes a value, or fails with the message `problem`. Types such as `Uuid` are written in their human-readable
+/// form, because serde always expects that form when it deserializes a flattened or untagged field.
 fn write(value: &impl Serialize, out: &mut Vec<u8>, problem: &str) -> Result<(), SerdeError> {
     let mut serializer = Serializer::new(out).with_struct_map().with_human_readable();
     value.serialize(&mut serializer).map_err(|_| SerdeError::new(problem))
@@ -80,14 +81,16 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for MessagePack<T> {
             input.set_max_depth(MAX_DEPTH);
             input
         };
-        // The library enforces the depth limit for a recursive enum only if it reads it as maps, so do that first.
-        // Short input cannot be nested deeply enough to matter.
+        // `rmp_serde` does not enforce the depth limit when it deserializes a recursive enum. So first read the input
+        // as `IgnoredAny`, which treats enums as maps and does enforce the limit. Short input skips this check, because
+        // it cannot be nested deeply enough to overflow the stack.
         if bytes.len() > 4 * MAX_DEPTH {
             IgnoredAny::deserialize(&mut open()).map_err(|error| unreadable(&error))?;
         }
         let mut input = open();
         let value = T::deserialize(&mut input).map_err(|error| unreadable(&error))?;
-        // Every ASCII character is a valid integer, so text would otherwise be read as its first byte.
+        // Reject trailing bytes: reading one more value must hit the end of the input. Every ASCII character is a valid
+        // MessagePack integer, so without this check the text "42" would be read as the integer 52, its first byte.
         match bool::deserialize(&mut input) {
             Err(Error::InvalidMarkerRead(_)) => Ok(value),
             _ => Err(SerdeError::new("no MessagePack: more bytes follow the value")),

@@ -3,8 +3,8 @@
 /// Generates `with`, `key_serde` and `value_serde` for options with `key` and `value` fields of type
 /// `Option<SharedSerde<_>>`.
 ///
-/// The arguments are the doc example's code before and after the method call, for records of `Key` and `Value`. It can
-/// use `builder`, and a `stream` of such records without known serdes.
+/// `$before` and `$after` are Rust code for the doc examples. Each example puts the call of its method between the two.
+/// The code can use `builder`, the types `Key` and `Value`, and `stream`, a stream of these types without serdes.
 macro_rules! serde_options {
     // The example code is defined here, so that compiler messages quote only one line of the invocation.
     (Consumed) => {

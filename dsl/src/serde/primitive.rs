@@ -27,7 +27,7 @@ macro_rules! number_serde {
             }
             fn to_json(&self, value: &$type) -> Option<String> {
                 let json = serde_json::to_value(value).ok().filter(|json| !json.is_null());
-                // JSON has no infinity.
+                // JSON cannot represent NaN or infinity, so these values are rendered as strings.
                 Some(json.map_or_else(|| quoted(&value.to_string()), |json| json.to_string()))
             }
         }
@@ -60,7 +60,8 @@ impl Serde<String> for StringSerde {
     }
     fn deserialize_into(&self, bytes: &[u8], value: &mut String) -> Result<(), SerdeError> {
         value.clear();
-        // The ASCII check scans 64-byte blocks and then single bytes. The remainder is faster to check separately.
+        // On long input, `as_ascii_str` checks blocks of 64 bytes, and then checks the remaining bytes one at a time.
+        // It is faster to check the whole blocks and the remaining bytes in two separate calls.
         let (steps, rest) = bytes.split_at(bytes.len() & !63);
         if !steps.is_empty()
             && let (Ok(steps), Ok(rest)) = (steps.as_ascii_str(), rest.as_ascii_str())

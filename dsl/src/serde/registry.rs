@@ -1,6 +1,7 @@
 //! The types that `json_serde!` has registered for the whole program.
 //!
-//! Operators know their types only as `'static`, so they cannot call `DefaultSerde` and look it up by type ID instead.
+//! The key and value types of an operator have only a `'static` bound, so the operator cannot call
+//! `DefaultSerde::default_serde`. Instead, it looks up the serde in this registry by `TypeId`.
 use std::any::{Any, TypeId};
 
 pub use inventory::submit;
@@ -9,8 +10,10 @@ use super::{DefaultSerde, SharedSerde};
 
 /// Makes JSON the default serde of your types in every topology: in sources, sinks, repartition topics and stores.
 ///
-/// Each type must implement `Serialize` and `Deserialize` and belong to your crate. `Option` of it writes `None` as
-/// null. An explicit serde and [`default_serde`](crate::stream::StreamsBuilder::default_serde) take precedence.
+/// Each type must implement `Serialize` and `Deserialize` and belong to your crate. The macro also covers `Option<T>`,
+/// whose `None` is written as null.
+///
+/// An explicit serde and [`default_serde`](crate::stream::StreamsBuilder::default_serde) take precedence.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;

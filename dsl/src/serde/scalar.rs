@@ -4,6 +4,8 @@ use super::{Serde, SerdeError, text::quoted};
 /// Writes a big-endian integer. `bool` is one byte, as with Kafka's `BooleanSerializer`, and `char` is its code point.
 pub(super) struct ScalarSerde;
 
+/// Implements the serde of each `$type`, which is written as the integer type `$wire`. `$json` is a function that
+/// converts the `Display` text of a value to JSON.
 macro_rules! scalars {
     ($json:expr; $($type:ty => $wire:ty),+) => {$(
         impl Serde<$type> for ScalarSerde {
@@ -28,7 +30,7 @@ macro_rules! scalars {
     )+};
 }
 scalars!(str::to_owned; i8 => i8, i128 => i128, u8 => u8, u16 => u16, u32 => u32, u64 => u64, u128 => u128);
-// The format must not depend on the platform.
+// `isize` and `usize` are always written as 64 bits, so that the format does not depend on the platform.
 scalars!(str::to_owned; isize => i64, usize => u64, bool => u8);
 scalars!(quoted; char => u32);
 

@@ -1,6 +1,7 @@
-//! A pass-through serializer that gives hash collections a fixed order and rejects what JSON would lose.
+//! A wrapper around a `serde` serializer. It sorts each `HashMap` and `HashSet`, so that equal keys have equal bytes.
+//! It also rejects NaN and infinity, which `serde_json` would write as `null`. Bit flags select these *rules*.
 //!
-//! Other values are serialized unchanged, because the bytes of a key determine its partition.
+//! All other values are serialized unchanged, because changing the bytes of a key would change its partition.
 use std::any::type_name;
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
@@ -22,7 +23,7 @@ pub fn sorted<T: Serialize>(value: T) -> impl Serialize {
     Strict::<T, SORTED>(value)
 }
 
-/// A value, a serializer or a part of a serializer, under a set of rules.
+/// Applies the bit flags `RULES` to `T`. `T` is a value, a serializer, or a compound serializer such as `SerializeSeq`.
 pub(super) struct Strict<T, const RULES: u8>(pub(super) T);
 
 impl<T: Serialize, const R: u8> Serialize for Strict<T, R> {
@@ -194,7 +195,8 @@ impl<S: ser::SerializeMap, const R: u8> ser::SerializeMap for Entries<S, R> {
     type Error = S::Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), S::Error> {
-        // The names of struct fields arrive as `str`.
+        // Fail if this key sorts before the previous key. `replace` returns the previous key and stores this key.
+        // Only the keys of a flattened map are checked. They arrive as `&String`, whereas field names arrive as `str`.
         if R & ORDERED != 0
             && self.is_flattened
             && type_name::<T>() == type_name::<&String>()

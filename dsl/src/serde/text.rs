@@ -26,7 +26,7 @@ pub(crate) fn json_of<T>(serde: &dyn Serde<T>, bytes: &[u8]) -> String {
         .unwrap_or_else(|| json_of_bytes(bytes))
 }
 
-/// Renders JSON unchanged, other text as a string, and anything else as hexadecimal.
+/// Renders bytes as JSON. Valid JSON is unchanged, other UTF-8 text is quoted, and binary data becomes a hex string.
 fn json_of_bytes(bytes: &[u8]) -> String {
     let text = std::str::from_utf8(bytes).ok();
     match text {

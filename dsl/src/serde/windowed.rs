@@ -2,8 +2,8 @@
 use super::{IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
 use crate::window::{Window, Windowed};
 
-/// `key ++ start(8)`; the end is not written, so the size of the windows must be known.
-/// Kafka Streams: `TimeWindowedSerializer`.
+/// A serde for keys with time windows. It writes the inner key, followed by the window start as 8 bytes. The window end
+/// is not written, so the serde needs the window size to compute it. Kafka Streams: `TimeWindowedSerializer`.
 #[derive(Clone)]
 pub struct TimeWindowedSerde<K> {
     inner: SharedSerde<K>,
@@ -70,7 +70,8 @@ impl<K> Serde<Windowed<K>> for TimeWindowedSerde<K> {
     }
 }
 
-/// `key ++ end(8) ++ start(8)`. Kafka Streams: `SessionWindowedSerializer`.
+/// A serde for keys with session windows. It writes the inner key, followed by the session end and the session start as
+/// 8 bytes each. Kafka Streams: `SessionWindowedSerializer`.
 #[derive(Clone)]
 pub struct SessionWindowedSerde<K> {
     inner: SharedSerde<K>,

@@ -1,4 +1,5 @@
-//! A processor's access to a store: raw state, serdes, and the context that updates are logged with.
+//! The common part of all store handles. A *handle* is the typed API through which a processor uses a store. It wraps
+//! a *raw* store, which holds bytes, and adds the serdes and the record context for changelog records.
 use std::{any::Any, cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::{Headers, RecordContext, StateError, keep_headers};
@@ -62,7 +63,8 @@ use crate::{
 /// ```
 #[doc(alias = "StateStore")]
 pub trait Handle: Sized {
-    /// Opens the store, or describes the mismatch. See [`Handle`] for custom store types.
+    /// Opens the store. Returns an error message if the store's kind, key type or value type does not match the handle.
+    /// See [`Handle`] for custom store types.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -279,7 +281,8 @@ impl<K, V, S> TypedStore<K, V, S> {
     pub(crate) fn time(&self) -> i64 {
         self.context.current_time()
     }
-    /// Counts a write that was too late for the store as dropped, as Kafka Streams does. Returns `accepted`.
+    /// Returns `accepted`. If it is false, the store rejected a write as expired, and this counts a dropped late record
+    /// in the metrics, as Kafka Streams does.
     pub(crate) fn count_late(&self, accepted: bool) -> bool {
         if !accepted {
             self.context.drop_record(&self.name, DropReason::Late);
@@ -325,7 +328,7 @@ impl<K, V, S> TypedStore<K, V, S> {
         }
         f(&buffer).map_err(|e| self.failed(e))
     }
-    /// Serializes a key and value for the callback. In stores that keep headers, they precede the value.
+    /// Serializes a key and value, and passes the bytes to `f`. Any `headers` are encoded before the value bytes.
     pub(crate) fn with_row<T>(
         &self,
         key: &K,
@@ -353,7 +356,8 @@ impl<K, V, S> TypedStore<K, V, S> {
         key.map(|key| self.with_key(key, |bytes| Ok(bytes.to_vec())))
             .transpose()
     }
-    /// Reads a value through `get`, which fills the buffer.
+    /// Looks up a key and deserializes its value. `get` receives the key bytes and a buffer to fill with the value
+    /// bytes. It returns the row's metadata `T`, such as the timestamp, or `None` if the key is absent.
     pub(crate) fn read<T>(
         &self,
         key: &K,

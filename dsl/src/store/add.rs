@@ -191,8 +191,9 @@ impl<K: 'static, V: 'static> Store<K, V> {
         )
         .in_memory()
     }
-    /// Defines a window store that keeps windows for `retention` before the newest one. `window_size` is the length
-    /// reported to readers. With `duplicates`, it keeps every value for the same key and time. Its handle is
+    /// Defines a window store. A window expires when it is `retention` older than the newest window in the store.
+    /// Readers use `window_size` to compute the end of a window. If `duplicates` is true, the store keeps every value
+    /// that is written for the same key and window start. Its handle is
     /// [`WindowStore`](super::WindowStore).
     ///
     /// ```
@@ -312,7 +313,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     ) -> Self {
         Self::timestamped_window(name, retention, window_size, duplicates).keeping_headers()
     }
-    /// Defines a session store with headers that keeps sessions for `retention` before the newest session end. See
+    /// Like `session`, but the store also keeps headers with each session. See
     /// [`SessionStoreWithHeaders`] for a larger example.
     ///
     /// [`SessionStoreWithHeaders`]: super::SessionStoreWithHeaders
@@ -342,8 +343,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
         self.spec.logged_headers = LoggedHeaders::Kept;
         self
     }
-    /// Defines a session store that keeps sessions for `retention` before the newest session end. Its handle is
-    /// [`SessionStore`](super::SessionStore).
+    /// Defines a session store. A session expires when its end is `retention` older than the newest session end in the
+    /// store. Its handle is [`SessionStore`](super::SessionStore).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -372,8 +373,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
             },
         )
     }
-    /// Defines a versioned store that keeps versions for `history` before the newest one. Its handle is
-    /// [`VersionedKeyValueStore`](super::VersionedKeyValueStore).
+    /// Defines a versioned store. Old versions are retained for `history`, measured back from the newest timestamp in
+    /// the store. Its handle is [`VersionedKeyValueStore`](super::VersionedKeyValueStore).
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -402,7 +403,8 @@ impl<K: 'static, V: 'static> Store<K, V> {
             },
         )
     }
-    /// Sets the key and value serdes. Default: those of the types or the application. A missing serde is a build error.
+    /// Sets the key and value serdes. By default, the store uses the default serdes of the application or of the types.
+    /// A missing serde is a build error.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -436,8 +438,9 @@ impl<K: 'static, V: 'static> Store<K, V> {
         self.value = Some(Arc::new(value));
         self
     }
-    /// Deletes each row of a key-value store, with a tombstone in the changelog, when event time reaches its timestamp plus
-    /// `ttl`. Reads do not renew a row. A write that would create an expired row is dropped and counted as late.
+    /// Sets a time to live for the rows of a key-value store. When event time reaches a row's timestamp plus `ttl`, the
+    /// row is deleted and a tombstone is written to the changelog. Reading a row does not extend its TTL. A write that
+    /// would create an expired row is dropped and counted as a late record.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -1,4 +1,6 @@
-//! Lookups by a borrowed key. `get` cannot be generic, because `get(&"a".into())` relies on its exact key type.
+//! Lookups by a borrowed key, such as `&str` in a store with `String` keys.
+//!
+//! These are separate methods, because a generic `get` would break type inference in calls like `get(&"a".into())`.
 use super::{KeyValueStore, StoreFailure, TimedRow, TimestampedKeyValueStore, VersionedKeyValueStore, VersionedRecord};
 
 impl<K, V> KeyValueStore<K, V> {

@@ -1,5 +1,7 @@
-//! The common part of map and list stores. Each element is a row `prefix_of(key) ++ suffix` of a key-value store. There
-//! is no row for the collection itself, so nothing can disagree with the elements after a crash or an expiry.
+//! The common part of map and list stores. Each element of a collection is one row of a key-value store. The row key is
+//! `prefix_of(key)`, followed by the element's map key (its *field*) or its sequence number in the list.
+//!
+//! There is no metadata row, such as a length, that could become inconsistent after a crash or when elements expire.
 use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, Row};
@@ -29,11 +31,12 @@ type AnySerdes = Arc<dyn Any + Send + Sync>;
 /// Finds the serdes of a collection store, and completes its definition.
 pub(super) type Resolve = Box<dyn FnOnce(&mut Builder, StoreBuilder) -> StoreBuilder + Send + Sync>;
 
-/// The serdes of a collection store. It replaces [`StoreSerdes`], so that a key-value handle cannot open the store.
+/// The serdes of a collection store. The store definition holds this type where other stores hold [`StoreSerdes`]. A
+/// key-value handle requires `StoreSerdes`, so it cannot open a collection store by mistake.
 pub(super) struct Collection {
-    /// `StoreSerdes` of a key and all its elements, for queries.
+    /// The `StoreSerdes` whose value type is the whole collection. Interactive queries use them.
     pub(super) whole: AnySerdes,
-    /// `StoreSerdes` of a key and one value.
+    /// The `StoreSerdes` whose value type is one element. Processors use them.
     element: AnySerdes,
     /// In a map store, the `SharedSerde` of the fields.
     field: Option<AnySerdes>,
@@ -50,6 +53,7 @@ impl Collection {
         let (whole, element) = (Arc::new(StoreSerdes { key, value }), Arc::new(element));
         store.text = Some(whole.clone());
         let collection = Arc::new(Self { whole, element, field });
+        // When the partition count grows, each row moves to the new partition of its record key.
         store.mover = Some(Arc::new(move |router, _| {
             let codec = codec.clone();
             Ok(by_key(move |from, row| {
@@ -142,7 +146,8 @@ impl<K, V> Elements<K, V> {
         found.map(|_| self.decode(&value)).transpose()
     }
 
-    /// Writes an element with a timestamp of at least `not_before`. An expired one is dropped and counted as late.
+    /// Writes an element. Its timestamp is the current time, or `not_before` if that is later. If the element is new
+    /// and its TTL has already passed, the write is dropped and counted as a late record.
     pub(super) fn put(&self, row: &[u8], value: &V, not_before: Option<i64>) -> Result<(), StoreFailure> {
         let mut field = Vec::new();
         put_value(&*self.rows.serdes.value, value, &mut field).map_err(|e| self.rows.serialization_failed(e))?;

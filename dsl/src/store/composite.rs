@@ -1,14 +1,17 @@
-//! Stores that keep several rows per key: their row keys, and how a query assembles one value from the rows.
+//! The row keys of stores that keep several rows per record key, such as list stores and map stores.
+//!
+//! A row key consists of the byte `KEYED`, the escaped record key, and a suffix that the store's operator chooses.
 use std::{ops::Bound, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, StateError, StoreKind};
 
 use crate::topology::{Assemble, StoreBuilder, manifest::Settings};
 
-/// The first byte of the rows that belong to a key. Operators use other values for their indexes.
+/// The first byte of each row key that belongs to a record key. An operator's index rows start with another byte.
 pub(crate) const KEYED: u8 = 1;
 
-/// Appends a key so that no key is a prefix of another, and byte order is preserved.
+/// Appends an escaped key: each zero byte becomes `00 FF`, and the terminator `00 00` follows. As a result, no escaped
+/// key is a prefix of another escaped key, and escaped keys sort in the same order as the original keys.
 pub(crate) fn escape(key: &[u8], out: &mut Vec<u8>) {
     for byte in key {
         out.push(*byte);
@@ -52,7 +55,8 @@ pub(crate) fn key_of(row_key: &[u8]) -> Option<Vec<u8>> {
     Some(unescape(row_key.strip_prefix(&[KEYED])?)?.0)
 }
 
-/// Returns a bound above all rows of an escaped key and below those of the next key. The bound is never a row key.
+/// Returns the upper bound for a scan of one record key, by changing the terminator from `00 00` to `00 01`. The bound
+/// sorts after all rows of this key and before all rows of the next key. It is never a row key itself.
 pub(crate) fn end_of(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix.pop();
     prefix.push(1);

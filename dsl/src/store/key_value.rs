@@ -114,7 +114,8 @@ pub struct TimestampedKeyValueStore<K, V, R = ValueAndTimestamp<V>>(Rows<K, V>, 
 /// ```
 pub type TimestampedKeyValueStoreWithHeaders<K, V> = TimestampedKeyValueStore<K, V, ValueTimestampHeaders<V>>;
 
-/// The reads and writes that all key-value handles share. `shape` converts a row to the handle's result type.
+/// The reads and writes that all key-value handles share. The second field is the store's TTL, if it has a TTL.
+/// In the read methods, `shape` builds the handle's result type from a row's value, timestamp and headers.
 struct Rows<K, V>(TypedStore<K, V, Raw>, Option<Rc<Expiry>>);
 
 impl<K: 'static, V: 'static> Rows<K, V> {
@@ -154,7 +155,8 @@ impl<K, V> Rows<K, V> {
             self.0.raw.put(key, value, timestamp, &context)
         })
     }
-    /// Returns the timestamp for a write that specifies none. An out-of-order record does not shorten the TTL of a row.
+    /// Returns the row timestamp for a `put` without an explicit timestamp. In a store with a TTL, the result is never
+    /// older than the existing row's timestamp, so that an out-of-order record cannot make the row expire earlier.
     fn default_timestamp(&self, key: &K) -> Result<i64, StoreFailure> {
         let Some(ttl) = &self.1 else {
             return Ok(self.0.time());

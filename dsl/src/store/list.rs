@@ -1,8 +1,8 @@
 //! List stores: a list for each key, with one row and one changelog record per element.
 //!
-//! Elements have consecutive numbers. They are added at the back and deleted at the front. A TTL also deletes from the
-//! front, because the timestamps of a list never decrease. Restoring any prefix of the changelog therefore gives lists
-//! without holes.
+//! Each row key ends with an *element number*, and the elements of a list are numbered consecutively. Elements are
+//! added at the back and deleted at the front. A TTL also deletes from the front, because the timestamps in a list
+//! never decrease. So even if only the first part of the changelog is restored, the element numbers have no gaps.
 use std::{cell::RefCell, ops::Range, rc::Rc, sync::Arc};
 
 use rustc_hash::FxHashMap;
@@ -20,7 +20,7 @@ const ELEMENT_NUMBER_LIMIT: u64 = 1 << 62;
 
 impl<K: 'static, V: 'static> Store<K, Vec<V>> {
     /// Defines a store with a list for each key. Processors open it as a [`ListStore`], and a query returns all elements
-    /// of a key. A TTL applies to each element, but none expires before an earlier one.
+    /// of a key. A TTL applies to each element, but an element never expires before the elements that precede it.
     pub fn list(name: impl Into<Arc<str>>) -> Self {
         Self::list_of(name.into(), None, None)
     }
@@ -48,8 +48,8 @@ impl<K: 'static, V: 'static> Store<K, Vec<V>> {
 /// A processor's handle to a [list store](Store::list). Adding or removing an element costs the same at any length.
 pub struct ListStore<K, V> {
     elements: Elements<K, V>,
-    /// The element numbers of each list when it was last used. They avoid scans, but must be verified because a TTL
-    /// also changes lists.
+    /// A cache from a list's row key prefix to its range of element numbers. It avoids a scan for both ends of the
+    /// list. A cached range may be stale, because the TTL deletes elements without updating the cache.
     hints: Rc<RefCell<FxHashMap<Vec<u8>, Range<u64>>>>,
 }
 
@@ -96,7 +96,9 @@ impl<K, V> ListStore<K, V> {
         self.elements.checked(number).map(Some)
     }
 
-    /// Runs `f` with the current element numbers of a list. `f` must keep them up to date.
+    /// Runs `f` with the list of a key. If `f` adds or deletes elements, it must update `List::numbers`.
+    ///
+    /// Each end of the cached range is first verified with point lookups. If an end is stale, a scan finds it again.
     fn with_list<T>(&self, key: &K, f: impl FnOnce(&mut List) -> Result<T, StoreFailure>) -> Result<T, StoreFailure> {
         let prefix = self.elements.prefix(key)?;
         let Range { mut start, mut end } = self.hints.borrow().get(&prefix).cloned().unwrap_or(1..1);

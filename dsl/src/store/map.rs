@@ -1,4 +1,5 @@
-//! Map stores: a map for each key, with one row and one changelog record per entry.
+//! Map stores, which hold a map for each record key. The keys within a map are called *fields*. Each map entry is one
+//! row of the store, and is logged as its own changelog record.
 use std::sync::Arc;
 
 use super::{

@@ -50,7 +50,7 @@ impl<K: 'static, V: 'static> Queryable<K, V> {
         &self.store
     }
 
-    /// Returns the store's row format, or describes the mismatch.
+    /// Returns the store's row format. Fails if the topology has no such store, or if its types are not `K` and `V`.
     pub fn format(&self, topology: &Topology) -> Result<RowFormat<K, V>, String> {
         let store = &self.store;
         let known = topology.any_store_named(store).and_then(|known| known.serdes.as_ref());
@@ -80,7 +80,8 @@ impl<K: 'static, V: 'static> Queryable<Windowed<K>, V> {
 }
 
 impl Topology {
-    /// Makes a store queryable by name. The types must match those of its handles, or the error describes the mismatch.
+    /// Returns the `Queryable` of the named store. Fails if there is no such store, or if `K` and `V` are not the
+    /// store's key and value types.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -263,8 +263,8 @@ impl<K, V> SessionStore<K, V> {
     ) -> Result<impl Iterator<Item = Result<(Window, V), StoreFailure>>, StoreFailure> {
         self.0.find(key, earliest_end, latest_start, only_value)
     }
-    /// Returns (key, session, aggregate) for `lo <= key <= hi` in byte order (`None` is unbounded) and sessions that
-    /// end at or after `earliest_end` and start at or before `latest_start`, optionally in reverse.
+    /// Like `find`, for a range of keys. Each item is (key, session, aggregate), and `reverse` reverses their order.
+    /// `keys` is the inclusive (lowest, highest) key, compared as serialized bytes. A bound of `None` is unbounded.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

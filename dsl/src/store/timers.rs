@@ -1,6 +1,7 @@
-//! The format of a timer store. It maps `key ++ 0 ++ name` to the due time, whose top bit marks a wall-clock timer.
+//! The format of a timer store. The row key is the record key, a zero byte and the timer name. The row value is the due
+//! time as 8 bytes. Its top bit is set for a wall-clock timer.
 //!
-//! The due time is not the timestamp of the changelog record, because brokers reject timestamps in the future.
+//! The due time cannot be stored as the changelog record's timestamp, because brokers reject timestamps in the future.
 use std::sync::Arc;
 
 use super::Store;

@@ -47,7 +47,8 @@ impl<K: 'static, V: 'static> Handle for VersionedKeyValueStore<K, V> {
 
 impl<K, V> VersionedKeyValueStore<K, V> {
     /// Writes a version, or a tombstone with `None`, valid from `timestamp` (milliseconds since the epoch). Returns the
-    /// end of its validity: -1 if open-ended, or `i64::MIN` if it was rejected as older than the history retention.
+    /// timestamp until which this version is valid, or -1 if it is the latest version. Returns `i64::MIN` if the write
+    /// was rejected because `timestamp` is older than the history retention.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

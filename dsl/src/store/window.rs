@@ -240,8 +240,9 @@ impl<K, V> WindowStore<K, V> {
     pub fn put(&self, key: &K, value: Option<&V>, start: i64) -> Result<bool, StoreFailure> {
         self.0.put(key, value, start, self.0.0.time(), None)
     }
-    /// Returns a key's value in the window that begins at `start`. With duplicates, use [`fetch`](Self::fetch): as in
-    /// Kafka Streams, this finds only the last value written to a persistent store.
+    /// Returns a key's value in the window that begins at `start`. If the store retains duplicates, use
+    /// [`fetch`](Self::fetch) instead. As in Kafka Streams, `get` then finds only the last value that was written to a
+    /// persistent store, and finds nothing in an in-memory store.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -289,7 +290,8 @@ impl<K, V> WindowStore<K, V> {
     ) -> Result<impl Iterator<Item = Result<(i64, V), StoreFailure>>, StoreFailure> {
         self.0.fetch(key, (from, to), reverse, |value, _, _| value)
     }
-    /// Returns (key, start, value) for `lo <= key <= hi` in byte order (`None` is unbounded) and `from <= start <= to`.
+    /// Returns the windows with `from <= start <= to` for a range of keys. Each item is (key, start, value).
+    /// `keys` is the inclusive (lowest, highest) key, compared as serialized bytes. A bound of `None` is unbounded.
     /// As in Kafka Streams, persistent stores order by key, then start; in-memory stores by start, then key.
     ///
     /// ```
