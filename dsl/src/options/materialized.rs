@@ -459,7 +459,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             builder.invalid_argument(store_name, message);
         }
         let segment_interval_ms = (retention_ms / 2).max(60_000);
-        let kept_ms = if on_close && !extent.sessions && self.is_persistent(builder) {
+        let store_retention_ms = if on_close && !extent.sessions && self.is_persistent(builder) {
             // Kafka Streams' store for emission on close retains one more millisecond. Otherwise a tumbling window
             // without grace would expire before it is emitted.
             retention_ms.saturating_add(1)
@@ -468,14 +468,14 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         };
         let kind = if extent.sessions {
             StoreKind::Session {
-                retention_ms: kept_ms,
+                retention_ms: store_retention_ms,
                 segment_interval_ms,
             }
         } else {
             StoreKind::Window {
                 timestamped: true,
                 window_size_ms: extent.size_ms,
-                retention_ms: kept_ms,
+                retention_ms: store_retention_ms,
                 segment_interval_ms,
                 retain_duplicates: false,
             }
@@ -483,7 +483,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         let caching = self.caching.unwrap_or(true) && (!on_close || extent.cached_on_close);
         let mut store = self.builder(store_name, (settings, kind), key.clone(), value.clone(), caching);
         store.holds_aggregates();
-        if kept_ms != retention_ms && !self.topic_config.iter().any(|(key, _)| key == "retention.ms") {
+        if store_retention_ms != retention_ms && !self.topic_config.iter().any(|(key, _)| key == "retention.ms") {
             store = store.topic_config("retention.ms", retention_ms.saturating_add(DAY_MS).to_string());
         }
         PlannedStore {

@@ -113,7 +113,7 @@ impl<'a, K, V> FixedKeyRecord<'a, K, V> {
         self.0.headers
     }
     /// Marks the record as a copy, so that a child processor clones the headers before it can change them.
-    fn copied(self) -> Record<'a, K, V> {
+    fn into_record_copy(self) -> Record<'a, K, V> {
         Record {
             is_copy: true,
             ..self.0
@@ -209,7 +209,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// # Errors
     /// Fails if a child fails or the timestamp is negative. Propagate the error with `?`.
     pub fn forward(&self, record: FixedKeyRecord<'_, K, V>) -> Result<(), ForwardError> {
-        self.0.forward(record.copied())
+        self.0.forward(record.into_record_copy())
     }
     /// Forwards a record to the named child.
     ///
@@ -231,7 +231,7 @@ impl<K: 'static, V: 'static> FixedKeyContext<'_, '_, K, V> {
     /// Fails if the child fails, the timestamp is negative, or there is no such child
     /// ([`UnknownChild`](crate::engine::ProcessErrorKind::UnknownChild)). Propagate the error with `?`.
     pub fn forward_to(&self, child: &str, record: FixedKeyRecord<'_, K, V>) -> Result<(), ForwardError> {
-        self.0.forward_to(child, record.copied())
+        self.0.forward_to(child, record.into_record_copy())
     }
     /// Schedules `punctuate` every `interval`; see [`ProcessorContext::schedule`]. A punctuation has no key, so it
     /// cannot forward records. It can update stores or request a commit.

@@ -291,7 +291,7 @@ where
             let node = node.clone();
             timeline.on_due(move |cx, key, time| {
                 timers.fire(cx, key, time, |timer| {
-                    node.without_record(cx, time, |p, ctx| p.on_timer(ctx, timer))
+                    node.run_without_record(cx, time, |p, ctx| p.on_timer(ctx, timer))
                 })
             });
         }
@@ -342,7 +342,7 @@ where
     }
 
     /// Runs a punctuation or a timer.
-    fn without_record(
+    fn run_without_record(
         &self,
         cx: &TaskContext,
         timestamp: i64,
@@ -363,8 +363,8 @@ fn classify_error(name: &Arc<str>, error: BoxError) -> ForwardError {
     // A processor may have wrapped the failure of its store in a custom error.
     let outermost: &(dyn std::error::Error + 'static) = &*error;
     let mut causes = std::iter::successors(Some(outermost), |&error| error.source());
-    let is_of_store = |failure: &StoreFailure| failure.kind() == ProcessErrorKind::Store;
-    let kind = if causes.any(|cause| cause.is::<StateError>() || cause.downcast_ref().is_some_and(is_of_store)) {
+    let is_store_error = |failure: &StoreFailure| failure.kind() == ProcessErrorKind::Store;
+    let kind = if causes.any(|cause| cause.is::<StateError>() || cause.downcast_ref().is_some_and(is_store_error)) {
         ProcessErrorKind::Store
     } else if let Some(failure) = error.downcast_ref::<StoreFailure>() {
         failure.kind()
@@ -381,7 +381,7 @@ where
     V2: 'static,
 {
     fn punctuate(&self, cx: &TaskContext, punctuation: Punctuation) -> ProcessResult {
-        self.without_record(cx, punctuation.timestamp, |p, ctx| p.punctuate(ctx, punctuation))
+        self.run_without_record(cx, punctuation.timestamp, |p, ctx| p.punctuate(ctx, punctuation))
     }
 }
 

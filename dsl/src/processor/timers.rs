@@ -65,7 +65,7 @@ pub(crate) struct Timers<K> {
     firing: Cell<Option<At>>,
 }
 
-fn invalid(node: &Arc<str>, message: impl Into<String>) -> Box<ProcessError> {
+fn invalid_argument(node: &Arc<str>, message: impl Into<String>) -> Box<ProcessError> {
     ProcessError::new(ProcessErrorKind::InvalidArgument, node, message)
 }
 
@@ -85,7 +85,12 @@ impl<K: 'static> Timers<K> {
         let (expiry, node) = match timelines.as_slice() {
             [] => return Ok(None),
             [expiry, _] => (expiry, scope.name()),
-            _ => return Err(invalid(scope.name(), "a processor can have only one timer store")),
+            _ => {
+                return Err(invalid_argument(
+                    scope.name(),
+                    "a processor can have only one timer store",
+                ));
+            }
         };
         let key = expiry
             .timer_keys
@@ -93,7 +98,7 @@ impl<K: 'static> Timers<K> {
             .and_then(|serde| serde.downcast_ref::<SharedSerde<K>>());
         Ok(Some(Rc::new(Self {
             key: key
-                .ok_or_else(|| invalid(node, "its timers must have the key type of its input"))?
+                .ok_or_else(|| invalid_argument(node, "its timers must have the key type of its input"))?
                 .clone(),
             node: node.clone(),
             rows: expiry.rows.clone(),
@@ -119,7 +124,7 @@ impl<K: 'static> Timers<K> {
             }
             _ => return Ok(()),
         };
-        Err(invalid(&self.node, problem))
+        Err(invalid_argument(&self.node, problem))
     }
 
     /// Sets a timer, or cancels it with `None`.

@@ -22,13 +22,13 @@ pub(crate) fn check_round_trip<T: PartialEq + Debug>(serde: &impl Serde<T>, byte
         .expect("what was read can be written");
     let again = serde.deserialize(&written).expect("what was written can be read");
     // Compare the serialized bytes instead of the values, because NaN is not equal to itself.
-    let mut twice = Vec::new();
-    serde.serialize(&again, &mut twice).expect("again");
-    assert!(written == twice, "{value:?} became {again:?}");
+    let mut written_again = Vec::new();
+    serde.serialize(&again, &mut written_again).expect("again");
+    assert!(written == written_again, "{value:?} became {again:?}");
 }
 
 #[test]
-fn plain_decoders_take_any_bytes() {
+fn primitive_serdes_do_not_panic_on_arbitrary_bytes() {
     decode_everything("serde-plain", |bytes| {
         check_round_trip(&StringSerde, bytes);
         check_round_trip(&BytesSerde, bytes);
@@ -40,7 +40,7 @@ fn plain_decoders_take_any_bytes() {
 }
 
 #[test]
-fn json_decoders_take_any_bytes() {
+fn json_serdes_do_not_panic_on_arbitrary_bytes() {
     decode_everything("serde-json", |bytes| {
         check_round_trip(&json::<String>(), bytes);
         check_round_trip(&json::<Vec<Option<i64>>>(), bytes);
@@ -52,7 +52,7 @@ fn json_decoders_take_any_bytes() {
 }
 
 #[test]
-fn decoders_of_windowed_keys_take_any_bytes() {
+fn windowed_serdes_do_not_panic_on_arbitrary_bytes() {
     decode_everything("serde-windowed", |bytes| {
         check_round_trip(&TimeWindowedSerde::new(StringSerde, 10_000), bytes);
         check_round_trip(&TimeWindowedSerde::new(StringSerde, i64::MAX), bytes);
@@ -61,7 +61,7 @@ fn decoders_of_windowed_keys_take_any_bytes() {
 }
 
 #[test]
-fn the_decoder_of_grouped_changes_takes_any_bytes() {
+fn grouped_change_serde_does_not_panic_on_arbitrary_bytes() {
     decode_everything("grouped-change", |bytes| {
         check_round_trip(&GroupedChangeSerde::new(Arc::new(BytesSerde)), bytes);
         check_round_trip(&GroupedChangeSerde::new(Arc::new(StringSerde)), bytes);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     BytesSerde, F32Serde, F64Serde, I16Serde, I32Serde, I64Serde, OptionSerde, SharedSerde, StringSerde, UnitSerde,
-    registry::{registered, serde_for, typed},
+    registry::{downcast_serde, find_registered_serde, serde_for},
     scalar::ScalarSerde,
 };
 
@@ -105,10 +105,10 @@ impl<T: DefaultSerde> DefaultSerde for Option<T> {
 /// callers that have no `T: DefaultSerde` bound, for example for the result type of `map`.
 pub(crate) fn default_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
     let wanted = TypeId::of::<T>();
-    typed(standard(wanted).or_else(|| registered(wanted)))
+    downcast_serde(standard(wanted).or_else(|| find_registered_serde(wanted)))
 }
 
 /// Like [`default_serde_of`], for the primitive types that use `ScalarSerde`, such as `bool` and `u64`.
 pub(crate) fn scalar_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
-    typed(scalar(TypeId::of::<T>()))
+    downcast_serde(scalar(TypeId::of::<T>()))
 }

@@ -68,11 +68,11 @@ impl<V> Serde<GroupedChange<V>> for GroupedChangeSerde<V> {
     }
 
     fn deserialize_into(&self, bytes: &[u8], into: &mut GroupedChange<V>) -> Result<(), SerdeError> {
-        let short = || SerdeError::new("too short for an update of a grouped table");
-        let (flag, rest) = bytes.split_last().ok_or_else(short)?;
+        let too_short_error = || SerdeError::new("too short for an update of a grouped table");
+        let (flag, rest) = bytes.split_last().ok_or_else(too_short_error)?;
         // Skips the `is_latest` byte.
         let body = if *flag >= 3 {
-            rest.split_last().ok_or_else(short)?.1
+            rest.split_last().ok_or_else(too_short_error)?.1
         } else {
             rest
         };
@@ -80,8 +80,8 @@ impl<V> Serde<GroupedChange<V>> for GroupedChangeSerde<V> {
             0 | 3 => (None, Some(body)),
             1 | 4 => (Some(body), None),
             2 | 5 => {
-                let (length, body) = read_varint(body).ok_or_else(short)?;
-                let (new, old) = body.split_at_checked(length).ok_or_else(short)?;
+                let (length, body) = read_varint(body).ok_or_else(too_short_error)?;
+                let (new, old) = body.split_at_checked(length).ok_or_else(too_short_error)?;
                 (Some(new), Some(old))
             }
             other => {

@@ -70,7 +70,7 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
     }
     /// Parses the text as JSON. If that fails, treats the text as a string, so that users can omit the quotes.
     fn parse_text(&self, text: &str) -> Result<T, SerdeError> {
-        let as_it_is = self.deserialize(text.as_bytes());
-        as_it_is.or_else(|error| serde_json::from_value(text.into()).map_err(|_| error))
+        let parsed_as_json = self.deserialize(text.as_bytes());
+        parsed_as_json.or_else(|error| serde_json::from_value(text.into()).map_err(|_| error))
     }
 }

@@ -33,7 +33,7 @@ const KINDS: [&str; 9] = [
 /// Prefixes of messages that name a field of the type.
 const FIELD_NAME_PREFIXES: [&str; 2] = ["missing field ", "duplicate field "];
 /// A JSON key that is not the name of any struct field. `is_field` renames an entry to this key.
-const OTHER_KEY: &str = "\u{1}";
+const UNKNOWN_KEY: &str = "\u{1}";
 
 /// Converts a serialization error.
 #[cold]
@@ -59,7 +59,7 @@ pub(super) fn deserialize_error<T: DeserializeOwned>(text: &[u8], error: &serde_
         Category::Syntax | Category::Io => format!("no JSON, {place}"),
         Category::Eof => format!("JSON that ends too early, {place}"),
         Category::Data => {
-            let field = field_of::<T>(text)
+            let field = failing_field_path::<T>(text)
                 .map(|name| format!(" in `{name}`"))
                 .unwrap_or_default();
             let message = error.to_string();
@@ -74,7 +74,7 @@ pub(super) fn deserialize_error<T: DeserializeOwned>(text: &[u8], error: &serde_
 /// Removes the payload from a serde message: `invalid type: string "abc", expected i64` becomes `string, expected i64`.
 /// Returns `None` for a message of an unknown form, because such a message may contain payload anywhere.
 pub(super) fn mismatch(text: &str) -> Option<String> {
-    if FIELD_NAME_PREFIXES.iter().any(|named| text.starts_with(named)) {
+    if FIELD_NAME_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) {
         return Some(text.to_owned());
     }
     let (prefix, what) = MISMATCH_PREFIXES.iter().find(|(prefix, _)| text.starts_with(prefix))?;
@@ -88,7 +88,7 @@ pub(super) fn mismatch(text: &str) -> Option<String> {
 }
 
 /// Returns the path of the failing field, such as `lines[2].price`. Map keys are payload and appear as `*`.
-fn field_of<T: DeserializeOwned>(text: &[u8]) -> Option<String> {
+fn failing_field_path<T: DeserializeOwned>(text: &[u8]) -> Option<String> {
     let mut reader = serde_json::Deserializer::from_slice(text);
     let error = serde_path_to_error::deserialize::<_, T>(&mut reader).err()?;
     let path: Vec<&Segment> = error.path().iter().collect();
@@ -131,7 +131,7 @@ fn is_field<T: DeserializeOwned>(text: &[u8], parents: &[&Segment], key: &str) -
     let value = object.remove(key)?;
     // Remove the other entries, so that none of them fails first.
     object.clear();
-    object.insert(OTHER_KEY.to_owned(), value);
+    object.insert(UNKNOWN_KEY.to_owned(), value);
     Some(match serde_path_to_error::deserialize::<_, T>(whole) {
         Ok(_) => true,
         // Only a missing field in this object proves that it is a struct. Any other error may come from a map entry, or
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn error_names_field_and_expected_type_without_payload() {
-        for (text, said) in [
+        for (text, expected_message) in [
             ("{}", "type: missing field `town`, line 1 column 2"),
             (r#"{"town": 77}"#, "in `town`: integer, expected a string, line"),
             (
@@ -200,7 +200,7 @@ mod tests {
             (r#"{"town": "secr"#, "JSON that ends too early, line 1"),
         ] {
             let error = error_text(text);
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(expected_message), "{text}: {error}");
             assert!(
                 !["secret", "999", "77", "9.50"].iter().any(|part| error.contains(part)),
                 "{error}"

@@ -47,7 +47,7 @@ fn write(value: &impl Serialize, out: &mut Vec<u8>, problem: &str) -> Result<(),
 
 /// Converts a deserialization error without copying its text, which may quote the payload.
 #[cold]
-fn unreadable(error: &Error) -> SerdeError {
+fn deserialize_error(error: &Error) -> SerdeError {
     SerdeError::new(match error {
         Error::InvalidMarkerRead(_) | Error::InvalidDataRead(_) => "MessagePack that ends too early".to_owned(),
         Error::DepthLimitExceeded => format!("MessagePack with {MAX_DEPTH} or more levels"),
@@ -85,10 +85,10 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for MessagePack<T> {
         // as `IgnoredAny`, which treats enums as maps and does enforce the limit. Short input skips this check, because
         // it cannot be nested deeply enough to overflow the stack.
         if bytes.len() > 4 * MAX_DEPTH {
-            IgnoredAny::deserialize(&mut open()).map_err(|error| unreadable(&error))?;
+            IgnoredAny::deserialize(&mut open()).map_err(|error| deserialize_error(&error))?;
         }
         let mut input = open();
-        let value = T::deserialize(&mut input).map_err(|error| unreadable(&error))?;
+        let value = T::deserialize(&mut input).map_err(|error| deserialize_error(&error))?;
         // Reject trailing bytes: reading one more value must hit the end of the input. Every ASCII character is a valid
         // MessagePack integer, so without this check the text "42" would be read as the integer 52, its first byte.
         match bool::deserialize(&mut input) {

@@ -22,8 +22,8 @@ macro_rules! number_serde {
                 })
             }
             fn parse_text(&self, text: &str) -> Result<$type, SerdeError> {
-                let wrong = |_| SerdeError::new(concat!("the text is not a number of type ", stringify!($type)));
-                text.trim().parse().map_err(wrong)
+                let parse_error = |_| SerdeError::new(concat!("the text is not a number of type ", stringify!($type)));
+                text.trim().parse().map_err(parse_error)
             }
             fn to_json(&self, value: &$type) -> Option<String> {
                 let json = serde_json::to_value(value).ok().filter(|json| !json.is_null());
@@ -62,11 +62,11 @@ impl Serde<String> for StringSerde {
         value.clear();
         // On long input, `as_ascii_str` checks blocks of 64 bytes, and then checks the remaining bytes one at a time.
         // It is faster to check the whole blocks and the remaining bytes in two separate calls.
-        let (steps, rest) = bytes.split_at(bytes.len() & !63);
-        if !steps.is_empty()
-            && let (Ok(steps), Ok(rest)) = (steps.as_ascii_str(), rest.as_ascii_str())
+        let (blocks, rest) = bytes.split_at(bytes.len() & !63);
+        if !blocks.is_empty()
+            && let (Ok(blocks), Ok(rest)) = (blocks.as_ascii_str(), rest.as_ascii_str())
         {
-            value.push_str(steps.as_str());
+            value.push_str(blocks.as_str());
             value.push_str(rest.as_str());
             return Ok(());
         }
@@ -150,8 +150,8 @@ mod tests {
                 assert!(StringSerde.deserialize_into(&bytes, &mut text).is_ok());
                 assert_eq!(text.as_bytes(), bytes);
                 bytes[at] = 0xff;
-                let refused = StringSerde.deserialize_into(&bytes, &mut text).unwrap_err();
-                assert_eq!(refused.to_string(), format!("not UTF-8 at byte {at}"));
+                let error = StringSerde.deserialize_into(&bytes, &mut text).unwrap_err();
+                assert_eq!(error.to_string(), format!("not UTF-8 at byte {at}"));
                 bytes = plain;
             }
         }

@@ -62,12 +62,12 @@ pub(super) fn serde_for<T: DefaultSerde>(wanted: TypeId) -> Option<Box<dyn Any>>
     }
 }
 
-pub(super) fn registered(wanted: TypeId) -> Option<Box<dyn Any>> {
+pub(super) fn find_registered_serde(wanted: TypeId) -> Option<Box<dyn Any>> {
     inventory::iter::<Registered>
         .into_iter()
         .find_map(|entry| entry.0(wanted))
 }
 
-pub(super) fn typed<T: 'static>(serde: Option<Box<dyn Any>>) -> Option<SharedSerde<T>> {
+pub(super) fn downcast_serde<T: 'static>(serde: Option<Box<dyn Any>>) -> Option<SharedSerde<T>> {
     serde?.downcast::<SharedSerde<T>>().ok().map(|serde| *serde)
 }

@@ -17,11 +17,11 @@ macro_rules! scalars {
                 Ok(())
             }
             fn deserialize(&self, bytes: &[u8]) -> Result<$type, SerdeError> {
-                let wrong = |_| SerdeError::new(format!("{} bytes instead of {}", bytes.len(), size_of::<$wire>()));
-                convert(<$wire>::from_be_bytes(bytes.try_into().map_err(wrong)?))
+                let len_error = |_| SerdeError::new(format!("{} bytes instead of {}", bytes.len(), size_of::<$wire>()));
+                convert(<$wire>::from_be_bytes(bytes.try_into().map_err(len_error)?))
             }
             fn parse_text(&self, text: &str) -> Result<$type, SerdeError> {
-                text.parse().or_else(|_| text.trim().parse()).map_err(|_| invalid::<$type>())
+                text.parse().or_else(|_| text.trim().parse()).map_err(|_| invalid_value_error::<$type>())
             }
             fn to_json(&self, value: &$type) -> Option<String> {
                 Some($json(value.to_string().as_str()))
@@ -35,9 +35,9 @@ scalars!(str::to_owned; isize => i64, usize => u64, bool => u8);
 scalars!(quoted; char => u32);
 
 fn convert<A, B: TryFrom<A>>(value: A) -> Result<B, SerdeError> {
-    B::try_from(value).map_err(|_| invalid::<B>())
+    B::try_from(value).map_err(|_| invalid_value_error::<B>())
 }
 
-fn invalid<T>() -> SerdeError {
+fn invalid_value_error<T>() -> SerdeError {
     SerdeError::new(format!("not a valid `{}`", std::any::type_name::<T>()))
 }

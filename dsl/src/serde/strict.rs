@@ -34,7 +34,7 @@ impl<T: Serialize, const R: u8> Serialize for Strict<T, R> {
 }
 
 /// Detects a `HashMap` or `HashSet` by its type name, because serde does not distinguish a set from a list.
-fn is_hashed<I>() -> bool {
+fn is_hash_collection<I>() -> bool {
     let name = type_name::<I>().split('<').next().unwrap_or_default();
     name.ends_with("HashMap") || name.ends_with("HashSet")
 }
@@ -121,13 +121,13 @@ impl<S: Serializer, const R: u8> Serializer for Strict<S, R> {
         Ok(Entries {
             map: self.0.serialize_map(length)?,
             is_flattened: length.is_none(),
-            last: None,
+            previous_key: None,
         })
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<S::Ok, S::Error> {
         let items = items.into_iter().map(Strict::<_, R>);
-        if R & SORTED == 0 || !is_hashed::<I>() {
+        if R & SORTED == 0 || !is_hash_collection::<I>() {
             return self.0.collect_seq(items);
         }
         let mut items: Vec<_> = items.collect();
@@ -140,7 +140,7 @@ impl<S: Serializer, const R: u8> Serializer for Strict<S, R> {
         entries: I,
     ) -> Result<S::Ok, S::Error> {
         let entries = entries.into_iter().map(|(key, value)| (key, Strict::<_, R>(value)));
-        if R & SORTED == 0 || !is_hashed::<I>() {
+        if R & SORTED == 0 || !is_hash_collection::<I>() {
             return self.0.collect_map(entries);
         }
         let mut entries: Vec<_> = entries.collect();
@@ -187,7 +187,7 @@ parts! {
 pub(super) struct Entries<S, const RULES: u8> {
     map: S,
     is_flattened: bool,
-    last: Option<String>,
+    previous_key: Option<String>,
 }
 
 impl<S: ser::SerializeMap, const R: u8> ser::SerializeMap for Entries<S, R> {
@@ -201,7 +201,7 @@ impl<S: ser::SerializeMap, const R: u8> ser::SerializeMap for Entries<S, R> {
             && self.is_flattened
             && type_name::<T>() == type_name::<&String>()
             && let Ok(serde_json::Value::String(key)) = serde_json::to_value(key)
-            && self.last.replace(key) > self.last
+            && self.previous_key.replace(key) > self.previous_key
         {
             return Err(S::Error::custom(NOT_ORDERED));
         }

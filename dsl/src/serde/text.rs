@@ -54,7 +54,7 @@ mod tests {
     use super::*;
     use crate::serde::{BytesSerde, F64Serde, I64Serde, OptionSerde, StringSerde, json};
 
-    fn shown<T>(serde: &dyn Serde<T>, value: &T) -> String {
+    fn render_as_json<T>(serde: &dyn Serde<T>, value: &T) -> String {
         let mut bytes = Vec::new();
         serde.serialize(value, &mut bytes).unwrap();
         json_of(serde, &bytes)
@@ -63,19 +63,19 @@ mod tests {
     #[test]
     fn values_render_by_their_type() {
         // These eight bytes are also valid text.
-        assert_eq!(shown(&I64Serde, &0x4142_4344_4546_4748), "4702394921427289928");
-        assert_eq!(shown(&StringSerde, &"7".to_owned()), "\"7\"");
-        assert_eq!(shown(&StringSerde, &"<b> \"\n".to_owned()), "\"<b> \\\"\\n\"");
-        assert_eq!(shown(&json::<Vec<i32>>(), &vec![1, 2]), "[1,2]");
-        assert_eq!(shown(&OptionSerde::new(I64Serde), &Some(7)), "7");
-        assert_eq!(shown(&BytesSerde, &vec![0xff, 0x01]), "\"0xff01\"");
-        assert_eq!(shown(&BytesSerde, &b"{\"a\":1}".to_vec()), "{\"a\":1}");
-        assert_eq!(shown(&F64Serde, &f64::NAN), "\"NaN\"");
+        assert_eq!(render_as_json(&I64Serde, &0x4142_4344_4546_4748), "4702394921427289928");
+        assert_eq!(render_as_json(&StringSerde, &"7".to_owned()), "\"7\"");
+        assert_eq!(render_as_json(&StringSerde, &"<b> \"\n".to_owned()), "\"<b> \\\"\\n\"");
+        assert_eq!(render_as_json(&json::<Vec<i32>>(), &vec![1, 2]), "[1,2]");
+        assert_eq!(render_as_json(&OptionSerde::new(I64Serde), &Some(7)), "7");
+        assert_eq!(render_as_json(&BytesSerde, &vec![0xff, 0x01]), "\"0xff01\"");
+        assert_eq!(render_as_json(&BytesSerde, &b"{\"a\":1}".to_vec()), "{\"a\":1}");
+        assert_eq!(render_as_json(&F64Serde, &f64::NAN), "\"NaN\"");
         assert_eq!(json_of(&I64Serde, b"abc"), "\"abc\"", "not what the serde expects");
     }
 
     #[test]
-    fn user_input_parses_or_fails() {
+    fn parse_text_accepts_valid_input_and_rejects_invalid_input() {
         assert_eq!(I64Serde.parse_text(" 7 ").unwrap(), 7);
         assert!(I64Serde.parse_text("seven").unwrap_err().to_string().contains("number"));
         assert_eq!(StringSerde.parse_text("7").unwrap(), "7");

@@ -35,7 +35,7 @@ pub(super) type Resolve = Box<dyn FnOnce(&mut Builder, StoreBuilder) -> StoreBui
 /// key-value handle requires `StoreSerdes`, so it cannot open a collection store by mistake.
 pub(super) struct Collection {
     /// The `StoreSerdes` whose value type is the whole collection. Interactive queries use them.
-    pub(super) whole: AnySerdes,
+    pub(super) collection_serdes: AnySerdes,
     /// The `StoreSerdes` whose value type is one element. Processors use them.
     element: AnySerdes,
     /// In a map store, the `SharedSerde` of the fields.
@@ -50,9 +50,13 @@ impl Collection {
         value: SharedSerde<C>,
     ) -> StoreBuilder {
         let (key, codec) = (element.key.clone(), element.key.clone());
-        let (whole, element) = (Arc::new(StoreSerdes { key, value }), Arc::new(element));
-        store.text = Some(whole.clone());
-        let collection = Arc::new(Self { whole, element, field });
+        let (collection_serdes, element) = (Arc::new(StoreSerdes { key, value }), Arc::new(element));
+        store.text = Some(collection_serdes.clone());
+        let collection = Arc::new(Self {
+            collection_serdes,
+            element,
+            field,
+        });
         // When the partition count grows, each row moves to the new partition of its record key.
         store.mover = Some(Arc::new(move |router, _| {
             let codec = codec.clone();
@@ -126,7 +130,7 @@ impl<K, V> Elements<K, V> {
         self.rows.with_key(key, |key| Ok(prefix_of(key)))
     }
 
-    pub(super) fn checked<T>(&self, result: millstream_state::Result<T>) -> Result<T, StoreFailure> {
+    pub(super) fn wrap_state_error<T>(&self, result: millstream_state::Result<T>) -> Result<T, StoreFailure> {
         result.map_err(|error| self.rows.failed(error))
     }
 
@@ -137,12 +141,12 @@ impl<K, V> Elements<K, V> {
     }
 
     pub(super) fn timestamp(&self, row: &[u8]) -> Result<Option<i64>, StoreFailure> {
-        self.checked(self.rows.raw.time_of(row))
+        self.wrap_state_error(self.rows.raw.time_of(row))
     }
 
     pub(super) fn get(&self, row: &[u8]) -> Result<Option<V>, StoreFailure> {
         let mut value = Vec::new();
-        let found = self.checked(self.rows.raw.get(row, &mut value))?;
+        let found = self.wrap_state_error(self.rows.raw.get(row, &mut value))?;
         found.map(|_| self.decode(&value)).transpose()
     }
 
@@ -155,16 +159,16 @@ impl<K, V> Elements<K, V> {
         let now = self.ttl.as_ref().map_or(cx.current_time(), |ttl| ttl.row_time(cx));
         let time = now.max(not_before.unwrap_or(0));
         if let Some(ttl) = &self.ttl
-            && self.checked(ttl.rejects(row, time))?
+            && self.wrap_state_error(ttl.rejects(row, time))?
         {
             self.rows.count_late(false);
             return Ok(());
         }
-        self.checked(self.rows.raw.put(row, Some(&field), time, &self.rows.context()))
+        self.wrap_state_error(self.rows.raw.put(row, Some(&field), time, &self.rows.context()))
     }
 
     pub(super) fn delete(&self, row: &[u8]) -> Result<(), StoreFailure> {
-        self.checked(self.rows.raw.put(row, None, -1, &self.rows.context()))
+        self.wrap_state_error(self.rows.raw.put(row, None, -1, &self.rows.context()))
     }
 
     pub(super) fn take(&self, row: &[u8]) -> Result<Option<V>, StoreFailure> {
@@ -185,6 +189,6 @@ impl<K, V> Elements<K, V> {
         self.rows
             .raw
             .range(Some(lo), Some(hi), reverse)
-            .map(|row| self.checked(row))
+            .map(|row| self.wrap_state_error(row))
     }
 }

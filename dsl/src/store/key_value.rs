@@ -115,7 +115,7 @@ pub struct TimestampedKeyValueStore<K, V, R = ValueAndTimestamp<V>>(Rows<K, V>, 
 pub type TimestampedKeyValueStoreWithHeaders<K, V> = TimestampedKeyValueStore<K, V, ValueTimestampHeaders<V>>;
 
 /// The reads and writes that all key-value handles share. The second field is the store's TTL, if it has a TTL.
-/// In the read methods, `shape` builds the handle's result type from a row's value, timestamp and headers.
+/// In the read methods, `make_result` builds the handle's result type from a row's value, timestamp and headers.
 struct Rows<K, V>(TypedStore<K, V, Raw>, Option<Rc<Expiry>>);
 
 impl<K: 'static, V: 'static> Rows<K, V> {
@@ -138,9 +138,9 @@ impl<K: 'static, V: 'static, R: TimedRow<V>> Handle for TimestampedKeyValueStore
 }
 
 impl<K, V> Rows<K, V> {
-    fn get<T>(&self, key: &K, shape: fn(V, i64, Headers) -> T) -> Result<Option<T>, StoreFailure> {
+    fn get<T>(&self, key: &K, make_result: fn(V, i64, Headers) -> T) -> Result<Option<T>, StoreFailure> {
         let found = self.0.read(key, |key, out| self.0.raw.get_with_headers(key, out))?;
-        Ok(found.map(|(value, (timestamp, headers))| shape(value, timestamp, headers)))
+        Ok(found.map(|(value, (timestamp, headers))| make_result(value, timestamp, headers)))
     }
     fn put(&self, key: &K, value: &V, timestamp: i64, headers: Option<&Headers>) -> Result<(), StoreFailure> {
         let context = self.0.context();
@@ -165,25 +165,31 @@ impl<K, V> Rows<K, V> {
         let time = ttl.row_time(&self.0.context).max(stored.unwrap_or(-1));
         self.0.check_time(time).map(|()| time)
     }
-    fn put_timed(&self, key: &K, value: &V, timestamp: i64, headers: Option<&Headers>) -> Result<(), StoreFailure> {
+    fn put_with_timestamp(
+        &self,
+        key: &K,
+        value: &V,
+        timestamp: i64,
+        headers: Option<&Headers>,
+    ) -> Result<(), StoreFailure> {
         self.0.check_time(timestamp)?;
         self.put(key, value, timestamp, headers)
     }
-    fn delete<T>(&self, key: &K, shape: fn(V, i64, Headers) -> T) -> Result<Option<T>, StoreFailure> {
-        let old = self.get(key, shape)?;
+    fn delete<T>(&self, key: &K, make_result: fn(V, i64, Headers) -> T) -> Result<Option<T>, StoreFailure> {
+        let old = self.get(key, make_result)?;
         let context = self.0.context();
         self.0
             .with_key(key, |key| self.0.raw.put(key, None, context.timestamp, &context))?;
         Ok(old)
     }
-    fn typed<T>(
+    fn deserialize_rows<T>(
         &self,
         rows: millstream_state::Rows,
-        shape: fn(V, i64, Headers) -> T,
+        make_result: fn(V, i64, Headers) -> T,
     ) -> impl Iterator<Item = Result<(K, T), StoreFailure>> + use<'_, K, V, T> {
         rows.map(move |row| {
             let row = row.map_err(|e| self.0.failed(e))?;
-            let value = shape(self.0.value(&row.value)?, row.timestamp, row.headers);
+            let value = make_result(self.0.value(&row.value)?, row.timestamp, row.headers);
             Ok((self.0.key(&row.key)?, value))
         })
     }
@@ -192,10 +198,10 @@ impl<K, V> Rows<K, V> {
         lo: Option<&K>,
         hi: Option<&K>,
         reverse: bool,
-        shape: fn(V, i64, Headers) -> T,
+        make_result: fn(V, i64, Headers) -> T,
     ) -> Result<impl Iterator<Item = Result<(K, T), StoreFailure>> + use<'_, K, V, T>, StoreFailure> {
         let (lo, hi) = (self.0.bytes(lo)?, self.0.bytes(hi)?);
-        Ok(self.typed(self.0.raw.range(lo.as_deref(), hi.as_deref(), reverse), shape))
+        Ok(self.deserialize_rows(self.0.raw.range(lo.as_deref(), hi.as_deref(), reverse), make_result))
     }
     fn approximate_count(&self) -> Result<u64, StoreFailure> {
         self.0.raw.approximate_count().map_err(|e| self.0.failed(e))
@@ -350,7 +356,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn all(&self) -> impl Iterator<Item = Result<(K, V), StoreFailure>> {
-        self.0.typed(self.0.0.raw.range(None, None, false), only_value)
+        self.0
+            .deserialize_rows(self.0.0.raw.range(None, None, false), only_value)
     }
     /// Returns all rows in descending key order.
     ///
@@ -370,7 +377,8 @@ impl<K, V> KeyValueStore<K, V> {
     /// ```
     #[doc(alias = "reverseAll")]
     pub fn reverse_all(&self) -> impl Iterator<Item = Result<(K, V), StoreFailure>> {
-        self.0.typed(self.0.0.raw.range(None, None, true), only_value)
+        self.0
+            .deserialize_rows(self.0.0.raw.range(None, None, true), only_value)
     }
     /// Sets several values in order. If one fails, the earlier ones remain set.
     ///
@@ -412,7 +420,7 @@ impl<K, V> KeyValueStore<K, V> {
     /// ```
     #[doc(alias = "prefixScan")]
     pub fn prefix(&self, prefix: &[u8]) -> impl Iterator<Item = Result<(K, V), StoreFailure>> {
-        self.0.typed(self.0.0.raw.prefix(prefix), only_value)
+        self.0.deserialize_rows(self.0.0.raw.prefix(prefix), only_value)
     }
     /// Returns the number of committed rows, which is an estimate for persistent stores.
     ///
@@ -473,7 +481,7 @@ impl<K, V> TimestampedKeyValueStore<K, V> {
     /// # Errors
     /// Fails if the timestamp is negative, or on a store or serde error.
     pub fn put(&self, key: &K, value: &V, timestamp: i64) -> Result<(), StoreFailure> {
-        self.0.put_timed(key, value, timestamp, None)
+        self.0.put_with_timestamp(key, value, timestamp, None)
     }
     /// Sets the value and timestamp if the key is absent. Otherwise returns the existing row.
     ///
@@ -499,7 +507,7 @@ impl<K, V> TimestampedKeyValueStore<K, V> {
         value: &V,
         timestamp: i64,
     ) -> Result<Option<ValueAndTimestamp<V>>, StoreFailure> {
-        self.unless_present(key, || self.put(key, value, timestamp))
+        self.put_unless_present(key, || self.put(key, value, timestamp))
     }
 }
 
@@ -525,7 +533,7 @@ impl<K, V> TimestampedKeyValueStoreWithHeaders<K, V> {
     /// # Errors
     /// Fails if the timestamp is negative, or on a store or serde error.
     pub fn put(&self, key: &K, value: &V, timestamp: i64, headers: &Headers) -> Result<(), StoreFailure> {
-        self.0.put_timed(key, value, timestamp, Some(headers))
+        self.0.put_with_timestamp(key, value, timestamp, Some(headers))
     }
     /// Sets the value, timestamp and headers if the key is absent. Otherwise returns the existing row.
     ///
@@ -551,12 +559,12 @@ impl<K, V> TimestampedKeyValueStoreWithHeaders<K, V> {
         timestamp: i64,
         headers: &Headers,
     ) -> Result<Option<ValueTimestampHeaders<V>>, StoreFailure> {
-        self.unless_present(key, || self.put(key, value, timestamp, headers))
+        self.put_unless_present(key, || self.put(key, value, timestamp, headers))
     }
 }
 
 impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
-    fn unless_present(
+    fn put_unless_present(
         &self,
         key: &K,
         put: impl FnOnce() -> Result<(), StoreFailure>,
@@ -691,7 +699,8 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn all(&self) -> impl Iterator<Item = Result<(K, R), StoreFailure>> {
-        self.0.typed(self.0.0.raw.range(None, None, false), R::of_row)
+        self.0
+            .deserialize_rows(self.0.0.raw.range(None, None, false), R::of_row)
     }
     /// Returns rows whose key bytes begin with `prefix`.
     ///
@@ -711,6 +720,6 @@ impl<K, V, R: TimedRow<V>> TimestampedKeyValueStore<K, V, R> {
     /// ```
     #[doc(alias = "prefixScan")]
     pub fn prefix(&self, prefix: &[u8]) -> impl Iterator<Item = Result<(K, R), StoreFailure>> {
-        self.0.typed(self.0.0.raw.prefix(prefix), R::of_row)
+        self.0.deserialize_rows(self.0.0.raw.prefix(prefix), R::of_row)
     }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::serde::{Serde, SharedSerde, framing::SequenceSerde};
 
-const MAX_HINTS: usize = 16_384;
+const MAX_CACHED_RANGES: usize = 16_384;
 /// An upper bound for element numbers.
 const ELEMENT_NUMBER_LIMIT: u64 = 1 << 62;
 
@@ -38,8 +38,8 @@ impl<K: 'static, V: 'static> Store<K, Vec<V>> {
             }
             let key = builder.resolve_serde(&name, key.as_ref(), None);
             let value = builder.resolve_serde(&name, value.as_ref(), None);
-            let whole: SharedSerde<Vec<V>> = Arc::new(SequenceSerde(value.clone()));
-            Collection::define(store, StoreSerdes { key, value }, None, whole)
+            let collection_serdes: SharedSerde<Vec<V>> = Arc::new(SequenceSerde(value.clone()));
+            Collection::define(store, StoreSerdes { key, value }, None, collection_serdes)
         }));
         definition
     }
@@ -50,7 +50,7 @@ pub struct ListStore<K, V> {
     elements: Elements<K, V>,
     /// A cache from a list's row key prefix to its range of element numbers. It avoids a scan for both ends of the
     /// list. A cached range may be stale, because the TTL deletes elements without updating the cache.
-    hints: Rc<RefCell<FxHashMap<Vec<u8>, Range<u64>>>>,
+    cached_ranges: Rc<RefCell<FxHashMap<Vec<u8>, Range<u64>>>>,
 }
 
 impl<K: 'static, V: 'static> Handle for ListStore<K, V> {
@@ -58,7 +58,7 @@ impl<K: 'static, V: 'static> Handle for ListStore<K, V> {
         let (elements, _) = Elements::open(access, false)?;
         Ok(Self {
             elements,
-            hints: access.context.shared(&access.name),
+            cached_ranges: access.context.shared(&access.name),
         })
     }
 }
@@ -93,7 +93,7 @@ impl<K, V> ListStore<K, V> {
         let number = number
             .map(u64::from_be_bytes)
             .ok_or_else(|| malformed(&self.elements.rows.raw));
-        self.elements.checked(number).map(Some)
+        self.elements.wrap_state_error(number).map(Some)
     }
 
     /// Runs `f` with the list of a key. If `f` adds or deletes elements, it must update `List::numbers`.
@@ -101,25 +101,25 @@ impl<K, V> ListStore<K, V> {
     /// Each end of the cached range is first verified with point lookups. If an end is stale, a scan finds it again.
     fn with_list<T>(&self, key: &K, f: impl FnOnce(&mut List) -> Result<T, StoreFailure>) -> Result<T, StoreFailure> {
         let prefix = self.elements.prefix(key)?;
-        let Range { mut start, mut end } = self.hints.borrow().get(&prefix).cloned().unwrap_or(1..1);
+        let Range { mut start, mut end } = self.cached_ranges.borrow().get(&prefix).cloned().unwrap_or(1..1);
         let mut list = List { prefix, numbers: 1..1 };
-        let has = |number: u64| self.elements.timestamp(&list.row(number)).map(|time| time.is_some());
-        if start == end || !has(end - 1)? || has(end)? {
+        let element_exists = |number: u64| self.elements.timestamp(&list.row(number)).map(|time| time.is_some());
+        if start == end || !element_exists(end - 1)? || element_exists(end)? {
             end = self.seek(&list, 1, true)?.map_or(1, |last| last + 1);
         }
-        if start >= end || (start > 1 && has(start - 1)?) {
+        if start >= end || (start > 1 && element_exists(start - 1)?) {
             start = 1;
         }
-        if start < end && !has(start)? {
+        if start < end && !element_exists(start)? {
             start = self.seek(&list, start, false)?.unwrap_or(end);
         }
         list.numbers = start..end;
         let result = f(&mut list);
-        let mut hints = self.hints.borrow_mut();
-        if hints.len() >= MAX_HINTS {
-            hints.clear();
+        let mut cached_ranges = self.cached_ranges.borrow_mut();
+        if cached_ranges.len() >= MAX_CACHED_RANGES {
+            cached_ranges.clear();
         }
-        hints.insert(list.prefix, list.numbers);
+        cached_ranges.insert(list.prefix, list.numbers);
         result
     }
 

@@ -42,8 +42,13 @@ impl<K: 'static, F: 'static, V: 'static> Store<K, Vec<(F, V)>> {
             let key = builder.resolve_serde(&name, key.as_ref(), None);
             let field = builder.resolve_serde(&name, field.as_ref(), None);
             let value = builder.resolve_serde(&name, value.as_ref(), None);
-            let whole: SharedSerde<Vec<(F, V)>> = Arc::new(PairsSerde(field.clone(), value.clone()));
-            Collection::define(store, StoreSerdes { key, value }, Some(Arc::new(field)), whole)
+            let collection_serdes: SharedSerde<Vec<(F, V)>> = Arc::new(PairsSerde(field.clone(), value.clone()));
+            Collection::define(
+                store,
+                StoreSerdes { key, value },
+                Some(Arc::new(field)),
+                collection_serdes,
+            )
         }));
         definition
     }

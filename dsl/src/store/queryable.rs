@@ -56,7 +56,7 @@ impl<K: 'static, V: 'static> Queryable<K, V> {
         let known = topology.any_store_named(store).and_then(|known| known.serdes.as_ref());
         let serdes = known.ok_or_else(|| format!("the topology has no store `{store}` that can be queried"))?;
         let collection = serdes.downcast_ref::<super::collection::Collection>();
-        let serdes = collection.map_or(serdes, |collection| &collection.whole);
+        let serdes = collection.map_or(serdes, |collection| &collection.collection_serdes);
         (self.format)(&**serdes).ok_or_else(|| {
             let types = std::any::type_name::<(K, V)>();
             format!("the rows of store `{store}` are not of the types {types}")

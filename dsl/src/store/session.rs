@@ -82,7 +82,7 @@ pub struct SessionStore<K, V>(Sessions<K, V>);
 /// ```
 pub struct SessionStoreWithHeaders<K, V>(Sessions<K, V>);
 
-/// The reads and writes that both session handles share. `shape` converts a row to the handle's result type.
+/// The reads and writes that both session handles share. `make_result` converts a row to the handle's result type.
 struct Sessions<K, V>(TypedStore<K, V, millstream_state::SessionStore>);
 
 impl<K: 'static, V: 'static> Sessions<K, V> {
@@ -120,25 +120,25 @@ impl<K, V> Sessions<K, V> {
         })?;
         Ok(self.0.count_late(accepted))
     }
-    fn get<T>(&self, key: &K, session: Window, shape: fn(V, Headers) -> T) -> Result<Option<T>, StoreFailure> {
+    fn get<T>(&self, key: &K, session: Window, make_result: fn(V, Headers) -> T) -> Result<Option<T>, StoreFailure> {
         let found = self.0.read(key, |key, out| {
             self.0.raw.get_with_headers(key, session.start, session.end, out)
         })?;
-        Ok(found.map(|(value, headers)| shape(value, headers)))
+        Ok(found.map(|(value, headers)| make_result(value, headers)))
     }
     fn find<T>(
         &self,
         key: &K,
         earliest_end: i64,
         latest_start: i64,
-        shape: fn(V, Headers) -> T,
+        make_result: fn(V, Headers) -> T,
     ) -> Result<impl Iterator<Item = Result<(Window, T), StoreFailure>> + use<'_, K, V, T>, StoreFailure> {
         let rows = self.0.with_key(key, |key| {
             Ok(self.0.raw.find(Some(key), Some(key), earliest_end, latest_start, false))
         })?;
         Ok(rows.map(move |row| {
             let row = row.map_err(|e| self.0.failed(e))?;
-            Ok((session_of(&row), shape(self.0.value(&row.value)?, row.headers)))
+            Ok((session_of(&row), make_result(self.0.value(&row.value)?, row.headers)))
         }))
     }
     fn find_range<T>(
@@ -146,7 +146,7 @@ impl<K, V> Sessions<K, V> {
         keys: (Option<&K>, Option<&K>),
         (earliest_end, latest_start): (i64, i64),
         reverse: bool,
-        shape: fn(V, Headers) -> T,
+        make_result: fn(V, Headers) -> T,
     ) -> Result<impl Iterator<Item = Result<(K, Window, T), StoreFailure>> + use<'_, K, V, T>, StoreFailure> {
         let (lo, hi) = (self.0.bytes(keys.0)?, self.0.bytes(keys.1)?);
         let rows = self
@@ -155,7 +155,7 @@ impl<K, V> Sessions<K, V> {
             .find(lo.as_deref(), hi.as_deref(), earliest_end, latest_start, reverse);
         Ok(rows.map(move |row| {
             let row = row.map_err(|e| self.0.failed(e))?;
-            let value = shape(self.0.value(&row.value)?, row.headers.clone());
+            let value = make_result(self.0.value(&row.value)?, row.headers.clone());
             Ok((self.0.key(&row.key)?, session_of(&row), value))
         }))
     }

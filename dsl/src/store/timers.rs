@@ -40,9 +40,9 @@ impl At {
     }
 }
 
-struct TimerTimes;
+struct DueTimeSerde;
 
-impl Serde<At> for TimerTimes {
+impl Serde<At> for DueTimeSerde {
     fn serialize(&self, due: &At, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         out.extend_from_slice(&due.to_stored().to_be_bytes());
         Ok(())
@@ -74,9 +74,9 @@ pub(crate) fn split(row_key: &[u8]) -> Result<(&[u8], &str), SerdeError> {
     parts.ok_or_else(|| SerdeError::new("the key is not that of a timer"))
 }
 
-struct TimerKeys<K>(SharedSerde<K>);
+struct TimerKeySerde<K>(SharedSerde<K>);
 
-impl<K> Serde<(K, String)> for TimerKeys<K> {
+impl<K> Serde<(K, String)> for TimerKeySerde<K> {
     fn serialize(&self, (key, name): &(K, String), out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.0.serialize_key(key, out)?;
         append_name(name, out);
@@ -107,7 +107,7 @@ impl<K> Serde<(K, String)> for TimerKeys<K> {
     }
 }
 
-impl<K: 'static> KeyCodec for TimerKeys<K> {
+impl<K: 'static> KeyCodec for TimerKeySerde<K> {
     fn is_unique(&self) -> bool {
         self.0.is_unique()
     }
@@ -131,9 +131,9 @@ pub(crate) fn timer_store<K: 'static>(
 ) -> StoreBuilder {
     let key = builder.resolve_serde(name, key, None);
     let store = Store::<(K, String), At>::key_value(name.clone());
-    let mut store = store.with(TimerKeys(key.clone()), TimerTimes).resolve(builder);
+    let mut store = store.with(TimerKeySerde(key.clone()), DueTimeSerde).resolve(builder);
     if let Some(keys) = &mut store.keys {
-        keys.codec = Arc::new(TimerKeys(key.clone()));
+        keys.codec = Arc::new(TimerKeySerde(key.clone()));
     }
     store.settings = Settings::of(Kind::Timers);
     store.timer_keys = Some(Arc::new(key));

@@ -133,7 +133,7 @@ pub struct TimestampedWindowStore<K, V, R = ValueAndTimestamp<V>>(Windows<K, V>,
 /// ```
 pub type TimestampedWindowStoreWithHeaders<K, V> = TimestampedWindowStore<K, V, ValueTimestampHeaders<V>>;
 
-/// The reads and writes that all window handles share. `shape` converts a row to the handle's result type.
+/// The reads and writes that all window handles share. `make_result` converts a row to the handle's result type.
 struct Windows<K, V>(TypedStore<K, V, Raw>);
 
 impl<K: 'static, V: 'static> Windows<K, V> {
@@ -171,28 +171,28 @@ impl<K, V> Windows<K, V> {
         })?;
         Ok(self.0.count_late(accepted))
     }
-    fn get<T>(&self, key: &K, start: i64, shape: fn(V, i64, Headers) -> T) -> Result<Option<T>, StoreFailure> {
+    fn get<T>(&self, key: &K, start: i64, make_result: fn(V, i64, Headers) -> T) -> Result<Option<T>, StoreFailure> {
         let found = self
             .0
             .read(key, |key, out| self.0.raw.get_with_headers(key, start, out))?;
-        Ok(found.map(|(value, (timestamp, headers))| shape(value, timestamp, headers)))
+        Ok(found.map(|(value, (timestamp, headers))| make_result(value, timestamp, headers)))
     }
-    fn value<T>(&self, row: WindowRow, shape: fn(V, i64, Headers) -> T) -> Result<T, StoreFailure> {
-        Ok(shape(self.0.value(&row.value)?, row.timestamp, row.headers))
+    fn value<T>(&self, row: WindowRow, make_result: fn(V, i64, Headers) -> T) -> Result<T, StoreFailure> {
+        Ok(make_result(self.0.value(&row.value)?, row.timestamp, row.headers))
     }
     fn fetch<T>(
         &self,
         key: &K,
         (from, to): (i64, i64),
         reverse: bool,
-        shape: fn(V, i64, Headers) -> T,
+        make_result: fn(V, i64, Headers) -> T,
     ) -> Result<impl Iterator<Item = Result<(i64, T), StoreFailure>> + use<'_, K, V, T>, StoreFailure> {
         let rows = self
             .0
             .with_key(key, |key| Ok(self.0.raw.fetch(key, from, to, reverse)))?;
         Ok(rows.map(move |row| {
             let row = row.map_err(|e| self.0.failed(e))?;
-            Ok((row.start, self.value(row, shape)?))
+            Ok((row.start, self.value(row, make_result)?))
         }))
     }
     fn fetch_range<T>(
@@ -200,20 +200,20 @@ impl<K, V> Windows<K, V> {
         keys: (Option<&K>, Option<&K>),
         (from, to): (i64, i64),
         reverse: bool,
-        shape: fn(V, i64, Headers) -> T,
+        make_result: fn(V, i64, Headers) -> T,
     ) -> Result<impl Iterator<Item = Result<(K, i64, T), StoreFailure>> + use<'_, K, V, T>, StoreFailure> {
         let (lo, hi) = (self.0.bytes(keys.0)?, self.0.bytes(keys.1)?);
         let rows = self.0.raw.fetch_range(lo.as_deref(), hi.as_deref(), from, to, reverse);
-        Ok(self.whole_rows(rows, shape))
+        Ok(self.deserialize_rows(rows, make_result))
     }
-    fn whole_rows<T>(
+    fn deserialize_rows<T>(
         &self,
         rows: millstream_state::WindowRows,
-        shape: fn(V, i64, Headers) -> T,
+        make_result: fn(V, i64, Headers) -> T,
     ) -> impl Iterator<Item = Result<(K, i64, T), StoreFailure>> + use<'_, K, V, T> {
         rows.map(move |row| {
             let row = row.map_err(|e| self.0.failed(e))?;
-            Ok((self.0.key(&row.key)?, row.start, self.value(row, shape)?))
+            Ok((self.0.key(&row.key)?, row.start, self.value(row, make_result)?))
         })
     }
 }
@@ -342,7 +342,7 @@ impl<K, V> WindowStore<K, V> {
     /// ```
     #[doc(alias = "backwardAll")]
     pub fn all(&self, reverse: bool) -> impl Iterator<Item = Result<(K, i64, V), StoreFailure>> {
-        self.0.whole_rows(self.0.0.raw.all(reverse), |value, _, _| value)
+        self.0.deserialize_rows(self.0.0.raw.all(reverse), |value, _, _| value)
     }
 }
 
@@ -518,6 +518,6 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     /// ```
     #[doc(alias = "backwardAll")]
     pub fn all(&self, reverse: bool) -> impl Iterator<Item = Result<(K, i64, R), StoreFailure>> {
-        self.0.whole_rows(self.0.0.raw.all(reverse), R::of_row)
+        self.0.deserialize_rows(self.0.0.raw.all(reverse), R::of_row)
     }
 }
