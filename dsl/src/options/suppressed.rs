@@ -13,7 +13,6 @@ pub struct Strict(());
 #[derive(Clone, Copy, Debug)]
 pub struct Eager(());
 
-/// The policy for a full buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WhenFull {
     Emit,

@@ -207,7 +207,6 @@ impl Punctuate for NoPunctuator {
 }
 
 impl<K, V> ProcessorConnections<K, V> {
-    /// Collects the connections from the node's scope.
     pub(crate) fn new(scope: &mut NodeScope<'_>) -> Result<Self, Box<ProcessError>>
     where
         K: 'static,
@@ -242,7 +241,6 @@ impl<K, V> ProcessorConnections<K, V> {
             .try_for_each(|store| store.flush().map_err(|e| cx.store_failed(&self.name, e)))
     }
 
-    /// Returns an error of this processor.
     pub(super) fn error(&self, kind: ProcessErrorKind, message: impl Into<String>) -> ForwardError {
         ForwardError::new(ProcessError::new(kind, &self.name, message))
     }

@@ -35,7 +35,6 @@ const FIELD_NAME_PREFIXES: [&str; 2] = ["missing field ", "duplicate field "];
 /// A JSON key that is not the name of any struct field. `is_field` renames an entry to this key.
 const UNKNOWN_KEY: &str = "\u{1}";
 
-/// Converts a serialization error.
 #[cold]
 pub(super) fn serialize_error(error: &serde_json::Error) -> SerdeError {
     let text = error.to_string();

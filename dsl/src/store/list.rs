@@ -15,7 +15,6 @@ use super::{
 use crate::serde::{Serde, SharedSerde, framing::SequenceSerde};
 
 const MAX_CACHED_RANGES: usize = 16_384;
-/// An upper bound for element numbers.
 const ELEMENT_NUMBER_LIMIT: u64 = 1 << 62;
 
 impl<K: 'static, V: 'static> Store<K, Vec<V>> {
