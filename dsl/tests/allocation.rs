@@ -20,6 +20,7 @@ impl Collector for Counter {
     }
 }
 
+/// Processes 1,010 records. Returns the number of allocations for the last 1,000, and the number of output records.
 fn allocations_per_thousand(topology: &Topology) -> Result<(u64, u64), Box<dyn Error>> {
     let collector = Rc::new(Counter::default());
     let graph = support::first_task(topology, collector.clone(), Handlers::default());

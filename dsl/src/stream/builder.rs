@@ -318,7 +318,7 @@ impl StreamsBuilder {
         self.inner.borrow_mut().wrapper = Some(Arc::new(wrapper));
     }
 
-    /// Uses this serde of `T` wherever none is given or inherited, instead of the default of the type.
+    /// Overrides the default serde of `T`. Operators use it if they neither specify a serde nor inherit one.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -345,11 +345,11 @@ impl StreamsBuilder {
         self.inner.borrow_mut().set_default_serde(Arc::new(serde));
     }
 
-    /// Uses the [`DefaultSerde`] of `T` wherever no serde of it is given or inherited.
+    /// Uses the [`DefaultSerde`] of `T` in operators that neither specify a serde nor inherit one.
     ///
-    /// This is needed only for a handwritten implementation whose type appears in no source.
-    /// `stream::<K, V>("topic")`, `table::<K, V>("topic")` and
-    /// `global_table::<K, V>("topic")` register their types for groupings, joins and stores.
+    /// This call is needed only if `T` implements `DefaultSerde` by hand and no source reads `T`. The calls
+    /// `stream::<K, V>("topic")`, `table::<K, V>("topic")` and `global_table::<K, V>("topic")` already register the
+    /// serdes of `K` and `V` for groupings, joins and stores.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -11,9 +11,9 @@ use crate::{
 };
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
-    /// Takes the records with an event time before `cut_over_ms`, in milliseconds since the epoch, from the input of
-    /// `KafkaStreamsBuilder::history`, and only the others from the topic. Requires `EventTime::ordered()`. All sources
-    /// with history must have the same cut-over.
+    /// Sets the cut-over time of a warm start, in milliseconds since the epoch. Records with an earlier event time are
+    /// read from the input of `KafkaStreamsBuilder::history`, and all other records from the topic. Requires
+    /// `EventTime::ordered()`. All sources with history must have the same cut-over.
     ///
     /// Sinks, async calls and `for_each` downstream skip what is emitted before the cut-over; see
     /// [`Produced::with_history`]. A replay and the test driver ignore the setting.
@@ -34,7 +34,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         self
     }
 
-    /// Checks [`history_before`](Self::history_before) against the other options, and records it.
+    /// Checks [`history_before`](Self::history_before) against the other options, and saves the cut-over in `builder`.
     #[track_caller]
     pub(super) fn declare_history(&self, name: &Arc<str>, builder: &mut Builder) {
         let Some(cut_over) = self.cut_over else { return };

@@ -151,8 +151,8 @@ impl TopologyBuilder {
         let source = consumed.source(&name, &mut self.serdes);
         self.writer.add_source(&name, consumed.topics, consumed.reset, source);
     }
-    /// Adds a processor downstream of `parents`, which are sources or processors. `supplier` creates one per task. It
-    /// forwards to the nodes that name it as a parent.
+    /// Adds a processor downstream of `parents`, which are sources or processors. `supplier` creates one processor
+    /// instance per task. The processor forwards records to the nodes that list `name` among their parents.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

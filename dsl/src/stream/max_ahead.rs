@@ -14,11 +14,13 @@ use crate::{
 };
 
 impl<K, V> Consumed<K, V> {
-    /// Rejects a record whose event time is more than `limit` ahead of the wall clock or, with a custom extractor, of
-    /// its Kafka timestamp. Such a record would close the windows of all keys. Default: no limit.
+    /// Rejects a record whose event time is more than `limit` ahead of the wall clock, because it would close the
+    /// windows of all keys. With a custom timestamp extractor, the event time must also be at most `limit` ahead of the
+    /// record's Kafka timestamp. Default: no limit.
     ///
-    /// A rejected record advances no time. It goes to the deserialization handler, which fails by default, and to the
-    /// dead-letter topic. A table with a limit always has its own changelog. Global tables do not support a limit.
+    /// A rejected record does not advance stream time or partition time. It goes to the deserialization handler, which
+    /// fails by default, and to the dead-letter topic. A table with a limit always has its own changelog. Global tables
+    /// do not support a limit.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -80,8 +82,8 @@ impl SourceWrapper for MaxAheadSource {
         &*self.inner
     }
 
-    /// Returns a rejected timestamp as its bitwise complement, which is below -1. A negative timestamp advances no
-    /// time, and the caller passes it on to `intercept`, which recovers the original value for the error.
+    /// Extracts the timestamp. If it exceeds the limit, returns `!timestamp` instead, which is below -1 and so does not
+    /// advance stream time. The caller passes that value to `intercept`, which inverts it again for the error message.
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
         let wall_clock_limit = cx.real_time_ms().max(0).saturating_add(self.limit_ms);
@@ -97,7 +99,7 @@ impl SourceWrapper for MaxAheadSource {
             return self.inner.process(cx, raw, timestamp, headers);
         }
         if cx.restores_until.get().is_some() {
-            // The handler saw this record when it was processed.
+            // A table is being restored from its source topic. The handler saw this record when it was first processed.
             return Ok(());
         }
         let (timestamp, now) = (!timestamp, cx.real_time_ms());

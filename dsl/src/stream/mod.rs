@@ -34,11 +34,11 @@ pub struct KStream<K, V> {
     pub(crate) node: GraphId,
     /// Name of that node.
     pub(crate) name: Arc<str>,
-    /// The key's serde, while the key type is unchanged. It produced `Record::key_bytes`.
+    /// The key serde inherited from upstream, which produced `Record::key_bytes`. `None` if the key may have changed.
     pub(crate) key_serde: Option<SharedSerde<K>>,
-    /// The value's serde, while the value type is unchanged.
+    /// The value serde inherited from upstream. `None` if the value type may have changed.
     pub(crate) value_serde: Option<SharedSerde<V>>,
-    /// The sources of the sub-topology so far, which a join must co-partition.
+    /// The names of the source nodes that feed this stream in its sub-topology. A join must co-partition their topics.
     pub(crate) sources: Arc<BTreeSet<Arc<str>>>,
     /// Whether the key may have changed since the stream was last partitioned.
     pub(crate) repartition_required: bool,
@@ -87,7 +87,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self.name
     }
 
-    /// Returns the given name or generates one with `prefix`. As in Kafka Streams, both consume an index.
+    /// Returns the given name or generates one with `prefix`. As in Kafka Streams, the name counter advances anyway.
     #[track_caller]
     pub(crate) fn next_name(&self, named: &Named, prefix: &str) -> Arc<str> {
         self.builder.borrow_mut().name_consuming_index(named.name(), prefix)

@@ -6,7 +6,8 @@ use crate::engine::{ErrorHandler, NodeScope, ProcessError, SourceErrors, SourceF
 
 impl<K, V> Consumed<K, V> {
     /// Sets the handler for the deserialization, processing and production errors of this source's records. It replaces
-    /// the application's [`Handlers`](crate::engine::Handlers), also after a repartition topic that no other source feeds.
+    /// the application's [`Handlers`](crate::engine::Handlers). The handler also applies downstream of a repartition
+    /// topic, if no other source feeds that topic.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -27,16 +28,16 @@ impl<K, V> Consumed<K, V> {
         self
     }
 
-    /// Sets the dead-letter topic for this source's failed records, instead of the application's. It receives them
-    /// whatever the handler decides, so use [`on_error`](Self::on_error) to continue after them. For a record of a
-    /// global table, all instances together write only one dead letter.
+    /// Sets the dead-letter topic for this source's failed records, instead of the application's. A failed record is
+    /// written to the topic whether the handler continues or fails. To continue, set [`on_error`](Self::on_error).
+    /// For a record of a global table, all instances together write only one dead letter.
     #[must_use]
     pub fn dead_letters(mut self, topic: impl Into<Arc<str>>) -> Self {
         self.errors.dead_letter_topic = Some(topic.into());
         self
     }
 
-    /// Adds the options that apply to every kind of source.
+    /// Wraps `source` so that it applies `max_ahead`, `on_error` and `dead_letters`, if those are set.
     pub(crate) fn configure(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
         let source = self.with_max_ahead_check(source);
         match self.errors.is_set() {

@@ -154,7 +154,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         Self::of(SourceTopics::Pattern(pattern.into()))
     }
     /// Sets the timestamp extractor, which defines event time for windows and joins. Default: the record timestamp,
-    /// which must not be negative. Global stores, and global tables without versions, ignore it.
+    /// which must not be negative. Global stores and unversioned global tables ignore the extractor.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

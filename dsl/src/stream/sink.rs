@@ -117,7 +117,8 @@ struct Sink<K, V> {
     /// The full name of a fixed topic.
     topic: Arc<str>,
     options: SinkOptions<K, V>,
-    /// Whether the key bytes of the source record select the partition.
+    /// Whether the partition is chosen by hashing the key bytes of the input record, instead of the bytes that this
+    /// sink writes. Earlier releases partitioned in that way; see `topology/input_partitioning.rs`.
     by_input_key: bool,
     key_buffer: RefCell<Vec<u8>>,
     value_buffer: RefCell<Vec<u8>>,
@@ -202,6 +203,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
                 Err(error) => return self.serialization_failed(cx, "value", error, &record),
             },
         };
+        // The key bytes to write, and the key bytes to hash for the partition.
         let key = (key, input_key.as_deref().or(key));
         match (&chosen, self.index) {
             (Some(topic), _) if topic.is_empty() => {
@@ -236,7 +238,7 @@ impl<K, V> Sink<K, V> {
         cx.call(&self.name, is_unchanged).ok()??.then_some(bytes)
     }
 
-    /// Serializes a key or value. A serde is user code, so its panic becomes an error.
+    /// Serializes a key or value into `buffer`. Returns false if it is null. A panic in the serde becomes an error.
     fn write<T>(
         &self,
         cx: &TaskContext,
@@ -308,7 +310,7 @@ impl<K, V> Sink<K, V> {
         }
     }
 
-    /// Passes a rejected record to the production handler. An error that prevents all writes stops the task.
+    /// If only this record was rejected, calls the production exception handler. Any other error stops the task.
     #[cold]
     fn handle_produce_error(
         &self,

@@ -31,7 +31,6 @@ struct Source<K, V> {
     predecoded: RefCell<Vec<PredecodedRecord<K, V>>>,
 }
 
-/// A decoded record.
 struct DecodedRecord<K, V> {
     key: Option<K>,
     value: Option<V>,
@@ -49,7 +48,8 @@ struct PredecodedRecord<K, V> {
     pair: Option<Box<DecodedRecord<K, V>>>,
 }
 
-/// Identifies a record by the address of its bytes, which also works if the topic was recreated.
+/// Identifies a fetched record. A recreated topic repeats offsets, so the offset is not enough. `key` and `value`
+/// therefore hold the memory address and the length of the record's bytes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct RecordId {
     offset: i64,
@@ -87,7 +87,8 @@ impl<K, V> Source<K, V> {
         Ok(pair)
     }
 
-    /// Keeps one decoded record per topic, because the head of each topic is decoded before the earliest is processed.
+    /// Keeps a decoded record until it is processed. One record is kept per topic, because the task extracts the
+    /// timestamp of each topic's next record before it chooses which record to process.
     fn keep_predecoded(&self, raw: &RawRecord<'_>, pair: Box<DecodedRecord<K, V>>) {
         let (topic, id, pair) = (raw.topic.unwrap_or_default(), RecordId::of(raw), Some(pair));
         let mut predecoded = self.predecoded.borrow_mut();

@@ -1,8 +1,8 @@
-//! Keeps the aggregates that wait in a record cache decoded, so that each is decoded and encoded once per flush.
+//! Keeps aggregates decoded while they are in a record cache. Each is then decoded and encoded only once per flush.
 //!
-//! The store still gets a write for each record, so that its cache keeps the order of the updates and the record that
-//! made each. That write repeats the row's old bytes, and the flush replaces them with the encoded aggregate. This
-//! *deferred* encoding is safe only if no other operator reads the store.
+//! The operator still writes to the store for each record, because the cache must know the order of the updates and
+//! which record caused each update. That write repeats the row's old bytes. The flush replaces the old bytes with the
+//! encoded aggregate. This *deferred* encoding is safe only if no other operator reads the store.
 //!
 //! An aggregator takes its aggregate by value, so the aggregate is lost if the aggregator fails. Encoding is therefore
 //! deferred only if every failure stops the task. Otherwise each update is encoded, and only decoding is saved.
@@ -35,7 +35,7 @@ struct Entry<A> {
 /// A row key in parts: the record key, and up to two suffixes that the store appends in its changelog.
 pub(crate) type RowKey<'a> = [&'a [u8]; 3];
 
-/// The decoded aggregates of one store. Their memory is limited to the size of its record cache, in addition to it.
+/// The decoded aggregates of one store. They may use as much memory again as the store's record cache.
 pub(crate) struct DecodedAggregates<A> {
     node: Arc<str>,
     serde: SharedSerde<A>,
@@ -51,7 +51,7 @@ pub(crate) struct DecodedAggregates<A> {
 }
 
 impl<A> DecodedAggregates<A> {
-    /// Returns `None` if the aggregates of this cached store must always be read from it.
+    /// Returns `None` if keeping aggregates decoded is unsafe: another operator uses the store, or `serde` is not JSON.
     pub(crate) fn open(scope: &NodeScope<'_>, store: StoreIndex, serde: &SharedSerde<A>) -> Option<Self> {
         // Other serdes may round or truncate, so skipping their round trip would change the aggregate.
         (scope.owns_stores && serde.is_json()).then(|| Self {
@@ -87,7 +87,7 @@ impl<A> DecodedAggregates<A> {
         Some(entry.value)
     }
 
-    /// Returns whether the store may keep its `stored` bytes instead of those of the new aggregate.
+    /// Returns whether encoding `new` can wait until the flush. The store then keeps the row's old bytes, `stored`.
     pub(crate) fn can_defer(&self, cx: &TaskContext, new: Option<&A>, key: &[u8], stored: &[u8]) -> bool {
         cx.errors_stop_task()
             && new.is_some_and(|new| !self.serde.is_null(new))
@@ -103,7 +103,8 @@ impl<A> DecodedAggregates<A> {
         cx.keeps_decoded() && needed <= self.state.cache_bytes(self.store)
     }
 
-    /// Completes the update of a row that was written with `stored` bytes. If `is_deferred`, those bytes are stale.
+    /// Keeps the `new` aggregate of a row, if there is room. `stored` is the length of the value that was just written
+    /// to the store. If `is_deferred`, that value is stale, so `new` is always kept.
     pub(crate) fn keep(&self, cx: &TaskContext, key: RowKey<'_>, new: Option<A>, stored: usize, is_deferred: bool) {
         let unencoded_bytes = if is_deferred { self.unencoded_bytes(cx) } else { 0 };
         self.taken_unencoded_bytes.set(0);
@@ -125,8 +126,8 @@ impl<A> DecodedAggregates<A> {
             .update(|all| all + bytes - replaced.map_or(0, |entry| entry.bytes));
     }
 
-    /// Removes the aggregate of a row that leaves the cache. Also returns whether `stored` was stale and has been
-    /// replaced.
+    /// Removes and returns the aggregate of a row that is flushed from the cache. If its encoding was deferred, it is
+    /// now encoded into `stored`, and the returned flag is true.
     pub(super) fn flush(&self, key: &[u8], stored: &mut Vec<u8>) -> Result<Option<(A, bool)>, Box<ProcessError>> {
         let Some(entry) = self.entries.borrow_mut().remove(key) else {
             return Ok(None);

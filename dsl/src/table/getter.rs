@@ -257,7 +257,7 @@ impl<S: WindowedRows, K, V> ValueGetter<Windowed<K>, V> for Getter<Rc<S>, K, V> 
     }
 }
 
-/// Reads the rows of a window store; the serdes are those of the key inside the window, and of the value.
+/// Reads the rows of a window store. `serdes` holds the serde of the unwindowed key and the value serde.
 pub(crate) fn window_view<K: 'static, V: 'static>(
     store: Arc<str>,
     serdes: (SharedSerde<K>, SharedSerde<V>),

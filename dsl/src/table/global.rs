@@ -79,8 +79,8 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     pub fn queryable(&self) -> Queryable<K, V> {
         Queryable::of(self.store.clone())
     }
-    /// Returns a view for joins in which each row has its timestamp. In a versioned table that is the time at which the
-    /// version took effect, which identifies it. Use the table itself for queries.
+    /// Returns a view for joins in which each row has its timestamp. In a versioned table, the timestamp is the time at
+    /// which the version took effect, so it identifies the version. For queries, use the table instead of this view.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -139,7 +139,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             view,
         }
     }
-    /// Returns the given name or generates one with `prefix`. As in Kafka Streams, both consume an index.
+    /// Returns the given name or generates one with `prefix`. As in Kafka Streams, the name counter advances anyway.
     #[track_caller]
     pub(crate) fn next_name(&self, named: &Named, prefix: &str) -> Arc<str> {
         self.builder.borrow_mut().name_consuming_index(named.name(), prefix)

@@ -1,7 +1,7 @@
 //! Writes a table's updates to its store, if any, and forwards them immediately or when the cache is flushed.
 //!
-//! An operator may *omit* a tombstone if it knows of no row to delete. `TableReceiver::receive_omitted` explains why
-//! downstream operators are still notified.
+//! An operator may *omit* a tombstone if it knows of no row to delete. Downstream operators are still notified,
+//! because under at-least-once they may hold the row from a run that crashed; see `TableReceiver::receive_omitted`.
 use std::{
     cell::{Cell, OnceCell},
     rc::Rc,
@@ -39,11 +39,11 @@ pub(crate) struct Forwarder<K, V> {
     pub(crate) send_old: bool,
     value: SharedSerde<V>,
     decode_key: DecodeKey<K>,
-    /// Header-aware session rows carry no headers, and neither do the updates flushed from their cache.
+    /// Whether flushed updates have no headers. True for a header-aware session store, whose rows carry no headers.
     without_headers: bool,
     /// For sessions: returns the timestamp of an update, which is the end of its window.
     time_of: Option<fn(&K) -> i64>,
-    /// The decoded values. An aggregation that enables them must use them for every update.
+    /// The decoded aggregates, set by `keep_decoded`. Once they are set, the aggregation must use them in every update.
     decoded: OnceCell<DecodedAggregates<V>>,
 }
 
@@ -127,7 +127,7 @@ impl<K, V: 'static> Forwarder<K, V> {
         }
     }
 
-    /// Returns the decoded values for the update of one row.
+    /// Returns the decoded aggregates, if they are kept. Fails if an aggregate was lost when an earlier record failed.
     #[inline]
     pub(crate) fn decoded(&self) -> Result<Option<&DecodedAggregates<V>>, Box<ProcessError>> {
         self.decoded
@@ -186,7 +186,7 @@ impl<K, V: 'static> Forwarder<K, V> {
     /// it before the record that has advanced the time.
     fn expire(&self, cx: &TaskContext, store: &KeyValueStore, key: &[u8], time: i64) -> ProcessResult {
         if store.is_waiting(key) {
-            // Downstream operators must first receive the value that is retracted.
+            // The row's latest value is still in the cache. It must be forwarded before the deletion retracts it.
             self.flush(cx, store)?;
         }
         let (failed, mut value) = (|error| faults::store(&self.node, error), Vec::new());
@@ -481,8 +481,8 @@ impl<K: 'static, V: 'static> Output<K, V> {
             .omit(cx, change)
     }
 
-    /// Stores and forwards one update. The caller must handle errors, except that downstream operators have handled
-    /// their own.
+    /// Stores and forwards one update. The caller must pass an error of this operator to the exception handler. An
+    /// error of a downstream operator has already been handled.
     pub(crate) fn emit(&self, cx: &TaskContext, change: Change<'_, K, V>, old: OldValue) -> ProcessResult {
         let (Some(rows), Some(forwarder)) = (&self.rows, &self.forwarder) else {
             let old_value = if self.send_old { change.old } else { None };
@@ -494,8 +494,8 @@ impl<K: 'static, V: 'static> Output<K, V> {
         let mut scratch = self.scratch.take();
         let key = rows.key_bytes(change.key, change.key_bytes, &mut scratch.key)?;
         let value_buffer = &mut scratch.value;
-        // The old value in the update may already have expired from this store, which has retracted it downstream. Use
-        // the stored value instead, so that no value is retracted twice.
+        // With a TTL, the update's old value may already have expired from this store, and the expiry has retracted it
+        // downstream. Use the stored value instead, so that no value is retracted twice.
         let old = if old == OldValue::Given && rows.ttl.is_some() {
             OldValue::Stored
         } else {
@@ -529,7 +529,7 @@ pub(crate) struct WindowPlan<K, V> {
     pub(crate) reuse_key_bytes: KeyReuse,
     /// The window size, from which the end of a stored window is computed.
     pub(crate) size_ms: i64,
-    /// The definition of aligned windows, which may override the end that is computed from `size_ms`.
+    /// The `Windows` definition, if any. Custom windows can vary in length, so their end is not based on `size_ms`.
     pub(crate) windows: Option<SharedWindows>,
     /// The order in which readers see the rows, if results are emitted on window close.
     pub(crate) order_on_close: RowOrder,

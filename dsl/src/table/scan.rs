@@ -51,6 +51,8 @@ impl Scan for Rc<SessionStore> {
 }
 
 impl<K: 'static, V: 'static> Forwarder<K, V> {
+    /// Registers a function that opens a cursor over `store`. Each call of the cursor reads one row, and forwards the
+    /// row as an insertion if `forwards` is set. The cursor returns false after the last row.
     pub(super) fn register_backfill_scan(self: &Rc<Self>, scope: &mut NodeScope<'_>, store: impl Scan) {
         let this = self.clone();
         scope.hooks.table.rows = Some(StoredRows {

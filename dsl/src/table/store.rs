@@ -18,9 +18,9 @@ pub(crate) enum PutOutcome {
 /// The store of a table.
 #[derive(Clone)]
 pub(crate) enum TableStore {
-    /// The newest row, in the order of arrival.
+    /// Keeps one row per key: the last update to arrive, whatever its timestamp.
     Plain(Rc<KeyValueStore>),
-    /// All rows within the history retention, in the order of time.
+    /// Keeps all versions of a key within the history retention, ordered by timestamp.
     Versioned(Rc<VersionedStore>),
 }
 
@@ -52,7 +52,7 @@ impl TableStore {
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self, Self::Plain(store) if !store.keeps_headers())
     }
-    /// Announces the keys of upcoming records.
+    /// Passes the keys of upcoming records to the store for prefetching. Returns false if the store ignores the hint.
     pub(crate) fn expect(&self, next: &[Upcoming<'_>]) -> bool {
         match self {
             Self::Plain(store) => store.expect(next.iter().map(|record| record.key)),

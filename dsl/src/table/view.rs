@@ -1,7 +1,7 @@
 //! The build-time state of a table: whether it is materialized, whether it sends old values, and how it is read.
 //!
-//! An operator that is added later may still change the first two, because a join needs lookups and a grouping needs
-//! old values. The two flags are therefore `Cell`s, which the table's graph node reads only when `build()` runs.
+//! A later DSL call can still change the flags `materialized` and `send_old`: a join needs lookups, and a grouping
+//! needs old values. The flags are therefore `Cell`s, which the table's graph node reads only when `build()` runs.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
@@ -24,10 +24,10 @@ pub(crate) trait TableView<K, V> {
     fn is_versioned(&self) -> bool {
         false
     }
-    /// Returns the view for lookups, which materializes a source table. Returns `None` for the result of a foreign-key join
-    /// without a serde, which that join reports.
+    /// Returns the view for lookups. The call materializes a source table. Returns `None` if the table is the result of
+    /// a foreign-key join and has no serde. That join reports the missing serde as a build error.
     fn view(&self) -> Option<View<K, V>>;
-    /// Returns the store for queries, which materializes a source table. Returns `None` if the table has no store.
+    /// Returns the store for queries, or `None` if the table has no store. The call materializes a source table.
     fn queryable(&self) -> Option<Queryable<K, V>> {
         None
     }

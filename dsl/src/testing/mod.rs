@@ -280,7 +280,7 @@ impl Runner {
             offset,
             headers: RawHeaders::None,
         };
-        // Prefetch hints must not change results, whether or not the records arrive.
+        // Prefetch hints must not change results. To check that, also announce a record that never arrives.
         let other = Upcoming {
             key: topic.as_bytes(),
             timestamp: 0,

@@ -1,8 +1,8 @@
 //! Finds the time up to which an application had processed input before a `rolling` operator was added.
 //!
 //! The time is committed as a mark, a named number in the offset metadata. If the operator is downstream of a new
-//! repartition topic, its task is new too and has processed nothing. Each upstream task therefore commits the time as
-//! well.
+//! repartition topic, the operator's task is new too, and cannot know that time. Each upstream task therefore commits
+//! the mark as well, and the new task reads it from their offsets.
 use std::collections::BTreeSet;
 
 use super::{Subtopology, TopicRef, Topology, TopologyData, holding::reachable_from, node::Role};
@@ -48,6 +48,7 @@ impl Topology {
             let time = match known.get(&name) {
                 _ if own.is_empty() => continue,
                 Some(time) => *time,
+                // The operator has a committed clock, so it has run before and was not just added.
                 None if marks.known_clocks.borrow().contains(&index) => -1,
                 None if members.contains(&index) => upstream.fold(graph.time_read_from(&own), i64::max),
                 None => graph.time_read_from(&own),

@@ -22,7 +22,8 @@ pub trait Assemble: Any + Send + Sync {
         Err(AssembleError::NO_PREVIEW)
     }
 
-    /// Returns the value that the record would get at this time. A key without rows has one only if `or_new` is set.
+    /// Returns the value that the operator would compute if the record in `request` arrived at `time`. If the key has
+    /// no rows yet, returns `None` unless `or_new` is set.
     fn preview(
         &self,
         _store: &Rc<KeyValueStore>,

@@ -1,9 +1,11 @@
-//! Decides which operators of a task have been added to its tables, and by which routes they get the existing rows.
+//! Plans *back-fills*. If a deployment adds an operator to a table, a back-fill sends it the table's existing rows.
 //!
-//! Sending those rows is a *back-fill*. A task commits a *mark*, a named number in its offset metadata, for each
-//! operator that consumes or stores a table, so an operator without a mark is new. Offsets without any mark come from
-//! an earlier version, Kafka Streams or a tool. All operators then count as filled, because adding a row twice is worse
-//! than missing it.
+//! A task commits a *mark*, a named number in its offset metadata, for each operator that consumes or stores a table.
+//! An operator without a mark is therefore new. Offsets without any mark come from an earlier version, Kafka Streams or
+//! a tool. All operators then count as back-filled, because adding a row twice is worse than missing it.
+//!
+//! A *route* is the path from a stored table to a new operator. Each operator has a *switch* that can block its input,
+//! so that the rows follow only that path.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -36,11 +38,12 @@ struct Planner<'a> {
     filled: Option<&'a BTreeSet<Arc<str>>>,
     is_exactly_once: bool,
     committed_progress: BTreeMap<String, i64>,
-    /// The names of the marks of each node that can be back-filled.
+    /// The nodes that can be back-filled. The key is the node index. The value holds the IDs of the node's marks.
     targets: BTreeMap<usize, Vec<String>>,
-    /// The planned targets, and whether they forward their results.
+    /// The nodes that have a back-fill job. The value says whether the node forwards its results during the back-fill.
     planned: BTreeMap<usize, bool>,
-    /// Maps each table whose earlier rows are in no store to the table that causes this.
+    /// The tables whose existing rows cannot be read from any state store. The key is the table's node index. The value
+    /// is the index of the table that lost the rows: the same table, or one upstream.
     missing_rows: BTreeMap<usize, usize>,
     obstacles: Vec<ProcessError>,
 }
@@ -117,7 +120,7 @@ impl Planner<'_> {
         self.add_obstacle(index, &format!("{reason}; {ACCEPT}"));
     }
 
-    /// Records that a table is missing rows because of `cause`, and rejects a join that looks them up.
+    /// Records that table `index` lacks rows that table `cause` has lost. A join that looks those rows up is an error.
     fn record_missing_rows(&mut self, index: usize, cause: usize) {
         self.missing_rows.insert(index, cause);
         let Some(rows) = &self.parts[index].rows else { return };
@@ -126,6 +129,7 @@ impl Planner<'_> {
         }
     }
 
+    /// Records that a source table is missing rows if the task has processed its input without storing it.
     fn check_source(&mut self, index: usize) {
         let nodes = &self.data.nodes;
         let is_kept = self.parts[index].rows.as_ref().is_some_and(|rows| {
@@ -209,7 +213,8 @@ impl Planner<'_> {
                 ProcessingGuarantee::ExactlyOnce until it has caught up, and then switch back",
             );
         }
-        // A filter or map that has only gained a store has already forwarded these rows.
+        // The progress is twice the number of rows sent, plus 1 if the operator forwards its results. A filter or map
+        // that only gained a store has forwarded these rows before, so it starts at 0 unless it follows a new operator.
         let follows_new = paths.iter().flatten().any(|n| self.planned.get(n) == Some(&true));
         let mark = mark.unwrap_or(i64::from(*role != TableRole::Derived || follows_new));
         self.planned.insert(index, mark % 2 == 1);
@@ -224,8 +229,8 @@ impl Planner<'_> {
 }
 
 impl Topology {
-    /// Plans the back-fill of a task that was just opened. Returns the reasons why it would not be exact.
-    /// `replayed` has the new stores that were restored from their source topics.
+    /// Plans the back-fill of a task that was just opened. Returns an error for each operator that could miss rows or
+    /// count them twice. `replayed` lists the new stores that were restored from their source topics.
     #[doc(hidden)]
     pub fn plan_backfill(
         &self,
@@ -273,9 +278,9 @@ impl Topology {
             ids.iter().for_each(|id| marks.set(Mark::BackfillProgress, id, mark));
             graph.backfill.jobs.borrow_mut().extend(job);
         }
-        // A task with tables needs at least one mark, or an operator that is added later would count as filled. Final
-        // results do not count as a table: they are never back-filled, and their saved emit position leaves no room for
-        // a mark in the offset metadata.
+        // A task with tables needs at least one mark, or an operator that is added later would count as back-filled.
+        // An aggregation that emits only final results does not count as a table. Its results are never back-filled,
+        // and it saves how far it has emitted in the offset metadata, which leaves no room for a mark.
         let is_table = |part: &TablePart| match part.role {
             TableRole::Source => true,
             TableRole::Final => false,

@@ -36,7 +36,7 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     }
 }
 
-/// Merges streams of the same topics into the first one's source, which takes over their children.
+/// If several streams read the same topics, keeps the first stream's source and moves the other children to it.
 fn merge_sources(builder: &mut Builder) {
     let sources = std::mem::take(&mut builder.stream_sources);
     for (index, source) in sources.iter().enumerate() {
@@ -86,10 +86,11 @@ fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
         return false;
     };
     let below = descendants(nodes, index);
-    // Another input would move to the new sub-topology too, which can change partition counts.
+    // The downstream nodes move to a new sub-topology. Any other input of theirs would move with them, which can change
+    // partition counts.
     let is_own = |parent: &usize| *parent == index || below.contains(parent);
     let can_move = |n: &usize| nodes[*n].stores.is_empty() && nodes[*n].parents.iter().all(is_own);
-    // An ordered topic must not receive async results that other records can overtake.
+    // With `EventTime::ordered()`, the topic must be written in order. An async operator upstream can break that order.
     let above = ancestors(nodes, index);
     let merges = above.iter().any(|n| nodes[*n].parents.len() > 1);
     let mut calls = above.iter().filter_map(|n| holding(&nodes[*n]));

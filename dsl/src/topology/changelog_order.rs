@@ -16,7 +16,8 @@ use super::{
 use crate::engine::mutants::is_injected;
 
 impl Topology {
-    /// Returns the rank of a changelog in a commit, or `None` if it need not wait. Higher ranks are acknowledged first.
+    /// Returns the rank of a store's changelog. A commit writes higher ranks first, and waits until they are
+    /// acknowledged. Returns `None` if the store's changes can be logged immediately.
     #[doc(hidden)]
     pub fn changelog_rank(&self, store: &Arc<str>) -> Option<usize> {
         let (nodes, built) = (&self.inner.nodes, self.store_named(store)?);
@@ -24,7 +25,8 @@ impl Topology {
         let writer = users.next()?;
         let has_effects =
             users.next().is_some() || !nodes[writer].children.is_empty() || nodes[writer].stores.len() > 1;
-        // A timer that has fired stays in its changelog until the state that it changed is logged.
+        // Each operator has three ranks: 2 for new timers, 1 for its state, and 0 for the deletion of fired timers. A
+        // fired timer therefore stays in its changelog until the state that it changed is logged.
         let rank = 3 * writer + usize::from(built.timer_keys.is_none());
         (has_effects && !built.repeats_output && !is_injected("TimerChangesNotHeld")).then_some(rank)
     }
@@ -38,8 +40,8 @@ impl Topology {
         Some(self.changelog_rank(store)? + 2)
     }
 
-    /// Returns the other stores that can receive the effects of a change. If their caches are empty, the change may be
-    /// logged between commits. Returns `None` if some effects are written only by a commit.
+    /// Returns the other stores that a change of `store` can affect. If their record caches are empty, the change may
+    /// be logged between commits. Returns `None` if some effects are written only by a commit.
     #[doc(hidden)]
     pub fn stores_affected_by(&self, store: &Arc<str>) -> Option<Vec<Arc<str>>> {
         let nodes = &self.inner.nodes;

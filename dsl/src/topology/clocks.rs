@@ -18,7 +18,7 @@ use super::{
 /// How time reaches one operator.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeClock {
-    /// How long upstream operators hold results. The operator's time lags by as much.
+    /// How long upstream operators delay their results. The operator's time stays this far behind the lane's clock.
     pub(super) lag_ms: i64,
     /// The lane whose clock the operator follows. `None` if the operator has no due work, in which case only its own
     /// records advance its time.
@@ -28,6 +28,7 @@ pub(crate) struct NodeClock {
 /// The clocks by node index. An operator without an entry keeps the time rules of an unordered topology.
 pub(crate) type ClockPlan = BTreeMap<usize, NodeClock>;
 
+/// Whether the node is a `suppress` that waits for windows to close. It has no span, because the windows define it.
 pub(super) fn is_window_suppression(node: &Node) -> bool {
     timing(node).is_some_and(|timing| timing.span_ms.is_none())
 }
@@ -76,7 +77,7 @@ fn detached_from_clock(
         }
         let mut affected = reachable_from(nodes, index);
         affected.extend(is_in_cycle.then_some(index));
-        // The order plan warns about the other two causes.
+        // Warn only about a custom processor without `hold`. `ordering.rs` warns about re-read output and about cycles.
         if node.role == Role::Processor(None)
             && let Some(target) = affected.intersection(due).next()
         {
@@ -104,7 +105,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
     let nodes = &writer.nodes;
     let clock = |index: usize| {
         let lag_ms = parts(nodes, index).map(|part| flows[part].lag_ms).max()?;
-        // `suppress` uses the end of a window, and a sliding or session window still accepts a record at that time.
+        // `suppress` waits for the window end. Sliding and session windows include their end, so it waits 1 ms more.
         let inclusive_end = i64::from(is_window_suppression(&nodes[index]) && flows[index].has_inclusive_end);
         let has_due_work = parts(nodes, index).any(|part| due.contains(&part));
         let clock = NodeClock {
@@ -120,9 +121,9 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
 
 /// Extends retention to cover the rows that an operator can still need.
 ///
-/// A store expires rows by its newest timestamp, which is ahead of the clock of an operator that lags. As in Kafka
-/// Streams, a store also hides a session, a join candidate or an ID one millisecond before its operator is done with
-/// it.
+/// A store expires rows by its newest timestamp. If its operator's clock lags, rows would expire too early, so the lag
+/// is added to the retention. A small margin is added too. As in Kafka Streams, a store hides a session, a join
+/// candidate or a deduplication ID one millisecond before its operator stops needing that row.
 ///
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
 pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
@@ -135,7 +136,7 @@ pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies
                 let margin = match (nodes[n].role, timing(&nodes[n])) {
                     _ if crate::engine::mutants::is_injected("RetentionHidesOpenRows") => 0,
                     (Role::Processor(_), _) => 0,
-                    // A sliding window is created from one that ends a millisecond before it starts.
+                    // Creating a sliding window reads the window that ends 1 ms before the new window starts.
                     (_, Some(timing)) if timing.has_inclusive_end => 2,
                     _ => 1,
                 };

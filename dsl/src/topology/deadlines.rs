@@ -1,4 +1,4 @@
-//! Stores with timers or a TTL: their rules, their indexes, and which records advance their clocks.
+//! Validates the stores with timers or a TTL, adds their time indexes, and decides which records advance their clocks.
 //!
 //! A *deadline* is a timer or the expiry of a row. `engine/deadlines/` handles them at run time.
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
@@ -100,8 +100,8 @@ pub(super) struct DeadlineStore<'a> {
     pub(super) owner: usize,
     pub(super) ancestors: BTreeSet<usize>,
     pub(super) descendants: BTreeSet<usize>,
-    /// The sources that advance the store's clock. They include those of its readers, because a table must expire even
-    /// if only the stream that joins it has records.
+    /// The sources that advance the store's clock. The sources of the store's readers count too. In a stream-table
+    /// join, for example, the table's rows must expire even if only the stream receives records.
     pub(super) sources: Vec<usize>,
 }
 
@@ -158,6 +158,8 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
         };
         let (ttl, clock) = (store.ttl, Rc::<Clock>::default());
         let follows_clock = data.clocks.get(&owner).is_some_and(|clock| clock.lane.is_some());
+        // A *gate* handles due deadlines before it lets a record pass. It is not needed for event-time deadlines that
+        // an ordered topology schedules itself.
         let has_gates = !follows_clock || ttl.is_some_and(|ttl| ttl.by_wall_clock);
         let waits_only_for_calls = has_gates && is_delayed && holders.iter().all(|node| holding(node).is_some());
         let released_by = holders.last().filter(|node| has_gates && holding(node).is_some());
@@ -183,14 +185,15 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
 }
 
 impl DeadlineStore<'_> {
-    /// Connects the store to its caches and async operators, and returns its operator for the time hook. Returns `None`
-    /// if the task has no such store.
+    /// Registers the record caches and async operators that affect the store's deadlines. Returns the store's `Expiry`,
+    /// which the task runs when time advances, or `None` if the task has no such store.
     pub(super) fn connect(&self, cx: &TaskContext, hooks: &[Hooks]) -> Option<Rc<Expiry>> {
         let own = cx
             .deadlines
             .select(|expiry| *expiry.rows.name() == *self.store.spec.name);
         for (n, hooks) in hooks.iter().enumerate() {
-            // Any full async operator blocks all stores that follow the sources, which keeps them in time order.
+            // Deadlines do not fire while a later async operator is full. If the sources advance the store's clock, it
+            // waits for every async operator. All such stores then pause together, and so stay in time order.
             for expiry in own.iter().filter(|expiry| n > self.owner || !expiry.is_delayed) {
                 expiry.run.holders.borrow_mut().extend(hooks.holder.clone());
             }

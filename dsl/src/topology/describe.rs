@@ -50,8 +50,9 @@ struct JavaNodeOrder<'a> {
 }
 
 impl JavaNodeOrder<'_> {
-    /// Links the nodes of a group as Java does: in `HashMap` order, into sets sorted by sizes that are still growing.
-    /// Neighbours therefore keep the position they had when they were linked, which affects the output.
+    /// Links the nodes of a sub-topology as Java does. Java visits the nodes in `HashMap` order, and inserts parents
+    /// and children into sets sorted by node size. Sizes grow during linking, but the sets are not sorted again. The
+    /// printed order therefore depends on the sizes at the time of each insertion.
     fn link(&mut self, members: &[usize]) {
         let mut order: Vec<usize> = members.to_vec();
         let capacity = java_capacity(order.len());

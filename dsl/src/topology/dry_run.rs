@@ -19,8 +19,9 @@ pub struct CommittedTask {
 }
 
 impl Topology {
-    /// Returns why one of these tasks could not be back-filled. Other failures are left for the task to report.
-    /// `replayed` has the stores that can be restored from their source topics.
+    /// Returns the first error that prevents the back-fill of any of `tasks`. If planning itself fails, the failure is
+    /// ignored, and the running task reports it.
+    /// `replayed` lists the stores that can be restored from their source topics.
     #[doc(hidden)]
     pub fn backfill_obstacle(
         &self,

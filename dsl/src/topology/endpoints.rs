@@ -1,4 +1,4 @@
-//! The topics that a topology reads and writes, with their serdes, for code that takes the place of Kafka.
+//! Lists a topology's source and sink topics with their serdes, for code that runs it without Kafka, such as a replay.
 use std::sync::Arc;
 
 use super::{TopicRef, Topology, instantiate::assemble, node::NodeKind};

@@ -16,8 +16,8 @@ pub struct EventTime {
 }
 
 impl EventTime {
-    /// Makes the reader of each repartition topic merge the tasks that write to it by event time, so that results do not
-    /// depend on their relative speed. This changes the names of the repartition topics.
+    /// Makes the reader of a repartition topic merge the records of all upstream tasks by event time. Results then do
+    /// not depend on the relative speed of those tasks. This changes the names of the repartition topics.
     pub fn ordered() -> Self {
         Self {
             ordered: true,
@@ -25,15 +25,17 @@ impl EventTime {
         }
     }
 
-    /// Lets a record pass while it is less than `slack` ahead of the slowest writer. Live records then do not wait, but the
-    /// grace period of windows must cover the slack. Requires [`ordered`](Self::ordered). Default: zero, which is strict order.
+    /// Processes a record without waiting if it is less than `slack` ahead of the slowest upstream task. Live records
+    /// then do not wait, but they can be out of order by `slack`, so the grace period of windows must cover it.
+    /// Requires [`ordered`](Self::ordered). Default: zero, which is strict order.
     pub fn slack(mut self, slack: Duration) -> Self {
         self.slack = slack;
         self
     }
 
-    /// Sets how long after a newer record an older one may still be written to another source partition. Records wait this
-    /// long for an idle partition. Requires [`ordered`](Self::ordered). Default: 1 s.
+    /// Sets how late producers may write. With 1 s, a record may be written up to 1 s after a record with a later
+    /// timestamp was written to another source partition. While a partition is idle, the records of other partitions
+    /// therefore wait this long. Requires [`ordered`](Self::ordered). Default: 1 s.
     pub fn max_delay(mut self, delay: Duration) -> Self {
         self.max_delay = Some(delay);
         self

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 use super::Topology;
 use crate::engine::{AnyPort, NodeFactory, NodeScope, ProcessError};
 
-/// Marks a factory with [`NodeFactory::global_store`].
+/// A global store's name and the factory of a join that reads it. [`NodeFactory::global_store`] returns the name.
 pub(crate) struct ReadsGlobal(pub(crate) Arc<str>, pub(crate) Arc<dyn NodeFactory>);
 
 impl NodeFactory for ReadsGlobal {
@@ -18,7 +18,7 @@ impl NodeFactory for ReadsGlobal {
 }
 
 impl Topology {
-    /// Returns the topic and the lead time of each versioned global table.
+    /// Returns the topic of each versioned global table, and its lead time: the delay until a new version takes effect.
     #[doc(hidden)]
     pub fn versioned_global_topics(&self) -> Vec<(Arc<str>, Duration)> {
         let stores = self.inner.global_stores_built.iter();

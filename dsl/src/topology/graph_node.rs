@@ -31,17 +31,17 @@ pub(crate) struct GraphNode {
     pub(crate) value_changing: bool,
     /// Whether it merges streams.
     pub(crate) merge: bool,
-    /// Whether it is a join that emits results for null keys, which upstream repartition topics must then keep.
+    /// Whether the node is a join that emits results for null keys. Upstream repartition topics must keep such records.
     pub(crate) joins_null_keys: bool,
     /// For a windowed aggregation, how long after its end a window can still change, in milliseconds.
     pub(crate) grace_ms: Option<i64>,
     pub(crate) parents: Vec<GraphId>,
     pub(crate) children: Vec<GraphId>,
     pub(crate) write: WriteNode,
-    /// A variant of `write` that adds a repartition topic. It is used where that is safe for a running application.
+    /// A variant of `write` that adds a repartition topic. `build` uses it unless the topic would move other state.
     pub(crate) write_repartitioned: Option<WriteNode>,
     pub(crate) removed: bool,
-    /// The order in which nodes are written, once their parents have been.
+    /// Among the nodes whose parents have been written, the node with the lowest priority is written first.
     pub(crate) priority: usize,
     pub(crate) role: Role,
     pub(super) site: CallSite,

@@ -1,4 +1,4 @@
-//! Sub-topologies: connected components over edges and shared stores, numbered by their first node.
+//! Groups nodes that share an edge or a store into sub-topologies, which are numbered in the order of their first node.
 use std::sync::Arc;
 
 use super::{
@@ -132,10 +132,10 @@ fn java_copartitions(writer: &TopologyWriter) -> Vec<Vec<TopicRef>> {
     rules.map(topics_of).collect()
 }
 
-/// Groups the requirements as Kafka Streams does: each joins the group of its first topic that already has one.
+/// Combines co-partitioning requirements into groups, as Kafka Streams does.
 ///
-/// A topic in two groups moves to that group, and the rest of its old group stays. The result includes groups of a
-/// single topic.
+/// For each requirement, it finds the first topic that is already in a group, and adds all the requirement's topics to
+/// that group. If one of them was in another group, that group is not merged in. A group can have a single topic.
 pub(super) fn java_copartition_groups(rules: &[Vec<TopicRef>], application_id: &str) -> Vec<Vec<TopicRef>> {
     let mut all: Vec<TopicRef> = Vec::new();
     let mut group_of: Vec<usize> = Vec::new();

@@ -26,7 +26,8 @@ pub struct Growth {
 }
 
 impl Growth {
-    /// Returns the old partitions from which a new one can get keys.
+    /// Returns the old partitions whose keys can move to the new `partition`. For example, when 4 partitions grow to
+    /// 6, the keys of partition 5 come from the old partitions 1 and 3.
     pub fn predecessors(self, partition: i32) -> impl Iterator<Item = i32> {
         let step = self.step();
         (partition % step..self.old).step_by(step as usize)
@@ -72,17 +73,17 @@ impl Obstacle {
 /// What a move does with a changelog record.
 pub enum Destination {
     Partition(i32),
-    /// It is copied to this partition with a new value.
+    /// The record is copied to this partition with a new value.
     Rewritten(i32, Vec<u8>),
-    /// It is copied to every successor of its partition.
+    /// The record is copied to every partition that `Growth::successors` returns for its old partition.
     Successors,
-    /// It is not needed, or a [derived](RowMover::derived) row replaces it.
+    /// The record is not needed, or a [derived](RowMover::derived) row replaces it.
     Omitted,
-    /// Its key does not hash to the partition that it is in.
+    /// The record's key does not hash to its old partition, so its new partition is unknown.
     Misplaced,
 }
 
-/// Values by new partition and key.
+/// Rows that a move computes instead of copying. Maps the new partition and the row's key to the row's value.
 pub type DerivedRows = BTreeMap<(i32, Vec<u8>), Vec<u8>>;
 
 /// Routes the changelog records of one store. Keys are changelog keys, without the window of a window or session store.
@@ -154,15 +155,15 @@ pub struct StoreMove {
     pub spec: StoreSpec,
     pub growth: Growth,
     pub rows: Box<dyn RowMover>,
-    /// Whether its rows lack the record key, and so cannot show how the input is partitioned.
+    /// Whether the rows are deduplication IDs. They lack the record key, so they are copied to all successors.
     pub is_shared: bool,
-    /// Whether its operator emits final results and keeps their rows, so that only a committed position says which rows
-    /// have been emitted.
+    /// Whether the operator emits final window results. Emitted rows stay in the store, so the task commits an *emit
+    /// position* that says which rows have been emitted.
     pub has_emit_position: bool,
 }
 
-/// The clock of an operator that holds results back. They are lost if a move advances the other clocks of its task by
-/// more than `tolerance_ms`.
+/// The clock of an operator that delays results. A move can merge several old tasks, which advances the clocks of the
+/// slower tasks. If the clocks advance by more than `tolerance_ms`, the delayed results would be late, and so lost.
 pub struct CoupledClock {
     pub store: Arc<str>,
     pub id: String,
@@ -181,7 +182,7 @@ impl Topology {
     ) -> Result<Option<StoreMove>, Obstacle> {
         let nodes = &self.inner.nodes;
         let store = self.store_named(name);
-        // Tasks rebuild indexes, and a move requires that no record is held.
+        // Skip indexes, which tasks rebuild, and the stores of async operators, which must be empty before a move.
         let store = store.filter(|store| !matches!(store.settings.kind(), Kind::Index | Kind::HeldRecords));
         let Some((store, owner)) = store.zip(owner(nodes, name)) else {
             return Ok(None);
@@ -298,7 +299,7 @@ impl Topology {
                 }));
             };
             if let Some(own) = timing(&nodes[n]).filter(|timing| timing.holds) {
-                // A buffered record must still find its version of the table.
+                // In a stream-table join, the table version for a buffered record must stay within history retention.
                 let history_ms = stores_of(n).filter_map(history_ms).min();
                 let earlier_parts = parts(nodes, n).filter(|other| *other < n).count();
                 let tolerance_ms = history_ms.map(|ms| ms.saturating_sub(own.span_ms.unwrap_or(0)).max(0));

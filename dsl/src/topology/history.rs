@@ -38,7 +38,7 @@ impl HistoryPlan {
         format!("{application_id}-millstream-history-")
     }
 
-    /// Returns the topic that holds the position of each loader.
+    /// Returns the topic that records how far each history input has been loaded.
     pub fn positions_topic(application_id: &str) -> String {
         format!("{application_id}-millstream-positions")
     }
@@ -131,7 +131,7 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
     }
 }
 
-/// Returns a warning if an operator that skips history keeps it from reaching a downstream store.
+/// The operator at `index` skips history. Returns a warning if a downstream store therefore misses the history.
 fn warning(writer: &TopologyWriter, index: usize) -> Option<String> {
     let nodes = &writer.nodes;
     let (first, remedy) = match &nodes[index].kind {

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::engine::{Holding, TaskContext, deadlines::Gate, factory::Hooks, poll::AsyncOperatorNode, time::TimedNode};
 
+/// Returns the ordering settings of an async operator, or `None` if the node is not an async operator.
 pub(super) fn holding(node: &Node) -> Option<Holding> {
     node.processor()?.holding()
 }

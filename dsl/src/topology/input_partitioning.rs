@@ -1,11 +1,11 @@
-//! Repartition topics that are partitioned by the key bytes of the input records, as earlier releases did.
+//! Partitions repartition topics by *input bytes*: the key bytes of the input record, instead of the re-encoded key.
 //!
-//! The runtime selects this for an upgraded application whose rows cannot move to other partitions, because they are
-//! joined with a topic that another producer partitions by the same bytes.
+//! Earlier releases always did this. The runtime keeps it for an upgraded application whose rows cannot move to other
+//! partitions. That is the case if the rows are joined with a topic that another producer partitions by the same bytes.
 //!
-//! A sink normally takes these bytes from the current source record. If there is a store or another repartition topic
-//! between the source and the sink, that record is gone when the key is written. The sub-topologies upstream then keep
-//! the input bytes in their stores and topics, also as earlier releases did, and their keys are not migrated.
+//! A sink normally reads the input bytes from the current source record. If a store or another repartition topic is
+//! between the source and the sink, that record is gone when the sink writes the key. The upstream sub-topologies then
+//! keep the input bytes in their stores and topics, as in earlier releases, and their keys are not migrated.
 use std::sync::Arc;
 
 use super::{Subtopology, TopicRef, Topology, TopologyWriter, node};
@@ -36,7 +36,8 @@ impl Topology {
         sinks.find_map(|(sink, _)| data.nodes.iter().position(|node| node.name == *sink))
     }
 
-    /// Returns whether each record of a sink is written while the source record with its key is being processed.
+    /// Returns whether the sink can read the input bytes from the source record. That requires that no node upstream
+    /// writes a store or reads a repartition topic.
     fn is_direct(&self, sink: usize) -> bool {
         let nodes = &self.inner.nodes;
         self.with_ancestors(sink).into_iter().all(|index| {
@@ -66,7 +67,8 @@ impl Topology {
         holders
     }
 
-    /// Partitions the [inputs](Self::inputs_with_source_keys) of a sub-topology by input bytes. Its stores then have no route.
+    /// Partitions the [inputs](Self::inputs_with_source_keys) of a sub-topology by input bytes. The partition of a row
+    /// can then no longer be computed from its stored key.
     #[doc(hidden)]
     pub fn partition_by_input(&mut self, part: &Subtopology) {
         let topology = self.clone();

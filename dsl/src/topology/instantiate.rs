@@ -1,4 +1,7 @@
 //! Creates the operators of a task from the topology, children before parents.
+//!
+//! A *port* is the input of an operator, to which its parents forward records. *Hooks* are the callbacks that an
+//! operator registers with its task, such as `init`, `flush` and `close`.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::Headers;
@@ -209,7 +212,7 @@ fn in_order(per_node: Vec<Hooks>) -> Hooks {
     all
 }
 
-/// Returns the stores that a node connected to `stores` may use: those and all global stores.
+/// Returns the stores that a node may use: its connected `stores` and all global stores.
 fn reachable_stores<'a>(data: &'a TopologyData, stores: &[Arc<str>]) -> Vec<ReachableStore<'a>> {
     let connected = data.stores.iter().filter(|s| stores.contains(&s.spec.name));
     let all = connected.chain(&data.global_stores_built);

@@ -59,7 +59,7 @@ pub(crate) struct Builder {
     pub(crate) generated_names: Vec<Arc<str>>,
     /// The serdes of each source topic, by its name or pattern.
     pub(crate) source_serdes: std::collections::HashMap<Arc<str>, crate::serde::TopicSerdes>,
-    /// Maps names that Kafka Streams treats as sources to the actual sources.
+    /// Kafka Streams treats some nodes, such as a cogroup, as sources. Maps each such node to its actual source nodes.
     pub(crate) source_aliases: HashMap<Arc<str>, Vec<Arc<str>>>,
     /// Operators that reject inputs with different partition counts.
     pub(crate) keyed_operators: Vec<Arc<str>>,
@@ -167,8 +167,8 @@ impl Builder {
         };
         self.violations.push((violation, CallSite::caller()));
     }
-    /// Returns the violations so far, including missing serdes. A violation recorded in a closure gets the source line
-    /// of its operator.
+    /// Returns the violations so far, including missing serdes. `#[track_caller]` does not work through closures,
+    /// so a violation that was recorded in a closure is reported at the source line of its operator.
     pub(crate) fn all_violations(&self, writer: &TopologyWriter) -> Vec<Violation> {
         let all = self.violations.iter().cloned().chain(self.serdes.missing());
         let located = all.map(|(Violation { kind, name, message }, site)| {

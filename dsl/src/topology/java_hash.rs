@@ -18,13 +18,13 @@ pub(super) fn java_order_of_sets(sets: &[Vec<String>]) -> Vec<Vec<String>> {
     sorted.into_iter().map(names).collect()
 }
 
-/// Returns the order of these topics in a Java `HashMap` keyed by their partition 0, when it is filled from a map keyed
-/// by name.
+/// Returns the indices of `topics` in the iteration order of a Java `HashMap<TopicPartition, _>` that holds partition 0
+/// of each topic. Java fills that map from a map keyed by topic name, whose order decides ties within a bucket.
 pub(crate) fn java_partition_order(topics: &[String]) -> Vec<usize> {
     let capacity = java_capacity(topics.len());
     let mut order: Vec<usize> = (0..topics.len()).collect();
     order.sort_by_key(|i| java_bucket(&topics[*i], capacity));
-    // The hash of a partition is 31 * (31 + number) more than that of its topic.
+    // `TopicPartition.hashCode()` is `31 * (31 + partition) + topic.hashCode()`, and the partition is 0.
     order.sort_by_key(|i| bucket(java_hash(&topics[*i]).wrapping_add(31 * 31), capacity));
     order
 }

@@ -1,7 +1,8 @@
-//! A set that iterates as `java.util.TreeSet` does even when its order has changed between insertions.
+//! A set that iterates as `java.util.TreeSet` does even if the comparator's results change between insertions.
 //!
-//! `Topology.describe()` sorts neighbours by sizes that are still growing, so the result depends on the shape of the
-//! red-black tree at each insertion. Users compare that text in tests, so the tree is reproduced exactly.
+//! Java's `Topology.describe()` sorts parents and children by their number of descendants, while it is still counting
+//! them. The order therefore depends on the shape of the red-black tree at each insertion. Users compare the
+//! description in tests, so the tree is reproduced exactly.
 use std::cmp::Ordering;
 
 /// A red-black tree that is balanced as Java's is. Links are indices into `nodes`.
@@ -123,7 +124,6 @@ impl JavaTree {
         self.paint(self.root, false);
     }
 
-    /// Rotates to the right, or to the left.
     fn rotate(&mut self, at: Option<usize>, to_right: bool) {
         let up = self.child(at, !to_right);
         let moved = self.child(up, to_right);

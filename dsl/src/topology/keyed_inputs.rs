@@ -1,7 +1,7 @@
 //! Finds the operators that keep state by key and read several topics, which must therefore be co-partitioned.
 //!
-//! Joins declare their co-partitioned topics to the streams group. The requirements of other operators are checked at
-//! start-up instead, because a group rejects a member that declares more than the group was created with.
+//! Joins declare their co-partitioned topics to the streams group. Other operators cannot do that, because an existing
+//! group rejects a member that declares additional requirements. Their topics are checked at start-up instead.
 use std::collections::BTreeSet;
 
 use super::{
@@ -18,8 +18,8 @@ pub struct KeyedInputs {
     pub operator: String,
     pub topics: Vec<TopicRef>,
     pub changelog: Option<InternalTopic>,
-    /// Whether different partition counts are an error. False for `deduplicate`, and for the operators of Kafka
-    /// Streams, which accepts any partition counts here.
+    /// Whether different partition counts are an error. False for `deduplicate`, and for operators that also exist in
+    /// Kafka Streams, because Kafka Streams accepts any partition counts for them.
     pub is_required: bool,
 }
 

@@ -1,4 +1,7 @@
 //! The key format of each store, for the migration of keys that were stored in another encoding.
+//!
+//! A key's *canonical* encoding is the one that its serde writes now. A *route* converts a key to the bytes that a
+//! repartition topic hashes to choose a partition; see `routes.rs`.
 use std::{
     any::{Any, type_name},
     sync::Arc,
@@ -53,12 +56,13 @@ impl<K: 'static> KeyCodec for SharedSerde<K> {
 pub(crate) enum Content {
     Table,
     Aggregates,
-    /// Updates of the table upstream.
+    /// The table updates that `suppress` buffers.
     Updates,
-    /// Rows of a custom processor, whose keys need not be those of its records.
+    /// Rows of a custom processor. Their keys can differ from the keys of the processor's input records.
     Custom,
-    /// IDs that were seen. The keys of their records are unknown, so every partition may need them.
+    /// The IDs that `deduplicate` has seen. The keys of their records are unknown, so every partition may need the IDs.
     SeenIds,
+    /// Lists of records, which a stream join keeps. The function concatenates the lists of two rows.
     Lists(Merge),
 }
 
@@ -100,11 +104,11 @@ pub struct StoreKeys {
     pub spec: StoreSpec,
     /// Whether the newer of two rows with equal keys replaces the older.
     pub keeps_newer: bool,
-    /// The function that combines the values of such rows if `keeps_newer` is false, if there is one.
+    /// Combines the values of two rows with equal keys. Used only if `keeps_newer` is false.
     pub merge: Option<Merge>,
     /// Whether a custom processor chooses the keys.
     pub is_custom: bool,
-    /// Whether its rows belong to no partition, and are copied to all when other rows move.
+    /// Whether the rows belong to no particular partition. When other rows move, these are copied to all partitions.
     pub is_shared: bool,
     codec: Arc<dyn KeyCodec>,
     route: Option<KeyRoute>,

@@ -128,7 +128,7 @@ pub(crate) struct TopologyData {
     pub(crate) event_time: EventTime,
     pub(crate) order_plan: OrderPlan,
     pub(crate) history: HistoryPlan,
-    /// The nodes from which a request can continue later, or in another task.
+    /// The nodes that can delay a request or send it to another task, before it reaches `reply`; see `requests.rs`.
     pub(crate) request_exits: std::collections::BTreeSet<Arc<str>>,
     pub(crate) clocks: clocks::ClockPlan,
     pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
@@ -292,7 +292,7 @@ impl Topology {
     pub fn describe_mermaid(&self) -> String {
         draw::mermaid(&self.inner)
     }
-    /// Returns global stores: restored by every instance before it runs; `source_changelog` is the topic.
+    /// Returns the global stores. Every instance restores them from their `source_changelog` topics before it runs.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -366,7 +366,7 @@ impl Topology {
     pub fn build_task(&self, subtopology: u32, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
         instantiate::assemble_task(self, subtopology, environment, false).and_then(instantiate::initialize)
     }
-    /// Like [`build_task`](Self::build_task), for a task that only runs its back-fill.
+    /// Like [`build_task`](Self::build_task), for a task that only sends existing table rows to newly added operators.
     #[doc(hidden)]
     pub fn build_backfilling_task(
         &self,

@@ -1,4 +1,4 @@
-//! Generates names from one counter per builder, exactly as Kafka Streams does.
+//! Generates names exactly as Kafka Streams does. To *consume an index* is to advance the builder's name counter.
 use std::sync::Arc;
 
 use super::Builder;

@@ -110,7 +110,7 @@ pub(super) fn reachable(from: usize, next: impl Fn(usize) -> Vec<usize>) -> BTre
     found
 }
 
-/// Returns the nodes in `pending` and all their ancestors in the task, depth first from the last one.
+/// Returns the nodes in `pending` and their ancestors in the task. The depth-first search starts at `pending.last()`.
 pub(super) fn depth_first_upstream(nodes: &[Node], mut pending: Vec<usize>) -> Vec<usize> {
     let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
     while let Some(index) = pending.pop() {
@@ -180,7 +180,7 @@ impl Node {
     }
 }
 
-/// The properties of a node, beyond its factory, that are needed to plan an ordered topology.
+/// The kind of operator at a node. Build-time planning needs it, for example for `EventTime::ordered()`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Other,

@@ -49,7 +49,8 @@ fn merge_repartition_topics(builder: &mut Builder, writer: &mut TopologyWriter) 
     }
 }
 
-/// Moves the path from `key_changer` to the repartition node `old` downstream of `new`, and removes `old` from it.
+/// Replaces the repartition node `old` by `new`: `key_changer -> a -> old -> b` becomes `new -> a -> b`. The caller
+/// then links `key_changer` to `new`.
 fn replace(builder: &mut Builder, key_changer: GraphId, old: GraphId, new: GraphId) {
     // If no child of `key_changer` leads to `old`, the path has already been moved, because it shares a prefix with the
     // path of another repartition topic.
@@ -130,8 +131,8 @@ fn key_changer_of(builder: &Builder, repartition: GraphId) -> Option<GraphId> {
     find(builder, repartition, &|id| is(id, false)).filter(|key_changer| *key_changer == nearest)
 }
 
-/// Searches upstream from `start` as Kafka Streams does: a matching parent wins, otherwise the result from the last
-/// parent.
+/// Searches `start` and its ancestors for a `wanted` node, as Kafka Streams does. If no direct parent matches, only the
+/// result of searching the last parent is returned.
 fn find(builder: &Builder, start: GraphId, wanted: &dyn Fn(GraphId) -> bool) -> Option<GraphId> {
     if wanted(start) {
         return Some(start);

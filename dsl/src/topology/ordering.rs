@@ -37,12 +37,12 @@ pub struct Lane {
     pub topics: Vec<TopicRef>,
     /// Whether the sub-topology has time-triggered results, async calls or a custom processor.
     pub acts_on_time: bool,
-    /// Whether each record updates only its own key, and only once. No operator of the lane also receives records of
-    /// another lane, and the lane's only repartition topics are the subscription topics of foreign-key joins.
+    /// Whether each record updates only its own key, and only once. This requires that the lane shares no operator with
+    /// another lane, and writes no repartition topic except the subscription topics of foreign-key joins.
     pub is_separate: bool,
 }
 
-/// Lanes whose records reach the readers of a topic in the order in which their task wrote them.
+/// One or more lanes that write to `topic` as a unit. Readers receive their records in the order that the task wrote.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Writer {
@@ -66,7 +66,7 @@ impl OrderPlan {
         self.lanes.iter().position(|lane| lane.topics.contains(topic))
     }
 
-    /// Returns the writers of a topic, each with the number that its records carry.
+    /// Returns the writers of a topic with their IDs. Each record in the topic carries the ID of its writer.
     pub fn writers_of<'a>(&'a self, topic: &'a TopicRef) -> impl Iterator<Item = (u16, &'a Writer)> {
         (0..).zip(self.writers.iter().filter(move |writer| writer.topic == *topic))
     }
@@ -114,8 +114,8 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
     disable_caches(writer);
 }
 
-/// Disables caches with observers downstream. A cache forwards only the last update of a key at each commit, so commits
-/// would decide what downstream operators see.
+/// Disables a store's record cache if downstream operators depend on its individual updates. A cache forwards only the
+/// last update of a key at each commit, so the timing of commits would decide what those operators see.
 fn disable_caches(writer: &mut TopologyWriter) {
     let (nodes, history) = (&writer.nodes, &writer.history);
     for store in &mut writer.stores {
@@ -202,7 +202,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
                 .filter(|(source, _)| source.sinks.contains(topic))
         };
         let lanes: BTreeSet<usize> = feeding().map(|(_, label)| lane_of[label]).collect();
-        // Updates of one row must not overtake each other, even if different lanes caused them.
+        // Lanes that share a store can update the same row. They form one writer, so that the updates stay in order.
         let share_state = feeding().any(|(a, x)| feeding().any(|(b, y)| x != y && a.shared_store(b).is_some()));
         let groups: Vec<Vec<usize>> = match share_state {
             true => vec![lanes.into_iter().collect()],
@@ -258,9 +258,9 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
     nodes.iter().enumerate().filter_map(source).collect()
 }
 
-/// Gives the sources of one lane the same label. It starts with a lane per source, and joins two lanes of a
-/// sub-topology unless that creates a cycle. Sources that share a store are joined first, because results depend on
-/// their order.
+/// Returns a label for each source. Sources with the same label form a lane. Each source starts in its own lane, and
+/// two lanes of a sub-topology are merged unless that creates a cycle. Sources that share a store are merged first,
+/// because results depend on the order of their records.
 fn lane_labels(sources: &[Source], warnings: &mut Vec<String>) -> Vec<usize> {
     let all = || (0..sources.len()).flat_map(|b| (0..sources.len()).map(move |a| (a, b)));
     let feeds: Vec<_> = all()
@@ -287,7 +287,7 @@ fn lane_labels(sources: &[Source], warnings: &mut Vec<String>) -> Vec<usize> {
             labels = joined;
         } else if let Some(store) = sources[a].shared_store(&sources[b])
             && let (Some(first), Some(second)) = (sources[a].topics.first(), sources[b].topics.first())
-            // A foreign-key join discards outdated responses, so it needs no warning.
+            // Only foreign-key join topics end in `-topic`. That join discards outdated responses, so do not warn.
             && !(is_internal(second) && second.name().ends_with("-topic"))
         {
             warnings.push(format!(

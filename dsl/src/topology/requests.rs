@@ -23,7 +23,7 @@ pub(crate) struct RequestSource {
     pub(crate) reply_topics: Vec<Arc<str>>,
 }
 
-/// Wraps a node from which a request can continue later, or in another task.
+/// Wraps a node that can delay a request or send it to another task. It records that the request may still get a reply.
 pub(super) struct RequestExit;
 
 impl Around for RequestExit {
@@ -49,7 +49,8 @@ impl Topology {
     #[doc(hidden)]
     pub fn reply_stores(&self) -> impl Iterator<Item = (u32, &TopicRef)> {
         self.subtopologies().iter().filter_map(|part| match &part.sources[..] {
-            // Sources are sorted, and `-reply` precedes `-retries`. The source of the requests is not internal.
+            // Sources are sorted by name, so the `-reply` topic precedes the `-retries` topic. The sub-topology that
+            // reads the requests does not match this pattern, because the request topic is not internal.
             [TopicRef::Internal(_), retries @ TopicRef::Internal(_)] => {
                 let has_replies = part.nodes.iter().any(|n| self.inner.nodes[*n].role == Role::Requests);
                 has_replies.then_some((part.id, retries))
@@ -84,7 +85,7 @@ impl TopologyWriter {
             .collect()
     }
 
-    /// Whether a request gets its reply in its own task, before the next one is read.
+    /// Whether the task that reads a request also replies to it, before it reads the next request.
     pub(crate) fn replies_at_once(&self, source: &RequestSource) -> bool {
         let path = self.path(&source.admit, &source.respond);
         let mut nodes = path.iter().map(|n| &self.nodes[*n]);

@@ -1,6 +1,7 @@
 //! Finds the entries of offset metadata that are outdated when a removed operator is added back.
 //!
-//! The entries are the clocks of operators and their marks, which are named numbers; see `engine/marks.rs`.
+//! The entries are the clocks of operators and their *marks*. A mark is a named number, such as the progress of a
+//! back-fill, which sends the existing rows of a table to a new operator; see `engine/marks.rs`.
 use std::collections::BTreeSet;
 
 use super::{Topology, backfill::targets, node::Role};
@@ -35,7 +36,8 @@ impl OutdatedEntries {
 
 #[doc(hidden)]
 impl Topology {
-    /// Returns the entries of these stores, which start empty. `with_joins` adds those of all joins and rankings of tables.
+    /// Returns the entries that are outdated because `stores` start empty. If `with_joins` is set, the back-fill marks
+    /// of all table joins and rankings are outdated too.
     pub fn outdated_entries(&self, stores: &[&str], with_joins: bool) -> OutdatedEntries {
         let rolling = self.inner.nodes.iter().filter(|node| node.role == Role::Rolling);
         let rolling = rolling.filter(|node| node.stores.iter().any(|store| stores.contains(&&**store)));
@@ -57,7 +59,7 @@ impl Topology {
         }
     }
 
-    /// Returns whether the store is that of an aggregation of a table, which must not be back-filled twice.
+    /// Returns whether the store belongs to a table aggregation. A second back-fill would make it count each row twice.
     pub fn aggregates_table(&self, store: &str) -> bool {
         !self
             .backfilled(|role, id| *role == TableRole::Other && id == store)

@@ -22,7 +22,7 @@ type WriteKey = dyn Fn(&dyn Any, &str) -> Result<Option<Vec<u8>>, SerdeError> + 
 pub(crate) struct Route {
     topic: InternalTopic,
     codec: Arc<dyn KeyCodec>,
-    /// Returns the bytes that are hashed, for a key of the topic or a window of such a key.
+    /// Returns the bytes to hash for a `K` or a `Windowed<K>`, where `K` is the topic's key type. Otherwise `None`.
     pub(super) write: Box<WriteKey>,
 }
 
@@ -37,8 +37,8 @@ pub struct KeyRoute {
 }
 
 impl KeyRoute {
-    /// Resolves a route. A topic in `by_input_key` has none, because a key does not show which bytes its producer
-    /// wrote.
+    /// Returns the route with the full name of its topic. Returns `None` for a topic in `by_input_key`. Such a topic is
+    /// partitioned by the bytes that the original producer wrote, and those cannot be derived from a key.
     pub(crate) fn of(route: &AnySerde, application_id: &str, by_input_key: &[Arc<str>]) -> Option<Self> {
         let known = route.downcast_ref::<Route>();
         let known = known.filter(|route| !by_input_key.contains(&route.topic.name))?;
@@ -89,7 +89,7 @@ impl TopologyWriter {
         self.hashed_sources.insert(source.clone(), Arc::new(route));
     }
 
-    /// Returns a route of these co-partitioned sources, if each has one.
+    /// Returns the route of the last of these co-partitioned sources, or `None` if any of the sources has no route.
     pub(crate) fn common_route<'a>(&self, sources: impl IntoIterator<Item = &'a Arc<str>>) -> Option<AnySerde> {
         let mut real = Vec::new();
         sources

@@ -15,7 +15,8 @@ use crate::serde::{
 pub(super) struct Serdes {
     /// The serdes that the user has chosen for this topology.
     chosen: HashMap<TypeId, Box<dyn Any>>,
-    /// The `DefaultSerde` of each type that was seen with that bound. A function without the bound cannot test for it.
+    /// The serdes of the types that were passed to a function with a `DefaultSerde` bound. A generic function without
+    /// that bound cannot test whether its type implements the trait, so it looks the type up here.
     type_defaults: HashMap<TypeId, Box<dyn Any>>,
     /// The serde for `Option<T>` of each chosen type `T`.
     nullable: HashMap<TypeId, Box<dyn Any>>,
@@ -51,8 +52,9 @@ impl Serdes {
             .or_else(default_serde_of::<T>)
     }
 
-    /// Like [`get`](Self::get), with the defaults that apply only at build time. A program may choose a serde for these
-    /// types after using them, and resolving them earlier would change the format of its data.
+    /// Like [`get`](Self::get), but falls back to the serdes for `Option<T>` and scalar types. Only `build` uses these
+    /// fallbacks. A program may choose a serde for such a type after using the type, and an earlier fallback would
+    /// override that choice and change the format of its data.
     pub(super) fn get_at_build<T: 'static>(&self) -> Option<SharedSerde<T>> {
         self.get()
             .or_else(|| find(&self.nullable))
@@ -83,7 +85,7 @@ impl Serdes {
         late
     }
 
-    /// Resolves the late serdes and reports those that are still unknown.
+    /// Resolves the placeholders from `get_or_defer`. Returns a violation for each type that still has no serde.
     pub(super) fn missing(&self) -> impl Iterator<Item = (Violation, CallSite)> {
         let missing = self.late.iter().filter(|late| !(late.find)(self));
         missing.map(|late| {
@@ -103,7 +105,7 @@ fn find<T: 'static>(serdes: &HashMap<TypeId, Box<dyn Any>>) -> Option<SharedSerd
 
 /// Describes a missing serde, with code that fixes it.
 pub(crate) fn no_serde(type_name: &str) -> String {
-    // JSON for the `Option` itself would write the text `null` instead of a tombstone.
+    // For `Option<T>`, suggest a serde for `T`. A JSON serde for the `Option` would write `null`, not a tombstone.
     let inner = type_name
         .strip_prefix("core::option::Option<")
         .and_then(|rest| rest.strip_suffix('>'));

@@ -21,7 +21,7 @@ fn origin(nodes: &[Node], index: usize) -> Option<&Node> {
     origins.pop_first().filter(|_| origins.is_empty()).map(|n| &nodes[n])
 }
 
-/// Returns the settings for the source topics among `members`.
+/// Returns the error handler and dead-letter topic for each topic that the nodes in `members` read.
 pub(super) fn by_topic(nodes: &[Node], members: &[usize], application_id: &str) -> ErrorsByTopic {
     let mut found = ErrorsByTopic::default();
     if !nodes.iter().any(|node| own_errors(node).is_some()) {
@@ -37,7 +37,7 @@ pub(super) fn by_topic(nodes: &[Node], members: &[usize], application_id: &str) 
 }
 
 impl Topology {
-    /// Returns the dead-letter topics that sources have set, each with the name of a topic or pattern that it serves.
+    /// Returns pairs of a dead-letter topic and a source topic or pattern, for the sources that set `dead_letters`.
     #[doc(hidden)]
     pub fn dead_letter_topics(&self) -> Vec<(Arc<str>, Arc<str>)> {
         let mut found = Vec::new();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use super::{TopicRef, Topology, instantiate};
 use crate::engine::{ProcessError, ProcessErrorKind, TaskEnvironment, TaskGraph};
 
-/// The topic that fills a store, and the two nodes between them.
+/// The topic that fills a store. `nodes` names the source that reads the topic and the processor that writes the store.
 #[derive(Clone)]
 pub(crate) struct StoreSource {
     pub(crate) topic: Arc<str>,
@@ -38,7 +38,7 @@ impl Topology {
         let topics = vec![TopicRef::External(source.topic.clone())];
         let graph = instantiate::assemble(self, &members, topics, Vec::new(), environment, false)?;
         let graph = instantiate::initialize(graph)?;
-        // Rows expire in the running task, which forwards their deletion.
+        // Do not expire rows during restoration. The running task expires them, because it can forward the deletions.
         graph.context.deadlines.clear();
         Ok(graph)
     }

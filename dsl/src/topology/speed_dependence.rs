@@ -102,7 +102,7 @@ impl TopologyWriter {
     fn is_sensitive(&self, index: usize) -> bool {
         let node = &self.nodes[index];
         let observes_order = node.processor().is_some_and(|factory| factory.observes_order());
-        // Unlimited windows never close.
+        // A window span of 0 stands for unlimited windows. They never close, so no record can be late.
         let has_clock = timing(node).is_some_and(|timing| !timing.is_window || timing.span_ms != Some(0));
         let mut stores = self.stores.iter().filter(|store| node.uses(store));
         stores.any(|store| match store.spec.kind {

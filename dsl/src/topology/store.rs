@@ -20,7 +20,6 @@ pub struct StoreDefinition {
 /// A store while the topology is built.
 #[derive(Clone)]
 pub(crate) struct StoreBuilder {
-    /// The store specification.
     pub(crate) spec: StoreSpec,
     /// The settings that its operator declares for the manifest.
     pub(crate) settings: Settings,
@@ -42,10 +41,10 @@ pub(crate) struct StoreBuilder {
     pub(crate) text: Option<Arc<dyn RowText>>,
     /// The key format, for migrations. `None` if rows are not looked up by key.
     pub(crate) keys: Option<super::keys::KeyFormat>,
-    /// Moves the rows to more partitions. `None` if `keys` is enough for that.
+    /// Finds the new partition of each row when the partition count grows. `None` if hashing the key is enough.
     pub(crate) mover: Option<super::growth::OpenMover>,
     pub(crate) ttl: Option<super::Ttl>,
-    /// The lead time of a versioned global table.
+    /// For a versioned global table, the delay from a record's timestamp until its version takes effect.
     pub(crate) lead_ms: Option<i64>,
     /// Whether the deletion of an expired row is forwarded.
     pub(crate) forwards_expiry: bool,
@@ -127,8 +126,8 @@ impl StoreBuilder {
     }
     fn changelog_config(&self) -> Vec<(String, String)> {
         let (policy, duration) = match self.spec.kind {
-            // Keys carry a sequence number, so there is nothing to compact. As in Kafka Streams, which checks only its
-            // plain store, the timestamped variants are still compacted.
+            // With duplicates, each key has a unique sequence number, so there is nothing to compact. Kafka Streams
+            // applies this rule only to stores without timestamps, so timestamped stores are compacted here too.
             StoreKind::Window {
                 retention_ms,
                 retain_duplicates: true,

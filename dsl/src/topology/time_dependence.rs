@@ -14,13 +14,15 @@ use super::{
 #[derive(Debug)]
 pub struct InterleavingPlan {
     pub subtopology: u32,
-    /// Whether its tasks feed a topic with a time-dependent reader. If not, each task aligns only its own inputs.
+    /// Whether the sub-topology writes a topic that leads to a time-dependent operator, such as a window. If so, its
+    /// tasks are interleaved with each other. If not, each task interleaves only its own inputs.
     pub across_tasks: bool,
-    /// For each source, the sources of this sub-topology that it must not overtake.
+    /// For each source, the indices of the sources of this sub-topology that it must not overtake.
     pub waits_for: Vec<Vec<usize>>,
-    /// For each source, the sub-topologies and sources that feed it.
+    /// For each source, the sources that feed it, as pairs of a sub-topology ID and a source index.
     pub upstream: Vec<Vec<(u32, usize)>>,
-    /// Stores whose record cache delays writes to such a topic, and whether a delayed record could be dropped as late.
+    /// The stores whose record cache delays writes to a topic that leads to a time-dependent operator. The flag says
+    /// whether a delayed record could be dropped as late.
     pub caches: Vec<(StoreIndex, bool)>,
 }
 
@@ -29,7 +31,8 @@ impl Topology {
     #[doc(hidden)]
     pub fn interleaving(&self) -> Vec<InterleavingPlan> {
         let graph = Reachability::new(&self.inner);
-        // With ordering, a task does its own waiting. Serving the oldest plain source first only keeps buffers small.
+        // With `EventTime::ordered()`, each task merges its inputs by time itself, so results need no interleaving.
+        // Sub-topologies that read a single external topic are still interleaved, to keep downstream buffers small.
         let is_ordered = self.event_time().ordering_slack().is_some();
         let parts = self.subtopologies().iter();
         let parts = parts.filter(|part| !is_ordered || matches!(part.sources[..], [TopicRef::External(_)]));
@@ -119,7 +122,7 @@ impl<'a> Reachability<'a> {
             if source == other || !is_internal(&part.sources[other]) {
                 return across_tasks;
             }
-            // Waiting for its own output would cost a task one round trip for each record.
+            // A task must not wait for a topic that it feeds. Each record would then need a round trip through Kafka.
             let is_own_output = nodes
                 .iter()
                 .any(|node| *node != nodes[other] && self.affects(*node, nodes[other]));

@@ -1,7 +1,8 @@
-//! How time reaches each operator with a clock: from which sources, through how many topics, and how much later.
+//! Computes how event time reaches each operator: from which sources, through how many topics, and with what delay.
 //!
+//! Windows, stream joins and `suppress` are *timed* operators: each has a *clock*, which is its own stream time.
 //! An operator *holds* records if it emits them later with their old timestamps, as `suppress` does. The clocks
-//! downstream must lag by as long, or those records would be late.
+//! downstream must lag by the same delay, or those records would be late.
 use std::collections::BTreeSet;
 
 use super::{
@@ -18,8 +19,9 @@ pub(super) struct Flow {
     pub(super) lag_ms: i64,
     /// The number of topics between the application's input and the edge.
     stage: u32,
-    /// The nearest windowed aggregations, their span, and whether their windows include their end.
+    /// The nearest windowed aggregations upstream. `span_ms` and `has_inclusive_end` describe their windows.
     pub(super) windows: BTreeSet<usize>,
+    /// The time from a record's timestamp until all its windows have closed.
     span_ms: i64,
     pub(super) has_inclusive_end: bool,
     /// Source nodes of this sub-topology.
@@ -82,7 +84,7 @@ impl<'a> Flows<'a> {
         let node = &nodes[index];
         let is_source = matches!(node.kind, NodeKind::Source { .. });
         let upstream: Vec<usize> = if is_source {
-            // Ends the recursion in a cycle through this topic.
+            // Store a provisional flow first. If this topic is part of a cycle, the recursion then ends here.
             self.known[index] = Some(Flow {
                 sources: [index].into(),
                 self_written_sources: [index].into(),
@@ -229,7 +231,8 @@ fn feeds_timed_operator(nodes: &[Node], deadline_stores: &[DeadlineStore<'_>], i
             .any(|timed_store| downstream.contains(&timed_store.owner))
 }
 
-/// Returns the scheduling state of a node, if it follows its lane's clock. `part` orders its timers before its TTL.
+/// Returns the scheduling state of a node, if it follows the clock of a *lane*: a group of inputs that are merged in
+/// time order; see `ordering.rs`. `part` is 1 for a TTL and otherwise 0, so that timers fire before rows expire.
 fn schedule(
     data: &TopologyData,
     cx: &TaskContext,

@@ -15,14 +15,13 @@ use super::{
     node::{Node, NodeKind, is_internal},
 };
 
-/// The sources (by node name) that must be co-partitioned, and those for which Kafka Streams requires it.
+/// `sources` names source nodes that must be co-partitioned. `java_sources` names those that Kafka Streams would check.
 #[derive(Clone)]
 pub(crate) struct Copartition {
     pub(crate) sources: Vec<Arc<str>>,
     pub(crate) java_sources: Vec<Arc<str>>,
 }
 
-/// Collects nodes, stores and topics.
 #[derive(Clone, Default)]
 pub(crate) struct TopologyWriter {
     pub(crate) nodes: Vec<Node>,
@@ -48,15 +47,15 @@ pub(crate) struct TopologyWriter {
     pub(crate) self_joins: HashSet<Arc<str>>,
     /// Sources of repartition topics that keep records without a key.
     pub(crate) kept_null_keys: HashSet<Arc<str>>,
-    /// Sources whose sub-topologies are numbered last, so that the others keep their IDs and local state.
+    /// Sources whose sub-topologies are numbered last, so that existing sub-topologies keep their IDs and local state.
     pub(crate) added_sources: Vec<Arc<str>>,
-    /// Sources of internal topics that are partitioned by keys with several encodings, and their key serdes.
+    /// Maps the source of an internal topic to its `Route`, if equal keys of that topic can have several encodings.
     pub(crate) hashed_sources: HashMap<Arc<str>, super::keys::AnySerde>,
     pub(crate) key_preserving_sinks: Vec<(Arc<str>, Arc<str>)>,
     pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// The generated names of topics and stores, including stores that were not created.
     pub(crate) generated_names: Vec<Arc<str>>,
-    /// Maps names that Kafka Streams treats as sources to the actual sources.
+    /// Kafka Streams treats some nodes, such as a cogroup, as sources. Maps each such node to its actual source nodes.
     pub(crate) source_aliases: HashMap<Arc<str>, Vec<Arc<str>>>,
     /// Maps the sources of merged repartition topics to the source that replaces them.
     pub(crate) replaced_sources: HashMap<Arc<str>, Arc<str>>,
@@ -268,8 +267,8 @@ impl TopologyWriter {
     pub(crate) fn copartition(&mut self, sources: &[Arc<str>]) {
         self.copartition_as(sources, sources);
     }
-    /// Like [`copartition`](Self::copartition), for cases where Kafka Streams requires it of the sources in
-    /// `java_sources` instead. Those appear in `Topology::asked_copartition_groups`.
+    /// Like [`copartition`](Self::copartition), for cases where Kafka Streams would check `java_sources` instead of
+    /// `sources`. The topics of `java_sources` appear in `Topology::asked_copartition_groups`.
     pub(crate) fn copartition_as(&mut self, sources: &[Arc<str>], java_sources: &[Arc<str>]) {
         let replaced = |sources: &[Arc<str>]| {
             let replaced = |source| self.replaced_sources.get(source).unwrap_or(source).clone();
@@ -315,7 +314,7 @@ impl TopologyWriter {
             }
         }
     }
-    /// Rejects generated names, which change when an operator is added before them and so rename the internal topics.
+    /// Rejects generated names. Adding an operator shifts all later generated names, which renames internal topics.
     fn check_explicit_names(&mut self) {
         let message = "its name is generated, but explicit names are required: name it";
         let logged_or_joined = |store: &&StoreBuilder| {

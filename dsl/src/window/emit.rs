@@ -7,8 +7,9 @@ pub enum EmitStrategy {
     #[default]
     #[doc(alias = "onWindowUpdate")]
     OnWindowUpdate,
-    /// Once, when stream time has passed the window end plus the grace period. That takes a later record in the same
-    /// partition, with any key, or [`close_when_idle`](crate::topology::EventTime::close_when_idle).
+    /// Once, when stream time has passed the window end plus the grace period. Stream time advances only with a later
+    /// record of any key in the same partition, or with
+    /// [`close_when_idle`](crate::topology::EventTime::close_when_idle).
     #[doc(alias = "onWindowClose")]
     OnWindowClose,
 }

@@ -53,8 +53,8 @@ impl SessionWindows {
             grace_ms: 0,
         }
     }
-    /// Sets the grace period: how long after its end plus the gap, in stream time, a session accepts out-of-order
-    /// records. Later ones are dropped. Default: zero.
+    /// Sets the grace period. A session accepts out-of-order records until stream time passes `end + gap + grace`.
+    /// After that, they are dropped. Default: zero.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

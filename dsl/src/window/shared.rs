@@ -98,7 +98,7 @@ impl SharedWindows {
     pub(crate) fn problem(&self) -> Option<String> {
         self.0.problem()
     }
-    /// Returns whether each timestamp has one window that can be computed without user code.
+    /// Returns whether these are tumbling `TimeWindows`. Each timestamp then has one window, found without user code.
     pub(crate) fn tumbles(&self) -> bool {
         self.0.tumbles()
     }
@@ -108,7 +108,7 @@ impl SharedWindows {
             self.each(start, |window| if window.start == start { Err(window) } else { Ok(()) })
                 .err()
         };
-        // A panic of custom windows is reported for the records that cause it.
+        // Ignore a panic in the user's `Windows::each` here. It is reported when it happens during record processing.
         (self.alignment() == Alignment::Custom).then(|| catch_unwind(AssertUnwindSafe(find)).ok()?)?
     }
     /// The start of the first window that holds `timestamp`.

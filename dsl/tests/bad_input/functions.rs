@@ -472,7 +472,7 @@ fn failure_in_an_aggregation_names_it() -> TestResult {
 pub(super) fn panicking_initializer() -> String {
     use std::cell::Cell;
     thread_local!(static CALLS: Cell<u32> = const { Cell::new(0) });
-    // Each case runs twice: one run stops at the first record, and the other continues with a second.
+    // Each case makes three calls: one in the run that stops, and two in the run that continues. Only the third works.
     let call = CALLS.replace(CALLS.get() + 1) % 3;
     assert!(call == 2, "it is bad");
     String::new()

@@ -1,5 +1,5 @@
 //! Serde failures inside a topology: at a repartition topic, a store, or another operator's row. The error names the
-//! operator, whose handler decides the outcome unless the bytes are a stored row.
+//! operator. An exception handler can skip the record, but a stored row that cannot be read always stops the task.
 use std::sync::Arc;
 
 use millstream_dsl::{engine::ProcessErrorKind, serde::SerdeError, testing::Runner};

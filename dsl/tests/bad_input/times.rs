@@ -51,7 +51,7 @@ fn join_windows() -> Vec<JoinWindows> {
     ]
 }
 
-/// Builds a topology with every time-dependent operator, for one kind of window.
+/// Builds a topology with every time-dependent operator. `kind` selects the window sizes and grace periods.
 fn topology(kind: usize, in_memory: bool) -> Result<Topology, BuildError> {
     let pick = |length: usize| kind % length;
     let config = TopologyConfig {
@@ -199,7 +199,7 @@ fn window_at_the_maximum_timestamp_has_results() -> TestResult {
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe_at("in", text("k"), text("v"), i64::MAX - 1)?;
     runner.pipe_at("in", text("k"), text("v"), i64::MAX - 2)?;
-    // A window ends at the maximum timestamp at the latest, and its end is exclusive.
+    // The last window ends at `i64::MAX`, and its end is exclusive, so this record is dropped.
     runner.pipe_at("in", text("k"), text("v"), i64::MAX)?;
     let start = i64::MAX / 10 * 10;
     assert_eq!(runner.read::<i64, i64>("out"), [(start, 1), (start, 2)]);

@@ -1,4 +1,4 @@
-//! Compares two manifests, and gives each change its verdict.
+//! Compares the manifests of two application versions, and classifies each change as compatible, migrated or rejected.
 use std::{collections::BTreeSet, fmt};
 
 use super::{HELD_RECORDS, Kind, Manifest, ON_WINDOW_CLOSE, Partitioner, Setting, Settings, Store, settings::Effect};
@@ -35,18 +35,18 @@ pub enum Verdict {
 pub enum Risk {
     /// Any record in the store's changelog.
     Rows,
-    /// Like `Rows`, including those that the other version may be about to write.
+    /// Any record in the store's changelog, or a record that the other version may be about to write there.
     Conflict,
-    /// Rows that have not been deleted.
+    /// Rows that have not been deleted, such as timers or buffered records.
     PendingRows,
-    /// Like `PendingRows`, if the committed offsets confirm them.
+    /// Undeleted rows in the store of an async operator, if the committed offsets confirm that it holds records.
     HeldRecords,
     OpenWindows,
     /// Rows whose keys belong to another partition of the new input.
     MisplacedKeys,
     /// Records of a repartition topic above its committed offsets.
     UnreadRecords,
-    /// Like `UnreadRecords` in any repartition topic, including those that the other version may be about to write.
+    /// Unread records in any repartition topic, or records that the other version may be about to write there.
     RecordsInFlight,
     /// Input that has been processed without the history of a source topic.
     ProcessedInput,
@@ -128,7 +128,7 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
             add(name, vec![(format!("the store {name} loses its changelog"), verdict)]);
         }
     }
-    // A changed grace period has been reported with its own operator.
+    // A changed grace period also shifts downstream clocks. If that has been reported above, do not report it again.
     if old.ordered && new.ordered && changes.iter().all(|change| change.verdict != in_flight_verdict()) {
         changes.extend(changed_hold(old, new));
     }
@@ -343,7 +343,7 @@ impl NamedStore<'_> {
                     }
                 }
             }
-            // The cleanup policy is all that reveals the type of an unknown store.
+            // One manifest lacks the store's settings, so only `cleanup.policy` can reveal a change of store type.
             _ => {
                 if let (Some(old), Some(new)) = (&before.changelog, &self.store.changelog)
                     && old.cleanup_policy != new.cleanup_policy
@@ -357,7 +357,7 @@ impl NamedStore<'_> {
         found
     }
 
-    /// Returns the rejections of a changed grace period or delay that are caused by its effect on downstream clocks.
+    /// A changed grace period or delay can shift the clocks of downstream operators. Returns the resulting rejections.
     fn shifted_clocks(&self, before: &Store, is_shorter: bool, is_ordered: bool) -> Vec<Verdict> {
         let in_other_tasks = before.delays_other_tasks && self.store.delays_other_tasks;
         let in_own_task = before.delays_own_task && self.store.delays_own_task;
@@ -380,7 +380,7 @@ impl NamedStore<'_> {
             Partitioner::Default => "the default partitioner",
             Partitioner::Custom => "a custom partitioner",
         };
-        // Only the default partitioner can be applied to a stored key.
+        // Start-up can compute the partition of a stored key only for the default partitioner, so it checks only that.
         let verdict = match new == Partitioner::Default && before.changelog.is_some() {
             true => rejected(
                 Risk::MisplacedKeys,

@@ -1,4 +1,7 @@
-//! Derives the manifest of a topology.
+//! Derives the manifest of a topology: the stores, topics and settings that its stored data depends on.
+//!
+//! An operator has a *clock* if it acts on event time, as windows and timers do. An operator *holds* results if it
+//! emits them later with their old timestamps, as `suppress` does.
 use std::collections::BTreeSet;
 
 use millstream_state::StoreKind;
@@ -127,7 +130,8 @@ impl TimeFlows {
         Self { flows, has_clock }
     }
 
-    /// Returns how long other tasks hold back the input of a node with a clock. `in_task` has its local ancestors.
+    /// Returns how long operators in upstream tasks, such as `suppress`, delay a node's input. Returns `None` if the
+    /// node has no clock or reads no repartition topic. `in_task` lists the node's ancestors in its own task.
     fn hold_ms(&self, nodes: &[Node], index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
         let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
         let holds = in_task.iter().filter(is_repartitioned).map(|n| self.flows[*n].lag_ms);
@@ -138,7 +142,7 @@ impl TimeFlows {
         let below = |n: usize| descendants(nodes, n).into_iter();
         let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && self.flows[*n].windows.contains(&index);
         let holds = |n: &usize| timing(&nodes[*n]).is_some_and(|timing| timing.holds);
-        // The owner of a join's store only writes it. The other side holds the results.
+        // In a stream join, one node writes the store, and the node that reads it delays the results. Check both nodes.
         let own = users(nodes, &store.spec.name).filter(|n| *n == index || store.settings.kind != Kind::Table);
         let holders = below(index).filter(suppresses).chain(own.filter(holds));
         holders.flat_map(below).any(|n| self.has_clock[n])

@@ -1,4 +1,5 @@
-//! The manifest: what the stored data of an application depends on. Start-up and `millstream topology diff` compare two.
+//! The manifest lists the stores, topics and operator settings that an application's stored data depends on.
+//! Start-up and `millstream topology diff` compare the manifests of two versions to find unsafe changes.
 mod compare;
 mod declare;
 mod settings;
@@ -36,7 +37,7 @@ pub struct Manifest {
     /// Whether every instance reads compact offset metadata. It is never set while a release without manifests may run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reads_compact_offsets: bool,
-    /// The cut-over of each source topic that has history.
+    /// The `Consumed::history_before` time of each source topic that has a warm start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub history: BTreeMap<String, i64>,
     /// Removed stores whose changelogs still exist.
@@ -48,7 +49,7 @@ pub struct Manifest {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Store {
-    /// The operator's settings, or `None` for a store that only the group's topology lists.
+    /// The operator's settings, or `None` if the store is known only from the topology of the streams group.
     settings: Option<Settings>,
     pub changelog: Option<Changelog>,
     /// Whether rows that are not logged survive a restart.
@@ -151,7 +152,7 @@ impl Manifest {
         changelogs.chain(&self.repartition_topics).collect()
     }
 
-    /// Adds a store that a streams group uses, unless it is known. The group takes precedence over the manifest.
+    /// Adds a store that the streams group uses, unless `stores` lists it. A retired store is moved back to `stores`.
     pub fn include(&mut self, name: &str, changelog: Changelog, is_repartitioned: bool) {
         let known = self.retired.remove(name).map(|retired| retired.store);
         let unknown = || Store {

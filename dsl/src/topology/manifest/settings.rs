@@ -53,7 +53,7 @@ impl Kind {
         self == other || (is_plain(self) && is_plain(other))
     }
 
-    /// Returns a name for the rows in messages, if each row is pending work.
+    /// If each row is unfinished work, such as a timer, returns what error messages call the rows.
     pub(super) fn pending_work(self) -> Option<&'static str> {
         match self {
             Self::UnmatchedRecords => Some("unmatched records"),

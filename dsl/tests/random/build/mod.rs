@@ -1,4 +1,4 @@
-//! Builds a plan with the DSL, for the test driver to run.
+//! Builds the random topology that a `Plan` describes with the DSL, and runs it in the test driver.
 mod joins;
 mod processor;
 mod windows;

@@ -34,7 +34,7 @@ pub(super) enum Notice {
         row: Text,
         foreign: Text,
     },
-    /// The response to a recheck: no result exists for this foreign key.
+    /// The response to `Instruction::Recheck` if the row has no join result for this foreign key.
     Unmatched(Text),
 }
 
@@ -44,6 +44,7 @@ pub(super) enum Instruction {
     UnsubscribeAndRespond,
     SubscribeAndRespond,
     SubscribeAndRespondIfFound,
+    /// Sent when an outdated response would have deleted the result. Checks whether the current foreign key matches.
     Recheck,
 }
 

@@ -25,7 +25,7 @@ pub(super) struct GraphBuilder {
     tables: Vec<usize>,
     /// Maps the node of a re-keyed stream to the source of the repartition topic that its joins share.
     join_topics: BTreeMap<usize, usize>,
-    /// Nodes that have results for null keys. Upstream repartition topics keep such records.
+    /// The left and outer joins. They emit results for null keys, so upstream repartition topics keep such records.
     pub(super) joins_null_keys: Vec<usize>,
 }
 
@@ -140,6 +140,7 @@ impl GraphBuilder {
         }
     }
 
+    /// Adds a processor. `schedule` is the punctuation interval, and whether it is in wall-clock time.
     fn process(&mut self, from: usize, schedule: Option<(i64, bool)>) {
         let processor = self.world.processors.len();
         self.stateless(from, Operation::Process(processor), schedule.is_some());

@@ -22,7 +22,7 @@ pub(super) struct Join {
     sides: [Side; 2],
     /// The unmatched records, as timestamp, whether it is from the left side, key and value.
     waiting: Vec<(i64, bool, Text, Text)>,
-    /// The time that decides whether the unmatched records are scanned.
+    /// The unmatched records are scanned only once the window of this timestamp has closed.
     first_due: i64,
     /// The node that receives the results.
     pub(super) out: usize,
@@ -63,9 +63,9 @@ impl Join {
     /// Emits the unmatched records that are due, ordered by time, then right before left, then by key. The results have
     /// the headers of the record that advanced time.
     ///
-    /// Kafka Streams scans the unmatched records only once the first is due. However, it takes that time from the last
-    /// record that it scanned, and it keeps scanning while only one side's records are not due. Some results are
-    /// therefore emitted later than necessary.
+    /// Kafka Streams scans the unmatched records only when the window of `first_due` has closed. The scan continues
+    /// until it has seen an open window on both sides, and sets `first_due` to the last timestamp scanned. That can be
+    /// later than the earliest remaining record, so some results are emitted later than necessary.
     fn closed(&mut self, left: bool, m: &Message) -> Vec<Message> {
         let (before, after) = (self.before, self.after);
         let ahead = |left: bool| if left { after } else { before };

@@ -6,11 +6,11 @@ use super::{
     Message, World,
 };
 
-/// Records that are buffered until the table is complete up to their timestamp.
+/// Buffers the stream records of a stream-table join for the grace period, so that late table updates can arrive.
 #[derive(Debug)]
 pub(super) struct Waiting {
     grace: i64,
-    /// The highest timestamp among them.
+    /// The highest timestamp that the buffer has seen.
     now: i64,
     /// The buffered records, ordered by time, then key, then arrival.
     records: BTreeMap<(i64, Text, usize), Message>,

@@ -29,7 +29,7 @@ struct Message {
     old: Text,
     time: i64,
     header: Text,
-    /// Whether it updates a past version of the row.
+    /// Whether this is an out-of-order update of a versioned table, which does not change the latest version.
     outdated: bool,
     /// For an update of a windowed table, the key and window of its row.
     place: Option<windows::Place>,
@@ -68,7 +68,7 @@ enum Operation {
     SelectKey(Key),
     FlatMap(Key),
     Write(String),
-    /// Writes to a repartition topic, which the node `source` reads.
+    /// Writes to a repartition topic.
     Send {
         topic: usize,
         keep_null_keys: bool,
@@ -134,6 +134,7 @@ struct Topic {
     global: bool,
 }
 
+/// The whole state of the interpreter: the nodes, the topics, and the state of each operator.
 #[derive(Default)]
 struct World {
     nodes: Vec<Node>,

@@ -30,7 +30,7 @@ impl Schedules {
         self.every.insert(processor, every);
         self.due.push(first, processor);
     }
-    /// Returns the next punctuation that is due.
+    /// Removes the next punctuation that is due at `now`. Returns its scheduled time and the index of its processor.
     fn pop(&mut self, now: i64) -> Option<(i64, usize)> {
         let first = self.due.first()?;
         if first > now {

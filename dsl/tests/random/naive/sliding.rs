@@ -4,6 +4,7 @@ use super::{
     windows::{Added, Input, Windows},
 };
 
+/// The aggregate of a window, and the highest timestamp of its records.
 type Row = (String, i64);
 
 /// A record that is being added to the windows of its key.
@@ -28,7 +29,7 @@ impl Windows {
         added
     }
 
-    /// Returns the starts of the key's windows, from `from` up to the window that starts just after the record.
+    /// Returns the start and row of each window of the key that starts between `from` and 1 ms after the record.
     fn rows_between(&self, from: i64, arrival: &Arrival<'_>) -> Vec<(i64, Row)> {
         let rows = self.retained_rows(&arrival.m.key).into_iter();
         let rows = rows.map(|(place, row)| (place.start, row));
@@ -44,7 +45,8 @@ impl Windows {
         let place = self.place(&arrival.m.key, start, end);
         self.fold(place, base, arrival.input, arrival.m, added);
     }
-    /// The window after the record takes its aggregate from the windows that contain the record and later ones.
+    /// Creates the window that starts just after the record, unless it `exists` or would be empty. Its aggregate is
+    /// copied from `later`: the previous row of the last window that contains the record.
     fn add_right_window(&mut self, exists: bool, later: Option<Row>, arrival: &Arrival<'_>, added: &mut Added) {
         let time = arrival.m.time;
         let Some((value, newest)) = later.filter(|(_, newest)| !exists && *newest > time) else {

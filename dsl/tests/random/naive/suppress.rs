@@ -76,7 +76,7 @@ impl World {
         while let Some(slot) = self.buffers[buffer].next_to_emit() {
             let this = &self.buffers[buffer];
             let message = this.waiting[&slot].message.clone();
-            // A window is not emitted before it closes, so it needs no tombstone.
+            // With final results, nothing was emitted for the window before, so its tombstone is dropped.
             if !this.windows || message.new.is_some() {
                 self.forward(node, &message);
             }

@@ -39,7 +39,7 @@ pub(super) enum Origin {
 pub(super) struct History {
     kept: i64,
     latest: i64,
-    /// A value or a tombstone, and the time from which it is valid.
+    /// The versions of each key, by the time from which they are valid. `None` is a tombstone.
     versions: BTreeMap<Text, BTreeMap<i64, Text>>,
 }
 impl History {
@@ -88,7 +88,7 @@ pub(super) struct Table {
 type Row = Option<(String, i64)>;
 
 impl World {
-    /// Enables old values. An unmaterialized source table is materialized only if that is forced.
+    /// Makes the table send old values, and returns whether it does. Only `force` materializes a source table for that.
     pub(super) fn enable_old_values(&mut self, table: usize, force: bool) -> bool {
         let (origin, stored) = (self.tables[table].origin, self.tables[table].stored);
         let has_old_values = match origin {
@@ -267,8 +267,8 @@ impl World {
         self.forward(node, &update);
     }
 
-    /// Regroups a row: subtracts it from its old group, then adds it to the new one. If both are equal, one record does
-    /// both.
+    /// Regroups a row: subtracts it from its old group, then adds it to the new one. If the group is unchanged, a
+    /// single record carries both the old and the new value.
     pub(super) fn group(&mut self, by: Key, topic: usize, of: usize, m: &Message) {
         if m.outdated && self.has_history(of) {
             return;

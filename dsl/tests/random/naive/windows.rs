@@ -1,4 +1,7 @@
 //! Windowed aggregations: assigns records to windows, and emits closed windows.
+//!
+//! `cut` is the window definition. The *close time* is the stream time minus the grace period, and for sessions also
+//! minus the gap. A window that ends before the close time is closed.
 use std::collections::BTreeMap;
 
 use super::{
@@ -28,7 +31,7 @@ impl Place {
     }
 }
 
-/// The input stream of an aggregation that a record comes from.
+/// Identifies an input stream of an aggregation. A cogroup has a `First` and a `Second` input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input {
     /// The only input. The value `2` deletes the row.
@@ -116,7 +119,7 @@ impl Windows {
         let at = if place.session { place.end } else { place.start };
         at / segment >= (self.latest.saturating_sub(self.retention())).max(0) / segment
     }
-    /// Returns `false` if the row's segment has expired.
+    /// Writes or deletes a row, which is an aggregate and its timestamp. Returns `false` if its segment has expired.
     pub(super) fn set(&mut self, place: &Place, row: Option<(String, i64)>) -> bool {
         self.latest = self.latest.max(if place.session { place.end } else { place.start });
         match row {

@@ -1,5 +1,5 @@
-//! The steps of a random topology. Every reference is taken modulo the number of candidates, so that each plan is valid
-//! and a failing one can be shrunk.
+//! The steps of a random topology. A step names its inputs by indices, such as `from` and `with`. An index is taken
+//! modulo the number of streams or tables built so far, so every plan is valid and a failing plan can be shrunk.
 mod draw;
 
 pub(crate) use draw::{events, plans};
@@ -10,11 +10,11 @@ pub(crate) type Text = Option<String>;
 /// A topology: streams and tables read from topics, then up to eight steps.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Plan {
-    /// Topics `stream-0`, `stream-1`: at least one.
+    /// The number of source streams, at least 1. They read the topics `stream-0`, `stream-1` and so on.
     pub streams: usize,
-    /// Topics `table-0`, `table-1`.
+    /// The source tables. They read the topics `table-0`, `table-1` and so on.
     pub tables: Vec<Rows>,
-    /// Topics `global-0`, ...
+    /// The number of global tables. They read the topics `global-0`, `global-1` and so on.
     pub globals: usize,
     pub steps: Vec<Step>,
 }
