@@ -24,7 +24,7 @@ impl Collector for Counter {
 fn allocations_per_thousand(topology: &Topology) -> Result<(u64, u64), Box<dyn Error>> {
     let collector = Rc::new(Counter::default());
     let graph = support::first_task(topology, collector.clone(), Handlers::default());
-    let one = |number: i64| {
+    let process_record = |number: i64| {
         let (key, value) = (number.to_be_bytes(), number.to_be_bytes());
         let record = RawRecord {
             topic: None,
@@ -38,9 +38,9 @@ fn allocations_per_thousand(topology: &Topology) -> Result<(u64, u64), Box<dyn E
         graph.process(SourceIndex(0), record, time)
     };
     // The first records grow the reused buffers.
-    (0..10).try_for_each(one)?;
+    (0..10).try_for_each(process_record)?;
     let mut result = Ok(());
-    let allocated = allocation_counter::measure(|| result = (10..1_010).try_for_each(one));
+    let allocated = allocation_counter::measure(|| result = (10..1_010).try_for_each(process_record));
     result?;
     Ok((allocated.count_total, collector.0.get()))
 }

@@ -38,10 +38,10 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     #[track_caller]
     pub(super) fn declare_history(&self, name: &Arc<str>, builder: &mut Builder) {
         let Some(cut_over) = self.cut_over else { return };
-        let known = *builder.history.cut_over.get_or_insert(cut_over);
+        let first_cut_over = *builder.history.cut_over.get_or_insert(cut_over);
         let problems = [
             (cut_over <= 0, "takes a time in milliseconds since the epoch"),
-            (known != cut_over, "must have the same value for all sources"),
+            (first_cut_over != cut_over, "must have the same value for all sources"),
             (self.is_global, "does not apply to global stores: use a table"),
             (
                 self.reset.is_some_and(|reset| reset != OffsetReset::Earliest),

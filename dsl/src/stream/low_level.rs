@@ -43,7 +43,7 @@ pub struct TopologyBuilder {
     serdes: Builder,
 }
 
-fn shared(names: &[&str]) -> Vec<Arc<str>> {
+fn to_arc_names(names: &[&str]) -> Vec<Arc<str>> {
     names.iter().map(|name| Arc::from(*name)).collect()
 }
 
@@ -195,7 +195,7 @@ impl TopologyBuilder {
         P: Processor<K, V, K2, V2> + 'static,
     {
         let node = process_node::<K, V, K2, V2, P>(supplier);
-        self.writer.add_processor(&name.into(), &shared(parents), node);
+        self.writer.add_processor(&name.into(), &to_arc_names(parents), node);
     }
     /// Adds a sink downstream of `parents`.
     ///
@@ -250,12 +250,12 @@ impl TopologyBuilder {
         produced: Produced<K, V>,
         parents: &[&str],
     ) {
-        let shown: Arc<str> = if produced.topic.is_empty() {
+        let described_topic: Arc<str> = if produced.topic.is_empty() {
             "topic-fn".into()
         } else {
             produced.topic.clone()
         };
-        let target = SinkTarget::Dynamic(shown);
+        let target = SinkTarget::Dynamic(described_topic);
         self.sink(name, produced, Some(topic_of_pair(topic)), target, parents);
     }
     #[track_caller]
@@ -281,7 +281,7 @@ impl TopologyBuilder {
             partitioner: produced.partitioner,
         };
         self.writer
-            .add_sink(&name, target, &shared(parents), sink_factory(options));
+            .add_sink(&name, target, &to_arc_names(parents), sink_factory(options));
     }
     /// Adds a store and connects it to `processors`. A duplicate name is a build error.
     ///
@@ -315,7 +315,7 @@ impl TopologyBuilder {
             return;
         }
         let store = store.resolve(&mut self.serdes);
-        self.writer.add_store(store, &shared(processors));
+        self.writer.add_store(store, &to_arc_names(processors));
     }
     /// Gives a processor [durable timers](crate::processor::ProcessorContext::set_timer), kept in a store of this name. `K` is
     /// the key type of its input.
@@ -356,7 +356,7 @@ impl TopologyBuilder {
     #[doc(alias = "connectProcessorAndStateStores")]
     #[track_caller]
     pub fn connect(&mut self, processor: &str, stores: &[&str]) {
-        for store in shared(stores) {
+        for store in to_arc_names(stores) {
             self.writer.connect(&processor.into(), &store);
         }
     }

@@ -161,7 +161,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
         // Serdes may add headers, which other operators must not see.
         let headers = record.headers.clone();
         let record = record.with_own_headers(&headers);
-        let chosen = match &self.options.topic_fn {
+        let dynamic_topic = match &self.options.topic_fn {
             None => None,
             Some(f) => {
                 let outgoing = Outgoing {
@@ -175,7 +175,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
                 Some(topic.map_err(ProcessError::in_sink)?)
             }
         };
-        let topic = chosen.as_deref().unwrap_or(&self.topic);
+        let topic = dynamic_topic.as_deref().unwrap_or(&self.topic);
         let input_key = self.by_input_key.then(|| self.input_key(cx, &record)).flatten();
         let mut key_buffer = self.key_buffer.borrow_mut();
         let mut value_buffer = self.value_buffer.borrow_mut();
@@ -205,7 +205,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
         };
         // The key bytes to write, and the key bytes to hash for the partition.
         let key = (key, input_key.as_deref().or(key));
-        match (&chosen, self.index) {
+        match (&dynamic_topic, self.index) {
             (Some(topic), _) if topic.is_empty() => {
                 let what = "the topic that was chosen for the record has no name";
                 let error = ProcessError::new(ProcessErrorKind::InvalidArgument, &self.name, what);
@@ -272,11 +272,11 @@ impl<K, V> Sink<K, V> {
         cx: &TaskContext,
         topic: SinkTopic<'_>,
         name: &str,
-        (key, hashed): (Option<&[u8]>, Option<&[u8]>),
+        (key, key_to_hash): (Option<&[u8]>, Option<&[u8]>),
         value: Option<&[u8]>,
         record: &Record<'_, K, V>,
     ) -> ProcessResult {
-        let chosen = match &self.options.partitioner {
+        let custom_partitions = match &self.options.partitioner {
             None => None,
             Some(partitioner) => {
                 let count = match cx.collector().partition_count(topic) {
@@ -287,11 +287,11 @@ impl<K, V> Sink<K, V> {
                 cx.call(&self.name, choose).map_err(ProcessError::in_sink)?
             }
         };
-        let one = |partition: Option<i32>| {
+        let send_to_partition = |partition: Option<i32>| {
             let sent = cx.collector().send(OutgoingRecord {
                 topic,
                 partition,
-                partition_key: hashed.map(|key| self.options.key.partition_bytes(key).unwrap_or(key)),
+                partition_key: key_to_hash.map(|key| self.options.key.partition_bytes(key).unwrap_or(key)),
                 key,
                 value,
                 timestamp: record.timestamp,
@@ -300,13 +300,13 @@ impl<K, V> Sink<K, V> {
             sent.map(|()| cx.effects.record_effect())
                 .or_else(|error| self.handle_produce_error(cx, name, error, record))
         };
-        match chosen {
-            None => one(None),
+        match custom_partitions {
+            None => send_to_partition(None),
             Some(partitions) if partitions.is_empty() => {
                 cx.count_dropped_as(DropReason::NoPartition);
                 Ok(())
             }
-            Some(partitions) => partitions.into_iter().try_for_each(|p| one(Some(p))),
+            Some(partitions) => partitions.into_iter().try_for_each(|p| send_to_partition(Some(p))),
         }
     }
 

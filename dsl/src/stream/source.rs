@@ -26,7 +26,7 @@ struct Source<K, V> {
     /// Whether downstream operators may reuse the key bytes.
     forwards_key_bytes: bool,
     /// The last record's key and value, kept to reuse their allocations.
-    last: Cell<Option<Box<DecodedRecord<K, V>>>>,
+    spare_record: Cell<Option<Box<DecodedRecord<K, V>>>>,
     /// Records that were decoded before processing, at most one per topic.
     predecoded: RefCell<Vec<PredecodedRecord<K, V>>>,
 }
@@ -59,12 +59,12 @@ struct RecordId {
 }
 impl RecordId {
     fn of(raw: &RawRecord<'_>) -> Self {
-        let place = |bytes: &[u8]| (bytes.as_ptr().addr(), bytes.len());
+        let address_and_length = |bytes: &[u8]| (bytes.as_ptr().addr(), bytes.len());
         Self {
             offset: raw.offset,
             timestamp: raw.timestamp,
-            key: raw.key.map(place),
-            value: raw.value.map(place),
+            key: raw.key.map(address_and_length),
+            value: raw.value.map(address_and_length),
         }
     }
 }
@@ -82,7 +82,7 @@ impl<K, V> Source<K, V> {
         raw: &RawRecord<'_>,
         headers: &Headers,
     ) -> Result<Box<DecodedRecord<K, V>>, Box<ProcessError>> {
-        let mut pair = self.last.take().unwrap_or_default();
+        let mut pair = self.spare_record.take().unwrap_or_default();
         cx.call(&self.name, || self.read(raw, headers, &mut pair))??;
         Ok(pair)
     }
@@ -246,7 +246,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
             is_copy: false,
         };
         let result = self.children.forward(cx, record);
-        self.last.set(Some(pair));
+        self.spare_record.set(Some(pair));
         result
     }
 }
@@ -282,7 +282,7 @@ fn new_source<K: 'static, V: 'static>(
             extractor: extractor.clone(),
             children: scope.source_children()?,
             forwards_key_bytes: forwards_key_bytes && scope.context().passes_key_bytes(&key),
-            last: Cell::default(),
+            spare_record: Cell::default(),
             predecoded: RefCell::default(),
         });
         Ok(source)

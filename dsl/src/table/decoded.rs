@@ -78,10 +78,10 @@ impl<A> DecodedAggregates<A> {
 
     /// Removes the aggregate of a row. [`keep`](Self::keep) must follow unless the record fails.
     pub(crate) fn take(&self, key: RowKey<'_>) -> Option<A> {
-        let [wanted, spare] = &mut *self.keys.borrow_mut();
-        join(key, wanted);
-        let (key, entry) = self.entries.borrow_mut().remove_entry(wanted.as_slice())?;
-        *spare = key;
+        let [lookup_key, spare_key] = &mut *self.keys.borrow_mut();
+        concatenate_key(key, lookup_key);
+        let (key, entry) = self.entries.borrow_mut().remove_entry(lookup_key.as_slice())?;
+        *spare_key = key;
         self.bytes.update(|bytes| bytes - entry.bytes);
         self.taken_unencoded_bytes.update(|bytes| bytes + entry.unencoded_bytes);
         Some(entry.value)
@@ -99,8 +99,8 @@ impl<A> DecodedAggregates<A> {
     }
 
     fn has_room(&self, cx: &TaskContext, bytes: usize) -> bool {
-        let needed = self.bytes.get() + ENTRY_BYTES + size_of::<A>() + bytes;
-        cx.keeps_decoded() && needed <= self.state.cache_bytes(self.store)
+        let needed_bytes = self.bytes.get() + ENTRY_BYTES + size_of::<A>() + bytes;
+        cx.keeps_decoded() && needed_bytes <= self.state.cache_bytes(self.store)
     }
 
     /// Keeps the `new` aggregate of a row, if there is room. `stored` is the length of the value that was just written
@@ -111,17 +111,17 @@ impl<A> DecodedAggregates<A> {
         let bytes = key[0].len() + stored + unencoded_bytes;
         let is_kept = |new: &A| is_deferred || (!self.serde.is_null(new) && self.has_room(cx, bytes));
         let Some(value) = new.filter(is_kept) else { return };
-        let (mut owned, bytes) = (
+        let (mut owned_key, bytes) = (
             std::mem::take(&mut self.keys.borrow_mut()[1]),
             ENTRY_BYTES + size_of::<A>() + bytes,
         );
-        join(key, &mut owned);
+        concatenate_key(key, &mut owned_key);
         let entry = Entry {
             value,
             bytes,
             unencoded_bytes,
         };
-        let replaced = self.entries.borrow_mut().insert(owned, entry);
+        let replaced = self.entries.borrow_mut().insert(owned_key, entry);
         self.bytes
             .update(|all| all + bytes - replaced.map_or(0, |entry| entry.bytes));
     }
@@ -142,7 +142,7 @@ impl<A> DecodedAggregates<A> {
     }
 }
 
-fn join(parts: RowKey<'_>, key: &mut Vec<u8>) {
+fn concatenate_key(parts: RowKey<'_>, key: &mut Vec<u8>) {
     key.clear();
     parts.iter().for_each(|part| key.extend_from_slice(part));
 }

@@ -15,7 +15,7 @@ use super::{encode, faults, output::Scratch, store::TableStore};
 pub(crate) type RowOf<V> = Option<(V, i64)>;
 
 /// The timestamp of a row that was read into a buffer.
-type Found = Result<Option<i64>, Box<ProcessError>>;
+type TimestampResult = Result<Option<i64>, Box<ProcessError>>;
 
 /// Reads the current value of a key.
 pub(crate) trait ValueGetter<K, V> {
@@ -33,7 +33,7 @@ pub(crate) trait ValueGetter<K, V> {
     }
     /// Replaces `out` with the JSON of a row and returns its timestamp. Returns `None` if the table does not store
     /// JSON.
-    fn get_json(&self, _key: &K, _key_bytes: Option<&[u8]>, _out: &mut Vec<u8>) -> Option<Found> {
+    fn get_json(&self, _key: &K, _key_bytes: Option<&[u8]>, _out: &mut Vec<u8>) -> Option<TimestampResult> {
         None
     }
     /// Announces the keys of the next reads for prefetching. Returns `false` if this getter does not prefetch.
@@ -148,7 +148,7 @@ impl<S, K, V> Getter<S, K, V> {
         (key, key_bytes): (&K, Option<&[u8]>),
         key_buffer: &mut Vec<u8>,
         find: impl FnOnce(&[u8]) -> Result<Option<i64>, StateError>,
-    ) -> Found {
+    ) -> TimestampResult {
         let reusable = key_bytes.filter(|_| self.reuse_key_bytes);
         let bytes = encode::key(&self.node, &self.key, key, reusable, key_buffer)?;
         find(bytes).map_err(|e| faults::store(&self.node, e))
@@ -182,7 +182,7 @@ impl<K, V> ValueGetter<K, V> for Getter<TableStore, K, V> {
             self.store.get_as_of(key, timestamp, buffer)
         })
     }
-    fn get_json(&self, key: &K, key_bytes: Option<&[u8]>, out: &mut Vec<u8>) -> Option<Found> {
+    fn get_json(&self, key: &K, key_bytes: Option<&[u8]>, out: &mut Vec<u8>) -> Option<TimestampResult> {
         let key_buffer = &mut self.buffers.borrow_mut().key;
         let find = || self.find((key, key_bytes), key_buffer, |key| self.store.get(key, out));
         self.value.is_json().then(find)

@@ -101,13 +101,13 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
         GlobalKTable {
             store: self.store.clone(),
             key_serde: self.key_serde.clone(),
-            getter: Arc::new(move |scope| Ok(derived(rows(scope)?, |_, _, row| Ok(timed(row))))),
+            getter: Arc::new(move |scope| Ok(derived(rows(scope)?, |_, _, row| Ok(with_timestamp_in_value(row))))),
             is_versioned: self.is_versioned,
             queryable: self.queryable.clone(),
         }
     }
 }
 
-fn timed<V>(row: RowOf<V>) -> RowOf<ValueAndTimestamp<V>> {
+fn with_timestamp_in_value<V>(row: RowOf<V>) -> RowOf<ValueAndTimestamp<V>> {
     row.map(|(value, timestamp)| (ValueAndTimestamp { value, timestamp }, timestamp))
 }

@@ -42,7 +42,7 @@ pub(crate) struct Forwarder<K, V> {
     /// Whether flushed updates have no headers. True for a header-aware session store, whose rows carry no headers.
     without_headers: bool,
     /// For sessions: returns the timestamp of an update, which is the end of its window.
-    time_of: Option<fn(&K) -> i64>,
+    timestamp_of_key: Option<fn(&K) -> i64>,
     /// The decoded aggregates, set by `keep_decoded`. Once they are set, the aggregation must use them in every update.
     decoded: OnceCell<DecodedAggregates<V>>,
 }
@@ -137,7 +137,12 @@ impl<K, V: 'static> Forwarder<K, V> {
     }
 
     /// Forwards one update from the cache, in the context of the record that made it.
-    pub(super) fn cached(&self, cx: &TaskContext, update: &CachedUpdate<'_>, decoded: Option<V>) -> ProcessResult {
+    pub(super) fn forward_cached(
+        &self,
+        cx: &TaskContext,
+        update: &CachedUpdate<'_>,
+        decoded: Option<V>,
+    ) -> ProcessResult {
         if !update.kept {
             cx.drop_record(&self.node, DropReason::Late);
         }
@@ -157,8 +162,8 @@ impl<K, V: 'static> Forwarder<K, V> {
             decode(update.new)?
         };
         let old = if self.send_old { decode(update.old)? } else { None };
-        let timestamp = match self.time_of {
-            Some(time_of) => time_of(&key),
+        let timestamp = match self.timestamp_of_key {
+            Some(timestamp_of_key) => timestamp_of_key(&key),
             None => update.new.map_or(update.context.timestamp, |(_, timestamp)| timestamp),
         };
         let bytes = update.new.filter(|_| self.value.is_json()).map(|(bytes, _)| bytes);
@@ -199,7 +204,7 @@ impl<K, V: 'static> Forwarder<K, V> {
             return Ok(());
         }
         let context = &cx.update_context(time, cx.no_headers()).to_record_context();
-        self.cached(
+        self.forward_cached(
             cx,
             &CachedUpdate {
                 key,
@@ -214,7 +219,7 @@ impl<K, V: 'static> Forwarder<K, V> {
 
     /// Flushes a cache. The callbacks must return a `StateError`, so they leave their `ProcessError` in `failed`.
     fn flush(&self, cx: &TaskContext, store: &impl Cached) -> ProcessResult {
-        let (failed, value, encoded_for) = (Cell::new(None), Cell::new(None), Cell::new(None));
+        let (failed, value, large_update_context) = (Cell::new(None), Cell::new(None), Cell::new(None));
         let fail = |error: Box<ProcessError>| {
             let text = error.to_string();
             failed.set(Some(error));
@@ -227,7 +232,7 @@ impl<K, V: 'static> Forwarder<K, V> {
                 let flushed = flushed.map_err(|error| fail(cx.failed_at(context, error)))?;
                 let is_replaced = flushed.as_ref().is_some_and(|(_, is_replaced)| *is_replaced);
                 if is_replaced && key.len() + stored.len() > Admission::UNCHECKED_BYTES {
-                    encoded_for.set(Some(context.clone()));
+                    large_update_context.set(Some(context.clone()));
                 }
                 value.set(flushed.map(|(value, _)| value));
                 Ok(is_replaced)
@@ -235,9 +240,9 @@ impl<K, V: 'static> Forwarder<K, V> {
         });
         let refresh = refresh.as_mut().map(|refresh| -> Refresh<'_> { refresh });
         let result = store.flush_refreshed(refresh, &mut |update| {
-            self.cached(cx, &update, value.take()).map_err(fail)
+            self.forward_cached(cx, &update, value.take()).map_err(fail)
         });
-        match (failed.take(), result, encoded_for.take()) {
+        match (failed.take(), result, large_update_context.take()) {
             (Some(error), ..) => Err(error),
             (None, Err(error @ StateError::UpdateRejected { .. }), Some(record)) => {
                 Err(cx.failed_at(&record, faults::store(&self.node, error)))
@@ -303,7 +308,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
             value: self.value.clone(),
             decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, forwards_key_bytes.then_some(bytes)))),
             without_headers: false,
-            time_of: None,
+            timestamp_of_key: None,
             decoded: OnceCell::new(),
         });
         forwarder.register_backfill_scan(scope, store.clone());
@@ -572,7 +577,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
             value: self.value.clone(),
             decode_key: Box::new(move |bytes| Ok((plan.windowed_key(bytes)?, None))),
             without_headers: false,
-            time_of: None,
+            timestamp_of_key: None,
             decoded: OnceCell::new(),
         });
         forwarder.register_backfill_scan(scope, store.clone());
@@ -614,7 +619,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
             value: self.value.clone(),
             decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, forwards_key_bytes.then_some(bytes)))),
             without_headers: store.is_header_aware(),
-            time_of: Some(|key| key.window.end),
+            timestamp_of_key: Some(|key| key.window.end),
             decoded: OnceCell::new(),
         });
         forwarder.register_backfill_scan(scope, store.clone());

@@ -79,7 +79,7 @@ impl<K: 'static, V: 'static> Forwarder<K, V> {
                         context: &context,
                         kept: true,
                     };
-                    this.cached(cx, &insertion, None).map(|()| true)
+                    this.forward_cached(cx, &insertion, None).map(|()| true)
                 })
             }),
         });

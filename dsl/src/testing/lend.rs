@@ -57,9 +57,9 @@ pub fn with_store<S: Handle + 'static, K: 'static, V: 'static>(
 }
 
 /// A processor of any kind that calls a function for each record.
-struct Calls<F>(Arc<F>);
+struct CallbackProcessor<F>(Arc<F>);
 
-impl<F> Processor<String, i64, String, i64> for Calls<F>
+impl<F> Processor<String, i64, String, i64> for CallbackProcessor<F>
 where
     F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> CallbackResult,
 {
@@ -67,7 +67,7 @@ where
         (self.0)(ctx, record)
     }
 }
-impl<F> FixedKeyProcessor<String, i64, i64> for Calls<F>
+impl<F> FixedKeyProcessor<String, i64, i64> for CallbackProcessor<F>
 where
     F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> CallbackResult,
 {
@@ -79,7 +79,7 @@ where
         (self.0)(ctx, record)
     }
 }
-impl<F> ValueTransformer<String, i64, i64> for Calls<F>
+impl<F> ValueTransformer<String, i64, i64> for CallbackProcessor<F>
 where
     F: Fn(&TransformContext<'_>, &String, Option<&i64>) -> Result<Option<i64>, BoxError>,
 {
@@ -98,7 +98,7 @@ fn counts() -> Store<String, i64> {
 }
 
 /// Pipes two records with the key `a`: 1 at the time 1000, and 2 at 2000.
-fn two_records(topology: &Topology) -> RunResult {
+fn run_with_two_records(topology: &Topology) -> RunResult {
     let runner = Runner::new(topology)?;
     for (n, time) in [(1i64, 1_000), (2, 2_000)] {
         runner.pipe_at("in", "a".to_owned(), n, time)?;
@@ -115,11 +115,11 @@ where
     let f = Arc::new(f);
     let mut builder = TopologyBuilder::new();
     builder.add_source::<String, i64>("source", "in");
-    builder.add_processor("step", move || Calls(f.clone()), &["source"]);
+    builder.add_processor("step", move || CallbackProcessor(f.clone()), &["source"]);
     builder.add_state_store(counts(), &["step"]);
     builder.add_sink::<String, i64>("sink", "out", &["step"]);
     builder.add_sink::<String, i64>("other", "others", &["step"]);
-    two_records(&builder.build()?)
+    run_with_two_records(&builder.build()?)
 }
 
 /// Like [`with_context`], for a fixed-key processor. Its children are the filter `small`, which writes to `out`, and
@@ -135,10 +135,10 @@ where
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, i64>("in");
     let processing = Processing::new().named("step").with_store(counts());
-    let values = stream.process_values_with(move || Calls(f.clone()), processing);
+    let values = stream.process_values_with(move || CallbackProcessor(f.clone()), processing);
     values.filter_with(|_, _| true, "small").to("out");
     values.filter_with(|_, _| true, "large").to("others");
-    two_records(&builder.build()?)
+    run_with_two_records(&builder.build()?)
 }
 
 /// Like [`with_context`], for a value transformer of a table, whose results go to the topic `out`.
@@ -151,8 +151,8 @@ where
     let table: KTable<String, i64> = builder.table("in");
     let processing = Processing::new().named("step").with_store(counts());
     table
-        .transform_values_with(move || Calls(f.clone()), processing, "rows")
+        .transform_values_with(move || CallbackProcessor(f.clone()), processing, "rows")
         .to_stream()
         .to("out");
-    two_records(&builder.build()?)
+    run_with_two_records(&builder.build()?)
 }

@@ -52,11 +52,11 @@ pub struct Written {
     pub headers: Vec<(String, Bytes)>,
 }
 
-struct Capture {
+struct CapturingCollector {
     sinks: RefCell<Vec<String>>,
     written: RefCell<Vec<Written>>,
 }
-impl Collector for Capture {
+impl Collector for CapturingCollector {
     fn send(&self, record: OutgoingRecord<'_>) -> Result<(), CollectorError> {
         let topic = match record.topic {
             SinkTopic::Dynamic(name) => name.to_owned(),
@@ -84,11 +84,11 @@ impl Collector for Capture {
 /// Runs a topology with one partition per topic. Repartition topics loop back immediately.
 pub struct Runner {
     graph: TaskGraph,
-    capture: Rc<Capture>,
+    capture: Rc<CapturingCollector>,
     sources: HashMap<String, SourceIndex>,
-    loops: Vec<String>,
+    repartition_topics: Vec<String>,
     offsets: RefCell<HashMap<String, i64>>,
-    looped: Cell<usize>,
+    loopback_index: Cell<usize>,
 }
 
 impl Runner {
@@ -120,7 +120,7 @@ impl Runner {
     pub fn with(topology: &Topology, handlers: Handlers, cache_bytes: usize) -> Result<Self, Box<dyn Error>> {
         let specs: Vec<_> = topology.all_stores().map(|s| s.spec.clone()).collect();
         let database = StateEngine::in_memory().open_task("0_0", &specs)?;
-        let capture = Rc::new(Capture {
+        let capture = Rc::new(CapturingCollector {
             sinks: RefCell::default(),
             written: RefCell::default(),
         });
@@ -142,7 +142,7 @@ impl Runner {
             .enumerate()
             .map(|(i, t)| (full(t), SourceIndex(i as u32)))
             .collect();
-        let loops = graph
+        let repartition_topics = graph
             .sources()
             .iter()
             .filter(|t| matches!(t, TopicRef::Internal(_)))
@@ -152,9 +152,9 @@ impl Runner {
             graph,
             capture,
             sources,
-            loops,
+            repartition_topics,
             offsets: RefCell::default(),
-            looped: Cell::new(0),
+            loopback_index: Cell::new(0),
         })
     }
     /// Returns the task's operator graph.
@@ -209,12 +209,12 @@ impl Runner {
         timestamp: i64,
     ) -> Result<(), Box<ProcessError>> {
         let (mut k, mut v) = (Vec::new(), Vec::new());
-        let bad = |e| ProcessError::caused(ProcessErrorKind::Serialization, &"input".into(), e);
+        let serialization_error = |e| ProcessError::caused(ProcessErrorKind::Serialization, &"input".into(), e);
         let key = write(&*K::default_serde(), &key, &mut k)
-            .map_err(bad)?
+            .map_err(serialization_error)?
             .then_some(k.as_slice());
         let value = write(&*V::default_serde(), &value, &mut v)
-            .map_err(bad)?
+            .map_err(serialization_error)?
             .then_some(v.as_slice());
         self.pipe_bytes(topic, key, value, timestamp)
     }
@@ -239,10 +239,10 @@ impl Runner {
     ) -> Result<(), Box<ProcessError>> {
         self.process_one(topic, key, value, timestamp)?;
         loop {
-            let next = self.capture.written.borrow().get(self.looped.get()).cloned();
+            let next = self.capture.written.borrow().get(self.loopback_index.get()).cloned();
             let Some(record) = next else { return Ok(()) };
-            self.looped.set(self.looped.get() + 1);
-            if self.loops.contains(&record.topic) {
+            self.loopback_index.set(self.loopback_index.get() + 1);
+            if self.repartition_topics.contains(&record.topic) {
                 self.process_one(
                     &record.topic,
                     record.key.as_deref(),

@@ -39,19 +39,20 @@ impl Topology {
     #[doc(hidden)]
     pub fn mark_added_features(&self, subtopology: &Subtopology, graph: &TaskGraph, committed: Committed<'_>) {
         let marks = &graph.context.marks;
-        let (known, members) = (marks.take(Mark::AddedAt), BTreeSet::from_iter(&subtopology.nodes));
+        let (committed_marks, members) = (marks.take(Mark::AddedAt), BTreeSet::from_iter(&subtopology.nodes));
         let nodes = self.inner.nodes.iter().enumerate();
         for (index, node) in nodes.filter(|(_, node)| node.role == Role::Rolling) {
             let (name, topics) = (Mark::AddedAt.name(&node.name), self.inner.topics_upstream(index));
-            let (own, others): (Vec<_>, Vec<_>) = topics.into_iter().partition(|t| graph.sources().contains(t));
-            let upstream = others.iter().filter_map(|topic| committed(topic, &name));
-            let time = match known.get(&name) {
-                _ if own.is_empty() => continue,
+            let (own_topics, other_topics): (Vec<_>, Vec<_>) =
+                topics.into_iter().partition(|t| graph.sources().contains(t));
+            let upstream = other_topics.iter().filter_map(|topic| committed(topic, &name));
+            let time = match committed_marks.get(&name) {
+                _ if own_topics.is_empty() => continue,
                 Some(time) => *time,
                 // The operator has a committed clock, so it has run before and was not just added.
                 None if marks.known_clocks.borrow().contains(&index) => -1,
-                None if members.contains(&index) => upstream.fold(graph.time_read_from(&own), i64::max),
-                None => graph.time_read_from(&own),
+                None if members.contains(&index) => upstream.fold(graph.time_read_from(&own_topics), i64::max),
+                None => graph.time_read_from(&own_topics),
             };
             marks.set(Mark::AddedAt, &node.name, time);
         }

@@ -35,21 +35,21 @@ struct Planner<'a> {
     parts: &'a [TablePart],
     replayed: &'a [Arc<str>],
     /// In a [dry run](super::dry_run), the stores that have rows. The graph's own stores are empty in a dry run.
-    filled: Option<&'a BTreeSet<Arc<str>>>,
+    stores_with_rows: Option<&'a BTreeSet<Arc<str>>>,
     is_exactly_once: bool,
     committed_progress: BTreeMap<String, i64>,
     /// The nodes that can be back-filled. The key is the node index. The value holds the IDs of the node's marks.
     targets: BTreeMap<usize, Vec<String>>,
     /// The nodes that have a back-fill job. The value says whether the node forwards its results during the back-fill.
-    planned: BTreeMap<usize, bool>,
+    planned_nodes: BTreeMap<usize, bool>,
     /// The tables whose existing rows cannot be read from any state store. The key is the table's node index. The value
     /// is the index of the table that lost the rows: the same table, or one upstream.
     missing_rows: BTreeMap<usize, usize>,
-    obstacles: Vec<ProcessError>,
+    errors: Vec<ProcessError>,
 }
 
 /// Returns the stores of the aggregations that read a sink's topic. They identify the sink across topic renames.
-fn aggregates(data: &TopologyData, sink: usize) -> Vec<String> {
+fn aggregation_stores(data: &TopologyData, sink: usize) -> Vec<String> {
     let topic = internal_sink(&data.nodes[sink]);
     let reads = |node: &&Node| topic.as_ref().is_some_and(|topic| node.source_topics().contains(topic));
     let readers = data.nodes.iter().filter(reads);
@@ -60,18 +60,18 @@ fn aggregates(data: &TopologyData, sink: usize) -> Vec<String> {
 }
 
 pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usize, Vec<String>> {
-    let (mut targets, mut seen) = (BTreeMap::new(), Vec::new());
+    let (mut targets, mut consumer_ids) = (BTreeMap::new(), Vec::new());
     for (index, part) in parts.iter().enumerate() {
         match (&part.role, &part.rows) {
             (TableRole::Grouping, _) => {
                 for sink in &data.nodes[index].children {
-                    targets.insert(*sink, aggregates(data, *sink));
+                    targets.insert(*sink, aggregation_stores(data, *sink));
                 }
             }
             (TableRole::Consumer { id, .. }, _) => {
-                let earlier = seen.iter().filter(|other| **other == id).count();
+                let earlier = consumer_ids.iter().filter(|other| **other == id).count();
                 targets.insert(index, vec![format!("{id}/{earlier}")]);
-                seen.push(id);
+                consumer_ids.push(id);
             }
             (TableRole::Derived, Some(rows)) => drop(targets.insert(index, vec![rows.store.to_string()])),
             _ => {}
@@ -88,25 +88,26 @@ impl Planner<'_> {
     }
 
     fn has_rows_in(&self, store: &str) -> bool {
-        self.filled.is_some_and(|filled| filled.contains(store))
+        self.stores_with_rows
+            .is_some_and(|stores_with_rows| stores_with_rows.contains(store))
     }
 
     fn name(&self, index: usize) -> Arc<str> {
-        match (&self.parts[index].rows, aggregates(self.data, index).last()) {
+        match (&self.parts[index].rows, aggregation_stores(self.data, index).last()) {
             (Some(rows), _) => rows.store.clone(),
             (_, Some(store)) => store.as_str().into(),
             _ => self.data.nodes[index].name.clone(),
         }
     }
 
-    fn add_obstacle(&mut self, index: usize, reason: &str) {
+    fn add_error(&mut self, index: usize, reason: &str) {
         let name = self.name(index);
         let message = format!("{name} cannot start from the existing rows of its table: {reason}");
-        self.obstacles
+        self.errors
             .push(*ProcessError::new(ProcessErrorKind::Other, &name, message));
     }
 
-    fn add_missing_rows_obstacle(&mut self, index: usize, cause: usize) {
+    fn add_missing_rows_error(&mut self, index: usize, cause: usize) {
         let table = self.name(cause);
         let reason = match self.parts[cause].role {
             TableRole::Holding { .. } => {
@@ -117,7 +118,7 @@ impl Planner<'_> {
                 `table_with`, which is restored from there, or else {REBUILD}"
             ),
         };
-        self.add_obstacle(index, &format!("{reason}; {ACCEPT}"));
+        self.add_error(index, &format!("{reason}; {ACCEPT}"));
     }
 
     /// Records that table `index` lacks rows that table `cause` has lost. A join that looks those rows up is an error.
@@ -125,14 +126,14 @@ impl Planner<'_> {
         self.missing_rows.insert(index, cause);
         let Some(rows) = &self.parts[index].rows else { return };
         if let Some(reader) = users(&self.data.nodes, &rows.store).find(|n| *n > index) {
-            self.add_missing_rows_obstacle(reader, cause);
+            self.add_missing_rows_error(reader, cause);
         }
     }
 
     /// Records that a source table is missing rows if the task has processed its input without storing it.
     fn check_source(&mut self, index: usize) {
         let nodes = &self.data.nodes;
-        let is_kept = self.parts[index].rows.as_ref().is_some_and(|rows| {
+        let has_all_rows = self.parts[index].rows.as_ref().is_some_and(|rows| {
             self.graph.context.marks.set(Mark::BackfillProgress, &rows.store, DONE);
             let mut stores = self.data.stores.iter().filter(|store| store.spec.name == rows.store);
             self.mark(&rows.store, false).is_some()
@@ -142,7 +143,7 @@ impl Planner<'_> {
         let topics = ancestors(nodes, index)
             .into_iter()
             .flat_map(|n| nodes[n].source_topics());
-        if !is_kept && self.graph.time_read_from(&topics.collect::<Vec<_>>()) >= 0 {
+        if !has_all_rows && self.graph.time_read_from(&topics.collect::<Vec<_>>()) >= 0 {
             self.record_missing_rows(index, index);
         }
     }
@@ -158,9 +159,9 @@ impl Planner<'_> {
                 // The parts of a cogroup share their store.
                 (_, Some(rows)) if !stores.insert(&rows.store) => {}
                 (_, Some(rows)) => {
-                    let has_rows = match self.filled {
-                        _ if self.planned.contains_key(&parent) => true,
-                        Some(filled) => filled.contains(&rows.store),
+                    let has_rows = match self.stores_with_rows {
+                        _ if self.planned_nodes.contains_key(&parent) => true,
+                        Some(stores_with_rows) => stores_with_rows.contains(&rows.store),
                         None => (rows.scan)()(&self.graph.context, false)?,
                     };
                     paths.extend(has_rows.then(|| vec![parent]));
@@ -195,7 +196,7 @@ impl Planner<'_> {
         let paths = self.paths(index, &mut missing_cause)?;
         match missing_cause {
             Some(cause) if *role == TableRole::Derived => self.record_missing_rows(index, cause),
-            Some(cause) => self.add_missing_rows_obstacle(index, cause),
+            Some(cause) => self.add_missing_rows_error(index, cause),
             None => {}
         }
         if paths.is_empty() {
@@ -203,11 +204,11 @@ impl Planner<'_> {
         }
         if marks.len() > 1 {
             let reason = "it shares its repartition topic with an existing aggregation, which would count them twice";
-            self.add_obstacle(index, &format!("{reason}; give it a `group_by` of its own; {ACCEPT}"));
+            self.add_error(index, &format!("{reason}; give it a `group_by` of its own; {ACCEPT}"));
             return Ok(None);
         }
         if *role == TableRole::Other && !self.is_exactly_once {
-            self.add_obstacle(
+            self.add_error(
                 index,
                 "under at-least-once processing a failure would add rows twice; run this version with \
                 ProcessingGuarantee::ExactlyOnce until it has caught up, and then switch back",
@@ -215,9 +216,9 @@ impl Planner<'_> {
         }
         // The progress is twice the number of rows sent, plus 1 if the operator forwards its results. A filter or map
         // that only gained a store has forwarded these rows before, so it starts at 0 unless it follows a new operator.
-        let follows_new = paths.iter().flatten().any(|n| self.planned.get(n) == Some(&true));
+        let follows_new = paths.iter().flatten().any(|n| self.planned_nodes.get(n) == Some(&true));
         let mark = mark.unwrap_or(i64::from(*role != TableRole::Derived || follows_new));
-        self.planned.insert(index, mark % 2 == 1);
+        self.planned_nodes.insert(index, mark % 2 == 1);
         Ok(Some(BackfillJob {
             ids: ids.to_vec(),
             progress: mark,
@@ -245,7 +246,7 @@ impl Topology {
         &self,
         graph: &TaskGraph,
         replayed: &[Arc<str>],
-        filled: Option<&BTreeSet<Arc<str>>>,
+        stores_with_rows: Option<&BTreeSet<Arc<str>>>,
         is_exactly_once: bool,
     ) -> Result<Vec<ProcessError>, Failure> {
         let (parts, marks) = (&graph.backfill.parts[..], &graph.context.marks);
@@ -254,13 +255,13 @@ impl Topology {
             graph,
             parts,
             replayed,
-            filled,
+            stores_with_rows,
             is_exactly_once,
             committed_progress: marks.take(Mark::BackfillProgress),
             targets: targets(&self.inner, parts),
-            planned: BTreeMap::new(),
+            planned_nodes: BTreeMap::new(),
             missing_rows: BTreeMap::new(),
-            obstacles: Vec::new(),
+            errors: Vec::new(),
         };
         for (index, part) in parts.iter().enumerate() {
             match &part.role {
@@ -289,6 +290,6 @@ impl Topology {
         if !marks.has(Mark::BackfillProgress) && parts.iter().any(is_table) {
             marks.set(Mark::BackfillProgress, "", DONE);
         }
-        Ok(planner.obstacles)
+        Ok(planner.errors)
     }
 }

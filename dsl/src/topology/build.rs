@@ -85,17 +85,17 @@ fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
     let (nodes, Some(&index)) = (&draft.nodes, draft.by_name.get(name)) else {
         return false;
     };
-    let below = descendants(nodes, index);
+    let downstream_nodes = descendants(nodes, index);
     // The downstream nodes move to a new sub-topology. Any other input of theirs would move with them, which can change
     // partition counts.
-    let is_own = |parent: &usize| *parent == index || below.contains(parent);
+    let is_own = |parent: &usize| *parent == index || downstream_nodes.contains(parent);
     let can_move = |n: &usize| nodes[*n].stores.is_empty() && nodes[*n].parents.iter().all(is_own);
     // With `EventTime::ordered()`, the topic must be written in order. An async operator upstream can break that order.
-    let above = ancestors(nodes, index);
-    let merges = above.iter().any(|n| nodes[*n].parents.len() > 1);
-    let mut calls = above.iter().filter_map(|n| holding(&nodes[*n]));
-    let reorders = calls.any(|call| !call.allows_reordering && (merges || !call.keeps_order));
-    below.iter().all(can_move) && !(draft.event_time.ordered && reorders)
+    let upstream_nodes = ancestors(nodes, index);
+    let merges = upstream_nodes.iter().any(|n| nodes[*n].parents.len() > 1);
+    let mut async_operators = upstream_nodes.iter().filter_map(|n| holding(&nodes[*n]));
+    let reorders = async_operators.any(|call| !call.allows_reordering && (merges || !call.keeps_order));
+    downstream_nodes.iter().all(can_move) && !(draft.event_time.ordered && reorders)
 }
 
 /// Writes all logical nodes. `draft` is the same topology written without the optional repartition topics.

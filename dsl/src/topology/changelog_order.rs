@@ -20,15 +20,15 @@ impl Topology {
     /// acknowledged. Returns `None` if the store's changes can be logged immediately.
     #[doc(hidden)]
     pub fn changelog_rank(&self, store: &Arc<str>) -> Option<usize> {
-        let (nodes, built) = (&self.inner.nodes, self.store_named(store)?);
+        let (nodes, store_builder) = (&self.inner.nodes, self.store_named(store)?);
         let mut users = users(nodes, store);
         let writer = users.next()?;
         let has_effects =
             users.next().is_some() || !nodes[writer].children.is_empty() || nodes[writer].stores.len() > 1;
         // Each operator has three ranks: 2 for new timers, 1 for its state, and 0 for the deletion of fired timers. A
         // fired timer therefore stays in its changelog until the state that it changed is logged.
-        let rank = 3 * writer + usize::from(built.timer_keys.is_none());
-        (has_effects && !built.repeats_output && !is_injected("TimerChangesNotHeld")).then_some(rank)
+        let rank = 3 * writer + usize::from(store_builder.timer_keys.is_none());
+        (has_effects && !store_builder.repeats_output && !is_injected("TimerChangesNotHeld")).then_some(rank)
     }
 
     /// Returns the rank of newly set timers, or `None` if the store has no timers. They are logged before their
@@ -45,21 +45,21 @@ impl Topology {
     #[doc(hidden)]
     pub fn stores_affected_by(&self, store: &Arc<str>) -> Option<Vec<Arc<str>>> {
         let nodes = &self.inner.nodes;
-        let written = |n: usize| {
+        let stores_written_by = |n: usize| {
             nodes[n]
                 .stores
                 .iter()
                 .filter(move |store| owner(nodes, store) == Some(n))
         };
         let next = |n: usize| {
-            written(n)
+            stores_written_by(n)
                 .flat_map(|store| users(nodes, store))
                 .chain(nodes[n].children.clone())
                 .collect()
         };
         let mut affected = Vec::new();
         for n in reachable(owner(nodes, store)?, next) {
-            for other in written(n).filter_map(|name| self.store_named(name)) {
+            for other in stores_written_by(n).filter_map(|name| self.store_named(name)) {
                 if other.timer_keys.is_some() || other.spec.kind == StoreKind::Suppress || holding(&nodes[n]).is_some()
                 {
                     return None;

@@ -62,7 +62,7 @@ fn lanes(nodes: &[Node], flows: &[Flow], order: &OrderPlan, index: usize) -> BTr
 fn detached_from_clock(
     writer: &mut TopologyWriter,
     subtopologies: &[Subtopology],
-    due: &BTreeSet<usize>,
+    due_work_nodes: &BTreeSet<usize>,
     has_one_lane: impl Fn(usize) -> bool,
 ) -> BTreeSet<usize> {
     let nodes = &writer.nodes;
@@ -71,7 +71,7 @@ fn detached_from_clock(
     let mut all = BTreeSet::new();
     for (index, node) in nodes.iter().enumerate() {
         let reads_own_output = node.source_topics().iter().any(is_own_output);
-        let is_in_cycle = due.contains(&index) && !has_one_lane(index);
+        let is_in_cycle = due_work_nodes.contains(&index) && !has_one_lane(index);
         if !(reads_own_output || is_in_cycle || node.role == Role::Processor(None)) {
             continue;
         }
@@ -79,7 +79,7 @@ fn detached_from_clock(
         affected.extend(is_in_cycle.then_some(index));
         // Warn only about a custom processor without `hold`. `ordering.rs` warns about re-read output and about cycles.
         if node.role == Role::Processor(None)
-            && let Some(target) = affected.intersection(due).next()
+            && let Some(target) = affected.intersection(due_work_nodes).next()
         {
             let [processor, target] = [index, *target].map(|n| writer.name_with_location(n));
             writer.warnings.push(format!(
@@ -97,17 +97,17 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
     if !writer.event_time.ordered {
         return ClockPlan::new();
     }
-    let (flows, due) = (Flows::of(&writer.nodes), with_due_work(writer));
+    let (flows, due_work_nodes) = (Flows::of(&writer.nodes), with_due_work(writer));
     let lanes: Vec<_> = (0..flows.len())
         .map(|n| lanes(&writer.nodes, &flows, order, n))
         .collect();
-    let detached_from_clock = detached_from_clock(writer, subtopologies, &due, |n| lanes[n].len() == 1);
+    let detached_from_clock = detached_from_clock(writer, subtopologies, &due_work_nodes, |n| lanes[n].len() == 1);
     let nodes = &writer.nodes;
     let clock = |index: usize| {
         let lag_ms = parts(nodes, index).map(|part| flows[part].lag_ms).max()?;
         // `suppress` waits for the window end. Sliding and session windows include their end, so it waits 1 ms more.
         let inclusive_end = i64::from(is_window_suppression(&nodes[index]) && flows[index].has_inclusive_end);
-        let has_due_work = parts(nodes, index).any(|part| due.contains(&part));
+        let has_due_work = parts(nodes, index).any(|part| due_work_nodes.contains(&part));
         let clock = NodeClock {
             lag_ms: lag_ms.saturating_add(inclusive_end),
             lane: lanes[index].first().copied().filter(|_| has_due_work),
@@ -129,7 +129,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
 pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
     for store in subtopologies.iter_mut().flat_map(|part| &mut part.stores) {
         // The first user writes the store. The others are readers, or the other side of a join.
-        let extra = users(nodes, &store.spec.name)
+        let extra_retention_ms = users(nodes, &store.spec.name)
             .enumerate()
             .filter(|(position, n)| *position == 0 || timing(&nodes[*n]).is_some())
             .map(|(_, n)| {
@@ -142,9 +142,9 @@ pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies
                 };
                 clocks.get(&n).map_or(0, |clock| clock.lag_ms).saturating_add(margin)
             });
-        let extra = extra.max();
+        let extra_retention_ms = extra_retention_ms.max();
         if let StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } = &mut store.spec.kind {
-            *retention_ms = retention_ms.saturating_add(extra.unwrap_or(0));
+            *retention_ms = retention_ms.saturating_add(extra_retention_ms.unwrap_or(0));
         }
     }
 }

@@ -91,11 +91,11 @@ impl UpgradeFrom {
     /// # Errors
     /// Fails if the text is not of the form `MAJOR.MINOR`.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is not a version like `3.4`");
-        let (major, minor) = text.split_once('.').ok_or_else(wrong)?;
+        let invalid_version_error = || format!("`{text}` is not a version like `3.4`");
+        let (major, minor) = text.split_once('.').ok_or_else(invalid_version_error)?;
         Ok(Self {
-            major: major.parse().map_err(|_| wrong())?,
-            minor: minor.parse().map_err(|_| wrong())?,
+            major: major.parse().map_err(|_| invalid_version_error())?,
+            minor: minor.parse().map_err(|_| invalid_version_error())?,
         })
     }
     /// Whether this version reads the old and new value of a grouped table from one record, as 3.5 and later do.

@@ -117,13 +117,13 @@ pub(super) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) ->
     };
     let timed_store = |store: &'a StoreBuilder| {
         let owner = owner(nodes, &store.spec.name)?;
-        let feeding = reachable(owner, inputs).into_iter();
+        let upstream_nodes = reachable(owner, inputs).into_iter();
         Some(DeadlineStore {
             store,
             owner,
             ancestors: ancestors(nodes, owner),
             descendants: descendants(nodes, owner),
-            sources: feeding
+            sources: upstream_nodes
                 .filter(|n| matches!(nodes[*n].kind, NodeKind::Source { .. }))
                 .collect(),
         })

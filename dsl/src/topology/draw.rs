@@ -40,16 +40,16 @@ pub(super) fn json(data: &TopologyData) -> String {
 fn json_node(data: &TopologyData, node: &Node) -> Json {
     let mut out = json!({
         "name": &*node.name,
-        "predecessors": texts(&names(data, &node.parents)),
-        "successors": texts(&names(data, &node.children)),
+        "predecessors": json_strings(&names(data, &node.parents)),
+        "successors": json_strings(&names(data, &node.children)),
     });
     let (kind, field, value) = match &node.kind {
         NodeKind::Source { topics, .. } => match topics {
-            SourceTopics::Names(names) => ("source", "topics", texts(names)),
+            SourceTopics::Names(names) => ("source", "topics", json_strings(names)),
             SourceTopics::Internal(topic) => ("source", "topics", json!([&*topic.name])),
             SourceTopics::Pattern(pattern) => ("source", "pattern", json!(&**pattern)),
         },
-        NodeKind::Processor { .. } => ("processor", "stores", texts(&node.stores)),
+        NodeKind::Processor { .. } => ("processor", "stores", json_strings(&node.stores)),
         NodeKind::Sink { target, .. } => match target {
             SinkTarget::Topic(topic) => ("sink", "topic", json!(&**topic)),
             SinkTarget::Internal(topic) => ("sink", "topic", json!(&*topic.name)),
@@ -61,7 +61,7 @@ fn json_node(data: &TopologyData, node: &Node) -> Json {
     out
 }
 
-fn texts(names: &[Arc<str>]) -> Json {
+fn json_strings(names: &[Arc<str>]) -> Json {
     json!(names.iter().map(|n| &**n).collect::<Vec<_>>())
 }
 
@@ -95,14 +95,14 @@ impl Drawing {
             let _ = writeln!(self.edges, "  n{index} --> n{child}");
         }
         for store in &node.stores {
-            let place = index_or_insert(&mut self.stores, store);
-            let _ = writeln!(self.edges, "  n{index} -.- d{place}");
+            let shape_index = index_or_insert(&mut self.stores, store);
+            let _ = writeln!(self.edges, "  n{index} -.- d{shape_index}");
         }
         match &node.kind {
             NodeKind::Source { topics, .. } => {
                 for topic in topics.refs() {
-                    let place = index_or_insert(&mut self.topics, topic.name());
-                    let _ = writeln!(self.edges, "  t{place} --> n{index}");
+                    let shape_index = index_or_insert(&mut self.topics, topic.name());
+                    let _ = writeln!(self.edges, "  t{shape_index} --> n{index}");
                 }
             }
             NodeKind::Processor { .. } => {}
@@ -111,18 +111,18 @@ impl Drawing {
                     SinkTarget::Topic(name) | SinkTarget::Dynamic(name) => name,
                     SinkTarget::Internal(topic) => &topic.name,
                 };
-                let place = index_or_insert(&mut self.topics, topic);
-                let _ = writeln!(self.edges, "  n{index} --> t{place}");
+                let shape_index = index_or_insert(&mut self.topics, topic);
+                let _ = writeln!(self.edges, "  n{index} --> t{shape_index}");
             }
         }
     }
 
     fn finish(mut self) -> String {
-        for (place, topic) in self.topics.iter().enumerate() {
-            let _ = writeln!(self.out, "  t{place}([\"{}\"])", escape(topic));
+        for (shape_index, topic) in self.topics.iter().enumerate() {
+            let _ = writeln!(self.out, "  t{shape_index}([\"{}\"])", escape(topic));
         }
-        for (place, store) in self.stores.iter().enumerate() {
-            let _ = writeln!(self.out, "  d{place}[(\"{}\")]", escape(store));
+        for (shape_index, store) in self.stores.iter().enumerate() {
+            let _ = writeln!(self.out, "  d{shape_index}[(\"{}\")]", escape(store));
         }
         self.out + &self.edges
     }

@@ -113,7 +113,7 @@ fn copartition_groups(
     sources: &[(TopicRef, Option<super::OffsetReset>)],
     writer: &TopologyWriter,
 ) -> Vec<Vec<usize>> {
-    merged(writer.copartitioned.iter().map(|rule| {
+    merge_overlapping_groups(writer.copartitioned.iter().map(|rule| {
         let topics = topics(&rule.sources, writer, |index| members.contains(&index));
         topics
             .filter_map(|topic| sources.iter().position(|(t, _)| *t == topic))
@@ -143,8 +143,10 @@ pub(super) fn java_copartition_groups(rules: &[Vec<TopicRef>], application_id: &
     for rule in rules {
         let names: Vec<String> = rule.iter().map(|topic| topic.full_name(application_id)).collect();
         let ordered = java_set_order(&names);
-        let known = |name: &str| all.iter().position(|topic| topic.full_name(application_id) == name);
-        let found = ordered.iter().find_map(|name| group_of.get(known(name)?).copied());
+        let topic_index = |name: &str| all.iter().position(|topic| topic.full_name(application_id) == name);
+        let found = ordered
+            .iter()
+            .find_map(|name| group_of.get(topic_index(name)?).copied());
         let group = found.unwrap_or(groups.len());
         if found.is_none() {
             groups.push(Vec::new());
@@ -160,7 +162,7 @@ pub(super) fn java_copartition_groups(rules: &[Vec<TopicRef>], application_id: &
         }
     }
     // Drop the groups that have become empty.
-    let mut kept: Vec<Vec<usize>> = (0..)
+    let mut remaining_groups: Vec<Vec<usize>> = (0..)
         .zip(groups)
         .filter(|(group, _)| group_of.contains(group))
         .map(|(_, mut members)| {
@@ -169,10 +171,10 @@ pub(super) fn java_copartition_groups(rules: &[Vec<TopicRef>], application_id: &
             members
         })
         .collect();
-    kept.sort();
-    kept.dedup();
+    remaining_groups.sort();
+    remaining_groups.dedup();
     let named = |group: Vec<usize>| group.into_iter().filter_map(|i| all.get(i).cloned()).collect();
-    kept.into_iter().map(named).collect()
+    remaining_groups.into_iter().map(named).collect()
 }
 
 /// Returns the topics of the named source nodes that pass `wanted`.
@@ -189,7 +191,7 @@ fn topics<'a>(
 }
 
 /// Merges overlapping groups, because all their members must have the same partition count.
-fn merged(all: impl Iterator<Item = Vec<usize>>) -> Vec<Vec<usize>> {
+fn merge_overlapping_groups(all: impl Iterator<Item = Vec<usize>>) -> Vec<Vec<usize>> {
     let mut groups: Vec<Vec<usize>> = Vec::new();
     for mut group in all {
         if group.is_empty() {

@@ -80,8 +80,8 @@ impl Topology {
     pub fn keeps_state_by_partition(&self, topic: &Arc<str>) -> bool {
         let (nodes, topic) = (&self.inner.nodes, TopicRef::External(topic.clone()));
         let sources = (0..nodes.len()).filter(|n| nodes[*n].source_topics().contains(&topic));
-        let mut below = sources.flat_map(|source| descendants(nodes, source));
-        below.any(|n| has_state(&nodes[n]))
+        let mut downstream_nodes = sources.flat_map(|source| descendants(nodes, source));
+        downstream_nodes.any(|n| has_state(&nodes[n]))
     }
 }
 
@@ -109,12 +109,12 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
         .map(|n| format!("{} {BEFORE_VERSIONS}", writer.name_with_location(*n)))
         .collect();
     skipping.retain(|n| has_effect(&nodes[*n]) && !history.opted_in.contains(&nodes[*n].name));
-    warnings.extend(skipping.iter().filter_map(|n| warning(writer, *n)));
-    let in_source = writer.stores.iter().filter(|store| {
+    warnings.extend(skipping.iter().filter_map(|n| missed_history_warning(writer, *n)));
+    let source_backed_stores = writer.stores.iter().filter(|store| {
         let topic = store.source_changelog.as_ref();
         topic.is_some_and(|topic| history.topics.contains(topic))
     });
-    let mut violations: Vec<(Arc<str>, &str)> = in_source
+    let mut violations: Vec<(Arc<str>, &str)> = source_backed_stores
         .map(|store| {
             let message = "a read-only store is restored from its topic, so history_before does not apply: use a table";
             (store.spec.name.clone(), message)
@@ -132,7 +132,7 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
 }
 
 /// The operator at `index` skips history. Returns a warning if a downstream store therefore misses the history.
-fn warning(writer: &TopologyWriter, index: usize) -> Option<String> {
+fn missed_history_warning(writer: &TopologyWriter, index: usize) -> Option<String> {
     let nodes = &writer.nodes;
     let (first, remedy) = match &nodes[index].kind {
         NodeKind::Sink { target, .. } => {

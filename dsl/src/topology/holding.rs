@@ -71,12 +71,12 @@ pub(super) fn async_operator_nodes(
 
 impl TopologyWriter {
     pub(super) fn check_async_operators(&mut self) {
-        let checked: Vec<_> = holders(&self.nodes)
+        let checked_operators: Vec<_> = holders(&self.nodes)
             .filter(|(_, holding)| !holding.allows_reordering)
             .collect();
-        for (index, holding) in checked {
+        for (index, holding) in checked_operators {
             let name = self.nodes[index].name.clone();
-            if let Some(problem) = self.reordering(index, holding) {
+            if let Some(problem) = self.reordering_error(index, holding) {
                 self.violation(
                     &name,
                     format!("{problem}, or accept that with Async::allow_reordering()"),
@@ -93,7 +93,7 @@ impl TopologyWriter {
         timing(node).is_some() || self.has_deadlines(node) || (self.event_time.ordered && internal_sink(node).is_some())
     }
 
-    fn reordering(&self, index: usize, holding: Holding) -> Option<String> {
+    fn reordering_error(&self, index: usize, holding: Holding) -> Option<String> {
         let nodes = &self.nodes;
         if !holding.keeps_order
             && let Some(target) = reachable_from(nodes, index).into_iter().find(|n| self.needs_order(*n))
@@ -114,9 +114,10 @@ impl TopologyWriter {
     }
 
     fn latency_warning(&self, index: usize) -> Option<String> {
-        let (nodes, name, below) = (&self.nodes, &self.nodes[index].name, descendants(&self.nodes, index));
-        let is_shared = |store: &&Arc<str>| owner(nodes, store).is_some_and(|writer| !below.contains(&writer));
-        if let Some(store) = below.iter().flat_map(|n| &nodes[*n].stores).find(is_shared) {
+        let (nodes, name, downstream_nodes) = (&self.nodes, &self.nodes[index].name, descendants(&self.nodes, index));
+        let is_shared =
+            |store: &&Arc<str>| owner(nodes, store).is_some_and(|writer| !downstream_nodes.contains(&writer));
+        if let Some(store) = downstream_nodes.iter().flat_map(|n| &nodes[*n].stores).find(is_shared) {
             return Some(format!(
                 "the store {store} is read downstream of {name} and changes while records wait for their calls; join first and \
                  call afterwards"
@@ -124,21 +125,21 @@ impl TopologyWriter {
         }
         let bypasses = |user: &usize| has_other_path(nodes, index, *user);
         let is_raced = |store: &&Arc<str>| users(nodes, store).any(|n| bypasses(&n));
-        if let Some(store) = below.iter().flat_map(|n| &nodes[*n].stores).find(is_raced) {
+        if let Some(store) = downstream_nodes.iter().flat_map(|n| &nodes[*n].stores).find(is_raced) {
             return Some(format!(
                 "the store {store} is used both by results of {name} and by records that do not wait for the call, so \
                  their order depends on its latency; repartition both branches with EventTime::ordered()"
             ));
         }
         let is_merged = |n: &&usize| self.event_time.ordered && nodes[**n].parents.len() > 1 && bypasses(n);
-        if let Some(merge) = below.iter().find(is_merged) {
+        if let Some(merge) = downstream_nodes.iter().find(is_merged) {
             return Some(format!(
                 "{} gets both results of {name} and records that do not wait for the call, so their order depends on its \
                  latency; repartition both branches",
                 nodes[*merge].name
             ));
         }
-        let is_at_risk = |n: &usize| !self.event_time.ordered && !below.contains(n) && self.needs_order(*n);
+        let is_at_risk = |n: &usize| !self.event_time.ordered && !downstream_nodes.contains(n) && self.needs_order(*n);
         let target = reachable_from(nodes, index).into_iter().find(is_at_risk)?;
         Some(format!(
             "a slow call of {name} delays one partition, so its results can be late at {} after the repartition; use \

@@ -38,7 +38,7 @@ impl Topology {
 
     /// Returns whether the sink can read the input bytes from the source record. That requires that no node upstream
     /// writes a store or reads a repartition topic.
-    fn is_direct(&self, sink: usize) -> bool {
+    fn sink_sees_source_record(&self, sink: usize) -> bool {
         let nodes = &self.inner.nodes;
         self.with_ancestors(sink).into_iter().all(|index| {
             let writes = |store: &Arc<str>| node::users(nodes, store).next() == Some(index);
@@ -52,7 +52,7 @@ impl Topology {
     pub fn input_key_holders(&self, part: &Subtopology) -> Vec<&Subtopology> {
         let is_indirect = |input: &&TopicRef| {
             self.key_preserving_sink(input)
-                .is_some_and(|sink| !self.is_direct(sink))
+                .is_some_and(|sink| !self.sink_sees_source_record(sink))
         };
         let mut topics: Vec<&TopicRef> = part.sources.iter().filter(is_indirect).collect();
         let mut holders: Vec<&Subtopology> = Vec::new();

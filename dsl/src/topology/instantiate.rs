@@ -115,7 +115,7 @@ pub(super) fn assemble(
                 entries.extend(topics.refs().into_iter().map(|topic| (topic, port.clone(), *global)));
             }
             NodeKind::Processor { factory } | NodeKind::Sink { factory, .. } => {
-                let port = operator(data, node, &**factory, &mut scope)?;
+                let port = instantiate_operator(data, node, &**factory, &mut scope)?;
                 ports[index] = Some(port);
             }
         }
@@ -124,7 +124,9 @@ pub(super) fn assemble(
     let timed = super::time_flow::timed_nodes(data, &context, &hooks, &source_topics, &sink_topics);
     let holders = super::holding::async_operator_nodes(&data.nodes, &context, &hooks, &timed);
     let parts = hooks.iter_mut().map(|hooks| std::mem::take(&mut hooks.table)).collect();
-    let entries = source_topics.iter().filter_map(|t| entry(t, &entries, &application_id));
+    let entries = source_topics
+        .iter()
+        .filter_map(|t| source_entry(t, &entries, &application_id));
     let entries = entries.collect();
     Ok(TaskGraph {
         last_source: Default::default(),
@@ -133,7 +135,7 @@ pub(super) fn assemble(
         source_topics,
         sink_topics,
         entries,
-        hooks: in_order(hooks),
+        hooks: combine_hooks(hooks),
         backfill: Backfill {
             parts,
             ..Backfill::default()
@@ -144,7 +146,7 @@ pub(super) fn assemble(
     })
 }
 
-fn operator(
+fn instantiate_operator(
     data: &TopologyData,
     node: &Node,
     factory: &dyn NodeFactory,
@@ -185,7 +187,7 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
     Rc::new(context)
 }
 
-fn entry(
+fn source_entry(
     topic: &TopicRef,
     ports: &[(TopicRef, Rc<dyn SourcePort>, bool)],
     application_id: &str,
@@ -199,7 +201,7 @@ fn entry(
 }
 
 /// Combines the hooks of all nodes in topology order. The operators were created in the reverse order.
-fn in_order(per_node: Vec<Hooks>) -> Hooks {
+fn combine_hooks(per_node: Vec<Hooks>) -> Hooks {
     let mut all = Hooks::default();
     for hooks in per_node {
         all.init.extend(hooks.init);

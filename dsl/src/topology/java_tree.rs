@@ -49,13 +49,13 @@ impl JavaTree {
     }
 
     pub(super) fn in_order(&self) -> Vec<usize> {
-        let (mut out, mut open, mut at) = (Vec::new(), Vec::new(), self.root);
+        let (mut out, mut stack, mut at) = (Vec::new(), Vec::new(), self.root);
         loop {
             while at.is_some() {
-                open.push(at);
+                stack.push(at);
                 at = self.child(at, false);
             }
-            let Some(top) = open.pop() else { return out };
+            let Some(top) = stack.pop() else { return out };
             out.extend(self.node(top).map(|n| n.item));
             at = self.child(top, true);
         }
@@ -81,7 +81,7 @@ impl JavaTree {
         self.node(at).is_some_and(|n| n.red)
     }
 
-    fn paint(&mut self, at: Option<usize>, red: bool) {
+    fn set_red(&mut self, at: Option<usize>, red: bool) {
         if let Some(node) = self.node_mut(at) {
             node.red = red;
         }
@@ -101,44 +101,44 @@ impl JavaTree {
 
     fn balance(&mut self, mut at: Option<usize>) {
         while at.is_some() && at != self.root && self.red(self.parent(at)) {
-            let grand = self.parent(self.parent(at));
-            let parent_is_right = self.child(grand, true) == self.parent(at);
-            let uncle = self.child(grand, !parent_is_right);
+            let grandparent = self.parent(self.parent(at));
+            let parent_is_right = self.child(grandparent, true) == self.parent(at);
+            let uncle = self.child(grandparent, !parent_is_right);
             if self.red(uncle) {
-                self.paint(self.parent(at), false);
-                self.paint(uncle, false);
-                self.paint(grand, true);
-                at = grand;
+                self.set_red(self.parent(at), false);
+                self.set_red(uncle, false);
+                self.set_red(grandparent, true);
+                at = grandparent;
             } else {
                 if self.child(self.parent(at), !parent_is_right) == at {
                     at = self.parent(at);
                     self.rotate(at, parent_is_right);
                 }
                 let parent = self.parent(at);
-                let grand = self.parent(parent);
-                self.paint(parent, false);
-                self.paint(grand, true);
-                self.rotate(grand, !parent_is_right);
+                let grandparent = self.parent(parent);
+                self.set_red(parent, false);
+                self.set_red(grandparent, true);
+                self.rotate(grandparent, !parent_is_right);
             }
         }
-        self.paint(self.root, false);
+        self.set_red(self.root, false);
     }
 
     fn rotate(&mut self, at: Option<usize>, to_right: bool) {
-        let up = self.child(at, !to_right);
-        let moved = self.child(up, to_right);
+        let new_parent = self.child(at, !to_right);
+        let moved = self.child(new_parent, to_right);
         let parent = self.parent(at);
         self.set_child(at, !to_right, moved);
         self.set_parent(moved, at);
-        self.set_parent(up, parent);
+        self.set_parent(new_parent, parent);
         if parent.is_none() {
-            self.root = up;
+            self.root = new_parent;
         } else {
             let was_right = self.child(parent, true) == at;
-            self.set_child(parent, was_right, up);
+            self.set_child(parent, was_right, new_parent);
         }
-        self.set_child(up, to_right, at);
-        self.set_parent(at, up);
+        self.set_child(new_parent, to_right, at);
+        self.set_parent(at, new_parent);
     }
 }
 

@@ -95,7 +95,7 @@ fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
             merges.push(id);
         }
     }
-    let mut taken = BTreeSet::new();
+    let mut merged_key_changers = BTreeSet::new();
     let mut merge_groups = Vec::new();
     for merge in merges {
         let mut repartitions: Vec<GraphId> = Vec::new();
@@ -107,7 +107,7 @@ fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
             let is_upstream = find(builder, merge, &|n| parents(builder, n).contains(&group.key_changer)).is_some();
             if all_downstream && is_upstream {
                 repartitions.extend(&group.repartitions);
-                taken.insert(group.key_changer);
+                merged_key_changers.insert(group.key_changer);
             }
         }
         merge_groups.push(RepartitionGroup {
@@ -115,7 +115,7 @@ fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
             repartitions,
         });
     }
-    groups.retain(|s| !taken.contains(&s.key_changer));
+    groups.retain(|s| !merged_key_changers.contains(&s.key_changer));
     groups.extend(merge_groups);
     groups.retain(|s| !s.repartitions.is_empty());
     groups
@@ -123,12 +123,12 @@ fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
 
 /// Returns the key-changing node that made this repartition topic necessary, unless values change between the two.
 fn key_changer_of(builder: &Builder, repartition: GraphId) -> Option<GraphId> {
-    let is = |id: GraphId, with_values: bool| {
+    let changes_records = |id: GraphId, with_values: bool| {
         let node = builder.nodes.get(id.0);
         node.is_some_and(|n| n.key_changing || (with_values && n.value_changing))
     };
-    let nearest = find(builder, repartition, &|id| is(id, true))?;
-    find(builder, repartition, &|id| is(id, false)).filter(|key_changer| *key_changer == nearest)
+    let nearest = find(builder, repartition, &|id| changes_records(id, true))?;
+    find(builder, repartition, &|id| changes_records(id, false)).filter(|key_changer| *key_changer == nearest)
 }
 
 /// Searches `start` and its ancestors for a `wanted` node, as Kafka Streams does. If no direct parent matches, only the

@@ -122,13 +122,13 @@ fn disable_caches(writer: &mut TopologyWriter) {
         let Some(owner) = owner(nodes, &store.spec.name) else {
             continue;
         };
-        let below = descendants(nodes, owner);
-        store.spec.caching &= below.iter().map(|n| &nodes[*n]).all(|node| {
+        let downstream = descendants(nodes, owner);
+        store.spec.caching &= downstream.iter().map(|n| &nodes[*n]).all(|node| {
             node.stores.is_empty() && internal_sink(node).is_none() && !history.skipping.contains(&node.name)
         });
         let emits_updates = store.forwards_expiry && timing(&nodes[owner]).is_none_or(|timing| !timing.holds);
         let only_writes = |node: &Node| node.sink_topic().is_some() || node.role == Role::ToStream;
-        let observer = below.iter().map(|n| &nodes[*n]).find(|node| !only_writes(node));
+        let observer = downstream.iter().map(|n| &nodes[*n]).find(|node| !only_writes(node));
         let Some(observer) = observer.filter(|_| store.spec.caching && emits_updates) else {
             continue;
         };
@@ -195,15 +195,15 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
                 topic.name()
             ));
         }
-        let feeding = || {
+        let feeders = || {
             sources
                 .iter()
                 .zip(&labels)
                 .filter(|(source, _)| source.sinks.contains(topic))
         };
-        let lanes: BTreeSet<usize> = feeding().map(|(_, label)| lane_of[label]).collect();
+        let lanes: BTreeSet<usize> = feeders().map(|(_, label)| lane_of[label]).collect();
         // Lanes that share a store can update the same row. They form one writer, so that the updates stay in order.
-        let share_state = feeding().any(|(a, x)| feeding().any(|(b, y)| x != y && a.shared_store(b).is_some()));
+        let share_state = feeders().any(|(a, x)| feeders().any(|(b, y)| x != y && a.shared_store(b).is_some()));
         let groups: Vec<Vec<usize>> = match share_state {
             true => vec![lanes.into_iter().collect()],
             false => lanes.into_iter().map(|lane| vec![lane]).collect(),
@@ -218,16 +218,16 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
 
 /// Returns the source nodes, omitting those of sub-topologies that have nothing to order.
 fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source> {
-    let (nodes, due) = (&writer.nodes, super::clocks::with_due_work(writer));
-    let takes_part = |s: &&Subtopology| {
+    let (nodes, due_work_nodes) = (&writer.nodes, super::clocks::with_due_work(writer));
+    let needs_ordering = |s: &&Subtopology| {
         s.sources.len() > 1
             || s.sources.iter().chain(&s.sinks).any(is_internal)
             || s.sources.iter().any(|topic| writer.history.covers(topic))
-            || s.nodes.iter().any(|n| due.contains(n))
+            || s.nodes.iter().any(|n| due_work_nodes.contains(n))
     };
     let acts_on_time = |n: &usize| {
         let mut timed = writer.stores.iter().filter(|store| store.has_deadlines());
-        due.contains(n)
+        due_work_nodes.contains(n)
             || timed.any(|store| nodes[*n].uses(store))
             || holding(&nodes[*n]).is_some()
             || matches!(nodes[*n].role, Role::Processor(_) | Role::Requests)
@@ -236,23 +236,23 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
         let NodeKind::Source { topics, .. } = &node.kind else {
             return None;
         };
-        let below = descendants(nodes, index);
+        let downstream = descendants(nodes, index);
         let part = subtopologies
             .iter()
-            .filter(takes_part)
+            .filter(needs_ordering)
             .find(|s| s.nodes.contains(&index))?;
         let duplicates_records = |node: &Node| {
-            let paths = node.parents.iter().filter(|n| **n == index || below.contains(n));
+            let paths = node.parents.iter().filter(|n| **n == index || downstream.contains(n));
             node.role == Role::FlatMapValues || paths.count() > 1
         };
         Some(Source {
-            duplicates_records: below.iter().any(|n| duplicates_records(&nodes[*n])),
+            duplicates_records: downstream.iter().any(|n| duplicates_records(&nodes[*n])),
             subtopology: part.id,
             acts_on_time: part.nodes.iter().any(acts_on_time),
             topics: topics.refs(),
-            stores: below.iter().flat_map(|n| nodes[*n].stores.clone()).collect(),
-            sinks: below.iter().filter_map(|n| internal_sink(&nodes[*n])).collect(),
-            nodes: below,
+            stores: downstream.iter().flat_map(|n| nodes[*n].stores.clone()).collect(),
+            sinks: downstream.iter().filter_map(|n| internal_sink(&nodes[*n])).collect(),
+            nodes: downstream,
         })
     };
     nodes.iter().enumerate().filter_map(source).collect()
@@ -272,19 +272,19 @@ fn lane_labels(sources: &[Source], warnings: &mut Vec<String>) -> Vec<usize> {
     pairs.sort_by_key(|(a, b)| sources[*a].shared_store(&sources[*b]).is_none());
     let mut labels: Vec<usize> = (0..sources.len()).collect();
     for (a, b) in pairs {
-        let joined: Vec<usize> = labels
+        let merged_labels: Vec<usize> = labels
             .iter()
             .map(|label| if *label == labels[b] { labels[a] } else { *label })
             .collect();
         let fed_by = |lane| {
             feeds
                 .iter()
-                .filter(|(from, _)| joined[*from] == lane)
-                .map(|(_, to)| joined[*to])
+                .filter(|(from, _)| merged_labels[*from] == lane)
+                .map(|(_, to)| merged_labels[*to])
                 .collect()
         };
-        if !reachable(joined[a], fed_by).contains(&joined[a]) {
-            labels = joined;
+        if !reachable(merged_labels[a], fed_by).contains(&merged_labels[a]) {
+            labels = merged_labels;
         } else if let Some(store) = sources[a].shared_store(&sources[b])
             && let (Some(first), Some(second)) = (sources[a].topics.first(), sources[b].topics.first())
             // Only foreign-key join topics end in `-topic`. That join discards outdated responses, so do not warn.

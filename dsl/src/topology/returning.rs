@@ -25,10 +25,10 @@ impl OutdatedEntries {
                 .iter()
                 .any(|(name, _)| name.starts_with(Mark::BackfillProgress.prefix()))
         };
-        let tracked = tracks_backfills(entries);
+        let had_backfill_marks = tracks_backfills(entries);
         entries.retain(|(name, _)| !self.marks.contains(name));
         // Keep one back-fill mark. Without any, every operator would count as already back-filled.
-        if tracked && !tracks_backfills(entries) {
+        if had_backfill_marks && !tracks_backfills(entries) {
             entries.push((Mark::BackfillProgress.name(""), DONE));
         }
     }
@@ -41,16 +41,16 @@ impl Topology {
     pub fn outdated_entries(&self, stores: &[&str], with_joins: bool) -> OutdatedEntries {
         let rolling = self.inner.nodes.iter().filter(|node| node.role == Role::Rolling);
         let rolling = rolling.filter(|node| node.stores.iter().any(|store| stores.contains(&&**store)));
-        let filled = self.backfilled(|role, id| {
+        let backfill_ids = self.backfill_target_ids(|role, id| {
             (with_joins && matches!(role, TableRole::Consumer { .. }))
                 || stores.contains(&id.split('/').next().unwrap_or(id))
         });
-        let added = rolling.clone().map(|node| Mark::AddedAt.name(&node.name));
+        let added_at_marks = rolling.clone().map(|node| Mark::AddedAt.name(&node.name));
         OutdatedEntries {
-            marks: filled
+            marks: backfill_ids
                 .iter()
                 .map(|id| Mark::BackfillProgress.name(id))
-                .chain(added)
+                .chain(added_at_marks)
                 .collect(),
             clocks: rolling
                 .flat_map(|node| &node.stores)
@@ -62,12 +62,12 @@ impl Topology {
     /// Returns whether the store belongs to a table aggregation. A second back-fill would make it count each row twice.
     pub fn aggregates_table(&self, store: &str) -> bool {
         !self
-            .backfilled(|role, id| *role == TableRole::Other && id == store)
+            .backfill_target_ids(|role, id| *role == TableRole::Other && id == store)
             .is_empty()
     }
 
     /// Returns the IDs of the selected operators among those that can be back-filled.
-    fn backfilled(&self, is_selected: impl Fn(&TableRole, &str) -> bool) -> Vec<String> {
+    fn backfill_target_ids(&self, is_selected: impl Fn(&TableRole, &str) -> bool) -> Vec<String> {
         let mut selected = Vec::new();
         for graph in self.subtopologies().iter().filter_map(|part| self.empty_task(part)) {
             let parts = &graph.backfill.parts;

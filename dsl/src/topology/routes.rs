@@ -134,14 +134,14 @@ impl Topology {
         for group in &part.copartition_groups {
             let inputs = || group.iter().filter_map(|index| part.sources.get(*index));
             let is_affected = inputs().filter_map(route).any(|(_, route)| route.topic == topic);
-            if let Some(fixed) = inputs().find(|input| is_affected && route(input).is_none()) {
-                let how = match fixed {
+            if let Some(fixed_input) = inputs().find(|input| is_affected && route(input).is_none()) {
+                let how = match fixed_input {
                     TopicRef::Internal(_) => "has a custom partitioner or another key serde",
                     _ => "is partitioned by its producer",
                 };
                 return Some(format!(
                     "it is joined with {}, which {how}",
-                    fixed.full_name(application_id)
+                    fixed_input.full_name(application_id)
                 ));
             }
         }

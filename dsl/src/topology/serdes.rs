@@ -14,13 +14,13 @@ use crate::serde::{
 #[derive(Default)]
 pub(super) struct Serdes {
     /// The serdes that the user has chosen for this topology.
-    chosen: HashMap<TypeId, Box<dyn Any>>,
+    chosen_serdes: HashMap<TypeId, Box<dyn Any>>,
     /// The serdes of the types that were passed to a function with a `DefaultSerde` bound. A generic function without
     /// that bound cannot test whether its type implements the trait, so it looks the type up here.
     type_defaults: HashMap<TypeId, Box<dyn Any>>,
     /// The serde for `Option<T>` of each chosen type `T`.
     nullable: HashMap<TypeId, Box<dyn Any>>,
-    late: Vec<MissingSerde>,
+    deferred_serdes: Vec<MissingSerde>,
 }
 
 /// A serde that was not known where it was needed.
@@ -37,7 +37,7 @@ impl Serdes {
     pub(super) fn choose<T: 'static>(&mut self, serde: SharedSerde<T>) {
         let nullable: SharedSerde<Option<T>> = Arc::new(OptionSerde::new(serde.clone()));
         self.nullable.insert(TypeId::of::<Option<T>>(), Box::new(nullable));
-        self.chosen.insert(TypeId::of::<T>(), Box::new(serde));
+        self.chosen_serdes.insert(TypeId::of::<T>(), Box::new(serde));
     }
 
     pub(super) fn register_default_serde<T: DefaultSerde>(&mut self) {
@@ -47,7 +47,7 @@ impl Serdes {
     }
 
     pub(super) fn get<T: 'static>(&self) -> Option<SharedSerde<T>> {
-        find(&self.chosen)
+        find(&self.chosen_serdes)
             .or_else(|| find(&self.type_defaults))
             .or_else(default_serde_of::<T>)
     }
@@ -68,9 +68,9 @@ impl Serdes {
         if let Some(known) = self.get::<T>() {
             return known;
         }
-        let late = Arc::new(DeferredSerde(OnceLock::new()));
-        let found = late.clone();
-        self.late.push(MissingSerde {
+        let deferred = Arc::new(DeferredSerde(OnceLock::new()));
+        let found = deferred.clone();
+        self.deferred_serdes.push(MissingSerde {
             name: name.clone(),
             type_name: type_name::<T>(),
             site: CallSite::caller(),
@@ -82,19 +82,19 @@ impl Serdes {
                 None => false,
             }),
         });
-        late
+        deferred
     }
 
     /// Resolves the placeholders from `get_or_defer`. Returns a violation for each type that still has no serde.
     pub(super) fn missing(&self) -> impl Iterator<Item = (Violation, CallSite)> {
-        let missing = self.late.iter().filter(|late| !(late.find)(self));
-        missing.map(|late| {
+        let missing = self.deferred_serdes.iter().filter(|deferred| !(deferred.find)(self));
+        missing.map(|deferred| {
             let violation = Violation {
                 kind: ViolationKind::Topology,
-                name: late.name.clone(),
-                message: no_serde(late.type_name),
+                name: deferred.name.clone(),
+                message: no_serde(deferred.type_name),
             };
-            (violation, late.site)
+            (violation, deferred.site)
         })
     }
 }

@@ -16,17 +16,17 @@ fn internal_source(node: &Node) -> Option<TopicRef> {
 
 impl TopologyWriter {
     pub(super) fn warn_about_speed(&mut self) {
-        let (mut unordered, mut affected) = (Vec::new(), BTreeSet::new());
+        let (mut unordered_topics, mut affected) = (Vec::new(), BTreeSet::new());
         for index in 0..self.nodes.len() {
             let Some(topic) = internal_source(&self.nodes[index]) else {
                 continue;
             };
-            let (topic, operators) = (topic.name(), self.sensitive_after(index));
+            let (topic, operators) = (topic.name(), self.order_sensitive_operators_after(index));
             if operators.is_empty() {
                 continue;
             }
             if topic.ends_with("-repartition") {
-                unordered.push(topic.to_string());
+                unordered_topics.push(topic.to_string());
                 affected.extend(operators);
             } else if topic.to_lowercase().contains("-subscription-response") {
                 self.warn_about_foreign_key_join(index, &operators);
@@ -36,8 +36,8 @@ impl TopologyWriter {
             self.warnings.push(format!(
                 "with several threads or instances, the results of {} can depend on processing speed, because records \
                  arrive through {} in any order; add `builder.event_time(EventTime::ordered());`",
-                self.list(&affected),
-                unordered.join(", ")
+                self.format_operator_names(&affected),
+                unordered_topics.join(", ")
             ));
         }
     }
@@ -71,12 +71,12 @@ impl TopologyWriter {
             "the results of {} can depend on processing speed, because only the final table is defined after the \
              foreign-key join {join}, not its updates or their times; to enrich a stream, use \
              `stream.select_key(foreign_key).join(&table, ..)` with EventTime::ordered() instead",
-            self.list(operators)
+            self.format_operator_names(operators)
         ));
     }
 
     /// Returns the order-sensitive operators that a source affects through records, internal topics and tables.
-    fn sensitive_after(&self, source: usize) -> BTreeSet<usize> {
+    fn order_sensitive_operators_after(&self, source: usize) -> BTreeSet<usize> {
         let nodes = &self.nodes;
         let affected = reachable(source, |from| {
             let topic = internal_sink(&nodes[from]);
@@ -94,12 +94,12 @@ impl TopologyWriter {
         };
         affected
             .into_iter()
-            .filter(|n| self.is_sensitive(*n))
+            .filter(|n| self.is_order_sensitive(*n))
             .map(first_side)
             .collect()
     }
 
-    fn is_sensitive(&self, index: usize) -> bool {
+    fn is_order_sensitive(&self, index: usize) -> bool {
         let node = &self.nodes[index];
         let observes_order = node.processor().is_some_and(|factory| factory.observes_order());
         // A window span of 0 stands for unlimited windows. They never close, so no record can be late.
@@ -114,7 +114,7 @@ impl TopologyWriter {
         })
     }
 
-    fn list(&self, operators: &BTreeSet<usize>) -> String {
+    fn format_operator_names(&self, operators: &BTreeSet<usize>) -> String {
         let names: Vec<String> = operators.iter().map(|n| self.name_with_location(*n)).collect();
         names.join(", ")
     }

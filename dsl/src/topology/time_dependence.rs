@@ -42,7 +42,7 @@ impl Topology {
 
 impl TopologyData {
     /// Whether the node has a store that expires or releases rows by stream time.
-    fn expires(&self, node: &Node) -> bool {
+    fn expires_rows(&self, node: &Node) -> bool {
         if timing(node).is_some() {
             return true;
         }
@@ -58,7 +58,7 @@ impl TopologyData {
 
     pub(super) fn depends_on_time(&self, node: &Node) -> bool {
         let observes_order = node.processor().is_some_and(|factory| factory.observes_order());
-        !node.stores.is_empty() && node.role != Role::Requests && (observes_order || self.expires(node))
+        !node.stores.is_empty() && node.role != Role::Requests && (observes_order || self.expires_rows(node))
     }
 
     fn reader(&self, topic: &TopicRef) -> Option<usize> {
@@ -103,7 +103,7 @@ impl<'a> Reachability<'a> {
             .any(|node| test(self.data, &self.data.nodes[*node]))
     }
 
-    fn is_sink_before(&self, node: usize, test: fn(&TopologyData, &Node) -> bool) -> bool {
+    fn is_sink_upstream_of(&self, node: usize, test: fn(&TopologyData, &Node) -> bool) -> bool {
         self.data.nodes[node].is_sink() && self.affects_any(node, test)
     }
 
@@ -117,7 +117,7 @@ impl<'a> Reachability<'a> {
             || part
                 .nodes
                 .iter()
-                .any(|node| self.is_sink_before(*node, TopologyData::depends_on_time));
+                .any(|node| self.is_sink_upstream_of(*node, TopologyData::depends_on_time));
         let waits = |source: usize, other: usize| {
             if source == other || !is_internal(&part.sources[other]) {
                 return across_tasks;
@@ -158,12 +158,13 @@ impl<'a> Reachability<'a> {
 
     fn caches(&self, part: &Subtopology) -> Vec<(StoreIndex, bool)> {
         let cached = (0..).zip(&part.stores).filter(|(_, store)| store.spec.caching);
-        let delaying = cached.filter_map(|(index, store)| {
+        let delaying_caches = cached.filter_map(|(index, store)| {
             let forwarded = descendants(&self.data.nodes, owner(&self.data.nodes, &store.spec.name)?);
-            let feeds =
-                |test: fn(&TopologyData, &Node) -> bool| forwarded.iter().any(|node| self.is_sink_before(*node, test));
-            feeds(TopologyData::depends_on_time).then(|| (StoreIndex(index), feeds(TopologyData::expires)))
+            let feeds = |test: fn(&TopologyData, &Node) -> bool| {
+                forwarded.iter().any(|node| self.is_sink_upstream_of(*node, test))
+            };
+            feeds(TopologyData::depends_on_time).then(|| (StoreIndex(index), feeds(TopologyData::expires_rows)))
         });
-        delaying.collect()
+        delaying_caches.collect()
     }
 }

@@ -155,10 +155,10 @@ pub(super) fn timed_nodes(
         return Vec::new();
     }
     let (nodes, flows) = (&data.nodes, Flows::of(&data.nodes));
-    let places = |ends: &mut dyn Iterator<Item = usize>, among: &[TopicRef]| -> Vec<usize> {
-        let found = ends.flat_map(|n| topics(&nodes[n]));
+    let topic_indices = |endpoint_nodes: &mut dyn Iterator<Item = usize>, task_topics: &[TopicRef]| -> Vec<usize> {
+        let found = endpoint_nodes.flat_map(|n| topics(&nodes[n]));
         found
-            .filter_map(|topic| among.iter().position(|t| *t == topic))
+            .filter_map(|topic| task_topics.iter().position(|t| *t == topic))
             .collect()
     };
     let timed = |(index, flow): (usize, &Flow)| {
@@ -167,7 +167,7 @@ pub(super) fn timed_nodes(
             .iter()
             .filter_map(timing)
             .filter(|t| t.store == own.store);
-        let mut fed = (0..nodes.len()).filter(|n| nodes[*n].is_sink() && flows[*n].holders.contains(&index));
+        let mut fed_sinks = (0..nodes.len()).filter(|n| nodes[*n].is_sink() && flows[*n].holders.contains(&index));
         operator
             .clock()
             .feeds_timed_operator
@@ -182,8 +182,8 @@ pub(super) fn timed_nodes(
             span_ms: own.span_ms.unwrap_or(flow.span_ms),
             lag_ms: flow.lag_ms,
             stage: flow.stage,
-            sources: places(&mut flow.sources.iter().copied(), sources),
-            sinks: places(&mut fed, sinks),
+            sources: topic_indices(&mut flow.sources.iter().copied(), sources),
+            sinks: topic_indices(&mut fed_sinks, sinks),
             caches: hooks[..index].iter().map(|hooks| hooks.caches.len()).sum(),
         })
     };
@@ -199,8 +199,8 @@ pub(super) fn timed_nodes(
             span_ms: 0,
             lag_ms: flows[timed_store.owner].lag_ms,
             stage: timed_store.sources.iter().map(|n| flows[*n].stage).max()?,
-            sources: places(&mut timed_store.sources.iter().copied(), sources),
-            sinks: places(&mut timed_store.descendants.iter().copied(), sinks),
+            sources: topic_indices(&mut timed_store.sources.iter().copied(), sources),
+            sinks: topic_indices(&mut timed_store.descendants.iter().copied(), sinks),
             caches: hooks[..timed_store.owner].iter().map(|hooks| hooks.caches.len()).sum(),
         })
     };
@@ -269,8 +269,8 @@ impl TopologyWriter {
             .filter(|(node, _)| timing(node).is_some() || self.has_deadlines(node));
         let rejected: Vec<_> = timed
             .filter_map(|(node, flow)| {
-                let mut passed = flow.self_written_sources.iter().flat_map(|n| topics(&self.nodes[*n]));
-                Some((node.name.clone(), passed.find(|topic| !is_ordered(topic))?))
+                let mut upstream_topics = flow.self_written_sources.iter().flat_map(|n| topics(&self.nodes[*n]));
+                Some((node.name.clone(), upstream_topics.find(|topic| !is_ordered(topic))?))
             })
             .collect();
         for (name, topic) in rejected {

@@ -91,7 +91,7 @@ impl TopologyWriter {
         let node = &self.nodes[index];
         let is_own = |store: &&Arc<str>| !self.nodes[..index].iter().any(|other| other.stores.contains(store));
         let mut names = [&node.name].into_iter().chain(node.stores.iter().filter(is_own));
-        let name = names.find(|name| !has_index(name)).unwrap_or(&node.name);
+        let name = names.find(|name| !has_generated_index(name)).unwrap_or(&node.name);
         let site = self.sites.get(&node.name).copied().unwrap_or_default();
         site.locate(name.to_string())
     }
@@ -184,8 +184,9 @@ impl TopologyWriter {
         self.apply_default_backend(&mut store);
         let of_deletions = store.spec.logged_headers == LoggedHeaders::OfDeletions;
         // Kafka Streams has no header-aware in-memory stores.
-        let aware = self.config.store_format == StoreFormat::Headers && store.spec.backend == StoreBackend::Persistent;
-        if of_deletions && !aware {
+        let is_header_aware =
+            self.config.store_format == StoreFormat::Headers && store.spec.backend == StoreBackend::Persistent;
+        if of_deletions && !is_header_aware {
             store.spec.logged_headers = LoggedHeaders::Never;
         }
         let name = store.spec.name.clone();
@@ -323,11 +324,12 @@ impl TopologyWriter {
         let stores = self.stores.iter().filter(logged_or_joined);
         let topics = self.nodes.iter().flat_map(Node::source_topics);
         let topics = topics.filter(is_internal).map(|topic| topic.name().clone());
-        let made = stores.map(|s| s.spec.name.clone()).chain(topics);
+        let created_names = stores.map(|s| s.spec.name.clone()).chain(topics);
         // Kafka Streams exempts foreign-key joins: it requires a name for the store, but not for the join.
-        let made = made.filter(|name| has_index(name) && !name.starts_with("KTABLE-FK-JOIN-SUBSCRIPTION-"));
+        let created_names =
+            created_names.filter(|name| has_generated_index(name) && !name.starts_with("KTABLE-FK-JOIN-SUBSCRIPTION-"));
         let mut generated = self.generated_names.clone();
-        for name in made {
+        for name in created_names {
             if !generated.contains(&name) {
                 generated.push(name);
             }
@@ -383,7 +385,7 @@ impl TopologyWriter {
 }
 
 /// Returns whether the name contains a generated index: a dash followed by ten digits.
-fn has_index(name: &str) -> bool {
+fn has_generated_index(name: &str) -> bool {
     name.split('-')
         .any(|part| part.len() == 10 && part.bytes().all(|b| b.is_ascii_digit()))
 }

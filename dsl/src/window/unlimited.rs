@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn holds_everything_from_its_start() {
+    fn unlimited_window_contains_every_timestamp_from_its_start() {
         let windows = UnlimitedWindows::of().start_on(5);
         let count = |t| {
             let mut n = 0;

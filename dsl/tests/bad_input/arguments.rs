@@ -38,7 +38,7 @@ fn a_schedule_without_interval_is_an_error() -> TestResult {
 }
 
 /// Returns the error for the first record, and checks that nothing is written if the handler continues.
-fn rejected(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Error>> {
+fn first_record_error(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     build(&builder);
     let topology = builder.build()?;
@@ -51,7 +51,7 @@ fn rejected(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Err
 
 #[test]
 fn an_empty_dynamic_topic_name_is_an_error() -> TestResult {
-    let error = rejected(|builder| {
+    let error = first_record_error(|builder| {
         let produced = Produced::options().named("fan-out");
         builder
             .stream::<String, String>("in")
@@ -64,8 +64,8 @@ fn an_empty_dynamic_topic_name_is_an_error() -> TestResult {
 }
 
 #[test]
-fn sliding_windows_without_length_are_an_error_of_the_first_record() -> TestResult {
-    let error = rejected(|builder| {
+fn zero_length_sliding_windows_fail_the_first_record() -> TestResult {
+    let error = first_record_error(|builder| {
         let groups = builder.stream::<String, String>("in").group_by_key();
         let counts = groups.windowed_by(SlidingWindows::of(millis(0))).count();
         counts

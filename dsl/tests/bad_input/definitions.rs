@@ -7,22 +7,22 @@ use millstream_dsl::{
 
 use super::{support::FnProcessor, *};
 
-type Make = fn(&StreamsBuilder, &KStream<String, String>);
+type BuildTopology = fn(&StreamsBuilder, &KStream<String, String>);
 
-fn violations(make: Make) -> Vec<Violation> {
+fn violations(make: BuildTopology) -> Vec<Violation> {
     let builder = StreamsBuilder::new();
     make(&builder, &builder.stream(Consumed::topic("in").named("source")));
     builder.build().err().map(|e| e.violations).unwrap_or_default()
 }
 
 /// A description, the expected category, the resource that the error names, a part of its message, and the topology.
-type Case = (&'static str, ViolationKind, &'static str, &'static str, Make);
+type Case = (&'static str, ViolationKind, &'static str, &'static str, BuildTopology);
 
 fn check_all(cases: &[Case]) {
     for (what, kind, name, message, make) in cases {
         let found = violations(*make);
-        let fits = |v: &Violation| v.kind == *kind && &*v.name == *name && v.message.contains(message);
-        assert!(found.iter().any(fits), "{what}: {found:?}");
+        let is_expected = |v: &Violation| v.kind == *kind && &*v.name == *name && v.message.contains(message);
+        assert!(found.iter().any(is_expected), "{what}: {found:?}");
     }
 }
 
@@ -41,7 +41,7 @@ fn join(builder: &StreamsBuilder, s: &KStream<String, String>, windows: JoinWind
 }
 
 /// The store of a count, with a retention.
-fn kept_for(ms: u64) -> Materialized<String, i64> {
+fn with_retention(ms: u64) -> Materialized<String, i64> {
     Materialized::named("store").retention(millis(ms))
 }
 
@@ -121,7 +121,7 @@ fn invalid_emit_and_buffer_options_are_rejected() {
             "must be kept for at least 30 ms, not 20 ms",
             |_, s| {
                 let windows = TimeWindows::of(millis(10)).grace(millis(20));
-                let _ = s.group_by_key().windowed_by(windows).count_with(kept_for(20));
+                let _ = s.group_by_key().windowed_by(windows).count_with(with_retention(20));
             },
         ),
         (
@@ -131,7 +131,7 @@ fn invalid_emit_and_buffer_options_are_rejected() {
             "must be kept for at least 30 ms",
             |_, s| {
                 let windows = SessionWindows::of(millis(10)).grace(millis(20));
-                let _ = s.group_by_key().windowed_by(windows).count_with(kept_for(20));
+                let _ = s.group_by_key().windowed_by(windows).count_with(with_retention(20));
             },
         ),
         (
@@ -141,7 +141,7 @@ fn invalid_emit_and_buffer_options_are_rejected() {
             "must be kept for at least 40 ms",
             |_, s| {
                 let windows = SlidingWindows::of(millis(10)).grace(millis(20));
-                let _ = s.group_by_key().windowed_by(windows).count_with(kept_for(39));
+                let _ = s.group_by_key().windowed_by(windows).count_with(with_retention(39));
             },
         ),
         (
@@ -193,7 +193,7 @@ fn duplicate_and_invalid_names_are_rejected() {
     ]);
 }
 
-fn nothing(_: &ProcessorContext<'_, String, String>, _: Record<'_, String, String>) -> Result<(), BoxError> {
+fn ignore_record(_: &ProcessorContext<'_, String, String>, _: Record<'_, String, String>) -> Result<(), BoxError> {
     Ok(())
 }
 
@@ -201,7 +201,7 @@ fn nothing(_: &ProcessorContext<'_, String, String>, _: Record<'_, String, Strin
 fn undefined_stores_are_rejected() {
     check_all(&[("a store of a processor", Shape, "it", "unknown", |_, s| {
         let processing = Processing::new().named("it").store("unknown");
-        s.process_with(|| FnProcessor(nothing), processing).to("out");
+        s.process_with(|| FnProcessor(ignore_record), processing).to("out");
     })]);
 }
 
@@ -238,7 +238,7 @@ fn unsupported_store_options_are_rejected() {
 #[test]
 fn nodes_without_a_source_are_rejected() {
     let mut low = millstream_dsl::topology::TopologyBuilder::new();
-    low.add_processor("lonely", || FnProcessor(nothing), &["nobody"]);
+    low.add_processor("lonely", || FnProcessor(ignore_record), &["nobody"]);
     let error = low.build().err().map(|e| e.to_string()).unwrap_or_default();
     assert!(error.contains("lonely") && error.contains("nobody"), "{error}");
 }

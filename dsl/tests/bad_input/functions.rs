@@ -14,7 +14,7 @@ use super::*;
 
 type Stream = KStream<String, String>;
 /// Builds a topology from the stream `in` to the topic `out`.
-type Make = fn(&StreamsBuilder, &Stream, FailureMode);
+type BuildTopology = fn(&StreamsBuilder, &Stream, FailureMode);
 
 /// An operator, and the input that reaches its function.
 pub(super) struct Case {
@@ -27,13 +27,13 @@ pub(super) struct Case {
     pub(super) bad: (&'static str, &'static str, i64),
     /// Whether the function can return an error. If not, it is tested only with a panic.
     pub(super) fallible: bool,
-    pub(super) make: Make,
+    pub(super) make: BuildTopology,
 }
 
 const NOTHING: &[(&str, &str, i64)] = &[];
 const IN: (&str, &str, i64) = ("in", "bad", 10);
 
-pub(super) const fn case(what: &'static str, make: Make) -> Case {
+pub(super) const fn case(what: &'static str, make: BuildTopology) -> Case {
     Case {
         what,
         node: "it",
@@ -43,17 +43,17 @@ pub(super) const fn case(what: &'static str, make: Make) -> Case {
         make,
     }
 }
-pub(super) const fn infallible(what: &'static str, make: Make) -> Case {
+pub(super) const fn infallible(what: &'static str, make: BuildTopology) -> Case {
     Case {
         fallible: false,
         ..case(what, make)
     }
 }
 
-fn run(case: &Case, way: FailureMode) -> TestResult {
-    let what = format!("{} {way:?}", case.what);
+fn run(case: &Case, mode: FailureMode) -> TestResult {
+    let what = format!("{} {mode:?}", case.what);
     let builder = StreamsBuilder::new();
-    (case.make)(&builder, &builder.stream("in"), way);
+    (case.make)(&builder, &builder.stream("in"), mode);
     let topology = builder.build().map_err(|e| format!("{what}: {e}"))?;
     let (topic, value, time) = case.bad;
 
@@ -61,8 +61,8 @@ fn run(case: &Case, way: FailureMode) -> TestResult {
     for (topic, value, time) in case.before {
         runner.pipe_at(topic, text("k"), text(value), *time)?;
     }
-    let error = stopped(&what, runner.pipe_at(topic, text("k"), text(value), time))?;
-    let kind = match way {
+    let error = expect_error(&what, runner.pipe_at(topic, text("k"), text(value), time))?;
+    let kind = match mode {
         Failing => ProcessErrorKind::UserFunction,
         Panicking => ProcessErrorKind::Panic,
     };
@@ -95,42 +95,42 @@ pub(super) fn run_all(cases: &[Case]) -> TestResult {
     Ok(())
 }
 
-pub(super) fn check_key(way: FailureMode, value: &str) -> Result<String, String> {
-    check(way, value).map(|()| text(value))
+pub(super) fn check_key(mode: FailureMode, value: &str) -> Result<String, String> {
+    check(mode, value).map(|()| text(value))
 }
 
 #[test]
 fn failure_in_a_stateless_operator_names_it() -> TestResult {
     run_all(&[
-        case("filter", |_, s, way| {
-            s.try_filter_with(move |_, v| check(way, v).map(|()| true), "it")
+        case("filter", |_, s, mode| {
+            s.try_filter_with(move |_, v| check(mode, v).map(|()| true), "it")
                 .to("out");
         }),
-        case("filter_not", |_, s, way| {
-            s.try_filter_not_with(move |_, v| check(way, v).map(|()| false), "it")
+        case("filter_not", |_, s, mode| {
+            s.try_filter_not_with(move |_, v| check(mode, v).map(|()| false), "it")
                 .to("out");
         }),
-        case("map", |_, s, way| {
-            s.try_map_with(move |k, v| Ok::<_, String>((k.clone(), check_key(way, v)?)), "it")
+        case("map", |_, s, mode| {
+            s.try_map_with(move |k, v| Ok::<_, String>((k.clone(), check_key(mode, v)?)), "it")
                 .to("out");
         }),
-        case("map_values", |_, s, way| {
-            s.try_map_values_with(move |v| check_key(way, v), "it").to("out");
+        case("map_values", |_, s, mode| {
+            s.try_map_values_with(move |v| check_key(mode, v), "it").to("out");
         }),
-        case("map_values_with_key", |_, s, way| {
-            s.try_map_values_with_key_named(move |_, v| check_key(way, v), "it")
+        case("map_values_with_key", |_, s, mode| {
+            s.try_map_values_with_key_named(move |_, v| check_key(mode, v), "it")
                 .to("out");
         }),
-        case("flat_map", |_, s, way| {
-            s.try_flat_map_with(move |k, v| Ok::<_, String>([(k.clone(), check_key(way, v)?)]), "it")
+        case("flat_map", |_, s, mode| {
+            s.try_flat_map_with(move |k, v| Ok::<_, String>([(k.clone(), check_key(mode, v)?)]), "it")
                 .to("out");
         }),
-        case("flat_map_values", |_, s, way| {
-            s.try_flat_map_values_with(move |v| Ok::<_, String>([check_key(way, v)?]), "it")
+        case("flat_map_values", |_, s, mode| {
+            s.try_flat_map_values_with(move |v| Ok::<_, String>([check_key(mode, v)?]), "it")
                 .to("out");
         }),
-        case("flat_map_values_with_key", |_, s, way| {
-            s.try_flat_map_values_with_key_named(move |_, v| Ok::<_, String>([check_key(way, v)?]), "it")
+        case("flat_map_values_with_key", |_, s, mode| {
+            s.try_flat_map_values_with_key_named(move |_, v| Ok::<_, String>([check_key(mode, v)?]), "it")
                 .to("out");
         }),
         infallible("an iterator of flat_map_values", |_, s, _| {
@@ -143,36 +143,36 @@ fn failure_in_a_stateless_operator_names_it() -> TestResult {
             };
             s.flat_map_values_with(values, "it").to("out");
         }),
-        case("select_key", |_, s, way| {
-            s.try_select_key_with(move |_, v| check_key(way, v), "it").to("out");
+        case("select_key", |_, s, mode| {
+            s.try_select_key_with(move |_, v| check_key(mode, v), "it").to("out");
         }),
-        case("peek", |_, s, way| {
-            s.try_peek_with(move |_, v| check(way, v), "it").to("out");
+        case("peek", |_, s, mode| {
+            s.try_peek_with(move |_, v| check(mode, v), "it").to("out");
         }),
-        case("for_each", |_, s, way| {
-            s.try_for_each_with(move |_, v| check(way, v), "it")
+        case("for_each", |_, s, mode| {
+            s.try_for_each_with(move |_, v| check(mode, v), "it")
         }),
-        case("branch", |_, s, way| {
+        case("branch", |_, s, mode| {
             let mut branches = s.split_with("it");
-            branches.try_branch(move |_, v| check(way, v).map(|()| true)).to("out");
+            branches.try_branch(move |_, v| check(mode, v).map(|()| true)).to("out");
         }),
-        case("group_by", |_, s, way| {
+        case("group_by", |_, s, mode| {
             let groups: KGroupedStream<String, String> =
-                s.try_group_by_with(move |_, v| check_key(way, v), Grouped::new());
+                s.try_group_by_with(move |_, v| check_key(mode, v), Grouped::new());
             let _ = groups.count();
         })
-        .at("KSTREAM-KEY-SELECT-0000000001"),
+        .failing_at("KSTREAM-KEY-SELECT-0000000001"),
     ])
 }
 
 impl Case {
-    pub(super) const fn at(self, node: &'static str) -> Self {
+    pub(super) const fn failing_at(self, node: &'static str) -> Self {
         Self { node, ..self }
     }
     pub(super) const fn after(self, before: &'static [(&'static str, &'static str, i64)]) -> Self {
         Self { before, ..self }
     }
-    pub(super) const fn with(self, bad: (&'static str, &'static str, i64)) -> Self {
+    pub(super) const fn with_bad_record(self, bad: (&'static str, &'static str, i64)) -> Self {
         Self { bad, ..self }
     }
 }
@@ -225,16 +225,16 @@ impl Processor<String, String, String, String> for FailingPunctuation {
 #[test]
 fn failure_in_a_processor_names_it() -> TestResult {
     run_all(&[
-        case("process", |_, s, way| {
-            s.process_with(move || FailingProcessor(way), Processing::new().named("it"))
+        case("process", |_, s, mode| {
+            s.process_with(move || FailingProcessor(mode), Processing::new().named("it"))
                 .to("out");
         }),
-        case("process_values", |_, s, way| {
-            s.process_values_with(move || FailingProcessor(way), Processing::new().named("it"))
+        case("process_values", |_, s, mode| {
+            s.process_values_with(move || FailingProcessor(mode), Processing::new().named("it"))
                 .to("out");
         }),
-        case("punctuate", |_, s, way| {
-            s.process_with(move || FailingPunctuation(way), Processing::new().named("it"))
+        case("punctuate", |_, s, mode| {
+            s.process_with(move || FailingPunctuation(mode), Processing::new().named("it"))
                 .to("out");
         })
         .after(&[("in", "first", 0)]),
@@ -245,7 +245,7 @@ fn failure_in_a_processor_names_it() -> TestResult {
 struct FailingInitOrClose(Option<FailureMode>, Option<FailureMode>);
 impl Processor<String, String, String, String> for FailingInitOrClose {
     fn init(&mut self, _: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
-        Ok(self.0.map_or(Ok(()), |way| check(way, "bad"))?)
+        Ok(self.0.map_or(Ok(()), |mode| check(mode, "bad"))?)
     }
     fn process(
         &mut self,
@@ -255,13 +255,13 @@ impl Processor<String, String, String, String> for FailingInitOrClose {
         Ok(())
     }
     fn close(&mut self) -> Result<(), BoxError> {
-        Ok(self.1.map_or(Ok(()), |way| check(way, "bad"))?)
+        Ok(self.1.map_or(Ok(()), |mode| check(mode, "bad"))?)
     }
 }
 
 #[test]
 fn failure_in_init_or_close_names_the_processor() -> TestResult {
-    for way in [Failing, Panicking] {
+    for mode in [Failing, Panicking] {
         let topology = |start, stop| {
             let builder = StreamsBuilder::new();
             let processing = Processing::new().named("it");
@@ -271,10 +271,10 @@ fn failure_in_init_or_close_names_the_processor() -> TestResult {
                 .to("out");
             builder.build()
         };
-        let error = Runner::new(&topology(Some(way), None)?).err().ok_or("it started")?;
+        let error = Runner::new(&topology(Some(mode), None)?).err().ok_or("it started")?;
         assert!(error.to_string().contains("in it: it is bad"), "{error}");
-        let runner = Runner::new(&topology(None, Some(way))?)?;
-        let error = stopped("close", runner.graph().close())?;
+        let runner = Runner::new(&topology(None, Some(mode))?)?;
+        let error = expect_error("close", runner.graph().close())?;
         assert_eq!((&*error.node, &*error.message), ("it", "it is bad"));
     }
     Ok(())
@@ -307,7 +307,7 @@ fn failure_in_a_source_or_sink_names_it() -> TestResult {
             s.repartition_with(Repartitioned::named("r").partitioner(PanickingPartitioner))
                 .to("out");
         })
-        .at("r-repartition-sink"),
+        .failing_at("r-repartition-sink"),
     ])
 }
 
@@ -317,7 +317,7 @@ fn failure_in_a_sink_directly_after_a_source_stops_the_task() -> TestResult {
     let stream = builder.stream::<String, String>("in");
     stream.to(Produced::topic("out").partitioner(PanickingPartitioner).named("it"));
     let runner = Runner::with(&builder.build()?, continuing(), 0)?;
-    let error = stopped("a partitioner", runner.pipe("in", text("k"), text("bad")))?;
+    let error = expect_error("a partitioner", runner.pipe("in", text("k"), text("bad")))?;
     assert_eq!((&*error.node, &*error.message), ("it", "it is bad"));
     Ok(())
 }
@@ -359,7 +359,7 @@ fn failure_in_a_timestamp_extractor_stops_the_task() -> TestResult {
         )
         .to("out");
     let runner = Runner::with(&builder.build()?, continuing(), 0)?;
-    let error = stopped("extractor", runner.pipe("in", text("k"), text("bad")))?;
+    let error = expect_error("extractor", runner.pipe("in", text("k"), text("bad")))?;
     assert_eq!((&*error.node, &*error.message), ("it", "it is bad"));
     runner.pipe("in", text("k"), text("good"))?;
     Ok(())
@@ -368,11 +368,11 @@ fn failure_in_a_timestamp_extractor_stops_the_task() -> TestResult {
 fn grouped(stream: &Stream) -> KGroupedStream<String, String> {
     stream.group_by_key()
 }
-fn reduced(way: FailureMode) -> impl Fn(String, &String) -> Result<Option<String>, String> {
-    move |all, v| check(way, v).map(|()| Some(all + v))
+fn reducer(mode: FailureMode) -> impl Fn(String, &String) -> Result<Option<String>, String> {
+    move |all, v| check(mode, v).map(|()| Some(all + v))
 }
-fn merged(way: FailureMode) -> impl Fn(&String, String, String) -> Result<Option<String>, String> {
-    move |_, one, two| check(way, &(one.clone() + &two)).map(|()| Some(one + &two))
+fn failing_merger(mode: FailureMode) -> impl Fn(&String, String, String) -> Result<Option<String>, String> {
+    move |_, one, two| check(mode, &(one.clone() + &two)).map(|()| Some(one + &two))
 }
 fn named<V: 'static>() -> Materialized<String, V> {
     Materialized::named("store").operator("it")
@@ -410,60 +410,61 @@ impl Windows for PanickingWindows {
 fn failure_in_an_aggregation_names_it() -> TestResult {
     let before = &[("in", "good", 5)];
     run_all(&[
-        case("reduce", |_, s, way| {
-            let _ = grouped(s).try_reduce_with(reduced(way), named());
+        case("reduce", |_, s, mode| {
+            let _ = grouped(s).try_reduce_with(reducer(mode), named());
         })
         .after(before),
-        case("aggregate", |_, s, way| {
-            let _ = grouped(s).try_aggregate_with(String::new, folded(way), named());
+        case("aggregate", |_, s, mode| {
+            let _ = grouped(s).try_aggregate_with(String::new, aggregator(mode), named());
         })
         .after(before),
-        case("reduce in windows", |_, s, way| {
+        case("reduce in windows", |_, s, mode| {
             let _ = grouped(s)
                 .windowed_by(TimeWindows::of(millis(20)))
-                .try_reduce_with(reduced(way), named());
+                .try_reduce_with(reducer(mode), named());
         })
         .after(before),
-        case("aggregate in windows", |_, s, way| {
+        case("aggregate in windows", |_, s, mode| {
             let _ = grouped(s)
                 .windowed_by(hopping())
-                .try_aggregate_with(String::new, folded(way), named());
+                .try_aggregate_with(String::new, aggregator(mode), named());
         })
         .after(before),
-        case("aggregate in sliding windows", |_, s, way| {
+        case("aggregate in sliding windows", |_, s, mode| {
             let windows = SlidingWindows::of(millis(20)).grace(millis(100));
             let _ = grouped(s)
                 .windowed_by(windows)
-                .try_aggregate_with(String::new, folded(way), named());
+                .try_aggregate_with(String::new, aggregator(mode), named());
         })
         .after(before),
-        case("aggregate in sessions", |_, s, way| {
+        case("aggregate in sessions", |_, s, mode| {
             let windows = SessionWindows::of(millis(20)).grace(millis(100));
-            let merge = merged(way);
+            let merge = failing_merger(mode);
             let _ = grouped(s)
                 .windowed_by(windows)
-                .try_aggregate_with(String::new, folded(way), merge, named());
+                .try_aggregate_with(String::new, aggregator(mode), merge, named());
         })
         .after(before),
-        case("reduce in sessions", |_, s, way| {
+        case("reduce in sessions", |_, s, mode| {
             let windows = SessionWindows::of(millis(20)).grace(millis(100));
-            let _ = grouped(s).windowed_by(windows).try_reduce_with(reduced(way), named());
+            let _ = grouped(s).windowed_by(windows).try_reduce_with(reducer(mode), named());
         })
         .after(before),
-        infallible("windows of the user", |_, s, way| {
+        infallible("windows of the user", |_, s, mode| {
             let _ = grouped(s)
                 .windowed_by(PanickingWindows)
-                .try_aggregate_with(String::new, folded(way), named());
+                .try_aggregate_with(String::new, aggregator(mode), named());
         })
         .after(before),
-        infallible("an initializer", |_, s, way| {
-            let _ = grouped(s).try_aggregate_with(panicking_initializer, folded(way), named());
+        infallible("an initializer", |_, s, mode| {
+            let _ = grouped(s).try_aggregate_with(panicking_initializer, aggregator(mode), named());
         }),
-        infallible("an initializer in windows", |_, s, way| {
+        infallible("an initializer in windows", |_, s, mode| {
             let windows = TimeWindows::of(millis(1));
-            let _ = grouped(s)
-                .windowed_by(windows)
-                .try_aggregate_with(panicking_initializer, folded(way), named());
+            let _ =
+                grouped(s)
+                    .windowed_by(windows)
+                    .try_aggregate_with(panicking_initializer, aggregator(mode), named());
         }),
     ])
 }
@@ -482,95 +483,95 @@ pub(super) fn panicking_initializer() -> String {
 fn failure_in_a_cogroup_names_it() -> TestResult {
     let before = &[("in", "good", 5)];
     run_all(&[
-        case("cogroup", |b, s, way| {
+        case("cogroup", |b, s, mode| {
             let other = b.stream::<String, String>("other").group_by_key();
             let all = other.try_cogroup(|_, v, all: String| Ok::<_, String>(Some(all + v)));
             let _ = all
-                .try_cogroup(&grouped(s), folded(way))
+                .try_cogroup(&grouped(s), aggregator(mode))
                 .aggregate_with(String::new, named());
         })
-        .at("it-cogroup-agg-1")
+        .failing_at("it-cogroup-agg-1")
         .after(before),
-        case("cogroup in windows", |_, s, way| {
-            let all = grouped(s).try_cogroup(folded(way)).windowed_by(hopping());
+        case("cogroup in windows", |_, s, mode| {
+            let all = grouped(s).try_cogroup(aggregator(mode)).windowed_by(hopping());
             let _ = all.aggregate_with(String::new, named());
         })
-        .at("it-cogroup-agg-0")
+        .failing_at("it-cogroup-agg-0")
         .after(before),
-        case("cogroup in sessions", |_, s, way| {
+        case("cogroup in sessions", |_, s, mode| {
             let all = grouped(s)
-                .try_cogroup(folded(way))
+                .try_cogroup(aggregator(mode))
                 .windowed_by(SessionWindows::of(millis(20)));
-            let _ = all.try_aggregate_with(String::new, merged(way), named());
+            let _ = all.try_aggregate_with(String::new, failing_merger(mode), named());
         })
-        .at("it-cogroup-agg-0")
+        .failing_at("it-cogroup-agg-0")
         .after(before),
     ])
 }
 
-fn joined(way: FailureMode) -> impl Fn(&String, &String, &String) -> Result<String, String> {
-    move |_, one, two| check(way, one).and(check(way, two)).map(|()| one.clone() + two)
+fn joiner(mode: FailureMode) -> impl Fn(&String, &String, &String) -> Result<String, String> {
+    move |_, one, two| check(mode, one).and(check(mode, two)).map(|()| one.clone() + two)
 }
-fn left_joined(way: FailureMode) -> impl Fn(&String, &String, Option<&String>) -> Result<String, String> {
-    move |_, one, two| check(way, one).map(|()| one.clone() + two.map_or("", String::as_str))
+fn left_joiner(mode: FailureMode) -> impl Fn(&String, &String, Option<&String>) -> Result<String, String> {
+    move |_, one, two| check(mode, one).map(|()| one.clone() + two.map_or("", String::as_str))
 }
-fn outer_joined(way: FailureMode) -> impl Fn(&String, Option<&String>, Option<&String>) -> Result<String, String> {
+fn outer_joiner(mode: FailureMode) -> impl Fn(&String, Option<&String>, Option<&String>) -> Result<String, String> {
     move |_, one, two| {
         let all = [one, two].map(|v| v.map_or("", String::as_str)).concat();
-        check(way, &all).map(|()| all)
+        check(mode, &all).map(|()| all)
     }
 }
 
 #[test]
 fn failure_in_a_stream_join_names_it() -> TestResult {
     run_all(&[
-        case("join, from the left", |b, s, way| {
+        case("join, from the left", |b, s, mode| {
             let named = StreamJoined::named("it");
-            s.try_join_stream_with(&b.stream("other"), joined(way), JoinWindows::of(millis(5)), named)
+            s.try_join_stream_with(&b.stream("other"), joiner(mode), JoinWindows::of(millis(5)), named)
                 .to("out");
         })
-        .at("it-this-join")
+        .failing_at("it-this-join")
         .after(&[("other", "good", 8)]),
-        case("join, from the right", |b, s, way| {
+        case("join, from the right", |b, s, mode| {
             let named = StreamJoined::named("it");
             b.stream::<String, String>("other")
-                .try_join_stream_with(s, joined(way), JoinWindows::of(millis(5)), named)
+                .try_join_stream_with(s, joiner(mode), JoinWindows::of(millis(5)), named)
                 .to("out");
         })
-        .at("it-other-join")
+        .failing_at("it-other-join")
         .after(&[("other", "good", 8)]),
-        case("left join without a partner", |b, s, way| {
+        case("left join without a partner", |b, s, mode| {
             let named = StreamJoined::named("it");
-            s.try_left_join_stream_with(&b.stream("other"), left_joined(way), JoinWindows::of(millis(5)), named).to("out");
+            s.try_left_join_stream_with(&b.stream("other"), left_joiner(mode), JoinWindows::of(millis(5)), named).to("out");
         })
-        .at("it-this-join")
+        .failing_at("it-this-join")
         // A record that is too late to be buffered is joined immediately.
         .after(&[("other", "late", 100)]),
-        case("outer join, from the right", |b, s, way| {
+        case("outer join, from the right", |b, s, mode| {
             let named = StreamJoined::named("it");
             b.stream::<String, String>("other")
-                .try_outer_join_stream_with(s, outer_joined(way), JoinWindows::of(millis(5)), named)
+                .try_outer_join_stream_with(s, outer_joiner(mode), JoinWindows::of(millis(5)), named)
                 .to("out");
         })
-        .at("it-outer-other-join")
+        .failing_at("it-outer-other-join")
         .after(&[("other", "good", 8)]),
-        case("a join of a stream with itself", |_, s, way| {
+        case("a join of a stream with itself", |_, s, mode| {
             let named = StreamJoined::named("it");
-            s.try_join_stream_with(s, joined(way), JoinWindows::of(millis(5)), named)
+            s.try_join_stream_with(s, joiner(mode), JoinWindows::of(millis(5)), named)
                 .to("out");
         })
-        .at("it-other-join"),
+        .failing_at("it-other-join"),
     ])
 }
 
 #[test]
 fn failure_in_a_delayed_outer_join_result_names_the_join() -> TestResult {
-    for way in [Failing, Panicking] {
+    for mode in [Failing, Panicking] {
         let builder = StreamsBuilder::new();
         let (one, two) = (builder.stream::<String, String>("in"), builder.stream("other"));
         let named = StreamJoined::named("it");
         let windows = JoinWindows::of(millis(5));
-        one.try_outer_join_stream_with(&two, outer_joined(way), windows, named)
+        one.try_outer_join_stream_with(&two, outer_joiner(mode), windows, named)
             .to("out");
         let topology = builder.build()?;
         let driver = |handlers| {
@@ -587,7 +588,7 @@ fn failure_in_a_delayed_outer_join_result_names_the_join() -> TestResult {
         assert_eq!((&*error.node, &*error.message), ("it-outer-other-join", "it is bad"));
         let driver = driver(continuing())?;
         close(&driver)?;
-        assert_eq!(driver.dropped_records(), 1, "{way:?}");
+        assert_eq!(driver.dropped_records(), 1, "{mode:?}");
     }
     Ok(())
 }
@@ -596,34 +597,34 @@ fn failure_in_a_delayed_outer_join_result_names_the_join() -> TestResult {
 fn failure_in_a_stream_table_join_names_it() -> TestResult {
     let rows = &[("rows", "row", 0)];
     run_all(&[
-        case("join with a table", |b, s, way| {
-            s.try_join_with(&b.table("rows"), joined(way), Joined::named("it"))
+        case("join with a table", |b, s, mode| {
+            s.try_join_with(&b.table("rows"), joiner(mode), Joined::named("it"))
                 .to("out");
         })
         .after(rows),
-        case("left join with a table", |b, s, way| {
+        case("left join with a table", |b, s, mode| {
             s.try_left_join_with(
                 &b.table::<String, String>("rows"),
-                left_joined(way),
+                left_joiner(mode),
                 Joined::named("it"),
             )
             .to("out");
         }),
-        case("join with a global table", |b, s, way| {
+        case("join with a global table", |b, s, mode| {
             let table = b.global_table::<String, String>("rows");
             let key = |k: &String, _: &String| Ok::<_, String>(k.clone());
-            s.try_join_global_with(&table, key, joined(way), "it").to("out");
+            s.try_join_global_with(&table, key, joiner(mode), "it").to("out");
         })
         .after(rows),
-        case("left join with a global table", |b, s, way| {
+        case("left join with a global table", |b, s, mode| {
             let table = b.global_table::<String, String>("rows");
             let key = |k: &String, _: &String| Ok::<_, String>(k.clone());
-            s.try_left_join_global_with(&table, key, left_joined(way), "it")
+            s.try_left_join_global_with(&table, key, left_joiner(mode), "it")
                 .to("out");
         }),
-        case("the key for a global table", |b, s, way| {
+        case("the key for a global table", |b, s, mode| {
             let table = b.global_table::<String, String>("rows");
-            let key = move |_: &String, v: &String| check_key(way, v);
+            let key = move |_: &String, v: &String| check_key(mode, v);
             let row = |_: &String, v: &String, _: &String| Ok::<_, String>(v.clone());
             s.try_join_global_with(&table, key, row, "it").to("out");
         }),

@@ -31,8 +31,8 @@ enum FailureMode {
 use FailureMode::{Error as Failing, Panic as Panicking};
 
 /// Fails for values that contain `bad`. User functions call this first.
-fn check(way: FailureMode, value: &str) -> Result<(), String> {
-    match way {
+fn check(mode: FailureMode, value: &str) -> Result<(), String> {
+    match mode {
         Failing if value.contains("bad") => Err(text("it is bad")),
         Failing => Ok(()),
         Panicking => {
@@ -48,12 +48,12 @@ fn check_or_panic(value: &str) {
 }
 
 /// An aggregator that fails for bad values.
-fn folded(way: FailureMode) -> impl Fn(&String, &String, String) -> Result<Option<String>, String> {
-    move |_, v, all| check(way, v).map(|()| Some(all + v))
+fn aggregator(mode: FailureMode) -> impl Fn(&String, &String, String) -> Result<Option<String>, String> {
+    move |_, v, all| check(mode, v).map(|()| Some(all + v))
 }
 
 /// Returns the error of a run that is expected to fail.
-fn stopped<T>(what: &str, result: Result<T, Box<ProcessError>>) -> Result<Box<ProcessError>, Box<dyn Error>> {
+fn expect_error<T>(what: &str, result: Result<T, Box<ProcessError>>) -> Result<Box<ProcessError>, Box<dyn Error>> {
     match result {
         Ok(_) => Err(format!("{what}: it did not fail").into()),
         Err(error) => Ok(error),

@@ -25,10 +25,10 @@ impl Serde<String> for FailingSerde {
     }
 }
 
-type Make = fn(&StreamsBuilder, &KStream<String, String>);
+type BuildTopology = fn(&StreamsBuilder, &KStream<String, String>);
 
 /// Pipes `good` and then `value`, and expects an error from `node`.
-fn check_value(what: &str, node: &str, value: &str, make: Make) -> TestResult {
+fn check_value(what: &str, node: &str, value: &str, make: BuildTopology) -> TestResult {
     let builder = StreamsBuilder::new();
     make(&builder, &builder.stream("in"));
     let topology = builder.build().map_err(|e| format!("{what}: {e}"))?;
@@ -73,8 +73,8 @@ fn named() -> Materialized<String, String> {
 }
 
 #[test]
-fn serde_failure_at_a_repartition_topic() -> TestResult {
-    let through: Make = |_, s| {
+fn serde_failure_at_a_repartition_topic_names_the_node() -> TestResult {
+    let through: BuildTopology = |_, s| {
         s.repartition_with(Repartitioned::named("r").with(StringSerde, FailingSerde))
             .to("out")
     };
@@ -83,19 +83,19 @@ fn serde_failure_at_a_repartition_topic() -> TestResult {
 }
 
 #[test]
-fn serde_failure_in_an_aggregation_store() -> TestResult {
-    let reduce: Make = |_, s| {
+fn serde_failure_in_an_aggregation_store_names_the_node() -> TestResult {
+    let reduce: BuildTopology = |_, s| {
         let _ = s.group_by_key().reduce_with(|_, v| v.clone(), named());
     };
     check_value("written", "it", "bad", reduce)?;
     check_value("read", "it", "sad", reduce)?;
-    let windowed: Make = |_, s| {
+    let windowed: BuildTopology = |_, s| {
         let windows = s.group_by_key().windowed_by(TimeWindows::of(seconds(1)));
         let _ = windows.reduce_with(|_, v| v.clone(), named());
     };
     check_value("written in a window", "it", "bad", windowed)?;
     check_value("read in a window", "it", "sad", windowed)?;
-    let sessions: Make = |_, s| {
+    let sessions: BuildTopology = |_, s| {
         let windows = s.group_by_key().windowed_by(SessionWindows::of(seconds(1)));
         let _ = windows.try_reduce_with(|_, v: &String| Ok::<_, BoxError>(Some(v.clone())), named());
     };
@@ -104,12 +104,12 @@ fn serde_failure_in_an_aggregation_store() -> TestResult {
 }
 
 #[test]
-fn serde_failure_in_a_table_store() -> TestResult {
-    let table: Make = |_, s| {
+fn serde_failure_in_a_table_store_names_the_node() -> TestResult {
+    let table: BuildTopology = |_, s| {
         s.to_table_with(named()).to_stream().to("out");
     };
     check_value("written", "it", "bad", table)?;
-    let looked_up: Make = |_, s| {
+    let looked_up: BuildTopology = |_, s| {
         let table = s.to_table_with(named());
         s.join_with(&table, |_, v, row| v.clone() + row, Joined::named("join"))
             .to("out");
@@ -118,8 +118,8 @@ fn serde_failure_in_a_table_store() -> TestResult {
 }
 
 #[test]
-fn serde_failure_in_a_stream_join_store() -> TestResult {
-    let join: Make = |b, s| {
+fn serde_failure_in_a_stream_join_store_names_the_node() -> TestResult {
+    let join: BuildTopology = |b, s| {
         let other = b.stream::<String, String>("other");
         let joined = StreamJoined::named("it").with(StringSerde, FailingSerde, FailingSerde);
         let both = |_: &String, one: &String, two: &String| Ok::<_, BoxError>(one.clone() + two);
@@ -130,8 +130,8 @@ fn serde_failure_in_a_stream_join_store() -> TestResult {
 }
 
 #[test]
-fn serde_failure_in_a_grace_buffer() -> TestResult {
-    let join: Make = |b, s| {
+fn serde_failure_in_a_grace_buffer_names_the_node() -> TestResult {
+    let join: BuildTopology = |b, s| {
         let rows = b.table_with(
             "rows",
             Materialized::<String, String>::named("rows").versioned(hours(1)),
@@ -144,7 +144,7 @@ fn serde_failure_in_a_grace_buffer() -> TestResult {
 }
 
 #[test]
-fn serde_failure_in_a_processor_store() -> TestResult {
+fn serde_failure_in_a_processor_store_names_the_node() -> TestResult {
     struct Keep(Option<KeyValueStore<String, String>>);
     impl Processor<String, String, String, String> for Keep {
         fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
@@ -161,7 +161,7 @@ fn serde_failure_in_a_processor_store() -> TestResult {
             Ok(store.put(record.key, record.value)?)
         }
     }
-    let process: Make = |_, s| {
+    let process: BuildTopology = |_, s| {
         let store = Store::<String, String>::key_value("store").with(StringSerde, FailingSerde);
         let _: KStream<String, String> = s.process_with(|| Keep(None), Processing::new().named("it").with_store(store));
     };

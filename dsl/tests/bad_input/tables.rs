@@ -23,10 +23,10 @@ fn named() -> Materialized<String, String> {
 #[test]
 fn failure_in_a_table_operator_names_it() -> TestResult {
     run_all(&[
-        case("filter", |b, _, way| {
-            let _ = table(b).try_filter_with(move |_, v| check(way, v).map(|()| true), Some(named()));
+        case("filter", |b, _, mode| {
+            let _ = table(b).try_filter_with(move |_, v| check(mode, v).map(|()| true), Some(named()));
         })
-        .with(BAD),
+        .with_bad_record(BAD),
         infallible("filter_not", |b, _, _| {
             let predicate = |_: &String, v: &String| {
                 check_or_panic(v);
@@ -34,18 +34,18 @@ fn failure_in_a_table_operator_names_it() -> TestResult {
             };
             let _ = table(b).filter_not_with(predicate, named());
         })
-        .with(BAD),
-        case("map_values", |b, _, way| {
-            let _ = table(b).try_map_values_with(move |_, v| check_key(way, v).map(Some), Some(named()));
+        .with_bad_record(BAD),
+        case("map_values", |b, _, mode| {
+            let _ = table(b).try_map_values_with(move |_, v| check_key(mode, v).map(Some), Some(named()));
         })
-        .with(BAD),
-        case("a view that is looked into", |b, s, way| {
+        .with_bad_record(BAD),
+        case("a view that is looked into", |b, s, mode| {
             let view = Materialized::new().operator("view").not_stored();
             // The function is called first by an update of the table, and then by a lookup.
             let calls = AtomicU32::new(0);
             let view_of = move |_: &String, v: &String| match calls.fetch_add(1, Ordering::Relaxed) % 2 {
                 0 => Ok(Some(v.clone())),
-                _ => check_key(way, v).map(Some),
+                _ => check_key(mode, v).map(Some),
             };
             let view = table(b).try_map_values_with(view_of, Some(view));
             s.join_with(&view, |_, v, row| v.clone() + row, Joined::named("it"))
@@ -65,87 +65,87 @@ fn keep(_: &String, _: &String, all: String) -> Result<Option<String>, String> {
 #[test]
 fn failure_in_a_table_aggregation_names_it() -> TestResult {
     run_all(&[
-        case("group_by", |b, _, way| {
-            let selector = move |k: &String, v: &String| Ok::<_, String>((k.clone(), check_key(way, v)?));
+        case("group_by", |b, _, mode| {
+            let selector = move |k: &String, v: &String| Ok::<_, String>((k.clone(), check_key(mode, v)?));
             let _ = table(b).try_group_by_with(selector, Grouped::named("it")).count();
         })
-        .at("it")
-        .with(BAD),
-        case("the adder", |b, _, way| {
-            let _ = grouped(b).try_aggregate_with(String::new, folded(way), keep, named());
+        .failing_at("it")
+        .with_bad_record(BAD),
+        case("the adder", |b, _, mode| {
+            let _ = grouped(b).try_aggregate_with(String::new, aggregator(mode), keep, named());
         })
         .after(ROW)
-        .with(BAD),
-        case("the subtractor", |b, _, way| {
-            let _ = grouped(b).try_aggregate_with(String::new, keep, folded(way), named());
+        .with_bad_record(BAD),
+        case("the subtractor", |b, _, mode| {
+            let _ = grouped(b).try_aggregate_with(String::new, keep, aggregator(mode), named());
         })
         .after(&[("rows", "bad", 5)])
-        .with(("rows", "better", 10)),
-        case("the adder of reduce", |b, _, way| {
-            let adder = move |all: String, v: &String| check(way, v).map(|()| Some(all + v));
+        .with_bad_record(("rows", "better", 10)),
+        case("the adder of reduce", |b, _, mode| {
+            let adder = move |all: String, v: &String| check(mode, v).map(|()| Some(all + v));
             let subtractor = |all: String, _: &String| Ok(Some(all));
             let _ = grouped(b).try_reduce_with(adder, subtractor, named());
         })
         .after(ROW)
-        .with(BAD),
+        .with_bad_record(BAD),
     ])
 }
 
-fn joined(way: FailureMode) -> impl Fn(&String, &String) -> Result<Option<String>, String> {
-    move |one, two| check(way, one).and(check(way, two)).map(|()| Some(one.clone() + two))
+fn inner_joiner(mode: FailureMode) -> impl Fn(&String, &String) -> Result<Option<String>, String> {
+    move |one, two| check(mode, one).and(check(mode, two)).map(|()| Some(one.clone() + two))
 }
-fn left_joined(way: FailureMode) -> impl Fn(&String, Option<&String>) -> Result<Option<String>, String> {
-    move |one, _| check(way, one).map(|()| Some(one.clone()))
+fn left_joiner(mode: FailureMode) -> impl Fn(&String, Option<&String>) -> Result<Option<String>, String> {
+    move |one, _| check(mode, one).map(|()| Some(one.clone()))
 }
-fn outer_joined(way: FailureMode) -> impl Fn(Option<&String>, Option<&String>) -> Result<Option<String>, String> {
+fn outer_joiner(mode: FailureMode) -> impl Fn(Option<&String>, Option<&String>) -> Result<Option<String>, String> {
     move |one, two| {
         let all = [one, two].map(|v| v.map_or("", String::as_str)).concat();
-        check(way, &all).map(|()| Some(all))
+        check(mode, &all).map(|()| Some(all))
     }
 }
 
 #[test]
 fn failure_in_a_table_join_names_it() -> TestResult {
     run_all(&[
-        case("join, from the left", |b, _, way| {
-            let _ = table(b).try_join_with(&b.table("others"), joined(way), Some(named()));
+        case("join, from the left", |b, _, mode| {
+            let _ = table(b).try_join_with(&b.table("others"), inner_joiner(mode), Some(named()));
         })
-        .at("it-join-this")
+        .failing_at("it-join-this")
         .after(&[("others", "other", 5)])
-        .with(BAD),
-        case("left join without a partner", |b, _, way| {
-            let _ = table(b).try_left_join_with(&b.table::<String, String>("others"), left_joined(way), Some(named()));
+        .with_bad_record(BAD),
+        case("left join without a partner", |b, _, mode| {
+            let _ = table(b).try_left_join_with(&b.table::<String, String>("others"), left_joiner(mode), Some(named()));
         })
-        .at("it-join-this")
-        .with(BAD),
-        case("outer join, from the right", |b, _, way| {
+        .failing_at("it-join-this")
+        .with_bad_record(BAD),
+        case("outer join, from the right", |b, _, mode| {
             let others = b.table::<String, String>("others");
-            let _ = others.try_outer_join_with(&table(b), outer_joined(way), Some(named()));
+            let _ = others.try_outer_join_with(&table(b), outer_joiner(mode), Some(named()));
         })
-        .at("it-join-other")
-        .with(BAD),
-        case("a foreign key", |b, _, way| {
+        .failing_at("it-join-other")
+        .with_bad_record(BAD),
+        case("a foreign key", |b, _, mode| {
             let others = b.table::<String, String>("others");
-            let key = move |_: &String, v: &String| check_key(way, v);
+            let key = move |_: &String, v: &String| check_key(mode, v);
             let joiner = |v: &String, _: &String| Ok::<_, String>(Some(v.clone()));
             let _ = table(b).try_join_on_with(&others, key, joiner, TableJoined::named("it"), named());
         })
-        .at("it-subscription-registration-processor")
-        .with(BAD),
-        case("a join by a foreign key", |b, _, way| {
+        .failing_at("it-subscription-registration-processor")
+        .with_bad_record(BAD),
+        case("a join by a foreign key", |b, _, mode| {
             let others = b.table::<String, String>("others");
             let key = |k: &String, _: &String| Ok::<_, String>(k.clone());
-            let _ = table(b).try_join_on_with(&others, key, joined(way), TableJoined::named("it"), named());
+            let _ = table(b).try_join_on_with(&others, key, inner_joiner(mode), TableJoined::named("it"), named());
         })
-        .at("it-subscription-response-resolver")
+        .failing_at("it-subscription-response-resolver")
         .after(&[("others", "other", 5)])
-        .with(BAD),
-        case("a left join by a foreign key", |b, _, way| {
+        .with_bad_record(BAD),
+        case("a left join by a foreign key", |b, _, mode| {
             let others = b.table::<String, String>("others");
             let key = |k: &String, _: &String| Ok::<_, String>(k.clone());
-            let _ = table(b).try_left_join_on_with(&others, key, left_joined(way), TableJoined::named("it"), named());
+            let _ = table(b).try_left_join_on_with(&others, key, left_joiner(mode), TableJoined::named("it"), named());
         })
-        .at("it-subscription-response-resolver")
-        .with(BAD),
+        .failing_at("it-subscription-response-resolver")
+        .with_bad_record(BAD),
     ])
 }

@@ -7,9 +7,9 @@ use super::*;
 type Stream = KStream<String, String>;
 
 /// Timestamps at which arithmetic can overflow.
-const EDGES: [i64; 7] = [0, 1, 9, i64::MAX / 2, i64::MAX - 10, i64::MAX - 1, i64::MAX];
+const EXTREME_TIMESTAMPS: [i64; 7] = [0, 1, 9, i64::MAX / 2, i64::MAX - 10, i64::MAX - 1, i64::MAX];
 
-fn long() -> std::time::Duration {
+fn long_duration() -> std::time::Duration {
     millis((i64::MAX / 4).unsigned_abs())
 }
 
@@ -17,8 +17,8 @@ fn time_windows() -> Vec<TimeWindows> {
     vec![
         TimeWindows::of(millis(10)),
         TimeWindows::of(millis(10)).advance_by(millis(3)).grace(millis(5)),
-        TimeWindows::of(millis(10)).grace(long()),
-        TimeWindows::of(long()).grace(long()),
+        TimeWindows::of(millis(10)).grace(long_duration()),
+        TimeWindows::of(long_duration()).grace(long_duration()),
     ]
 }
 fn sliding_windows() -> Vec<SlidingWindows> {
@@ -26,8 +26,8 @@ fn sliding_windows() -> Vec<SlidingWindows> {
     vec![
         of(millis(1)),
         of(millis(10)),
-        of(millis(10)).grace(long()),
-        of(millis(1 << 61)).grace(long()),
+        of(millis(10)).grace(long_duration()),
+        of(millis(1 << 61)).grace(long_duration()),
     ]
 }
 fn session_windows() -> Vec<SessionWindows> {
@@ -35,8 +35,8 @@ fn session_windows() -> Vec<SessionWindows> {
     vec![
         of(millis(0)),
         of(millis(10)),
-        of(millis(10)).grace(long()),
-        of(long()).grace(long()),
+        of(millis(10)).grace(long_duration()),
+        of(long_duration()).grace(long_duration()),
     ]
 }
 fn join_windows() -> Vec<JoinWindows> {
@@ -44,10 +44,10 @@ fn join_windows() -> Vec<JoinWindows> {
     vec![
         of(millis(0)),
         of(millis(10)),
-        of(millis(10)).grace(long()),
+        of(millis(10)).grace(long_duration()),
         of(millis(10)).ends_before(millis(5)),
         of(millis(10)).starts_after(millis(5)),
-        of(millis(1 << 60)).grace(long()),
+        of(millis(1 << 60)).grace(long_duration()),
     ]
 }
 
@@ -67,16 +67,16 @@ fn topology(kind: usize, in_memory: bool) -> Result<Topology, BuildError> {
     let groups = one.group_by_key();
     for emit in [EmitStrategy::OnWindowUpdate, EmitStrategy::OnWindowClose] {
         let time = time_windows()[pick(4)];
-        out(&groups.windowed_by(time).emit(emit).count());
-        out(&groups.windowed_by(sliding_windows()[pick(4)]).emit(emit).count());
-        out(&groups.windowed_by(session_windows()[pick(4)]).emit(emit).count());
+        write_counts(&groups.windowed_by(time).emit(emit).count());
+        write_counts(&groups.windowed_by(sliding_windows()[pick(4)]).emit(emit).count());
+        write_counts(&groups.windowed_by(session_windows()[pick(4)]).emit(emit).count());
     }
-    out(&groups.windowed_by(UnlimitedWindows::of().start_on(5)).count());
+    write_counts(&groups.windowed_by(UnlimitedWindows::of().start_on(5)).count());
     let closed = groups.windowed_by(time_windows()[pick(4)]).count();
-    out(&closed.suppress(Suppressed::until_window_closes(BufferConfig::unbounded())));
+    write_counts(&closed.suppress(Suppressed::until_window_closes(BufferConfig::unbounded())));
     let limited = groups.windowed_by(session_windows()[pick(4)]).count();
-    let wait = [millis(0), millis(10), long()][pick(3)];
-    out(&limited.suppress(Suppressed::until_time_limit(wait, BufferConfig::max_records(100))));
+    let wait = [millis(0), millis(10), long_duration()][pick(3)];
+    write_counts(&limited.suppress(Suppressed::until_time_limit(wait, BufferConfig::max_records(100))));
 
     let windows = join_windows()[pick(6)];
     one.join_stream(&two, |a, b| a.clone() + b, windows).to("out");
@@ -85,20 +85,22 @@ fn topology(kind: usize, in_memory: bool) -> Result<Topology, BuildError> {
         .to("out");
     one.join_stream(&one, |a, b| a.clone() + b, windows).to("out");
 
-    let history = [millis(10), long(), std::time::Duration::MAX][pick(3)];
+    let history = [millis(10), long_duration(), std::time::Duration::MAX][pick(3)];
     let rows = two.to_table_with(Materialized::named("history").versioned(history));
     one.left_join(&rows, |a, row| format!("{a}{row:?}")).to("out");
-    let grace = [millis(0), millis(10), long()][pick(3)].min(history);
+    let grace = [millis(0), millis(10), long_duration()][pick(3)].min(history);
     one.join_with(&rows, |_, a, row| a.clone() + row, Joined::new().grace(grace))
         .to("out");
     let together = groups
         .cogroup(|_, _, n: i64| n + 1)
         .cogroup(&two.group_by_key(), |_, _, n| n - 1);
-    out(&together.windowed_by(time_windows()[pick(4)]).aggregate(|| 0));
-    out(&together.windowed_by(sliding_windows()[pick(4)]).aggregate(|| 0));
-    out(&together
-        .windowed_by(session_windows()[pick(4)])
-        .aggregate(|| 0, |_, a, b| a + b));
+    write_counts(&together.windowed_by(time_windows()[pick(4)]).aggregate(|| 0));
+    write_counts(&together.windowed_by(sliding_windows()[pick(4)]).aggregate(|| 0));
+    write_counts(
+        &together
+            .windowed_by(session_windows()[pick(4)])
+            .aggregate(|| 0, |_, a, b| a + b),
+    );
     let stores = Processing::new()
         .with_store(Store::<String, String>::window(
             "windows",
@@ -158,7 +160,7 @@ impl FixedKeyProcessor<String, String, String> for StoreUser {
     }
 }
 
-fn out(table: &KTable<Windowed<String>, i64>) {
+fn write_counts(table: &KTable<Windowed<String>, i64>) {
     table
         .to_stream()
         .map(|w, n| (w.key.clone(), n.unwrap_or(0)))
@@ -171,12 +173,12 @@ fn extreme_timestamps_do_not_overflow() -> TestResult {
         for in_memory in [false, true] {
             let topology = topology(kind, in_memory).map_err(|e| format!("{kind}: {e}"))?;
             for cache_bytes in [0, 100_000] {
-                for first in EDGES {
+                for first in EXTREME_TIMESTAMPS {
                     let driver = TopologyTestDriver::builder(&topology)
                         .cache_bytes(cache_bytes)
                         .build()?;
                     driver.discard_outputs();
-                    for second in EDGES {
+                    for second in EXTREME_TIMESTAMPS {
                         for (topic, time) in [("one", first), ("two", second), ("one", second)] {
                             let piped = driver.pipe_bytes(topic, Some(b"k"), Some(b"v"), time, &Headers::new());
                             piped.map_err(|e| format!("windows {kind}, {topic} at {time} after {first}: {e}"))?;
@@ -208,7 +210,7 @@ fn window_at_the_maximum_timestamp_has_results() -> TestResult {
 }
 
 #[test]
-fn a_punctuation_at_the_end_of_time_runs_once() -> TestResult {
+fn punctuation_at_the_maximum_timestamp_runs_once() -> TestResult {
     struct Ticks(i64);
     impl Processor<String, String, String, i64> for Ticks {
         fn init(&mut self, ctx: &ProcessorContext<'_, String, i64>) -> Result<(), BoxError> {
@@ -246,7 +248,7 @@ fn negative_timestamp_fails_at_the_source_in_every_topology() -> TestResult {
     let topology = topology(0, false)?;
     for time in [-1, -2, i64::MIN] {
         let runner = Runner::with(&topology, continuing(), 0)?;
-        let error = stopped("negative", runner.pipe_at("one", text("k"), text("v"), time))?;
+        let error = expect_error("negative", runner.pipe_at("one", text("k"), text("v"), time))?;
         assert_eq!(
             (error.kind, &*error.node),
             (ProcessErrorKind::InvalidTimestamp, "KSTREAM-SOURCE-0000000000")
@@ -258,20 +260,20 @@ fn negative_timestamp_fails_at_the_source_in_every_topology() -> TestResult {
 
 #[test]
 fn a_late_record_is_dropped_once_for_each_window_that_has_closed() -> TestResult {
-    type Make = fn(&Stream, &Stream);
-    let cases: [(&str, u64, Make); 4] = [
+    type BuildTopology = fn(&Stream, &Stream);
+    let cases: [(&str, u64, BuildTopology); 4] = [
         ("tumbling", 1, |s, _| {
-            out(&s.group_by_key().windowed_by(TimeWindows::of(millis(10))).count())
+            write_counts(&s.group_by_key().windowed_by(TimeWindows::of(millis(10))).count())
         }),
         ("hopping", 2, |s, _| {
             let windows = TimeWindows::of(millis(10)).advance_by(millis(5));
-            out(&s.group_by_key().windowed_by(windows).count());
+            write_counts(&s.group_by_key().windowed_by(windows).count());
         }),
         ("sliding", 1, |s, _| {
-            out(&s.group_by_key().windowed_by(SlidingWindows::of(millis(10))).count())
+            write_counts(&s.group_by_key().windowed_by(SlidingWindows::of(millis(10))).count())
         }),
         ("sessions", 1, |s, _| {
-            out(&s.group_by_key().windowed_by(SessionWindows::of(millis(10))).count())
+            write_counts(&s.group_by_key().windowed_by(SessionWindows::of(millis(10))).count())
         }),
     ];
     for (what, dropped, make) in cases {

@@ -100,7 +100,7 @@ fn a_windowed_cogroup_of_a_mapped_stream_can_be_built() -> TestResult {
 
 /// Punctuations that are due at the same time run in heap order, as in Kafka Streams, rather than in creation order.
 #[test]
-fn equal_schedules_run_in_the_order_of_a_heap() -> TestResult {
+fn simultaneous_punctuations_run_in_heap_order() -> TestResult {
     let counting = |from| Step::Process {
         from,
         every: 5,

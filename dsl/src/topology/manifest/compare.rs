@@ -87,19 +87,19 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
         }));
     };
     let is_added = |(name, store): &(&String, &Store)| store.changelog.is_some() && !old.stores.contains_key(*name);
-    let added: Vec<&str> = new.stores.iter().filter(is_added).map(|(name, _)| &**name).collect();
+    let added_stores: Vec<&str> = new.stores.iter().filter(is_added).map(|(name, _)| &**name).collect();
     for (name, store) in old.stores.iter().filter(|(name, _)| !new.stores.contains_key(*name)) {
-        add(name, NamedStore { name, store }.removed(&added));
+        add(name, NamedStore { name, store }.removal_changes(&added_stores));
     }
     for (name, store) in &new.stores {
         let own = NamedStore { name, store };
         match (old.stores.get(name), old.retired.get(name)) {
-            (Some(before), _) => add(name, own.altered(before, new.ordered)),
+            (Some(before), _) => add(name, own.changes_since(before, new.ordered)),
             (None, Some(retired)) if store.changelog.is_some() => {
-                add(name, vec![own.readded()]);
-                add(name, own.altered(&retired.store, new.ordered));
+                add(name, vec![own.readded_store_change()]);
+                add(name, own.changes_since(&retired.store, new.ordered));
             }
-            (None, _) => add(name, vec![own.added(old)]),
+            (None, _) => add(name, vec![own.addition_change(old)]),
         }
     }
     for topic in old.repartition_topics.difference(&new.repartition_topics) {
@@ -210,13 +210,13 @@ impl NamedStore<'_> {
         declared.or(self.name.ends_with(HELD_RECORDS).then_some(Kind::HeldRecords))
     }
 
-    /// Returns the verdicts for removing the store. `added` has the logged stores that the same deployment adds.
-    fn removed(&self, added: &[&str]) -> Vec<(String, Verdict)> {
+    /// Returns the verdicts for removing the store. `added_stores` has the logged stores that the same deployment adds.
+    fn removal_changes(&self, added_stores: &[&str]) -> Vec<(String, Verdict)> {
         let what = format!("{self} is removed");
         let Some(topic) = self.store.changelog_topic() else {
             return vec![(what, Verdict::Compatible)];
         };
-        let undrained = |risk, work: &str, drain: &str| {
+        let reject_pending_work = |risk, work: &str, drain: &str| {
             let remedy = format!("{drain}, or discard them by deleting the topic {topic}");
             (
                 what.clone(),
@@ -232,17 +232,17 @@ impl NamedStore<'_> {
                 Kind::Timers => (Risk::PendingRows, "let the previous version fire or cancel them"),
                 _ => (Risk::PendingRows, FINISH),
             };
-            return vec![undrained(risk, work, drain)];
+            return vec![reject_pending_work(risk, work, drain)];
         }
         let mut found = Vec::new();
         let emit = self.store.settings.as_ref().and_then(|own| own.get(Setting::Emit));
         if emit == Some(ON_WINDOW_CLOSE) {
-            found.push(undrained(Risk::OpenWindows, "unemitted results", FINISH));
+            found.push(reject_pending_work(Risk::OpenWindows, "unemitted results", FINISH));
         }
-        if !added.is_empty() {
+        if !added_stores.is_empty() {
             let loss = format!(
                 "the rows in {topic} would be given up, and a new store ({}) would start empty",
-                added.join(", ")
+                added_stores.join(", ")
             );
             let remedy = format!(
                 "if it was renamed, give it the name {} again; otherwise add and remove stores in separate deployments, \
@@ -257,7 +257,7 @@ impl NamedStore<'_> {
         found
     }
 
-    fn added(&self, old: &Manifest) -> (String, Verdict) {
+    fn addition_change(&self, old: &Manifest) -> (String, Verdict) {
         let was_read = |topic: &String| {
             old.repartition_topics.contains(topic)
                 || old
@@ -287,7 +287,7 @@ impl NamedStore<'_> {
         }
     }
 
-    fn readded(&self) -> (String, Verdict) {
+    fn readded_store_change(&self) -> (String, Verdict) {
         let risk = match self.kind().and_then(Kind::pending_work) {
             Some(_) => Risk::PendingRows,
             None => Risk::Rows,
@@ -298,7 +298,7 @@ impl NamedStore<'_> {
         (format!("{self} was removed earlier, and returns"), verdict)
     }
 
-    fn conflict(&self, before: &Store) -> Verdict {
+    fn conflict_verdict(&self, before: &Store) -> Verdict {
         let rename = match before.changelog_topic() {
             Some(topic) => format!("give the store a new name and delete the topic {topic}"),
             None if before.on_disk => "give the store a new name".to_owned(),
@@ -311,20 +311,20 @@ impl NamedStore<'_> {
         rejected(Risk::Conflict, "the stored rows would give wrong results", remedy)
     }
 
-    fn altered(&self, before: &Store, is_ordered: bool) -> Vec<(String, Verdict)> {
+    fn changes_since(&self, before: &Store, is_ordered: bool) -> Vec<(String, Verdict)> {
         let sentence = |setting: &str, old: &str, new: &str| format!("the {setting} of {self} was {old} and is {new}");
         let mut found = Vec::new();
         match (&before.settings, &self.store.settings) {
             (Some(old), Some(new)) if !old.kind.is_like(new.kind) => {
                 let what = sentence("operator", old.kind.name(), new.kind.name());
-                return vec![(what, self.conflict(before))];
+                return vec![(what, self.conflict_verdict(before))];
             }
             (Some(old), Some(new)) => {
                 for (setting, was, is) in differences(old, new) {
                     let (name, effect) = setting.rule();
                     let mut verdicts = match setting {
                         Setting::Grace | Setting::Delay => {
-                            self.shifted_clocks(before, new.ms(setting) < old.ms(setting), is_ordered)
+                            self.shifted_clock_verdicts(before, new.ms(setting) < old.ms(setting), is_ordered)
                         }
                         _ => Vec::new(),
                     };
@@ -332,7 +332,7 @@ impl NamedStore<'_> {
                         verdicts.push(match effect {
                             Effect::None => Verdict::Compatible,
                             Effect::Migration(how) => Verdict::Migrated(how),
-                            Effect::Conflict => self.conflict(before),
+                            Effect::Conflict => self.conflict_verdict(before),
                         });
                     }
                     found.extend(verdicts.into_iter().map(|verdict| (sentence(name, was, is), verdict)));
@@ -349,7 +349,7 @@ impl NamedStore<'_> {
                     && old.cleanup_policy != new.cleanup_policy
                 {
                     let what = sentence("cleanup.policy", &old.cleanup_policy, &new.cleanup_policy);
-                    found.push((what, self.conflict(before)));
+                    found.push((what, self.conflict_verdict(before)));
                 }
             }
         }
@@ -358,7 +358,7 @@ impl NamedStore<'_> {
     }
 
     /// A changed grace period or delay can shift the clocks of downstream operators. Returns the resulting rejections.
-    fn shifted_clocks(&self, before: &Store, is_shorter: bool, is_ordered: bool) -> Vec<Verdict> {
+    fn shifted_clock_verdicts(&self, before: &Store, is_shorter: bool, is_ordered: bool) -> Vec<Verdict> {
         let in_other_tasks = before.delays_other_tasks && self.store.delays_other_tasks;
         let in_own_task = before.delays_own_task && self.store.delays_own_task;
         let late = (is_shorter && (in_other_tasks || in_own_task)).then(|| {

@@ -33,7 +33,9 @@ impl Topology {
         let times = TimeFlows::of(data);
         for subtopology in &data.subtopologies {
             let internal = subtopology.sources.iter().filter(|topic| is_internal(topic));
-            manifest.repartition_topics.extend(names(internal, application_id));
+            manifest
+                .repartition_topics
+                .extend(full_topic_names(internal, application_id));
             for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
                 if let Some(owner) =
                     owner(&data.nodes, &store.spec.name).filter(|owner| subtopology.nodes.contains(owner))
@@ -51,7 +53,7 @@ impl Topology {
 }
 
 /// Returns the full names of the topics, or an empty set if any of them is a pattern.
-fn names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &str) -> BTreeSet<String> {
+fn full_topic_names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &str) -> BTreeSet<String> {
     let name = |topic: &TopicRef| (!topic.is_pattern()).then(|| topic.full_name(application_id));
     topics.into_iter().map(name).collect::<Option<_>>().unwrap_or_default()
 }
@@ -64,14 +66,14 @@ fn entry(
     id: &str,
 ) -> Store {
     let nodes = &data.nodes;
-    let above = |step: &dyn Fn(usize) -> Vec<usize>| -> BTreeSet<usize> {
+    let upstream_nodes_via = |step: &dyn Fn(usize) -> Vec<usize>| -> BTreeSet<usize> {
         parts(nodes, index).flat_map(|part| reachable(part, step)).collect()
     };
     let topics =
         |of: &BTreeSet<usize>| -> Vec<TopicRef> { of.iter().flat_map(|n| nodes[*n].source_topics()).collect() };
-    let in_task = above(&|n| nodes[n].parents.clone());
-    let (inputs, upstream) = (topics(&in_task), topics(&above(&|n| parents(nodes, n))));
-    let through_tables = above(&|n| match nodes[n].role {
+    let in_task = upstream_nodes_via(&|n| nodes[n].parents.clone());
+    let (inputs, upstream) = (topics(&in_task), topics(&upstream_nodes_via(&|n| parents(nodes, n))));
+    let through_tables = upstream_nodes_via(&|n| match nodes[n].role {
         Role::ToStream => Vec::new(),
         _ => parents(nodes, n),
     });
@@ -101,13 +103,13 @@ fn entry(
         } else {
             Partitioner::Default
         },
-        inputs: names(&inputs, id),
-        task_inputs: names(&part.sources, id),
-        sources: names(upstream.iter().filter(|topic| !is_internal(topic)), id),
+        inputs: full_topic_names(&inputs, id),
+        task_inputs: full_topic_names(&part.sources, id),
+        sources: full_topic_names(upstream.iter().filter(|topic| !is_internal(topic)), id),
         tables: (data.stores.iter().filter(is_parent))
             .map(|table| table.spec.name.to_string())
             .collect(),
-        converted_inputs: names(&converted, id),
+        converted_inputs: full_topic_names(&converted, id),
         delays_other_tasks: times.delays_other_tasks(nodes, part, index),
         delays_own_task: times.delays_own_task(nodes, index, store),
         hold_ms: times.hold_ms(nodes, index, &in_task),
@@ -139,13 +141,13 @@ impl TimeFlows {
     }
 
     fn delays_own_task(&self, nodes: &[Node], index: usize, store: &StoreBuilder) -> bool {
-        let below = |n: usize| descendants(nodes, n).into_iter();
+        let downstream_of = |n: usize| descendants(nodes, n).into_iter();
         let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && self.flows[*n].windows.contains(&index);
         let holds = |n: &usize| timing(&nodes[*n]).is_some_and(|timing| timing.holds);
         // In a stream join, one node writes the store, and the node that reads it delays the results. Check both nodes.
         let own = users(nodes, &store.spec.name).filter(|n| *n == index || store.settings.kind != Kind::Table);
-        let holders = below(index).filter(suppresses).chain(own.filter(holds));
-        holders.flat_map(below).any(|n| self.has_clock[n])
+        let holders = downstream_of(index).filter(suppresses).chain(own.filter(holds));
+        holders.flat_map(downstream_of).any(|n| self.has_clock[n])
     }
 
     fn delays_other_tasks(&self, nodes: &[Node], part: &Subtopology, index: usize) -> bool {

@@ -3,14 +3,14 @@ use millstream_dsl::prelude::*;
 
 use super::{
     super::plan::{Kind, Step, Text, foreign_key, joined, text},
-    Built, BuiltTable, span,
+    BuiltTable, DslHandles, span,
 };
 
 fn with_row(value: &Text, row: Option<&String>) -> Text {
     Some(joined(Some(text(value)), row.map(String::as_str)))
 }
 
-impl Built {
+impl DslHandles {
     pub(super) fn join(&mut self, step: &Step) {
         match *step {
             Step::JoinStream {
@@ -60,7 +60,7 @@ impl Built {
 
     fn join_table(&mut self, from: usize, made: &BuiltTable, left: bool, grace: Option<i64>) {
         let table = &made.table;
-        let grace = grace.filter(|_| made.history);
+        let grace = grace.filter(|_| made.is_versioned);
         let stream = match grace {
             // A record without a key cannot be buffered.
             Some(_) if left => self.stream(from).filter(|k, _| k.is_some()),

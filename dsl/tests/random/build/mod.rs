@@ -19,11 +19,11 @@ type Table = KTable<Text, String>;
 #[derive(Clone)]
 struct BuiltTable {
     table: Table,
-    history: bool,
+    is_versioned: bool,
 }
 
 #[derive(Default)]
-struct Built {
+struct DslHandles {
     streams: Vec<Stream>,
     tables: Vec<BuiltTable>,
     globals: Vec<GlobalKTable<Text, String>>,
@@ -35,7 +35,7 @@ fn span(ms: i64) -> std::time::Duration {
     millis(u64::try_from(ms).unwrap_or(0))
 }
 
-impl Built {
+impl DslHandles {
     fn stream(&self, index: usize) -> Stream {
         self.streams[index % self.streams.len()].clone()
     }
@@ -46,8 +46,8 @@ impl Built {
     fn table(&self, index: usize) -> Option<Table> {
         self.built_table(index).map(|made| made.table)
     }
-    fn push_table(&mut self, table: Table, history: bool) {
-        self.tables.push(BuiltTable { table, history });
+    fn push_table(&mut self, table: Table, is_versioned: bool) {
+        self.tables.push(BuiltTable { table, is_versioned });
     }
     fn name(&mut self, kind: &str) -> String {
         self.names += 1;
@@ -137,7 +137,7 @@ impl Built {
     fn table_step(&mut self, step: &Step) {
         match *step {
             Step::TableFilter { from, letter, stored } => {
-                let Some(BuiltTable { table, history }) = self.built_table(from) else {
+                let Some(BuiltTable { table, is_versioned }) = self.built_table(from) else {
                     return;
                 };
                 let predicate = move |_: &Text, v: &String| v.contains(letter);
@@ -146,10 +146,10 @@ impl Built {
                 } else {
                     table.filter(predicate)
                 };
-                self.push_table(made, history && !stored);
+                self.push_table(made, is_versioned && !stored);
             }
             Step::TableMapValues { from, by, stored } => {
-                let Some(BuiltTable { table, history }) = self.built_table(from) else {
+                let Some(BuiltTable { table, is_versioned }) = self.built_table(from) else {
                     return;
                 };
                 let made = if stored {
@@ -157,7 +157,7 @@ impl Built {
                 } else {
                     table.map_values_opt(move |_, v| by.row(v))
                 };
-                self.push_table(made, history && !stored);
+                self.push_table(made, is_versioned && !stored);
             }
             Step::TableGroup { from, by } => {
                 let Some(table) = self.table(from) else { return };
@@ -171,7 +171,11 @@ impl Built {
                 self.push_table(made, false);
             }
             Step::Suppress { from, wait, most } => {
-                let Some(BuiltTable { table, history: false }) = self.built_table(from) else {
+                let Some(BuiltTable {
+                    table,
+                    is_versioned: false,
+                }) = self.built_table(from)
+                else {
                     return;
                 };
                 let made = table.suppress(match most {
@@ -199,7 +203,7 @@ fn grouped(stream: &Stream, by: Option<Key>) -> KGroupedStream<Text, Text> {
 /// Builds the topology of a plan. Each stream and table is written to its own topic.
 pub(crate) fn topology(plan: &Plan) -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
-    let mut made = Built::default();
+    let mut made = DslHandles::default();
     for index in 0..plan.streams {
         made.streams
             .push(builder.stream(Consumed::topic(format!("stream-{index}"))));

@@ -3,7 +3,7 @@ use millstream_dsl::prelude::*;
 
 use super::{
     super::plan::{Step, Text, text},
-    Built, span,
+    DslHandles, span,
 };
 
 /// Counts the records of each key. A null value resets the count.
@@ -65,7 +65,7 @@ impl FixedKeyProcessor<Text, Text, Text> for Counting {
     }
 }
 
-impl Built {
+impl DslHandles {
     pub(super) fn process(&mut self, step: &Step) {
         let name = self.name("counts");
         let processing = Processing::new().with_store(Store::<String, i64>::key_value(name.as_str()));

@@ -3,7 +3,7 @@ use millstream_dsl::prelude::*;
 
 use super::{
     super::plan::{Emit, Step, Text, WindowKind, text, windowed},
-    Built, span,
+    DslHandles, span,
 };
 
 type Windows = KTable<Windowed<Text>, String>;
@@ -13,7 +13,7 @@ fn add(all: String, value: &Text) -> Result<Option<String>, BoxError> {
     Ok((text(value) != "2").then(|| all + text(value)))
 }
 
-impl Built {
+impl DslHandles {
     /// Returns two streams to cogroup. They are named, because both may need a repartition topic.
     pub(super) fn cogrouped(&mut self, from: usize, with: usize) -> CogroupedKStream<Text, String> {
         let (one, two) = (self.name("group"), self.name("group"));

@@ -106,11 +106,11 @@ impl World {
             return;
         };
         let ForeignJoin { right, response, .. } = self.foreign[join];
-        let place = (m.key.clone(), key.clone());
+        let subscription_key = (m.key.clone(), key.clone());
         let subscribers = &mut self.foreign[join].subscribers;
         match (&m.key, instruction) {
             (_, Instruction::Recheck) => {
-                let (is_subscribed, found) = (subscribers.contains_key(&place), self.row(right, &m.key));
+                let (is_subscribed, found) = (subscribers.contains_key(&subscription_key), self.row(right, &m.key));
                 if !is_subscribed || found.is_none() {
                     let time = found.map_or(m.time, |(_, time)| m.time.max(time));
                     self.sent.push((
@@ -126,10 +126,10 @@ impl World {
                 return;
             }
             (_, Instruction::Unsubscribe | Instruction::UnsubscribeAndRespond) => {
-                subscribers.remove(&place);
+                subscribers.remove(&subscription_key);
             }
             (_, Instruction::SubscribeAndRespond | Instruction::SubscribeAndRespondIfFound) => {
-                subscribers.insert(place, row.clone());
+                subscribers.insert(subscription_key, row.clone());
             }
         }
         let found = m.key.as_ref().and_then(|_| self.row(right, &m.key));
@@ -176,16 +176,16 @@ impl World {
             ..
         } = self.foreign[join];
         let current = self.row(left, &m.key).map(|(value, _)| value);
-        let wanted = current.as_deref().and_then(foreign_key);
+        let current_foreign_key = current.as_deref().and_then(foreign_key);
         let (is_current, foreign) = match &m.notice {
             Some(Notice::Response { row, foreign }) => (current == *row, foreign),
-            Some(Notice::Unmatched(rechecked)) => (wanted == *rechecked, &None),
+            Some(Notice::Unmatched(rechecked)) => (current_foreign_key == *rechecked, &None),
             _ => return,
         };
         // A response cannot distinguish an empty foreign value from a missing one.
         let foreign = foreign.as_ref().filter(|value| !value.is_empty());
         let deletes = !outer && foreign.is_none();
-        if !(is_current || (deletes && wanted.is_none())) {
+        if !(is_current || (deletes && current_foreign_key.is_none())) {
             self.dropped += 1;
             if deletes {
                 let notice = Notice::Subscription {
@@ -194,7 +194,7 @@ impl World {
                     row: current,
                 };
                 self.sent
-                    .push((registration, notice_message(m, wanted, m.time, notice)));
+                    .push((registration, notice_message(m, current_foreign_key, m.time, notice)));
             }
             return;
         }

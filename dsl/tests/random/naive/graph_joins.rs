@@ -7,7 +7,7 @@ use super::{
     foreign::ForeignJoin,
     graph::{GraphBuilder, rows},
     join::Join,
-    lookup::Waiting,
+    lookup::GraceBuffer,
     table::Origin,
 };
 
@@ -68,7 +68,7 @@ impl GraphBuilder {
         let parent = self.partitioned_for_join(from);
         self.world.enable_lookups(table);
         let waiting = grace.map(|grace| {
-            self.world.waiting.push(Waiting::new(grace));
+            self.world.waiting.push(GraceBuffer::new(grace));
             self.world.waiting.len() - 1
         });
         let node = self.node(&[parent], Operation::JoinTable { table, left, waiting });

@@ -7,7 +7,7 @@ use super::{
 #[derive(Debug)]
 struct Side {
     /// Key, value and time of the records, in the order of arrival.
-    kept: Vec<(Text, Text, i64)>,
+    records: Vec<(Text, Text, i64)>,
     /// The highest timestamp among them.
     latest: i64,
 }
@@ -21,7 +21,7 @@ pub(super) struct Join {
     now: i64,
     sides: [Side; 2],
     /// The unmatched records, as timestamp, whether it is from the left side, key and value.
-    waiting: Vec<(i64, bool, Text, Text)>,
+    unmatched: Vec<(i64, bool, Text, Text)>,
     /// The unmatched records are scanned only once the window of this timestamp has closed.
     first_due: i64,
     /// The node that receives the results.
@@ -30,7 +30,7 @@ pub(super) struct Join {
 impl Join {
     pub(super) fn new(kind: Kind, before: i64, after: i64, grace: i64, out: usize) -> Self {
         let side = || Side {
-            kept: Vec::new(),
+            records: Vec::new(),
             latest: -1,
         };
         Self {
@@ -40,7 +40,7 @@ impl Join {
             grace,
             now: -1,
             sides: [side(), side()],
-            waiting: Vec::new(),
+            unmatched: Vec::new(),
             first_due: i64::MAX,
             out,
         }
@@ -66,7 +66,7 @@ impl Join {
     /// Kafka Streams scans the unmatched records only when the window of `first_due` has closed. The scan continues
     /// until it has seen an open window on both sides, and sets `first_due` to the last timestamp scanned. That can be
     /// later than the earliest remaining record, so some results are emitted later than necessary.
-    fn closed(&mut self, left: bool, m: &Message) -> Vec<Message> {
+    fn emit_unmatched(&mut self, left: bool, m: &Message) -> Vec<Message> {
         let (before, after) = (self.before, self.after);
         let ahead = |left: bool| if left { after } else { before };
         let (grace, now) = (self.grace, self.now);
@@ -75,10 +75,10 @@ impl Join {
             return Vec::new();
         }
         self.first_due = i64::MAX;
-        self.waiting.sort_by(|a, b| (a.0, a.1, &a.2).cmp(&(b.0, b.1, &b.2)));
+        self.unmatched.sort_by(|a, b| (a.0, a.1, &a.2).cmp(&(b.0, b.1, &b.2)));
         let (mut open, mut ended) = ([false; 2], false);
-        let (mut closed, mut stays) = (Vec::new(), Vec::new());
-        for record in std::mem::take(&mut self.waiting) {
+        let (mut closed, mut remaining) = (Vec::new(), Vec::new());
+        for record in std::mem::take(&mut self.unmatched) {
             let (time, left, ..) = record;
             if !ended {
                 self.first_due = time;
@@ -86,12 +86,12 @@ impl Join {
             }
             if ended || is_open(time, left) {
                 open[usize::from(left)] = true;
-                stays.push(record);
+                remaining.push(record);
             } else {
                 closed.push(record);
             }
         }
-        self.waiting = stays;
+        self.unmatched = remaining;
         let result = |(time, left, key, value): (i64, bool, Text, Text)| Message {
             key,
             new: Self::result(left, &value, None),
@@ -111,7 +111,7 @@ impl Join {
             return (Vec::new(), true);
         }
         let mut results = if m.time == self.now {
-            self.closed(left, m)
+            self.emit_unmatched(left, m)
         } else {
             Vec::new()
         };
@@ -124,14 +124,14 @@ impl Join {
         let side = &self.sides[usize::from(left)];
         let oldest = side.latest - self.retention();
         let mut matches: Vec<_> = side
-            .kept
+            .records
             .iter()
             .filter(|(key, _, time)| *key == m.key && (from..=to).contains(time) && *time > oldest)
             .cloned()
             .collect();
         matches.sort_by_key(|(.., time)| *time);
         for (key, value, time) in &matches {
-            self.waiting.retain(|w| !(w.0 == *time && w.1 != left && w.2 == *key));
+            self.unmatched.retain(|w| !(w.0 == *time && w.1 != left && w.2 == *key));
             let result = Self::result(left, &m.new, Some(value));
             results.push(Message {
                 new: result,
@@ -142,7 +142,7 @@ impl Join {
         if matches.is_empty() && self.outer(left) {
             if to >= self.now {
                 self.first_due = self.first_due.min(m.time);
-                self.waiting.push((m.time, left, m.key.clone(), m.new.clone()));
+                self.unmatched.push((m.time, left, m.key.clone(), m.new.clone()));
             } else {
                 results.push(m.with_value(Self::result(left, &m.new, None)));
             }
@@ -159,7 +159,7 @@ impl Join {
         let first_alive = (side.latest - retention).div_euclid(segment);
         let alive = m.time.div_euclid(segment) >= first_alive;
         if alive {
-            side.kept.push((m.key.clone(), m.new.clone(), m.time));
+            side.records.push((m.key.clone(), m.new.clone(), m.time));
         }
         alive
     }

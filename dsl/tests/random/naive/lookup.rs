@@ -8,7 +8,7 @@ use super::{
 
 /// Buffers the stream records of a stream-table join for the grace period, so that late table updates can arrive.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct GraceBuffer {
     grace: i64,
     /// The highest timestamp that the buffer has seen.
     now: i64,
@@ -16,7 +16,7 @@ pub(super) struct Waiting {
     records: BTreeMap<(i64, Text, usize), Message>,
     count: usize,
 }
-impl Waiting {
+impl GraceBuffer {
     pub(super) fn new(grace: i64) -> Self {
         Self {
             grace,

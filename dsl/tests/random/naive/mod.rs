@@ -32,7 +32,7 @@ struct Message {
     /// Whether this is an out-of-order update of a versioned table, which does not change the latest version.
     outdated: bool,
     /// For an update of a windowed table, the key and window of its row.
-    place: Option<windows::Place>,
+    place: Option<windows::WindowedKey>,
     /// A message between the two sides of a foreign-key join.
     notice: Option<foreign::Notice>,
 }
@@ -148,7 +148,7 @@ struct World {
     /// The stream time of each operator.
     clocks: Vec<i64>,
     buffers: Vec<suppress::Buffer>,
-    waiting: Vec<lookup::Waiting>,
+    waiting: Vec<lookup::GraceBuffer>,
     processors: Vec<process::Counting>,
     stream_schedules: process::Schedules,
     wall_schedules: process::Schedules,

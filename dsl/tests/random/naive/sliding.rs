@@ -1,7 +1,7 @@
 //! Sliding windows. One window ends at each record, and one starts just after it unless it would be empty.
 use super::{
     Message,
-    windows::{Added, Input, Windows},
+    windows::{Input, WindowOutput, Windows},
 };
 
 /// The aggregate of a window, and the highest timestamp of its records.
@@ -12,21 +12,26 @@ struct Arrival<'a> {
     m: &'a Message,
     input: Input,
     size: i64,
-    closed: i64,
+    close_time: i64,
 }
 
 impl Windows {
-    pub(super) fn add_sliding(&mut self, size: i64, closed: i64, input: Input, m: &Message) -> Added {
-        let mut added = Added::default();
-        let arrival = Arrival { m, input, size, closed };
-        if m.time + size < closed {
-            added.dropped += 1;
+    pub(super) fn add_sliding(&mut self, size: i64, close_time: i64, input: Input, m: &Message) -> WindowOutput {
+        let mut output = WindowOutput::default();
+        let arrival = Arrival {
+            m,
+            input,
+            size,
+            close_time,
+        };
+        if m.time + size < close_time {
+            output.dropped += 1;
         } else if m.time < size {
-            self.add_early(&arrival, &mut added);
+            self.add_early(&arrival, &mut output);
         } else {
-            self.add_late(&arrival, &mut added);
+            self.add_regular(&arrival, &mut output);
         }
-        added
+        output
     }
 
     /// Returns the start and row of each window of the key that starts between `from` and 1 ms after the record.
@@ -36,30 +41,30 @@ impl Windows {
         rows.filter(|(start, _)| (from.max(0)..=arrival.m.time + 1).contains(start))
             .collect()
     }
-    fn slide(&mut self, start: i64, base: Option<Row>, arrival: &Arrival<'_>, added: &mut Added) {
+    fn add_to_window(&mut self, start: i64, base: Option<Row>, arrival: &Arrival<'_>, output: &mut WindowOutput) {
         let end = start + arrival.size;
-        if end < arrival.closed {
-            added.dropped += 1;
+        if end < arrival.close_time {
+            output.dropped += 1;
             return;
         }
         let place = self.place(&arrival.m.key, start, end);
-        self.fold(place, base, arrival.input, arrival.m, added);
+        self.fold(place, base, arrival.input, arrival.m, output);
     }
     /// Creates the window that starts just after the record, unless it `exists` or would be empty. Its aggregate is
     /// copied from `later`: the previous row of the last window that contains the record.
-    fn add_right_window(&mut self, exists: bool, later: Option<Row>, arrival: &Arrival<'_>, added: &mut Added) {
+    fn add_right_window(&mut self, exists: bool, later: Option<Row>, arrival: &Arrival<'_>, output: &mut WindowOutput) {
         let time = arrival.m.time;
         let Some((value, newest)) = later.filter(|(_, newest)| !exists && *newest > time) else {
             return;
         };
         let place = self.place(&arrival.m.key, time + 1, time + 1 + arrival.size);
         if !self.set(&place, Some((value.clone(), newest))) {
-            added.dropped += 1;
+            output.dropped += 1;
         }
-        self.emit(place, Some(value), newest, arrival.m, added);
+        self.emit(place, Some(value), newest, arrival.m, output);
     }
 
-    fn add_late(&mut self, arrival: &Arrival<'_>, added: &mut Added) {
+    fn add_regular(&mut self, arrival: &Arrival<'_>, output: &mut WindowOutput) {
         let (time, size) = (arrival.m.time, arrival.size);
         let rows = self.rows_between(time - 2 * size, arrival);
         let exists = |start: i64| rows.iter().any(|(other, _)| *other == start);
@@ -70,7 +75,7 @@ impl Windows {
             .rev()
             .filter(|(start, _)| (time - size..=time).contains(start))
         {
-            self.slide(*start, Some(row.clone()), arrival, added);
+            self.add_to_window(*start, Some(row.clone()), arrival, output);
             if *start == time - size {
                 left = Some(row.1);
             } else if later.is_none() {
@@ -91,35 +96,35 @@ impl Windows {
             && !exists(previous + 1)
             && previous + 1 + size >= time
         {
-            self.slide(previous + 1, None, arrival, added);
+            self.add_to_window(previous + 1, None, arrival, output);
         }
         if left.is_none() {
             let reached = previous.is_some_and(|previous| previous >= time - size);
             let base = before.filter(|_| reached).map(|(value, _)| (value, time));
-            self.slide(time - size, base, arrival, added);
+            self.add_to_window(time - size, base, arrival, output);
         }
-        self.add_right_window(exists(time + 1), later, arrival, added);
+        self.add_right_window(exists(time + 1), later, arrival, output);
     }
 
     /// Adds a record whose timestamp is below the window size. Such records share the window that starts at zero.
-    fn add_early(&mut self, arrival: &Arrival<'_>, added: &mut Added) {
+    fn add_early(&mut self, arrival: &Arrival<'_>, output: &mut WindowOutput) {
         let time = arrival.m.time;
         let rows = self.rows_between(0, arrival);
         let exists = |start: i64| rows.iter().any(|(other, _)| *other == start);
         let shared = rows.iter().find(|(start, _)| *start == 0).map(|(_, row)| row.clone());
         let mut later = None;
         for (start, row) in rows.iter().filter(|(start, _)| (1..=time).contains(start)) {
-            self.slide(*start, Some(row.clone()), arrival, added);
+            self.add_to_window(*start, Some(row.clone()), arrival, output);
             later = Some(row.clone());
         }
         let later = later.or_else(|| shared.clone());
-        self.add_right_window(exists(time + 1), later, arrival, added);
+        self.add_right_window(exists(time + 1), later, arrival, output);
         if let Some((_, newest)) = &shared
             && *newest < time
             && !exists(newest + 1)
         {
-            self.slide(newest + 1, None, arrival, added);
+            self.add_to_window(newest + 1, None, arrival, output);
         }
-        self.slide(0, shared, arrival, added);
+        self.add_to_window(0, shared, arrival, output);
     }
 }

@@ -9,8 +9,8 @@ pub(super) struct Buffer {
     /// Whether results are buffered until their window closes.
     windows: bool,
     /// The delay from an update's timestamp until it is due.
-    wait: i64,
-    most: Option<u64>,
+    delay_ms: i64,
+    max_records: Option<u64>,
     now: i64,
     /// The buffered updates, ordered by window end or by the time of the key's first update, then by key.
     waiting: BTreeMap<(i64, Vec<u8>), Update>,
@@ -24,11 +24,11 @@ struct Update {
 }
 
 impl Buffer {
-    pub(super) fn new(windows: bool, wait: i64, most: Option<u64>) -> Self {
+    pub(super) fn new(windows: bool, delay_ms: i64, max_records: Option<u64>) -> Self {
         Self {
             windows,
-            wait,
-            most,
+            delay_ms,
+            max_records,
             ..Self::default()
         }
     }
@@ -57,8 +57,10 @@ impl Buffer {
     /// Returns the next update to emit, if any.
     fn next_to_emit(&self) -> Option<(i64, Vec<u8>)> {
         let (slot, _) = self.waiting.first_key_value()?;
-        let is_due = slot.0 <= self.now - self.wait;
-        let are_too_many = self.most.is_some_and(|most| self.waiting.len() as u64 > most);
+        let is_due = slot.0 <= self.now - self.delay_ms;
+        let are_too_many = self
+            .max_records
+            .is_some_and(|max_records| self.waiting.len() as u64 > max_records);
         (is_due || are_too_many).then(|| slot.clone())
     }
     /// Returns the key's value before its buffered updates, or `None` if it has no buffered update.

@@ -37,15 +37,15 @@ pub(super) enum Origin {
 /// The history of a versioned table.
 #[derive(Debug)]
 pub(super) struct History {
-    kept: i64,
+    retention_ms: i64,
     latest: i64,
     /// The versions of each key, by the time from which they are valid. `None` is a tombstone.
     versions: BTreeMap<Text, BTreeMap<i64, Text>>,
 }
 impl History {
-    fn new(kept: i64) -> Self {
+    fn new(retention_ms: i64) -> Self {
         Self {
-            kept,
+            retention_ms,
             latest: -1,
             versions: BTreeMap::new(),
         }
@@ -56,7 +56,7 @@ impl History {
     }
     fn as_of(&self, key: &Text, time: i64) -> Row {
         let newest = self.newest(key).filter(|(_, from)| *from <= time);
-        if newest.is_some() || time < self.latest - self.kept {
+        if newest.is_some() || time < self.latest - self.retention_ms {
             return newest;
         }
         let (from, value) = self.versions.get(key)?.range(..=time).next_back()?;
@@ -64,7 +64,7 @@ impl History {
     }
     /// Returns whether this is the latest version of the row, or `None` if it is older than the history retention.
     fn put(&mut self, key: &Text, value: &Text, time: i64) -> Option<bool> {
-        if time < self.latest - self.kept {
+        if time < self.latest - self.retention_ms {
             return None;
         }
         self.latest = self.latest.max(time);
@@ -189,7 +189,7 @@ impl World {
         let origin_is_view = !matches!(origin, Origin::Source | Origin::Aggregate);
         let mut new = m.new.clone();
         let mut old = m.old.clone();
-        let mut given = false;
+        let mut uses_forwarded_old_value = false;
         match origin {
             Origin::Source if m.key.is_none() => {
                 self.dropped += 1;
@@ -204,9 +204,9 @@ impl World {
                 new = new.and_then(|v| by.row(&v));
                 old = old.and_then(|v| by.row(&v));
             }
-            Origin::Join { .. } => given = true,
+            Origin::Join { .. } => uses_forwarded_old_value = true,
         }
-        if stored && !given {
+        if stored && !uses_forwarded_old_value {
             old = self.row(table, &m.key).map(|(value, _)| value);
         }
         if !sends_old {

@@ -11,13 +11,13 @@ use super::{
 
 /// The key and window of a row of a windowed table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct WindowedKey {
     pub(super) key: Text,
     pub(super) start: i64,
     pub(super) end: i64,
     session: bool,
 }
-impl Place {
+impl WindowedKey {
     /// Returns its store key, by which suppressed updates are sorted.
     pub(super) fn order(&self) -> Vec<u8> {
         let times = if self.session {
@@ -56,7 +56,7 @@ pub(super) struct Windows {
     cut: WindowKind,
     grace: i64,
     on_close: bool,
-    rows: BTreeMap<Place, (String, i64)>,
+    rows: BTreeMap<WindowedKey, (String, i64)>,
     /// The highest window start, or session end, that has been written.
     latest: i64,
     /// The time up to which closed windows have been emitted.
@@ -65,7 +65,7 @@ pub(super) struct Windows {
 
 /// The results of a record in order, and the number of windows that dropped it.
 #[derive(Default)]
-pub(super) struct Added {
+pub(super) struct WindowOutput {
     pub(super) results: Vec<Message>,
     pub(super) dropped: u64,
 }
@@ -81,8 +81,8 @@ impl Windows {
             emitted: None,
         }
     }
-    pub(super) fn place(&self, key: &Text, start: i64, end: i64) -> Place {
-        Place {
+    pub(super) fn place(&self, key: &Text, start: i64, end: i64) -> WindowedKey {
+        WindowedKey {
             key: key.clone(),
             start,
             end,
@@ -99,14 +99,14 @@ impl Windows {
         }
     }
     /// Returns whether a row is within the retention.
-    fn is_retained(&self, place: &Place) -> bool {
+    fn is_retained(&self, place: &WindowedKey) -> bool {
         let at = if place.session { place.end } else { place.start };
         // With emit on close, the store is ordered by time and retains rows one millisecond longer.
         let oldest = if self.on_close && !place.session { 0 } else { 1 };
         at >= self.latest.saturating_sub(self.retention()) + oldest
     }
     /// Returns the retained rows of a key, earliest first.
-    pub(super) fn retained_rows(&self, key: &Text) -> Vec<(Place, (String, i64))> {
+    pub(super) fn retained_rows(&self, key: &Text) -> Vec<(WindowedKey, (String, i64))> {
         let rows = self
             .rows
             .iter()
@@ -114,13 +114,13 @@ impl Windows {
         rows.map(|(place, row)| (place.clone(), row.clone())).collect()
     }
     /// Returns whether the row's segment is still retained. A segment covers at least a minute.
-    fn has_live_segment(&self, place: &Place) -> bool {
+    fn has_live_segment(&self, place: &WindowedKey) -> bool {
         let segment = (self.retention() / 2).max(60_000);
         let at = if place.session { place.end } else { place.start };
         at / segment >= (self.latest.saturating_sub(self.retention())).max(0) / segment
     }
     /// Writes or deletes a row, which is an aggregate and its timestamp. Returns `false` if its segment has expired.
-    pub(super) fn set(&mut self, place: &Place, row: Option<(String, i64)>) -> bool {
+    pub(super) fn set(&mut self, place: &WindowedKey, row: Option<(String, i64)>) -> bool {
         self.latest = self.latest.max(if place.session { place.end } else { place.start });
         match row {
             Some(row) => self.rows.insert(place.clone(), row),
@@ -132,27 +132,27 @@ impl Windows {
     /// Adds the record to the window's aggregate.
     pub(super) fn fold(
         &mut self,
-        place: Place,
+        place: WindowedKey,
         base: Option<(String, i64)>,
         input: Input,
         m: &Message,
-        added: &mut Added,
+        output: &mut WindowOutput,
     ) {
         let time = base.as_ref().map_or(m.time, |(_, time)| m.time.max(*time));
         let so_far = base.map(|(value, _)| value).unwrap_or_default();
         let new = input.add(&so_far, &m.new);
         if !self.set(&place, new.clone().map(|value| (value, time))) {
-            added.dropped += 1;
+            output.dropped += 1;
         }
-        self.emit(place, new, time, m, added);
+        self.emit(place, new, time, m, output);
     }
     /// Emits a result, unless results are emitted on close.
-    pub(super) fn emit(&self, place: Place, new: Text, time: i64, m: &Message, added: &mut Added) {
+    pub(super) fn emit(&self, place: WindowedKey, new: Text, time: i64, m: &Message, output: &mut WindowOutput) {
         if !self.on_close {
-            added.results.push(Self::result(place, new, time, m));
+            output.results.push(Self::result(place, new, time, m));
         }
     }
-    fn result(place: Place, new: Text, time: i64, m: &Message) -> Message {
+    fn result(place: WindowedKey, new: Text, time: i64, m: &Message) -> Message {
         Message {
             key: windowed(&place.key, place.start, place.end),
             new,
@@ -163,36 +163,36 @@ impl Windows {
         }
     }
 
-    fn add_aligned(&mut self, starts: Vec<(i64, i64)>, closed: i64, input: Input, m: &Message) -> Added {
-        let mut added = Added::default();
+    fn add_aligned(&mut self, starts: Vec<(i64, i64)>, close_time: i64, input: Input, m: &Message) -> WindowOutput {
+        let mut output = WindowOutput::default();
         for (start, end) in starts {
-            if end <= closed {
-                added.dropped += 1;
+            if end <= close_time {
+                output.dropped += 1;
                 continue;
             }
             let place = self.place(&m.key, start, end);
             let base = self.rows.get(&place).filter(|_| self.is_retained(&place)).cloned();
-            self.fold(place, base, input, m, &mut added);
+            self.fold(place, base, input, m, &mut output);
         }
-        added
+        output
     }
 
-    fn add_to_session(&mut self, gap: i64, closed: i64, input: Input, m: &Message) -> Added {
-        let mut added = Added::default();
-        let near = |place: &Place| place.end >= m.time - gap && place.start <= m.time + gap;
-        let mut near: Vec<_> = self
+    fn add_to_session(&mut self, gap: i64, close_time: i64, input: Input, m: &Message) -> WindowOutput {
+        let mut output = WindowOutput::default();
+        let is_within_gap = |place: &WindowedKey| place.end >= m.time - gap && place.start <= m.time + gap;
+        let mut sessions: Vec<_> = self
             .retained_rows(&m.key)
             .into_iter()
-            .filter(|(place, _)| near(place))
+            .filter(|(place, _)| is_within_gap(place))
             .collect();
-        near.sort_by_key(|(place, _)| (place.end, place.start));
-        let start = near.iter().map(|(place, _)| place.start).fold(m.time, i64::min);
-        let end = near.iter().map(|(place, _)| place.end).fold(m.time, i64::max);
-        if end < closed {
-            added.dropped += 1;
-            return added;
+        sessions.sort_by_key(|(place, _)| (place.end, place.start));
+        let start = sessions.iter().map(|(place, _)| place.start).fold(m.time, i64::min);
+        let end = sessions.iter().map(|(place, _)| place.end).fold(m.time, i64::max);
+        if end < close_time {
+            output.dropped += 1;
+            return output;
         }
-        let all = near
+        let all = sessions
             .iter()
             .fold(String::new(), |all, (_, (value, _))| all + "&" + value);
         // Session results have no headers.
@@ -201,10 +201,10 @@ impl Windows {
             ..m.clone()
         };
         if (start, end) != (m.time, m.time) {
-            for (place, _) in near {
+            for (place, _) in sessions {
                 self.set(&place, None);
                 let end = place.end;
-                self.emit(place, None, end, &without_headers, &mut added);
+                self.emit(place, None, end, &without_headers, &mut output);
             }
         }
         let place = self.place(&m.key, start, end);
@@ -213,20 +213,20 @@ impl Windows {
             time: end,
             ..without_headers
         };
-        self.fold(place, base, input, &at_end, &mut added);
-        added
+        self.fold(place, base, input, &at_end, &mut output);
+        output
     }
 
     /// Emits the windows that have closed since the last call, in time order.
-    pub(super) fn closing(&mut self, closed: i64, m: &Message) -> Vec<Message> {
-        if self.emitted.is_some_and(|last| last >= closed) {
+    pub(super) fn emit_closed_windows(&mut self, close_time: i64, m: &Message) -> Vec<Message> {
+        if self.emitted.is_some_and(|last| last >= close_time) {
             return Vec::new();
         }
         let last = self.emitted;
         let (from, to) = match self.cut {
-            WindowKind::Aligned { size, .. } => (last.map_or(0, |last| (last - size).max(0) + 1), closed - size),
-            WindowKind::Sliding { size } => (last.map_or(0, |last| (last - size).max(0)), closed - size - 1),
-            WindowKind::Session { .. } => (last.unwrap_or(0).max(0), closed - 1),
+            WindowKind::Aligned { size, .. } => (last.map_or(0, |last| (last - size).max(0) + 1), close_time - size),
+            WindowKind::Sliding { size } => (last.map_or(0, |last| (last - size).max(0)), close_time - size - 1),
+            WindowKind::Session { .. } => (last.unwrap_or(0).max(0), close_time - 1),
             WindowKind::Unlimited { .. } => return Vec::new(),
         };
         if to < 0 || (to < from && matches!(self.cut, WindowKind::Session { .. })) {
@@ -236,15 +236,15 @@ impl Windows {
         if matches!(self.cut, WindowKind::Aligned { .. }) && last.is_some() && same(to, from - 1) {
             return Vec::new();
         }
-        self.emitted = Some(closed);
+        self.emitted = Some(close_time);
         let is_session = matches!(self.cut, WindowKind::Session { .. });
-        let in_range = |place: &Place| (from..=to).contains(if is_session { &place.end } else { &place.start });
+        let in_range = |place: &WindowedKey| (from..=to).contains(if is_session { &place.end } else { &place.start });
         let mut rows: Vec<_> = self.rows.iter().filter(|(p, _)| in_range(p)).collect();
         rows.sort_by(|(a, _), (b, _)| {
-            let order = |place: &Place| (if is_session { place.end } else { place.start }, place.start);
+            let order = |place: &WindowedKey| (if is_session { place.end } else { place.start }, place.start);
             (order(a), &a.key).cmp(&(order(b), &b.key))
         });
-        let result = |(place, (value, time)): (&Place, &(String, i64))| {
+        let result = |(place, (value, time)): (&WindowedKey, &(String, i64))| {
             let time = if is_session { place.end } else { *time };
             Self::result(place.clone(), Some(value.clone()), time, m)
         };
@@ -275,28 +275,31 @@ impl World {
         }
         let now = &mut self.clocks[clock];
         *now = (*now).max(m.time);
-        let closed = *now - windows.grace;
+        let close_time = *now - windows.grace;
         let mut checks_closed = true;
-        let (added, closed) = match windows.cut {
+        let (output, close_time) = match windows.cut {
             WindowKind::Aligned { .. } => (
-                windows.add_aligned(starts(windows.cut, m.time), closed, input, m),
-                closed,
+                windows.add_aligned(starts(windows.cut, m.time), close_time, input, m),
+                close_time,
             ),
             WindowKind::Unlimited { .. } => (
                 windows.add_aligned(starts(windows.cut, m.time), i64::MIN, input, m),
-                closed,
+                close_time,
             ),
-            WindowKind::Session { gap } => (windows.add_to_session(gap, closed - gap, input, m), closed - gap),
+            WindowKind::Session { gap } => (
+                windows.add_to_session(gap, close_time - gap, input, m),
+                close_time - gap,
+            ),
             WindowKind::Sliding { size } => {
-                checks_closed = m.time >= size && m.time + size >= closed;
-                (windows.add_sliding(size, closed, input, m), closed)
+                checks_closed = m.time >= size && m.time + size >= close_time;
+                (windows.add_sliding(size, close_time, input, m), close_time)
             }
         };
-        let mut results = added.results;
+        let mut results = output.results;
         if windows.on_close && checks_closed {
-            results.extend(windows.closing(closed, m));
+            results.extend(windows.emit_closed_windows(close_time, m));
         }
-        self.dropped += added.dropped;
+        self.dropped += output.dropped;
         self.forward_all(node, &results);
     }
 }
