@@ -147,3 +147,17 @@ fn decodes_the_output_of_other_clients() {
         );
     }
 }
+
+#[test]
+fn every_zstd_frame_is_read_once_whatever_its_window_size() {
+    // The sixth byte of a frame encodes its window size: 0x58 is 2 MiB, and 0x78 is 32 MiB.
+    let frame = |window: &str| from_hex(&format!("28b52ffd00{window}6c00003868656c6c6f200a0100b94b11010000"));
+    for windows in [["78", "58", "58"], ["58", "78", "58"], ["78", "78", "78"]] {
+        let read = decompressed(Codec::Zstd, &windows.map(frame).concat(), LIMIT);
+        assert_eq!(
+            read,
+            Ok(b"hello hello hello hello hello hello\n".repeat(3)),
+            "{windows:?}"
+        );
+    }
+}

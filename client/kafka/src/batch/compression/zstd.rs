@@ -39,14 +39,16 @@ impl Decoder {
     pub(super) fn decompress(&mut self, input: &[u8], limit: usize, out: &mut Vec<u8>) -> Result<(), DecompressError> {
         let mut rest = input;
         while !rest.is_empty() {
+            let frame_start = rest;
             match StreamingDecoder::new_with_decoder(&mut rest, &mut self.0) {
                 Ok(decoder) => read_bounded(decoder, limit, out)?,
-                // The highest compression levels exceed `WINDOW_BYTES`. Use a new decoder for such input, because a
+                // The highest compression levels exceed `WINDOW_BYTES`. Use a new decoder for such a frame, because a
                 // new decoder grows its window as it reads, instead of allocating all of it in advance.
                 Err(FrameDecoderError::WindowSizeTooBig { .. }) => {
+                    rest = frame_start;
                     let decoder =
-                        StreamingDecoder::new_with_max_window_size(input, DEFAULT_MAX_WINDOW_SIZE.max(128 << 20));
-                    return read_bounded(decoder.map_err(|_| DecompressError::Corrupt)?, limit, out);
+                        StreamingDecoder::new_with_max_window_size(&mut rest, DEFAULT_MAX_WINDOW_SIZE.max(128 << 20));
+                    read_bounded(decoder.map_err(|_| DecompressError::Corrupt)?, limit, out)?;
                 }
                 Err(_) => return Err(DecompressError::Corrupt),
             }
