@@ -1,4 +1,4 @@
-//! The fuzz harness of the decoder tests: replays a corpus with simple corruptions, and random bytes.
+//! A fuzz harness for decoder tests. It passes a decoder the corpus files, corrupted copies of them, and random bytes.
 //!
 //! Each crate includes this file by path, because the crates share no test code.
 
@@ -6,10 +6,10 @@ use std::path::PathBuf;
 
 use proptest::prelude::*;
 
-/// The length of the prefix of a file that is truncated and corrupted at every byte.
+/// Truncation and corruption are tried at every offset within this many bytes from the start of a corpus file.
 const MUTATED_PREFIX: usize = 2_048;
 
-/// Runs the decoder on mutations of the files in `fuzz/corpus/<target>`, and on random bytes. It must not panic.
+/// Runs `decode` on mutations of the files in `fuzz/corpus/<target>`, and on random bytes. `decode` must not panic.
 pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
     let root = package();
     let candidates = ["fuzz", "../fuzz", "../../fuzz"].map(|fuzz| root.join(fuzz).join("corpus").join(target));
@@ -29,7 +29,8 @@ pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
     });
 }
 
-/// Reads the directory at run time, because two clones may share a build, which would embed the path of either.
+/// Returns the package directory. It is read at run time, because a binary may be shared by two clones of the
+/// repository.
 fn package() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").unwrap().into()
 }

@@ -1,10 +1,10 @@
 //! Applications built on Millstream. Each runs on a cluster inside the process by default, and on Kafka with `--bootstrap`.
 //!
-//! - [`word_count`]: the classic, five lines of topology;
-//! - [`fraud`]: payments, customer profiles and card-present events in, fraud alerts out.
+//! - [`word_count`]: the classic word count, with a five-line topology;
+//! - [`fraud`]: raises fraud alerts from payments, customer profiles and card-present events;
 //! - [`payment_alerts`]: rolling features, timers and async scoring in one short topology, without a program;
 //! - `decisions`: real-time payment decisions from device and card history, evaluated against the injected fraud;
-//! - [`recommendations`]: a list for each user from their clicks, evaluated against the next click.
+//! - [`recommendations`]: builds a list of items for each user from clicks, and evaluates it against the next click.
 //!
 //! Each topology has its own module, so that tests can drive it without a cluster.
 #[cfg(feature = "schemas")]

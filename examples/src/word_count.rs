@@ -22,7 +22,7 @@ the stream runs when the rain falls
 when the rain falls the mill turns
 no rain no stream no mill";
 
-/// Lines in, counts out.
+/// Builds the topology, which reads lines from `LINES` and writes the count of each word to `COUNTS`.
 pub fn topology() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
     builder
@@ -47,7 +47,7 @@ pub struct Arguments {
     pub repeat: u64,
 }
 
-/// Runs until its input is counted, or (without a generator) until it is stopped. Returns the counts.
+/// Runs until the generated input is counted, and returns the counts. If no input is generated, runs until stopped.
 pub async fn run(arguments: &Arguments) -> Result<BTreeMap<String, i64>, BoxError> {
     let cluster = connect(&arguments.common)?;
     cluster.create_topics(&[LINES, COUNTS], PARTITIONS)?;

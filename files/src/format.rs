@@ -1,4 +1,4 @@
-//! The file formats, and the types that select one regardless of the file's extension.
+//! The file formats. The types `Csv`, `JsonLines` and `Parquet` select a format regardless of the file's extension.
 use std::{marker::PhantomData, path::Path};
 
 use serde::{Serialize, de::DeserializeOwned};

@@ -1,7 +1,7 @@
 //! CSV, JSON Lines and Parquet files for replays and warm starts.
 //!
-//! [`FileInput`] and [`FileOutput`] choose the format by the file's extension. [`Csv`], [`JsonLines`] and `Parquet`
-//! (cargo feature `parquet`) name it. Rows are any type that implements serde's traits.
+//! [`FileInput`] and [`FileOutput`] choose the format by the file's extension. To choose it explicitly, use [`Csv`],
+//! [`JsonLines`] or `Parquet` (cargo feature `parquet`). A row can be any type that implements serde's traits.
 //!
 //! ```no_run
 //! use millstream_files::{FileInput, FileOutput, Timestamp};
@@ -36,5 +36,5 @@ pub use write::FileOutput;
 const MAX_ROW_BYTES: usize = 8 << 20;
 /// The maximum number of columns of a file, or of fields of a struct in it.
 const MAX_COLUMNS: usize = 10_000;
-/// The column of a value that has no fields.
+/// The column name for a value that is not a struct or a map, such as a plain `i64`.
 const VALUE_COLUMN: &str = "value";

@@ -1,4 +1,4 @@
-//! The internal error type. It never contains a value from a file.
+//! The internal error type. Its messages never quote a value from a file, so that they are safe to log.
 use std::{fmt, io};
 
 use millstream::{Error, ErrorKind, replay::InputError};
@@ -8,18 +8,19 @@ pub(crate) const EXPORT_AGAIN: &str = "export or copy the file again";
 const CORRECT_ROW: &str =
     "correct the row or the field's type, or install a deserialization handler that skips the row";
 
-/// An error whose file and line are not known yet. The details are boxed to keep it small, because reading each cell
-/// returns a `Result` with this error type.
+/// An error without a location. `at` and `in_input` add the file and the line. The details are boxed to keep the type
+/// small, because reading each cell returns a `Result` with this error type.
 #[derive(Debug)]
 pub(crate) struct Problem(Box<Details>);
 
 #[derive(Debug)]
 struct Details {
-    /// The error kind, which is `Processing` if only one row is affected.
+    /// `Processing` if only one row is affected, so that a handler may skip the row. All other kinds are fatal.
     kind: ErrorKind,
     cause: String,
     advice: &'static str,
     column: Option<String>,
+    /// The name of the missing field or column, if that is the cause of the error.
     missing: Option<String>,
 }
 
@@ -39,8 +40,9 @@ impl Problem {
         Self::new(ErrorKind::Processing, cause.into(), CORRECT_ROW)
     }
 
-    /// Creates an error that the program must fix with an option. It is fatal, because most rows would have the same
-    /// error, and a handler that skips bad rows would skip most of the file.
+    /// Creates an error that the user must fix by changing an option. The error is fatal. Most rows would fail in the
+    /// same
+    /// way, so a handler that skips bad rows would skip most of the file.
     pub(crate) fn setting(cause: impl Into<String>, advice: &'static str) -> Self {
         Self::new(ErrorKind::Configuration, cause.into(), advice)
     }
@@ -78,7 +80,7 @@ impl Problem {
         self
     }
 
-    /// Adds the name of the enclosing column.
+    /// Prepends a column name to the error's location. For example, `name` is `a`, and the column `b` becomes `a.b`.
     pub(crate) fn in_column(mut self, name: &str) -> Self {
         self.0.column = Some(match self.0.column.take() {
             Some(inner) => format!("{name}.{inner}"),
@@ -87,7 +89,7 @@ impl Problem {
         self
     }
 
-    /// Replaces the name of a field with that of its column. Returns whether the error is about that field.
+    /// If the error is located in `field`, replaces that name with the file's name `column` and returns true.
     pub(crate) fn rename_column(&mut self, field: &str, column: &str) -> bool {
         let is_match = self.0.column.as_deref() == Some(field);
         if is_match {
@@ -96,7 +98,7 @@ impl Problem {
         is_match
     }
 
-    /// Returns the name of the absent column, if that is the cause.
+    /// Returns the name of the missing column, if that is the cause. Returns `None` for a missing nested field.
     pub(crate) fn missing_column(&self) -> Option<&str> {
         self.0.missing.as_deref().filter(|_| self.0.column.is_none())
     }
@@ -127,7 +129,7 @@ impl fmt::Display for Problem {
 
 impl std::error::Error for Problem {}
 
-/// Overrides the default messages, because those of serde and of most types quote the value.
+/// Replaces serde's default messages and all custom messages, because they usually quote the rejected value.
 impl de::Error for Problem {
     fn custom<T: fmt::Display>(_: T) -> Self {
         Self::row("the field's type rejects the value")

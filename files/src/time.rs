@@ -1,4 +1,4 @@
-//! Times as files hold them: ISO 8601, epoch numbers of any unit, or a given format.
+//! Parses the timestamps in files: ISO 8601 text, epoch numbers in any unit, or text in a format that the user sets.
 use std::fmt;
 
 use jiff::{
@@ -13,10 +13,10 @@ use crate::problem::Problem;
 /// The newtype name by which this crate's readers and writers recognize a [`Timestamp`].
 pub(crate) const TIMESTAMP_NEWTYPE: &str = "MillstreamTimestamp";
 const BILLION: i128 = 1_000_000_000;
-/// The years 1980 to 2286, in seconds. No number is in this range in two different units. Dates that are written as
-/// digits, such as 20250304 and 202503041030, are outside it in every unit.
+/// The years 1980 to 2286, in epoch seconds. The range spans less than a factor of 1,000, so a number falls in it in at
+/// most one unit. Dates written as digits, such as 20250304 and 202503041030, fall outside it in every unit.
 const PLAUSIBLE_SECONDS: std::ops::Range<i128> = 315_532_800..10_000_000_000;
-/// Numbers such as 2025030410, which may be a date and an hour in 2000 to 2029, or epoch seconds in 2033 or 2034.
+/// Ambiguous numbers. For example, 2025030410 may be 2025-03-04 at 10:00, or epoch seconds in the year 2034.
 const DATE_AND_HOUR: std::ops::Range<i128> = 2_000_000_000..2_030_000_000;
 
 /// Milliseconds since the epoch, as a field of a row.
@@ -32,7 +32,7 @@ impl From<Timestamp> for i64 {
     }
 }
 
-/// ISO 8601 in UTC, or the number if the year has more than four digits.
+/// Formats the time as ISO 8601 in UTC. If the year has more than four digits, formats the milliseconds instead.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match jiff::Timestamp::from_millisecond(self.0) {
@@ -109,7 +109,7 @@ impl TimeUnit {
         }
     }
 
-    /// Returns the unit in which the number is a plausible time.
+    /// Returns the unit in which `number` is a time between 1980 and 2286, or `None` if there is no such unit.
     pub(crate) fn of(number: i128) -> Option<Self> {
         let units = [Self::Seconds, Self::Milliseconds, Self::Microseconds, Self::Nanoseconds];
         let fits = |unit: &Self| PLAUSIBLE_SECONDS.contains(&(number / unit.per_second()));
@@ -191,7 +191,7 @@ impl TimeParser {
     }
 }
 
-/// Splits a number into its whole part and its billionths, both with its sign.
+/// Splits a decimal number into its whole part and its billionths. For example, `-1.5` gives `(-1, -500_000_000)`.
 fn decimal(text: &str) -> Option<(i128, i128)> {
     let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
     let number = whole.parse().ok()?;
@@ -214,7 +214,7 @@ fn decimal(text: &str) -> Option<(i128, i128)> {
     ))
 }
 
-/// Parses ISO 8601, and the other forms in which the order of day and month is certain.
+/// Parses ISO 8601, and other forms in which day and month cannot be confused, such as `2025/3/4` and `04.03.2025`.
 fn parse_calendar_time(text: &str) -> Option<i64> {
     iso(text).or_else(|| {
         let (date, rest) = text.split_once([' ', 'T']).unwrap_or((text, ""));
@@ -249,7 +249,7 @@ fn parse_with_format(format: &str, text: &str) -> Option<i64> {
     if let Some(time) = parsed.timestamp() {
         return Some(time.as_millisecond());
     }
-    // There is no time zone database to resolve a name.
+    // A zone name without an offset cannot be resolved, because this crate has no time zone database.
     if parsed.iana_time_zone().is_some() && parsed.offset().is_none() {
         return None;
     }

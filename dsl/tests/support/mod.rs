@@ -25,7 +25,7 @@ pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
     builder.build().unwrap()
 }
 
-/// The stream of the topic `in`.
+/// Returns a stream that reads the topic `in`.
 pub(crate) fn input<V: DefaultSerde>(builder: &StreamsBuilder) -> KStream<String, V> {
     builder.stream("in")
 }
@@ -56,7 +56,7 @@ pub(crate) fn first_task(topology: &Topology, collector: Rc<dyn Collector>, hand
     topology.build_task(0, environment).unwrap()
 }
 
-/// Handlers that skip a record whose processing fails.
+/// Returns exception handlers that skip a record whose processing fails.
 pub(crate) fn continuing() -> Handlers {
     Handlers {
         processing: Arc::new(LogAndContinue),
@@ -64,7 +64,7 @@ pub(crate) fn continuing() -> Handlers {
     }
 }
 
-/// Like [`continuing`], with a dead-letter topic.
+/// Like [`continuing`], but also sends each skipped record to the dead-letter topic `topic`.
 pub(crate) fn with_dead_letters(topic: &str) -> Handlers {
     Handlers {
         dead_letter_topic: Some(topic.into()),

@@ -19,7 +19,7 @@ use crate::support::{driver_with, with_dead_letters};
 type Stream = KStream<i64, i64>;
 type Options = Async<i64, i64, i64>;
 
-/// Responds with the value of a call once the test allows that value.
+/// A fake remote service. A call blocks until the test passes the call's value to `allow`, and then returns that value.
 #[derive(Clone, Default)]
 struct Service(Arc<Mutex<ServiceState>>);
 
@@ -51,7 +51,7 @@ impl Service {
         stream.map_values_async(move |call| service.clone().call(call), options)
     }
 
-    /// Lets the calls with these values complete, and returns the new output.
+    /// Completes the calls that have one of `values`, and returns the values that are new in the topic `out`.
     fn allow(&self, driver: &TopologyTestDriver, values: &[i64]) -> Vec<i64> {
         let mut state = self.0.lock().unwrap();
         state.allowed.extend(values);
@@ -98,7 +98,7 @@ fn manual(pipeline: impl FnOnce(Stream) -> Stream) -> TopologyTestDriver {
         .unwrap()
 }
 
-/// Pipes keys and values. Each record's timestamp is the absolute value of its value.
+/// Pipes `(key, value)` records to the topic `in`. A record with the value 4 or -4 has the timestamp 4.
 fn pipe(driver: &TopologyTestDriver, records: &[(i64, i64)]) {
     records
         .iter()
@@ -199,6 +199,7 @@ fn the_timeout_starts_with_the_call() {
     assert_eq!(service.allow(&driver, &[2]), [-1, 2]);
 }
 
+/// Calls a service that fails in a different way for each input value from 100 to 105. Larger values succeed.
 fn faulty(stream: Stream) -> Stream {
     let call = |batch: Vec<Call<i64, i64>>| {
         assert!(batch[0].value != 0, "before the future");
@@ -329,7 +330,7 @@ fn windows_stay_open_for_held_records() {
     assert_eq!((output(&driver), driver.dropped_records()), (vec![2], 0));
 }
 
-/// Forwards the stream time of each record, and the negated time of each punctuation.
+/// Forwards the current stream time for each record. A punctuation at time 10 forwards -10, to tell the two apart.
 struct Times;
 
 impl Processor<i64, i64, i64, i64> for Times {

@@ -19,6 +19,7 @@ fn assert_at(line: u32, built: Result<Topology, BuildError>) {
     }
 }
 
+/// Asserts that `define` makes the build fail, and that every violation names the line that calls this function.
 #[track_caller]
 #[expect(clippy::type_complexity, reason = "the signature types the closures of the callers")]
 fn rejects<T>(define: fn(&StreamsBuilder, &KStream<String, Opaque>, &KTable<String, String>) -> T) {

@@ -1,4 +1,4 @@
-//! `deduplicate` without an ID, and after a key change.
+//! Tests `deduplicate` with records that have no deduplication ID, and after a key change.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use millstream_dsl::prelude::*;
@@ -20,7 +20,8 @@ fn records_without_an_id_pass_deduplication() {
     assert_eq!(ids.unwrap(), [7, 0, 0]);
 }
 
-/// The output of one partition is unaffected by a null key, or by duplicates with different keys.
+/// After a key change, `deduplicate` adds a repartition topic. With one partition, that topic must not change the
+/// output, even if a key is null or if duplicates have different keys.
 #[test]
 fn the_repartition_changes_no_result_within_a_partition() {
     for event_time in [EventTime::default(), EventTime::ordered()] {

@@ -1,4 +1,6 @@
-//! A result that is emitted later has its own key, partition and time in handlers and dead letters.
+//! Tests results that are emitted later than their input, such as the final result of a window. If processing such a
+//! result fails, the dead letter must have the key, partition and timestamp of the result, not those of the current
+//! input.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use millstream_dsl::{driver::TopologyTestDriver, engine::Topology, prelude::*};
@@ -34,7 +36,8 @@ fn assert_dead_letter(driver: &TopologyTestDriver, timestamp: i64) {
     );
 }
 
-/// Checks the dead letter for a failing result of one card, which a valid record of another card makes due.
+/// The operators in `results` buffer a negative value of `card-17`. A valid record of `card-42` then advances stream
+/// time, so the value is emitted and fails validation. Asserts that the dead letter belongs to `card-17`.
 fn assert_own_dead_letter(timestamp: i64, results: fn(&KStream<String, i64>) -> KStream<String, i64>) {
     let driver = driver_with_dead_letters(&topology(|builder| {
         validated(&results(&builder.stream("in"))).to("out")
@@ -101,7 +104,7 @@ fn the_dead_letter_of_an_expired_row_names_its_key() {
     });
 }
 
-/// A timer that fails is deleted, so its dead letter is the only record of it.
+/// A timer whose callback fails is deleted. The dead letter is then the only evidence of the timer.
 #[test]
 fn the_dead_letter_of_a_timer_names_its_key() {
     let driver = driver_with_dead_letters(&topology(|builder| {

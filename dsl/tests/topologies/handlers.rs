@@ -183,7 +183,7 @@ fn negative_timestamps_fail_or_are_skipped() -> TestResult {
     Ok(())
 }
 
-/// Checks the raw record that the handler receives.
+/// Asserts that the error context has the expected source key and value bytes. `None` expects no source bytes.
 struct CheckingHandler(Option<(&'static [u8], &'static [u8])>);
 impl ProcessingHandler for CheckingHandler {
     fn on_processing_error(
@@ -316,7 +316,7 @@ fn a_panic_in_a_serde_is_an_error_that_handlers_see() -> TestResult {
     Ok(())
 }
 
-/// Serializes numbers below ten. Fails for larger ones, with a type error from a hundred on.
+/// Serializes the numbers 0 to 9. Returns an ordinary error for 10 to 99, and `SerdeError::wrong_type` for all others.
 #[derive(Clone)]
 struct SmallSerde;
 impl Serde<i64> for SmallSerde {
@@ -351,7 +351,7 @@ fn wrong_value_type_stops_the_task_despite_the_production_handler() -> TestResul
     Ok(())
 }
 
-/// A serde whose registry is unavailable.
+/// A serde whose schema registry is unavailable.
 #[derive(Clone)]
 struct UnavailableSerde;
 impl Serde<i64> for UnavailableSerde {

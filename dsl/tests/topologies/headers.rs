@@ -1,5 +1,5 @@
-//! A header that a processor adds is visible to operators that share the record, but not in the record that it was
-//! derived from.
+//! Tests which operators see a header that a processor adds. Operators that receive the same record later see it.
+//! If the record was derived from another one, for example by `map_values`, the original record does not change.
 
 use millstream_dsl::{
     driver::{DriverError, OutputRecord, TopologyTestDriver},
@@ -69,15 +69,15 @@ fn each_of_several_results_of_one_record_has_headers_of_its_own() -> TestResult 
     Ok(())
 }
 
-/// The last header `traceparent` of a record, as text.
+/// Returns the value of the record's last `traceparent` header, as text.
 fn trace(record: &OutputRecord<String, i64>) -> String {
     let last = record.headers.iter().rfind(|header| &*header.key == "traceparent");
     let value = last.and_then(|header| header.value.as_deref()).unwrap_or_default();
     String::from_utf8_lossy(value).into_owned()
 }
 
-/// A result has the trace of the last record that contributed to it, even after passing through a store, a cache or a
-/// buffer.
+/// A result has the `traceparent` header of the last record that contributed to the result. This also holds after the
+/// result has passed through a store, a record cache or a suppression buffer.
 #[test]
 fn trace_headers_survive_stateful_operators() -> TestResult {
     let builder = StreamsBuilder::new();

@@ -1,4 +1,4 @@
-//! Topology behaviour that the recorded Kafka Streams cases do not cover.
+//! Tests topology behaviour that the conformance cases, which were recorded from Kafka Streams, do not cover.
 
 mod asynchronous;
 mod build_errors;

@@ -1,4 +1,4 @@
-//! Names, descriptions and rules of topologies. The texts were recorded from Kafka Streams 4.3.1.
+//! Tests operator names, `describe()` and topology validation. The expected descriptions are from Kafka Streams 4.3.1.
 
 use millstream_dsl::prelude::*;
 

@@ -1,4 +1,4 @@
-//! A record is decoded only once, and a full cache forwards an update before it takes the next.
+//! Tests that a record is deserialized only once, and that a full record cache is flushed after every update.
 use std::sync::{
     Arc,
     atomic::{AtomicU32, Ordering::Relaxed},

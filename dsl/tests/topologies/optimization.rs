@@ -1,4 +1,5 @@
-//! Topology optimisation beyond the recorded cases: serdes of shared topics, settings, and disabling it.
+//! Tests topology optimization and `TopologyConfig`. A "shared topic" is a repartition topic that the optimizer has
+//! merged.
 
 use millstream_dsl::{
     prelude::*,

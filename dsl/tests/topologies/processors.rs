@@ -1,4 +1,4 @@
-//! The processor API: stores, time, children.
+//! Tests the Processor API: store access, punctuations, and forwarding to child nodes.
 use std::time::Duration;
 
 use millstream_dsl::{engine::ProcessErrorKind, prelude::*, store::Handle, testing::Runner};
@@ -65,7 +65,7 @@ fn unconnected_or_mistyped_store_fails_in_init() -> TestResult {
     Ok(())
 }
 
-/// Only opens a store.
+/// A processor that only requests its store as a handle of type `S`.
 struct Opens<S>(std::marker::PhantomData<S>);
 impl<S: Handle + 'static> Processor<String, String, String, String> for Opens<S> {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {

@@ -15,8 +15,9 @@ impl Random {
         options[self.below(options.len() as i64) as usize]
     }
 
-    /// Returns one of several keys that are prefixes of each other. One contains the byte that terminates a key in a
-    /// row.
+    /// Returns a random key. The keys are chosen to test the row encoding: some are prefixes of others, and `a\0`
+    /// contains
+    /// the zero byte, which terminates a key inside a store row.
     pub(crate) fn key(&mut self) -> String {
         self.pick(&["a", "a", "a", "a", "a\0", "ab", ""]).to_owned()
     }

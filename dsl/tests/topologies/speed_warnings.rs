@@ -1,4 +1,4 @@
-//! `build()` names the operators whose results can depend on processing speed.
+//! Tests the warnings of `build()` about operators whose results can depend on processing speed.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use millstream_dsl::prelude::*;

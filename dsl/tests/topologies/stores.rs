@@ -11,7 +11,7 @@ fn all<T>(rows: impl Iterator<Item = Result<T, StoreFailure>>) -> Result<Vec<T>,
 
 type Lookups = fn(&FixedKeyContext<'_, '_, String, String>) -> Result<Vec<String>, BoxError>;
 
-/// Runs `look` once on a processor's store, and returns its result as text.
+/// Runs `look` once inside a processor that is connected to `store`, and returns the strings that it produces.
 fn run_lookups(store: Store<String, i64>, look: Lookups) -> Result<Vec<String>, Box<dyn Error>> {
     struct Look(Lookups);
     impl FixedKeyProcessor<String, String, String> for Look {
@@ -138,7 +138,7 @@ fn session_store_lookups_and_scans() -> TestResult {
     Ok(())
 }
 
-/// A rejected deletion must not return the newest row, because that row remains.
+/// The store rejects a deletion that is older than the history retention. The row remains, so `delete` returns `None`.
 #[test]
 fn deletion_older_than_the_history_returns_no_row() -> TestResult {
     let found = run_lookups(Store::versioned("versions", millis(10)), |ctx| {
@@ -162,7 +162,7 @@ fn versioned_store_lookups() -> TestResult {
         let key = text("a");
         let mut puts = vec![versions.put(&key, Some(&1), 10)?];
         puts.push(versions.put(&key, Some(&2), 30)?);
-        // A late version is valid until the next existing one.
+        // An out-of-order version is valid until the timestamp of the next version, 30 here. `put` returns that time.
         puts.push(versions.put(&key, Some(&3), 20)?);
         let value_at = |time| versions.get_as_of(&key, time).map(|found| found.map(|row| row.value));
         let mut found = vec![

@@ -1,4 +1,4 @@
-//! Properties of advancing time without a record, of final results and of late records, on seeded random input.
+//! Property tests on seeded random input for `advance_stream_time`, final window results and late records.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::collections::BTreeMap;
 
@@ -11,10 +11,11 @@ use crate::{
 
 type Stream = KStream<String, i64>;
 type Rows = Vec<(String, i64)>;
-/// Topic, key and timestamp. The value is the timestamp.
+/// An input record as `(topic, key, timestamp)`. The timestamp also serves as the record's value.
 type Event = (&'static str, String, i64);
 
-/// Timestamps are multiples of 10, go back by less than `disorder` steps, and sometimes jump by an hour.
+/// Generates 60 records. Time advances in steps of 10 ms and sometimes jumps by an hour. A record is out of order by
+/// fewer than `disorder` steps.
 fn events(seed: u64, disorder: i64) -> Vec<Event> {
     let mut random = Random(seed);
     let mut below = |n| random.below(n);
@@ -57,7 +58,7 @@ fn sorted(mut rows: Rows) -> Rows {
     rows
 }
 
-/// The last update of each window that was not deleted.
+/// Keeps only the last update of each window, and drops windows whose last update is a deletion (a count of 0).
 fn latest(rows: Rows) -> Rows {
     BTreeMap::from_iter(rows).into_iter().filter(|(_, n)| *n > 0).collect()
 }
@@ -89,7 +90,8 @@ fn count(
 
 const OPERATORS: u64 = 12;
 
-/// Adds one of the operators that wait for time to pass, as selected by `kind`.
+/// Adds an operator that buffers its results until stream time has advanced. `kind` is below `OPERATORS` and selects
+/// it.
 fn waiting(kind: u64, builder: &StreamsBuilder, a: &Stream, b: &Stream) -> Stream {
     let windows = JoinWindows::of(millis(30)).after(millis(90)).grace(millis(25));
     let counts = |emit| count(kind % 4, &a.merge(b).group_by_key(), emit, Materialized::new());

@@ -1,4 +1,4 @@
-//! Global tables, foreign-key joins and versioned tables, beyond the recorded cases.
+//! Tests behaviour of global tables, foreign-key joins and versioned tables that the conformance cases do not cover.
 use std::error::Error;
 
 use millstream_dsl::{
@@ -139,7 +139,7 @@ fn response_to_an_older_value_is_dropped() -> TestResult {
     let runner = joined(TableJoined::named("j"))?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     runner.pipe("left", text("a"), Some(text("p,2")))?;
-    // Another task could still send the response to the first value.
+    // Builds the delayed response to the subscription of the outdated value `p,1`. Bytes 2..18 are that value's hash.
     let registered = to_topic(&runner, "registration");
     let first = registered.first().and_then(|w| w.value.clone()).unwrap_or_default();
     let late = [&[0][..], first.get(2..18).unwrap_or_default(), b"P"].concat();

@@ -27,7 +27,7 @@ fn pipe(driver: &TopologyTestDriver, records: &[(&str, i64, i64)]) {
     }
 }
 
-/// The new output as `key=value@timestamp`; a tombstone has the value `-`.
+/// Returns the new records of the topic `out` as `key=value@timestamp`. A tombstone has the value `-`.
 pub(crate) fn output(driver: &TopologyTestDriver) -> String {
     let records = driver
         .output("out", StringSerde, OptionSerde::<i64>::new(I64Serde))
@@ -45,7 +45,8 @@ pub(crate) fn output(driver: &TopologyTestDriver) -> String {
     shown.collect::<Vec<_>>().join(" ")
 }
 
-/// Emits the sum of a key's values after 10 ms without a record, unless a zero comes first.
+/// Emits the sum of a key's values once the key has had no record for 10 ms. A zero resets the sum and cancels the
+/// timer.
 fn timeouts(stream: &Stream, keyed: Keyed<String, i64>) -> Stream {
     stream.process_keyed(keyed, |sum: &mut i64, event, out| match event {
         KeyedEvent::Record(0) => {
@@ -194,7 +195,7 @@ fn a_failed_call_has_no_effect() {
 #[test]
 fn a_hot_key_keeps_one_index_entry() {
     let driver = start(&topology(|stream| timeouts(&stream, Keyed::named("t").ttl(millis(50)))));
-    // These keys move both indexes from memory to their stores, and then expire.
+    // With no memory budget, 200 keys force the TTL index and the timer index into their stores. The keys expire later.
     driver.state().unwrap().share_memory(0, 0);
     (0..200).for_each(|key| pipe(&driver, &[(&key.to_string(), 1, 0)]));
     (0..500).for_each(|time| pipe(&driver, &[("a", 1, time)]));

@@ -5,7 +5,7 @@ use millstream_dsl::{prelude::*, testing::Runner};
 
 use crate::support::{TestResult, continuing, input, text, topology, values};
 
-/// Returns its arguments as text.
+/// Formats the key, the value, the timestamp and the input offset as text. Fails on the value `bad`.
 struct Show;
 impl ValueTransformer<String, String, String> for Show {
     fn transform(
@@ -80,7 +80,7 @@ fn calls() -> Processing {
         .with_store(Store::<String, i64>::key_value("calls"))
 }
 
-/// The numbers that a downstream aggregation adds and subtracts.
+/// Returns the history of a downstream aggregation. For example, `+1-1+2` means: added 1, subtracted 1, added 2.
 fn added_and_taken(materialized: Materialized<String, i64>) -> Result<Vec<String>, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     builder

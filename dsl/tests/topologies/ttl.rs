@@ -100,7 +100,7 @@ fn every_kind_of_table_retracts_an_expired_row_once() {
     }
 }
 
-/// Forwards the stored value, then stores any value but zero.
+/// Forwards the stored value of the key (0 if absent). Then stores the record's value, unless that value is zero.
 fn swap_value(ctx: &ProcessorContext<'_, String, i64>, record: Record<'_, String, i64>) -> Result<(), BoxError> {
     let store: KeyValueStore<String, i64> = ctx.store("rows")?;
     ctx.forward(record.with_value(&store.get(record.key)?.unwrap_or(0)))?;

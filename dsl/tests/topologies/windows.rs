@@ -1,12 +1,13 @@
-//! Sliding windows and cogrouped streams beyond the recorded cases.
+//! Tests behaviour of sliding windows and cogrouped streams that the conformance cases do not cover.
 use std::{collections::BTreeMap, error::Error};
 
 use millstream_dsl::{prelude::*, testing::Runner};
 
 use crate::support::{TestResult, input, text};
 
-/// Computes the windows `[start, start + difference]` and their record counts from the definition: one ends at each
-/// record, and one starts just after it unless it would be empty. No window starts before the epoch.
+/// Computes the expected record count for each window start. A window is `[start, start + difference]`. Each record has
+/// a left window, which ends at the record, and a right window, which starts 1 ms after the record. Empty right windows
+/// are omitted. No window starts before the epoch.
 fn defined(records: &[i64], difference: i64) -> BTreeMap<i64, i64> {
     let count = |start: i64| {
         let inside = records.iter().filter(|t| (start..=start + difference).contains(*t));
@@ -17,7 +18,7 @@ fn defined(records: &[i64], difference: i64) -> BTreeMap<i64, i64> {
     left.chain(right).collect()
 }
 
-/// Returns the operator's windows for the records in this order, interleaved with another key.
+/// Pipes records with these timestamps, interleaved with records of another key. Returns the count per window start.
 fn counted(records: &[i64], difference: i64) -> Result<BTreeMap<i64, i64>, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     let windows = SlidingWindows::of(millis(difference.unsigned_abs())).grace(seconds(10));

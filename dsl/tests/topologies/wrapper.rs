@@ -1,5 +1,5 @@
-//! A processor wrapper sees records, updates and punctuations and may skip them. Its own panic is an ordinary
-//! processing error.
+//! Tests processor wrappers. A wrapper sees records, table updates and punctuations, and may skip them. A panic in the
+//! wrapper is an ordinary processing error.
 use std::{cell::RefCell, error::Error, rc::Rc, sync::Arc};
 
 use millstream_dsl::{
@@ -70,7 +70,7 @@ fn a_panic_of_the_wrapper_is_an_error_of_the_operator() -> TestResult {
     Ok(())
 }
 
-/// Ticks every ten milliseconds of stream time.
+/// Forwards a record every ten milliseconds of stream time.
 struct Ticking;
 impl Processor<String, i64, String, i64> for Ticking {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, i64>) -> Result<(), BoxError> {
@@ -86,7 +86,7 @@ impl Processor<String, i64, String, i64> for Ticking {
     }
 }
 
-/// Records punctuations. Skips the one at 10 and panics at 30.
+/// Records the timestamp of each punctuation. Skips the punctuation at time 10, and panics at time 30.
 struct PunctuationRecorder(Rc<RefCell<Vec<i64>>>);
 impl Around for PunctuationRecorder {
     fn around(

@@ -3,5 +3,5 @@ pub mod log;
 pub mod random;
 pub mod setup;
 
-/// An error that is only printed.
+/// The error type of the examples. They only print errors and never inspect them.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

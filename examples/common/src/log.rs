@@ -1,7 +1,8 @@
 //! Terminal logging for the examples.
 use tracing_subscriber::{Layer, filter::Targets, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
-/// Logs errors, or what `RUST_LOG` selects, such as `millstream=debug` or `info,millstream::runtime=trace`.
+/// Starts logging to the terminal. Only errors are logged, unless `RUST_LOG` has a filter such as `millstream=debug` or
+/// `info,millstream::runtime=trace`.
 pub fn log_to_terminal() {
     let wanted = std::env::var("RUST_LOG").unwrap_or_default();
     let wanted = targets(&wanted).unwrap_or_else(|| {

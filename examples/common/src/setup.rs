@@ -13,7 +13,8 @@ use millstream::{ErrorKind, UncaughtAction};
 use crate::BoxError;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// The start-up timeout of a service. It is longer than the sessions of a previous version and a broker restart.
+/// The start-up timeout for `serve`. It is long enough to wait for a broker restart, and for the group sessions of the
+/// previous deployment to expire.
 const SERVICE_STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 /// The partition count of the topics that an example creates.
 pub const PARTITIONS: i32 = 6;
@@ -77,7 +78,7 @@ pub struct CommonArguments {
 }
 
 impl CommonArguments {
-    /// Returns whether this run generates its own input, and so ends when that is processed.
+    /// Returns whether this run generates its own input. Such a run ends when it has processed that input.
     pub fn generates(&self) -> bool {
         self.generate || self.bootstrap.is_none()
     }
@@ -90,7 +91,7 @@ impl CommonArguments {
     }
 }
 
-/// The state directory: the one in the arguments, or a temporary one.
+/// The state directory. It is the value of `--state-dir`, or else a temporary directory.
 pub struct StateDir {
     path: Option<PathBuf>,
     #[cfg(feature = "rocksdb")]
@@ -98,7 +99,7 @@ pub struct StateDir {
 }
 
 impl StateDir {
-    /// Selects the directory from the arguments. In-memory state needs none, so it gets no temporary directory.
+    /// Selects the directory. Without the `rocksdb` feature, state is in memory and no temporary directory is created.
     pub fn of(arguments: &CommonArguments) -> Result<Self, BoxError> {
         #[cfg(feature = "rocksdb")]
         if arguments.state_dir.is_none() {
@@ -128,8 +129,9 @@ pub fn connect(arguments: &CommonArguments) -> Result<Arc<dyn Cluster>, BoxError
     Ok(Arc::new(settings.bootstrap_servers(servers).cluster()?))
 }
 
-/// Returns whether the application can use ordered repartition topics. One that has `unordered_topic` from an earlier
-/// version continues with its topics and state until it is reset.
+/// Returns whether the application can use ordered repartition topics. Returns false if an earlier version of the
+/// example has created the repartition topic `unordered_topic`. The application must then keep its old topics and state
+/// until it is reset.
 pub fn can_order(cluster: &dyn Cluster, application_id: &str, unordered_topic: &str) -> Result<bool, BoxError> {
     let topics = [format!("{application_id}-{unordered_topic}")];
     let is_new = cluster
@@ -145,7 +147,7 @@ pub fn can_order(cluster: &dyn Cluster, application_id: &str, unordered_topic: &
     Ok(is_new)
 }
 
-/// What an example adds to the common settings and HTTP routes.
+/// Lets an example add its own settings and HTTP routes to those that all examples share.
 pub trait Extension: Sync {
     /// Changes the settings.
     fn settings(&self, builder: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
@@ -187,7 +189,7 @@ pub async fn start_with(
     Ok(app)
 }
 
-/// Runs an application as a service, until Ctrl-C or SIGTERM. Restoration and broker outages may take any time.
+/// Runs an application as a service, until Ctrl-C or SIGTERM. No timeout applies to restoration or to broker outages.
 pub async fn serve(
     application_id: &str,
     topology: Topology,
@@ -281,7 +283,7 @@ fn with_http_server(
     builder.application_server(host, port)
 }
 
-/// Stops a finished example. With `--http`, it keeps serving queries.
+/// Closes the application after the example has finished. With `--http`, it first serves queries until Ctrl-C.
 #[cfg_attr(feature = "http", expect(clippy::print_stdout, reason = "it says where to look"))]
 pub async fn finish(app: KafkaStreams, arguments: &CommonArguments) -> Result<(), BoxError> {
     #[cfg(feature = "http")]

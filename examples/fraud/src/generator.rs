@@ -10,14 +10,14 @@ const MINUTE_MS: i64 = 60_000;
 const COUNTRIES: [&str; 8] = ["AT", "BR", "DE", "FR", "IN", "JP", "US", "ZA"];
 const BURST_PAYMENTS: u64 = USUAL_COUNT + 4;
 
-/// The amount of injected fraud.
+/// The number of injected fraud cases of each kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InjectedFraud {
     /// Payments that do not match the customer's profile.
     pub profile: u64,
-    /// Minutes with too many payments.
+    /// Bursts, in each of which one card makes too many payments within a minute.
     pub burst: u64,
-    /// Payments while the card was elsewhere.
+    /// Payments abroad while the card was presented at a terminal in its home country.
     pub elsewhere: u64,
 }
 
@@ -53,8 +53,8 @@ impl Generator {
         }
     }
 
-    /// Shifts all events so that the last payment is at most two minutes before `now_ms`. Brokers apply retention by
-    /// their own clock and would delete records older than a week.
+    /// Shifts all events so that the last payment is at most two minutes before `now_ms`. Use this with a real broker,
+    /// whose default retention would delete records with timestamps that are more than a week old.
     #[must_use]
     pub fn ending_at(mut self, now_ms: i64) -> Self {
         let length_ms = i64::try_from(self.payments).unwrap_or(0).saturating_mul(STEP_MS);
@@ -68,13 +68,14 @@ impl Generator {
         self.injected
     }
 
-    /// Returns the profile of every card, timestamped a minute before the first payment.
+    /// Returns `(card, profile, timestamp)` for every card. The timestamp is one minute before the first payment.
     pub fn profiles(&self) -> impl Iterator<Item = (String, Profile, i64)> {
         let before = self.start_ms - MINUTE_MS;
         (0..self.cards).map(move |card| (card_name(card), profile_of(card), before))
     }
 
-    /// Returns the next events with their cards and timestamps, or none at the end.
+    /// Returns the next events as `(card, event, timestamp)`. The result is empty once all payments have been
+    /// generated.
     pub fn step(&mut self) -> Vec<(String, Event, i64)> {
         if self.next_payment >= self.payments {
             return Vec::new();
@@ -128,7 +129,8 @@ impl Generator {
         vec![present_at_home(card, at_ms), self.payment(card, 500, country, at_ms)]
     }
 
-    /// Generates small payments, one per step, early enough in a minute to share one window.
+    /// Generates small payments `STEP_MS` apart. `at_ms` must be early enough in a minute for all to fall in one
+    /// window.
     fn burst_fraud(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
         self.injected.burst += 1;
         let home = profile_of(card).home_country;

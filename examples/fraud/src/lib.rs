@@ -4,10 +4,10 @@
 //! |---|---|---|
 //! | `payments` | card | [`Payment`] |
 //! | `profiles` | card | [`Profile`], a table |
-//! | `card-presents` | card | [`CardPresent`]: the card was in a terminal |
+//! | `card-presents` | card | [`CardPresent`]: the card was physically presented at a terminal |
 //! | `alerts` (out) | card | [`Alert`] |
 //!
-//! The table `risk` has the worst alert of each card. With `--http 8080`, query it at
+//! The table `risk` stores the highest-scoring alert of each card. With `--http 8080`, query it at
 //! `http://127.0.0.1:8080/tables/risk/CARD`.
 //!
 //! Three rules check every payment: against the customer's profile ([`rules::against_profile`]), for a high count or
@@ -35,5 +35,5 @@ pub const PROFILES: &str = "profiles";
 pub const CARD_PRESENTS: &str = "card-presents";
 /// The topic of alerts.
 pub const ALERTS: &str = "alerts";
-/// The table with the worst alert of each card.
+/// The table that stores the highest-scoring alert of each card.
 pub const RISK: &str = "risk";

@@ -34,13 +34,13 @@ pub struct Arguments {
     pub seed: u64,
 }
 
-/// Runs until the generated input is processed or, without a generator, until it is stopped.
+/// Runs the application until all generated input is processed. If no input is generated, it runs until it is stopped.
 pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     let cluster = connect(&arguments.common)?;
     cluster.create_topics(&[PAYMENTS, PROFILES, CARD_PRESENTS, ALERTS], PARTITIONS)?;
     let state = StateDir::of(&arguments.common)?;
     let begin = Instant::now();
-    // Read only new alerts: an earlier run on the same cluster may have left some.
+    // Read only new alerts, because the topic may contain alerts from an earlier run on the same cluster.
     let alerts = cluster.reader(ALERTS, StringSerde, json::<Alert>(), StartOffset::Latest)?;
     if !arguments.common.generates() {
         serve(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
@@ -93,7 +93,8 @@ async fn count_alerts_until_done(
 ) -> Result<Summary, BoxError> {
     let mut summary = Summary::default();
     loop {
-        // The order matters: if the input was complete and the lag is then zero, all alerts have been written.
+        // Check the writer before the lag. A lag of zero proves that all alerts exist only if all input was written
+        // first.
         let complete = all_is_written();
         let lag = app.lag().await?;
         alerts.read_to_end(|alert| summary.add(&alert.key, alert.value))?;
@@ -108,7 +109,7 @@ async fn count_alerts_until_done(
     }
 }
 
-/// Replaces the progress line on a terminal. If the output is not a terminal, only the first line is printed.
+/// Overwrites the progress line on a terminal. If the output is not a terminal, prints `line` only if `is_first`.
 #[expect(clippy::print_stdout, reason = "the progress is the program's output")]
 fn show_progress(line: &str, is_first: bool) {
     if std::io::stdout().is_terminal() {

@@ -75,7 +75,7 @@ pub fn in_a_minute(minute: &Minute) -> Alert {
     }
 }
 
-/// Scores a payment against a card-present event within five minutes, which is suspicious in another country.
+/// Scores a payment that was joined with a card-present event. The payment is suspicious if the countries differ.
 pub fn elsewhere(payment: &Payment, present: &CardPresent) -> Alert {
     if payment.country == present.country {
         return Alert {

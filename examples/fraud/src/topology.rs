@@ -10,7 +10,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 const FIVE_MINUTES: Duration = Duration::from_secs(300);
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Payments, profiles and card-present events in; alerts out, and the worst one of each card in the table [`RISK`].
+/// Builds the topology. It reads payments, profiles and card-present events, and writes alerts. It also stores the
+/// highest-scoring alert of each card in the table [`RISK`].
 pub fn topology() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
     let payments = builder.stream(Consumed::topic(PAYMENTS).with(StringSerde, json::<Payment>()));

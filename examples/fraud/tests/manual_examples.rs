@@ -1,4 +1,4 @@
-//! The topology of the README, and the service that `docs/fraud.md` builds step by step.
+//! Tests the code that `README.md` and `docs/fraud.md` quote. Those pages must be updated together with this file.
 use std::path::Path;
 
 use millstream::{prelude::*, replay::Replay};

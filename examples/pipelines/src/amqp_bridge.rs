@@ -1,4 +1,4 @@
-//! Copies a RabbitMQ queue to a topic, and adds its ID to each message.
+//! Copies a RabbitMQ queue to a Kafka topic. Each record contains the message ID, so that consumers can deduplicate.
 use millstream::connect::{Batch, ConnectError, Limit, Recovery, Source, SourceOptions, SourceReader};
 use millstream::prelude::*;
 use millstream_connectors::{RabbitMq, RabbitMqQueue};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) const TOPIC: &str = "messages";
 
-/// The value of a record. Its key is the routing key, so a duplicate goes to the partition of the original.
+/// The record value. The record key is the AMQP routing key, so a duplicate goes to the same partition as the original.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Message {
     pub(crate) id: String,
@@ -34,7 +34,7 @@ pub(crate) fn source(Options { queue, host, port }: &Options) -> SourceOptions {
         .arrival_time()
 }
 
-/// Wraps an adapter to add an ID to each message body. The adapter itself copies bodies unchanged.
+/// Wraps a `Source` or a `SourceReader`, and replaces each message body with a JSON `Message` that includes the ID.
 struct WithIds<T>(T);
 
 #[async_trait]

@@ -35,7 +35,8 @@ async fn main() -> Result<(), BoxError> {
             (app, idle(TOPIC)?)
         }
         Program::RedisSink { url } => {
-            // An earlier version may have left pending calls in its state. The sink publishes their records too.
+            // An earlier version called Redis from an async operator, whose store may still contain pending calls. The
+            // store can be dropped, because the sink publishes those records too.
             let app = app("redis-sink")?.topology_changes(TopologyChanges::Always);
             let app = app.sink("recommendations", Redis::keys(url, "recommendations:"));
             (app, idle("recommendations")?)
@@ -53,8 +54,8 @@ fn app(id: &str) -> millstream::Result<KafkaStreamsBuilder> {
     ))
 }
 
-/// Returns a topology that does nothing. Sources and sinks run where a task runs, so even a program that only copies
-/// records needs a topology.
+/// Returns a topology that reads `topic` and discards the records. Source and sink connectors run only on instances
+/// that have a task, so even a program that only copies records needs a topology.
 fn idle(topic: &str) -> Result<Topology, BuildError> {
     let (builder, bytes) = (StreamsBuilder::new(), || OptionSerde::new(BytesSerde));
     builder

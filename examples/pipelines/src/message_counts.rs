@@ -1,4 +1,4 @@
-//! Counts the messages of the bridge by routing key, without those that a publisher repeats.
+//! Counts the messages that `amqp_bridge` has copied, by routing key. Messages with a repeated ID are counted once.
 use millstream::prelude::*;
 
 use crate::amqp_bridge::{Message, TOPIC};

@@ -3,7 +3,7 @@ use millstream::prelude::*;
 use millstream_schemas::{DebeziumTable, connect_json};
 use serde::{Deserialize, Serialize};
 
-/// Decimals, dates and times are text here, which holds their whole range.
+/// A row of `orders`. Decimals, dates and times are strings, because a string can represent every PostgreSQL value.
 #[derive(Clone, Serialize, Deserialize)]
 struct Order {
     customer_id: Option<i64>,
@@ -41,7 +41,7 @@ struct Order {
     tags: Option<Vec<Option<String>>>,
     prices: Option<Vec<Option<String>>>,
     reminders: Option<Vec<Option<String>>>,
-    /// The join fills in this field and the next.
+    /// `customer_name` and `customer_terms` are not columns of `orders`. The join copies them from the customer.
     customer_name: Option<String>,
     customer_terms: Option<String>,
 }
@@ -52,17 +52,17 @@ struct Customer {
     terms: Option<String>,
 }
 
-/// The sink needs a struct as its key.
+/// The key of an output record. The JDBC sink connector requires a struct, not a plain number.
 #[derive(Serialize, Deserialize)]
 struct OrderKey {
     id: i64,
 }
 
-/// For values that the sink cannot write as Connect's types, such as NaN, `infinity` and arrays of decimals.
+/// The type for values that the JDBC sink cannot write as Kafka Connect types, such as NaN and arrays of decimals.
 const LITERAL: &str = "postgres.literal";
 const DATETIME: &str = "postgres.datetime";
 
-/// The columns whose type does not follow from the Rust type.
+/// The Kafka Connect schema type of each column whose type cannot be derived from its Rust type.
 const COLUMN_TYPES: &[(&str, &str)] = &[
     ("discount", LITERAL),
     ("weight", LITERAL),

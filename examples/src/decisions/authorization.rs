@@ -1,4 +1,4 @@
-//! Authorizations: the caller waits for a verdict on the history of the card and the thresholds in force.
+//! Request-reply authorization of payments. The verdict compares the card's recent payments with the current `Rules`.
 //!
 //! The requests are keyed by card, so no repartition delays the reply.
 use std::time::Duration;
@@ -12,18 +12,18 @@ use super::{AUTHORIZATIONS, REPLIES, RULE_CHANGES, RULES, UNREADABLE_RULES};
 use crate::BoxError;
 use crate::setup::PARTITIONS;
 
-/// The key of the thresholds in [`RULES`].
+/// The record key under which the thresholds are written to the topic [`RULES`].
 const THRESHOLDS_KEY: &str = "thresholds";
-/// A version takes effect this long after it was written, so that every instance and every replay agree on it.
+/// New `Rules` take effect this long after they were written, so that every instance can read them before they apply.
 const LEAD_TIME: Duration = seconds(2);
 
 /// One version of the thresholds.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Rules {
     version: u32,
-    /// More payments than this are declined.
+    /// A payment is declined if the card has more payments than this within a minute.
     payments_in_a_minute: i64,
-    /// A higher sum must be confirmed.
+    /// The customer must confirm a payment if the card's total within an hour is higher than this.
     cents_in_an_hour: i64,
 }
 
@@ -34,7 +34,7 @@ struct History {
     cents_in_an_hour: i64,
 }
 
-/// A verdict with the features and the rules behind it.
+/// The reply to an authorization request: the verdict, and the features and rule version on which it is based.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Authorization {
     verdict: Verdict,
@@ -59,7 +59,7 @@ fn authorize(card: &History, rules: Option<&Rules>) -> Authorization {
 }
 
 pub(super) fn add_to(builder: &StreamsBuilder) {
-    // After an unreadable version, the previous one stays in force.
+    // A version of the rules that cannot be deserialized is skipped, so the previous version continues to apply.
     let rules = Consumed::<String, Rules>::topic(RULES).on_error(LogAndContinue);
     let rules = rules.dead_letters(UNREADABLE_RULES);
     let rules = builder.versioned_global_table_with::<String, Rules>(rules, LEAD_TIME, "rules");
@@ -78,16 +78,16 @@ pub(super) fn add_to(builder: &StreamsBuilder) {
     let verdicts = histories.left_join_global(&rules, |_, _| THRESHOLDS_KEY.to_owned(), authorize);
     verdicts.reply();
 
-    // On the in-process cluster, a request is the only way to publish a new version of the rules.
+    // No outside producer can reach the in-process cluster, so new versions of the rules are also accepted as requests.
     let changes = builder.requests::<String, Rules>(RULE_CHANGES, REPLIES);
     changes.to(RULES);
     changes.reply();
 }
 
-/// Creates the topics, and the first version of the rules if there is none.
+/// Creates the topics. If the rules topic is empty, also writes the first version of the rules.
 pub(super) fn prepare(cluster: &dyn Cluster) -> Result<(), BoxError> {
     cluster.create_topics(&[AUTHORIZATIONS, REPLIES], PARTITIONS)?;
-    // The topic keeps every version, with the time at which it was written.
+    // A versioned global table requires a topic that keeps every record and uses the broker's append time.
     let settings = [
         ("cleanup.policy", "delete"),
         ("retention.ms", "-1"),

@@ -1,4 +1,4 @@
-//! Runs copies of this program, and kills and restarts one every ten seconds.
+//! Runs additional instances of this program as child processes. Every ten seconds, one is killed and restarted.
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ pub(super) struct Chaos {
 }
 
 impl Chaos {
-    /// Starts copies of this program with these arguments. Each has its own state directory, so that it rejoins the
-    /// group as the same member.
+    /// Starts the child processes with `arguments`. Each instance keeps its own state directory across restarts, so it
+    /// rejoins the group as the same member.
     pub(super) fn start(arguments: Vec<String>) -> Result<Self, BoxError> {
         let program = std::env::current_exe()?;
         let folder = std::env::temp_dir().join(format!("millstream-decisions-{}", std::process::id()));
@@ -36,7 +36,7 @@ impl Chaos {
             let mut next = 0;
             while stopped.recv_timeout(KILL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Some(victim) = copies.get_mut(next) {
-                    // SIGKILL, so that it does not leave the group.
+                    // Use SIGKILL, so that the instance has no chance to leave the group.
                     let _ = victim.kill();
                     let _ = victim.wait();
                     counted.fetch_add(1, Ordering::Relaxed);

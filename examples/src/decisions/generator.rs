@@ -8,7 +8,7 @@ const DAY_MS: i64 = 86_400_000;
 const DAYS: i64 = 10;
 const MINUTE_MS: i64 = 60_000;
 const COUNTRIES: [&str; 8] = ["AT", "BR", "DE", "FR", "IN", "JP", "US", "ZA"];
-/// The share of cards used on a public computer, per thousand.
+/// The number of legitimate payments per thousand that are made on a public computer.
 const PUBLIC_DEVICE_PER_MILLE: u64 = 3;
 /// The delay between a payment and its chargeback: customers look at their statements after three days.
 const CHARGEBACK_DELAY_MS: i64 = 3 * DAY_MS;
@@ -16,9 +16,9 @@ const CHARGEBACK_DELAY_MS: i64 = 3 * DAY_MS;
 /// A generated event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A payment with its card.
+    /// The card, and a payment that was made with it.
     Payment(String, Payment),
-    /// A chargeback with its payment ID.
+    /// The ID of a payment, and the chargeback that disputes it.
     Chargeback(u64, Chargeback),
 }
 
@@ -32,7 +32,7 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// Generates this number of cards and legitimate payments, and adds fraud. The last payment is at `end_ms`.
+    /// Generates `payments` legitimate payments for `cards` cards, and adds fraud. No event is later than `end_ms`.
     pub fn new(seed: u64, cards: u64, payments: u64, end_ms: i64) -> Self {
         let mut generator = Self {
             random: Random::new(seed),
@@ -57,7 +57,7 @@ impl Generator {
         generator
     }
 
-    /// Each card with its owner.
+    /// Returns each card with its owner.
     pub fn customers(&self) -> impl Iterator<Item = (String, Customer)> {
         (0..self.cards).map(|card| (card_name(card), customer(card)))
     }
@@ -114,7 +114,7 @@ impl Generator {
         self.add_payment(at_ms, card, cents, &owner.home_country, &device);
     }
 
-    /// Small domestic payments with stolen cards, linked only by their device, which is reused days later.
+    /// Adds 12 small domestic payments with stolen cards from one device. The last four follow the first chargebacks.
     fn add_fraud_ring(&mut self, at_ms: i64) {
         let device = format!("burner-{}", self.random.bits());
         for n in 0..12 {
@@ -126,7 +126,7 @@ impl Generator {
         }
     }
 
-    /// A cloned card is used abroad while its owner pays at home.
+    /// Adds a legitimate payment at home and, ten minutes later, a large payment abroad with a clone of the same card.
     fn add_cloned_card_abroad(&mut self, at_ms: i64) {
         let card = self.random.below(self.cards);
         let owner = customer(card);
@@ -141,7 +141,7 @@ impl Generator {
         self.mark_fraud(at_ms, payment);
     }
 
-    /// Many payments in a minute, of which the first look normal.
+    /// Adds 15 fraudulent payments of one card within 30 seconds. The first few are indistinguishable from normal ones.
     fn add_burst(&mut self, at_ms: i64) {
         let card = self.random.below(self.cards);
         let country = customer(card).home_country;

@@ -1,6 +1,6 @@
-//! The topology of earlier versions. The program runs it on an application that has its topics and state, until a reset.
+//! The topology of earlier versions. The program still runs it if its topics exist, until the application is reset.
 //!
-//! Its store and topic names depend on the order of the operators, so do not change it.
+//! Do not change this topology. Its generated store and topic names depend on the order of the operators.
 use millstream::prelude::*;
 use millstream_schemas::DebeziumTables;
 

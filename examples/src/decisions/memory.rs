@@ -1,4 +1,4 @@
-//! The device and card histories of earlier versions, as processors. The current topology does not use them.
+//! Processors that store the payment history of each device and card. Only the topology in `legacy.rs` uses them.
 use millstream::prelude::*;
 
 use super::model::{Card, Device, Evidence, Sign};
@@ -11,7 +11,7 @@ pub const DEVICES: &str = "devices";
 /// The store of [`Cards`].
 pub const CARDS: &str = "cards";
 
-/// Adds the history of its device to each payment.
+/// Updates the history of a device. For a payment, forwards `Evidence` with the device's other cards and chargebacks.
 #[derive(Default)]
 pub struct Devices(Option<KeyValueStore<String, Device>>);
 
@@ -35,7 +35,7 @@ impl FixedKeyProcessor<String, Sign, Evidence> for Devices {
     }
 }
 
-/// Adds the history of its card to each payment.
+/// Updates the history of a card, and sets `elsewhere` and `in_a_minute` in the payment's `Evidence`.
 #[derive(Default)]
 pub struct Cards(Option<KeyValueStore<String, Card>>);
 

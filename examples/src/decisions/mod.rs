@@ -3,13 +3,14 @@
 //! | topic | key | value |
 //! |---|---|---|
 //! | `card-payments` | card | [`Payment`] |
-//! | `bank.public.customers` | `{"card": ...}` | change events of Debezium, a table of [`Customer`]s |
-//! | `chargebacks` | number of the payment | [`Chargeback`]: it was fraud, as the customer said days later |
-//! | `decisions` (out) | number of the payment | [`Decision`], with its reasons |
+//! | `bank.public.customers` | `{"card": ...}` | Debezium change events, read as a table of [`Customer`]s |
+//! | `chargebacks` | payment ID | [`Chargeback`]: days later, the customer reports the payment as fraud |
+//! | `decisions` (out) | payment ID | [`Decision`], with its reasons |
 //!
-//! Each payment gets the history of its device, rolling features of its card and the customer's row. A [`scoring`]
-//! service then applies [`rules::decide`] over HTTP. A chargeback marks the device of its payment, so the next payment
-//! with that device is declined. All state except the customers expires. With `--http 8080`, any instance returns a
+//! Each payment is enriched with its device's history, its card's rolling features and the customer's row. A
+//! [`scoring`]
+//! service then applies [`rules::decide`] over HTTP. After a chargeback, further payments from the same device are
+//! declined. All state except the customers expires. With `--http 8080`, any instance returns a
 //! decision at `http://127.0.0.1:8080/tables/decided/1234`.
 //!
 //! The repartition topics are ordered by event time, so a backlog or a replay gives the same verdicts as live input.
@@ -44,15 +45,15 @@ pub const CUSTOMERS: &str = "bank.public.customers";
 pub const CHARGEBACKS: &str = "chargebacks";
 /// The topic of decisions.
 pub const DECISIONS: &str = "decisions";
-/// The table of decisions by payment.
+/// The table of decisions, keyed by payment ID.
 pub const DECIDED: &str = "decided";
 /// The topic of payments whose callers await a verdict.
 const AUTHORIZATIONS: &str = "authorizations";
 /// The topic of thresholds.
 const RULES: &str = "authorization-rules";
-/// The dead letters of [`RULES`].
+/// The dead-letter topic for records of [`RULES`] that cannot be deserialized.
 const UNREADABLE_RULES: &str = "authorization-rules-unreadable";
 /// The topic of requests to change the thresholds.
 const RULE_CHANGES: &str = "rule-changes";
-/// The topic of replies to both kinds of request.
+/// The topic of replies to the requests in `AUTHORIZATIONS` and `RULE_CHANGES`.
 const REPLIES: &str = "authorization-replies";

@@ -41,20 +41,20 @@ pub struct Evidence {
     pub payment: Payment,
     /// The number of other cards used with the device within a day.
     pub other_cards: usize,
-    /// Payments with the device that turned out to be fraud.
+    /// The number of chargebacks for earlier payments from the same device.
     pub chargebacks: u32,
     /// The number of payments with the card within a minute, including this one.
     pub in_a_minute: usize,
-    /// The country of a payment with the card within the last hour, if it differs.
+    /// Another country in which the card has paid within the last hour, if there is one.
     pub elsewhere: Option<String>,
 }
 
 /// An update to a device's history: a payment or a chargeback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sign {
-    /// A payment of a card.
+    /// The card, and a payment that was made with it on this device.
     Payment(String, Payment),
-    /// An earlier payment was fraud.
+    /// An earlier payment from this device has received a chargeback.
     Fraud,
 }
 
@@ -63,12 +63,12 @@ pub enum Sign {
 pub(super) struct Device {
     /// The time of each card's last payment, in milliseconds since the epoch.
     pub cards: BTreeMap<String, i64>,
-    /// Payments that turned out to be fraud.
+    /// The number of chargebacks for payments from this device.
     pub chargebacks: u32,
 }
 
 impl Device {
-    /// Updates the history. For a payment, returns the evidence without that of its card.
+    /// Updates the history. For a payment, returns `Evidence` in which `in_a_minute` and `elsewhere` are placeholders.
     pub(super) fn observe(&mut self, sign: &Sign, now_ms: i64) -> Option<Evidence> {
         const DAY_MS: i64 = 86_400_000;
         let Sign::Payment(card, payment) = sign else {
@@ -99,10 +99,10 @@ pub(super) struct Case {
     pub customer: Option<Customer>,
 }
 
-/// Times and countries of the latest payments of a card.
+/// The recent payments of a card. Only the legacy topology stores this.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Card {
-    /// The card's payments, oldest first.
+    /// The timestamp and the country of each payment, oldest first.
     pub payments: Vec<(i64, String)>,
 }
 

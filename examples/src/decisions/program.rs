@@ -23,9 +23,9 @@ use crate::setup::{
     CommonArguments, Extension, PARTITIONS, StateDir, can_order, connect, finish, serve_with, start_with,
 };
 
-/// How far the payments may run ahead of the decisions.
+/// Input is written in steps that cover this much event time. The program waits for the decisions after each step.
 const STEP_MS: i64 = 6 * 3_600_000;
-/// The timeout for six hours of payments, allowing for an instance that was just killed.
+/// The timeout for processing one step of input. It includes time to recover from an instance that was just killed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Decides card payments while the customer waits.
@@ -68,7 +68,7 @@ pub struct Quality {
     pub disturbed: usize,
 }
 
-/// Runs until the generated input is processed or, without a generator, until it is stopped.
+/// Runs the application until all generated input is processed. If no input is generated, it runs until it is stopped.
 ///
 /// # Errors
 /// Fails if the application stops with an error.
@@ -96,7 +96,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     let generator = Generator::new(arguments.seed, arguments.cards, arguments.payments, now_ms);
     let mut writers = InputWriters::new(&*cluster)?;
-    // A payment is joined with the customers as of its own time.
+    // A payment only joins with customer rows that are not newer than it, so date all rows before the first payment.
     let before_ms = generator.events().first().map_or(now_ms, |(at_ms, _)| at_ms - 1);
     writers.customers(&generator, before_ms)?;
     app.until_caught_up(CATCH_UP_TIMEOUT).await?;
@@ -135,7 +135,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     Ok(quality)
 }
 
-/// Returns the topology that can read the application's existing state, and whether it is the current one.
+/// Returns the current topology and `true`, or the legacy topology and `false` if the legacy topics already exist.
 fn topology_for(cluster: &dyn Cluster, scorer: Scorer, authorizes: bool) -> Result<(Topology, bool), BoxError> {
     if can_order(cluster, APPLICATION, "by-device-repartition")? {
         let builder = define(scorer);
@@ -156,8 +156,8 @@ fn common(arguments: &Arguments) -> CommonArguments {
     arguments.common.clone()
 }
 
-/// Returns the common arguments. `--chaos` uses a classic group, because its members are identified by their state
-/// directory, so a restarted member rejoins without delay.
+/// Returns the common arguments. `--chaos` selects the classic group protocol. In a classic group, a member is
+/// identified by its state directory, so a restarted instance rejoins without delay.
 #[cfg(feature = "rocksdb")]
 fn common(arguments: &Arguments) -> CommonArguments {
     let mut common = arguments.common.clone();
@@ -181,7 +181,7 @@ fn child_arguments(common: &CommonArguments, authorizes: bool) -> Vec<String> {
     arguments
 }
 
-/// The clients behind the HTTP routes for authorizations and rule changes, if the application serves requests.
+/// The request clients for the HTTP routes of authorizations and rule changes. `None` if authorization is disabled.
 struct Requests(Option<(Client<Payment, Authorization>, Client<Rules, Rules>)>);
 
 type Client<V, R> = Requester<String, V, R>;
@@ -210,7 +210,7 @@ impl Extension for Requests {
     }
 }
 
-/// Writers of all input.
+/// The writers of the three input topics.
 struct InputWriters {
     customers: Writer<String, String>,
     payments: Writer<String, Payment>,
@@ -271,12 +271,12 @@ impl Quality {
         quality
     }
 
-    /// Returns the share of challenged or declined payments that were fraudulent.
+    /// Returns the fraction of challenged or declined payments that were fraudulent.
     pub fn precision(&self) -> f64 {
         share(self.caught, self.caught + self.disturbed)
     }
 
-    /// Returns the share of fraudulent payments that were challenged or declined.
+    /// Returns the fraction of fraudulent payments that were challenged or declined.
     pub fn recall(&self) -> f64 {
         share(self.caught, self.caught + self.missed)
     }

@@ -24,7 +24,7 @@ pub(super) fn decide(case: &Case) -> Decision {
     rules::decide(&case.evidence, case.customer.as_ref())
 }
 
-/// The client that the topology calls. Clones share a connection pool.
+/// The HTTP client of the scoring service. Clones share a connection pool. The in-process variant has no client.
 #[derive(Clone)]
 pub struct Scorer(Option<(Client<HttpConnector, String>, SocketAddr)>);
 
@@ -127,6 +127,6 @@ async fn respond(request: Request<Incoming>) -> hyper::http::Result<Response<Str
 
 async fn read_json<T: serde::Serialize + DeserializeOwned>(body: Incoming) -> Result<T, BoxError> {
     let bytes = Limited::new(body, MAX_BODY_BYTES).collect().await?.to_bytes();
-    // Unlike those of `serde_json`, the errors of this serde never quote the payload.
+    // Use Millstream's JSON serde, because its errors never quote the payload. Errors of `serde_json` may quote it.
     Ok(json::<T>().deserialize(&bytes)?)
 }

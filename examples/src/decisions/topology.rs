@@ -1,4 +1,4 @@
-//! The topology: a payment collects the history of its device and its card, and is scored.
+//! The topology. It enriches each payment with the history of its device and its card, and then scores the payment.
 use millstream::prelude::*;
 use millstream_schemas::DebeziumTables;
 
@@ -6,7 +6,7 @@ use super::model::{Case, Chargeback, Countries, Customer, Device, Evidence, Paym
 use super::scoring::{Scorer, decide};
 use super::{CHARGEBACKS, CUSTOMERS, DECIDED, DECISIONS, PAYMENTS};
 
-/// A payment can be disputed for this long. Its decision and its device are kept until then.
+/// The number of days in which a payment can be disputed. State about the payment and its device is kept that long.
 const DISPUTE_DAYS: u64 = 120;
 
 /// Like [`topology_with`], with scoring in this process. It does no I/O, so it also runs in the simulator.
@@ -31,7 +31,7 @@ pub(super) fn define(scorer: Scorer) -> StreamsBuilder {
     let customers = builder.debezium_table::<String, Customer>(CUSTOMERS, StringSerde);
     let evidence = with_device_history(&builder.stream(PAYMENTS), &builder.stream(CHARGEBACKS));
 
-    // The customer is waiting, so the built-in rules decide if the service does not.
+    // The customer is waiting. If the scoring service fails or times out, apply the same rules in this process.
     let scoring = Async::named("score")
         .timeout(seconds(2))
         .retries(2)
@@ -52,7 +52,8 @@ fn with_device_history(
     payments: &KStream<String, Payment>,
     chargebacks: &KStream<String, Chargeback>,
 ) -> KStream<String, Evidence> {
-    // On a replay, a chargeback can be read before its payment is decided, so the device comes from the payment.
+    // A chargeback only has a payment ID. Look up its device in a table of payments, not in the decisions: during a
+    // replay, the chargeback can be read before the payment has been decided.
     let devices = payments
         .map(|_, payment| (payment.id.to_string(), payment.device.clone()))
         .to_table_with(Materialized::named("payment-devices").ttl(days(DISPUTE_DAYS)));
@@ -82,7 +83,7 @@ fn with_card_history(evidence: &KStream<String, Evidence>) -> KStream<String, Ev
         |some, more| Countries(&some.0 | &more.0),
     );
     let cards = evidence.group_by(|_, evidence| evidence.card.clone());
-    // A payment that arrives after the grace period still needs a decision, without the history of its card.
+    // `rolling` does not emit a payment that arrives after the grace period. Decide it without the card's history.
     let late = cards.late("late-payments");
     let on_time = cards.rolling(features, move |evidence, recent| {
         let mut countries = recent[countries].iter().flat_map(|countries| &countries.0);

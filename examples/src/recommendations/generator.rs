@@ -1,4 +1,4 @@
-//! Generates deterministic clicks of users with preferences.
+//! Generates deterministic clicks. A "taste" is a category of items, and each user mostly clicks items of two tastes.
 use super::model::Click;
 use crate::random::Random;
 
@@ -32,7 +32,7 @@ impl Generator {
         }
     }
 
-    /// Shifts all clicks so that the last visit starts at about `now_ms`. Brokers apply retention by their own clock.
+    /// Shifts all clicks so that the last visit starts at about `now_ms`. A real broker would delete very old records.
     #[must_use]
     pub fn ending_at(mut self, now_ms: i64) -> Self {
         self.start_ms = now_ms
@@ -42,13 +42,13 @@ impl Generator {
         self
     }
 
-    /// Returns all clicks in time order, as user, click and milliseconds since the epoch.
+    /// Returns all clicks in time order, as `(user, click, timestamp in epoch milliseconds)`.
     pub fn clicks(mut self) -> Vec<(String, Click, i64)> {
         let mut clicks = Vec::new();
         let mut start = self.start_ms;
         for _ in 0..self.visits {
             let person = self.random.below(self.people);
-            // Each user has two preferences and follows one at a time.
+            // Each user has two fixed tastes. Pick one of the two for this visit.
             let taste = Random::new(person * 2 + self.random.below(2)).below(TASTES);
             for n in (0..).take(usize::try_from(3 + self.random.below(6)).unwrap_or(3)) {
                 let item = self.item(taste);
@@ -64,7 +64,7 @@ impl Generator {
         clicks
     }
 
-    /// Picks an item for a user with the given taste. The first items of a taste are picked most often.
+    /// Picks an item, usually of the given taste. Within a taste, items with low numbers are picked most often.
     fn item(&mut self, taste: u64) -> String {
         let taste = if self.random.below(100) < RANDOM_CLICK_PERCENT {
             self.random.below(TASTES)

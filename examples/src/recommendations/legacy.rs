@@ -1,6 +1,6 @@
-//! The topology of earlier versions. The program runs it on an application that has its topics and state, until a reset.
+//! The topology of earlier versions. The program still runs it if its topics exist, until the application is reset.
 //!
-//! Its store and topic names depend on the order of the operators, so do not change it.
+//! Do not change this topology. Its generated store and topic names depend on the order of the operators.
 use millstream::prelude::*;
 
 use super::lists::{evaluate_against_trending, evaluate_click};
@@ -20,7 +20,7 @@ pub(super) fn topology() -> Result<Topology, BuildError> {
             Visit::default,
             |_, click, visit| visit.add_click(&click.item),
             |_, earlier, later| earlier.merge(&later),
-            // Must exceed any period without clicks, so that a visit that closes late is still retained.
+            // A session closes only when a later click arrives, so the retention must exceed any gap between clicks.
             Materialized::new().retention(days(1)),
         );
     let neighbours = visits
@@ -112,7 +112,7 @@ mod tests {
         let mut rates = Vec::new();
         for topology in [topology()?, super::super::topology()?] {
             let driver = TopologyTestDriver::new(&topology)?;
-            // The second batch is evaluated against the finished visits of the first.
+            // Pipe two batches, two hours apart. The second is evaluated with the neighbours learned from the first.
             for (seed, delay_ms) in [(1, 0), (2, 7_200_000)] {
                 for (person, click, at_ms) in Generator::new(seed, 500, 50).clicks() {
                     driver.pipe_at(CLICKS, person, click, at_ms + delay_ms)?;

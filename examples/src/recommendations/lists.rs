@@ -1,4 +1,4 @@
-//! The recommendation logic, as plain functions.
+//! The recommendation logic. An item's "neighbours" are the items that users viewed in the same visit (session window).
 use std::collections::BTreeMap;
 
 use super::model::{Entry, List, Neighbours, Quality, Suggestion, Trending, Visit};
@@ -11,13 +11,13 @@ const MAX_NEIGHBOURS: usize = 120;
 const MAX_TRENDING: usize = 60;
 /// The number of neighbours that a click adds to a list.
 const SUGGESTIONS_PER_CLICK: usize = 15;
-/// The maximum length of a list.
+/// The maximum length of a user's list of recommendations.
 const MAX_ENTRIES: usize = 30;
 /// The maximum number of seen items per user.
 const MAX_SEEN: usize = 100;
-/// The factor by which scores decay with each click.
+/// On each click, the scores in the user's list are multiplied by this factor.
 const DECAY: f64 = 0.8;
-/// The number of leading entries that are evaluated.
+/// A click counts as predicted if its item is among this many top entries of a list.
 const EVALUATED_TOP_K: usize = 10;
 
 impl Visit {
@@ -30,7 +30,7 @@ impl Visit {
         self
     }
 
-    /// Merges two visits that a click has bridged.
+    /// Merges two visits. This is the session merger, which runs when a click falls into the gap between two sessions.
     #[must_use]
     pub fn merge(self, later: &Self) -> Self {
         later.items.iter().fold(self, |visit, item| visit.add_click(item))
@@ -46,7 +46,7 @@ impl Visit {
 }
 
 impl Neighbours {
-    /// Counts the items of a visit. Above the limit, the rarest are dropped and start from zero if they recur.
+    /// Counts the items of a visit. Above `MAX_NEIGHBOURS` items, the rarest items and their counts are forgotten.
     #[must_use]
     pub fn add_visit(mut self, visit: &Visit) -> Self {
         for item in &visit.items {
@@ -56,13 +56,13 @@ impl Neighbours {
         self
     }
 
-    /// Returns the most frequent neighbours first.
+    /// Returns the `SUGGESTIONS_PER_CLICK` most frequent neighbours, in descending order of frequency.
     pub fn most_frequent(&self) -> Vec<String> {
         most_frequent(&self.times, SUGGESTIONS_PER_CLICK)
     }
 }
 
-/// Drops the rarest half when the limit is exceeded.
+/// If `times` has more than `limit` items, keeps only the `limit / 2` items with the highest counts.
 fn prune_rarest<N: Copy + Ord>(times: &mut BTreeMap<String, N>, limit: usize) {
     if times.len() > limit {
         let kept = most_frequent(times, limit / 2);
@@ -108,7 +108,7 @@ impl List {
 }
 
 impl Trending {
-    /// Sets an item's count for an hour. A later hour replaces the current one.
+    /// Sets an item's click count. A later `hour` first discards all counts, and an earlier `hour` is ignored.
     #[must_use]
     pub fn set_count(mut self, hour: i64, item: &str, clicks: u64) -> Self {
         if hour > self.hour {
@@ -125,7 +125,7 @@ impl Trending {
     }
 }
 
-/// Evaluates a click against the user's previous list.
+/// Evaluates whether `list`, the user's list from before the click, predicted the clicked item.
 pub(super) fn evaluate_click(item: &str, list: Option<&List>) -> Quality {
     let is_new = list.is_none_or(|list| !list.seen.iter().any(|seen| seen == item));
     let entries = list
@@ -140,7 +140,7 @@ pub(super) fn evaluate_click(item: &str, list: Option<&List>) -> Quality {
     }
 }
 
-/// Evaluates the same click against the trending items.
+/// Sets `quality.popular` if the clicked item is new to the user and is one of the top trending items.
 pub(super) fn evaluate_against_trending(item: &str, quality: Quality, trending: Option<&Trending>) -> Quality {
     let is_popular = trending.is_some_and(|trending| {
         most_frequent(&trending.times, EVALUATED_TOP_K)

@@ -1,4 +1,4 @@
-//! Recommendations that are updated while they are served.
+//! Item recommendations that are updated on every click and served by interactive queries.
 //!
 //! | topic | key | value |
 //! |---|---|---|
@@ -6,8 +6,8 @@
 //! | `trending` | `all` | [`Trending`]: the ten most clicked items of the last hour |
 //! | `quality` (out) | `all` | [`Quality`]: how often the next click was on the list |
 //!
-//! Clicks are grouped into visits, which show the items that are viewed together ([`NEIGHBOURS`]). Each click adds the
-//! neighbours of its item to the user's list in the table [`LISTS`]. With `--http 8080`, any instance returns a list at
+//! Clicks are grouped into visits (session windows). Items of the same visit are [`NEIGHBOURS`]. Each click adds the
+//! item's neighbours to the user's list in the table [`LISTS`]. With `--http 8080`, any instance returns a list at
 //! `http://127.0.0.1:8080/tables/lists/person-00007`. Lists and neighbours expire after 30 days without a click.
 mod generator;
 mod legacy;
@@ -29,9 +29,9 @@ pub const CLICKS: &str = "clicks";
 pub const TRENDING: &str = "trending";
 /// The topic of hit rates.
 pub const QUALITY: &str = "quality";
-/// The table of items that are seen together.
+/// The table that maps each item to the items that were viewed in the same visits.
 pub const NEIGHBOURS: &str = "neighbours";
-/// The table of people's lists.
+/// The table that maps each user to a list of recommendations.
 pub const LISTS: &str = "lists";
 /// The key of global aggregates.
 pub const ALL: &str = "all";

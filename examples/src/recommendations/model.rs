@@ -24,14 +24,14 @@ pub struct Neighbours {
     pub times: BTreeMap<String, u32>,
 }
 
-/// The items that a click adds to a list.
+/// The items to recommend to a user because of one click.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suggestion {
-    /// The owner of the list.
+    /// The user who clicked.
     pub person: String,
     /// The item that was clicked.
     pub because: String,
-    /// Its neighbours, the best first.
+    /// The items that are most often viewed together with the clicked item, most frequent first.
     pub items: Vec<String>,
 }
 
@@ -64,16 +64,16 @@ pub struct Trending {
     pub times: BTreeMap<String, u64>,
 }
 
-/// How often the first ten entries of a list predicted a click on a new item.
+/// Counts how often the first ten entries of a user's list predicted the user's next click.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quality {
     /// All clicks.
     pub clicks: u64,
     /// Clicks on an item that the user had not seen before.
     pub new: u64,
-    /// New clicks on an item in the user's list.
+    /// The clicks in `new` whose item was among the first ten entries of the user's list.
     pub foreseen: u64,
-    /// New clicks on one of the ten trending items.
+    /// The clicks in `new` whose item was one of the ten trending items. This is the baseline for `foreseen`.
     pub popular: u64,
 }
 

@@ -12,7 +12,7 @@ use super::{APPLICATION, CLICKS, QUALITY, TRENDING, legacy, topology};
 use crate::BoxError;
 use crate::setup::{CommonArguments, PARTITIONS, StateDir, can_order, connect, finish, serve, start};
 
-/// The timeout for two minutes of clicks.
+/// The timeout for processing one batch of generated clicks.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Recommends items to people, and learns from what they click.
@@ -33,7 +33,7 @@ pub struct Arguments {
     pub seed: u64,
 }
 
-/// Runs until the generated input is processed or, without a generator, until it is stopped.
+/// Runs the application until all generated input is processed. If no input is generated, it runs until it is stopped.
 ///
 /// # Errors
 /// Fails if the application stops with an error.
@@ -57,7 +57,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let count = clicks.len();
     let mut writer = cluster.writer(CLICKS, StringSerde, json::<Click>())?;
     let mut quality = Quality::default();
-    // Without ordering, a list must be updated before the next click of its person is written.
+    // The legacy topology has no event-time ordering, so it must process a user's click before the next one is written.
     let step_ms = if ordered {
         5 * CLICK_INTERVAL_MS
     } else {

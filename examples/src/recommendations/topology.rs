@@ -1,4 +1,5 @@
-//! The topology: derives visits, neighbours and lists from clicks, and evaluates the lists.
+//! The topology. It groups clicks into visits (sessions) and counts which items share a visit ("neighbours"). It adds
+//! the neighbours of each clicked item to the user's list, and measures how often the lists predict a click.
 use millstream::prelude::*;
 
 use super::lists::{evaluate_against_trending, evaluate_click};
@@ -17,9 +18,10 @@ pub fn topology() -> Result<Topology, BuildError> {
     builder.event_time(EventTime::ordered());
     let clicks = builder.stream::<String, Click>(CLICKS);
 
-    // Each click is evaluated against the lists as they were at its event time, so it must wait for them. The lists are
-    // built from the same clicks, so the input itself cannot wait: a copy in a repartition topic does. The copy is
-    // declared first, so that a click is evaluated before it updates its list.
+    // A click is evaluated against the user's list as of the click's timestamp, so the click must wait for earlier list
+    // updates. The input topic cannot wait for them, because the updates are computed from that same topic. Therefore a
+    // copy of each click waits in a repartition topic. The copy is declared first, so that a click is evaluated before
+    // it updates the list.
     let clicks_to_evaluate = clicks.repartition_with(Repartitioned::named("judged"));
 
     // A visit is emitted only when its session closes, so that each pair of its items is counted only once.
@@ -31,7 +33,7 @@ pub fn topology() -> Result<Topology, BuildError> {
             Visit::default,
             |_, click, visit| visit.add_click(&click.item),
             |_, earlier, later| earlier.merge(&later),
-            // Must exceed any period without clicks, so that a visit that closes late is still retained.
+            // A session closes only when a later click arrives, so the retention must exceed any gap between clicks.
             Materialized::named("visits").retention(days(1)),
         );
     let neighbours = visits
@@ -82,7 +84,8 @@ pub fn topology() -> Result<Topology, BuildError> {
     builder.build()
 }
 
-/// Ranks items by their clicks in the hour up to their latest one. An item drops out after an hour without clicks.
+/// Ranks items by their click count in the hour before their latest click. An item expires after an hour without
+/// clicks.
 fn trending_items(clicks: &KStream<String, Click>) -> KStream<String, Option<Trending>> {
     let mut features = Rolling::<Click>::named("item-clicks");
     let [last_hour] = features.count("clicks", [hours(1)]);
@@ -97,7 +100,7 @@ fn trending_items(clicks: &KStream<String, Click>) -> KStream<String, Option<Tre
 
 type Ranking = Option<Vec<(String, i64)>>;
 
-/// Labels a ranking with the hour that ends at its timestamp.
+/// Converts a `Ranking` to `Trending`, whose `hour` starts one hour before the record's timestamp.
 struct WithHour;
 
 impl FixedKeyProcessor<String, Ranking, Option<Trending>> for WithHour {

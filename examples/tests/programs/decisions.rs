@@ -67,7 +67,7 @@ fn a_chargeback_stops_the_next_payment_with_the_device() {
     assert_eq!(verdicts, [Verdict::Approve, Verdict::Decline]);
 }
 
-/// Payments with their cards, by time.
+/// Returns generated payments as `(card, payment, timestamp)`, in time order.
 fn payments() -> Vec<(String, Payment, i64)> {
     let generator = Generator::new(3, 20, 150, 2_000_000_000_000);
     let events = generator.events().iter().cloned();

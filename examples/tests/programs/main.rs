@@ -1,4 +1,4 @@
-//! The examples: alone, on the embedded cluster and in the simulator.
+//! Tests of the examples in the test driver, on the in-process cluster and in the simulator.
 
 #[cfg(feature = "schemas")]
 mod decisions;

@@ -1,4 +1,4 @@
-//! The short fraud topology raises each kind of alert, in the driver and from a backlog on several partitions.
+//! Tests each alert of the `payment_alerts` topology, in the test driver and from a backlog on several partitions.
 use millstream::prelude::*;
 use millstream_examples::payment_alerts::{self, Velocity};
 use serde_json::json as value;
@@ -6,7 +6,7 @@ use serde_json::json as value;
 type TestResult = Result<(), Box<dyn std::error::Error>>;
 const MINUTE: i64 = 60_000;
 
-/// Only the fourth payment of the card `busy` has these features.
+/// Builds the topology with a scorer that flags only the exact features of the fourth payment of the card `busy`.
 pub(crate) fn topology() -> Result<Topology, BuildError> {
     payment_alerts::topology(|Velocity(counts, sums)| async move {
         Ok(f64::from(u8::from((counts, sums) == ([1, 2, 3], [8, 12, 14]))))
@@ -82,7 +82,7 @@ async fn a_backlog_gives_the_same_alerts() -> Result<(), BoxError> {
     cluster.create_topics(&["payments", "confirmations", "alerts"], 4)?;
     let now_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
     let mut events = history(now_ms - 1_600 * MINUTE);
-    // A later record fires the last timers, without a minute of idle time.
+    // Later records advance stream time and fire the last timers, so the test need not wait for the idle timeout.
     for id in ["last-1502", "late-20", "never-20"] {
         events.push((now_ms, "confirmations", id.to_owned(), String::new()));
     }

@@ -22,7 +22,7 @@ fn lists_predict_more_clicks_than_trending_items() {
         .output(recommendations::QUALITY, StringSerde, json::<Quality>())
         .unwrap();
     let judged = output.read_values().unwrap();
-    // Visits count once they are over, so the lists are empty in the first half hour.
+    // Lists are empty until the first visits close after half an hour, so evaluate only the second half of the run.
     let (learned, all) = (judged[judged.len() / 2], judged[judged.len() - 1]);
     let (foreseen, popular) = (all.foreseen - learned.foreseen, all.popular - learned.popular);
     assert!(foreseen > 3 * popular && foreseen > 300, "{learned}, and then {all}");

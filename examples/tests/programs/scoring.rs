@@ -1,4 +1,4 @@
-//! Every payment is decided: by the scoring service, when that service fails, and when the payment is late.
+//! Tests that every payment is decided, even if the scoring service fails or the payment is late.
 use millstream::prelude::*;
 use millstream_examples::decisions::scoring::{Scorer, ScoringService};
 use millstream_examples::decisions::{self, DECISIONS, Decision, PAYMENTS};
@@ -23,7 +23,7 @@ async fn the_service_decides_like_the_rules_in_process() -> TestResult {
     let service = ScoringService::start().await?;
     let over_http = decide(&decisions::topology_with(Scorer::at(service.address()))?, &[1; 8])?;
     assert_eq!(over_http, decide(&decisions::topology()?, &[1; 8])?);
-    // Failed calls would be made three times each.
+    // There are 8 payments. If the calls had failed, the retries would have made 24 requests.
     assert!((8..16).contains(&service.requests()));
     Ok(())
 }

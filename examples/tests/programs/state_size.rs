@@ -24,7 +24,7 @@ fn rows(driver: &TopologyTestDriver) -> Result<BTreeMap<String, usize>, DriverEr
     for ((topic, _), exists) in latest {
         *rows.entry(topic.to_string()).or_default() += usize::from(exists);
     }
-    // Sessions expire by retention, without tombstones.
+    // Sessions expire through the store's retention, which writes no tombstones. So count them in the store itself.
     if let Some(visits) = rows.get_mut("app-visits-changelog") {
         *visits = driver.session_store("visits", StringSerde, BytesSerde)?.all()?.len();
     }

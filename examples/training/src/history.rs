@@ -1,4 +1,4 @@
-//! Made-up history: some terminals are compromised for two weeks, and some payments are far above the card's habit.
+//! Generates synthetic payments. Fraud comes from terminals that are compromised for two weeks, and from stolen cards.
 use millstream_files::Timestamp;
 
 use crate::{Chargeback, Payment};

@@ -1,4 +1,4 @@
-//! One definition of features, for a training set and for live scores. `docs/training.md` explains the steps.
+//! Uses the same feature definitions to build a training set and to score live payments. See `docs/training.md`.
 use std::{collections::BTreeMap, time::Duration};
 
 use millstream::prelude::*;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub mod history;
 pub mod steps;
 
-/// A payment without a chargeback after this time counts as genuine.
+/// A payment is labelled as genuine if no chargeback arrives within this time.
 pub const LABEL_DELAY: Duration = Duration::from_secs(7 * 86_400);
 
 /// A record of the topic `payments`, whose key is the card.
@@ -22,30 +22,30 @@ pub struct Payment {
     pub amount: f64,
 }
 
-/// A record of the topic `chargebacks`, whose key is the payment.
+/// A record of the topic `chargebacks`, whose key is the payment ID.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Chargeback {
     /// The ID of the payment.
     pub payment: i64,
-    /// Its terminal.
+    /// The terminal at which the payment was made.
     pub terminal: i64,
-    /// When the fraud was reported. The time of the payment would leak the label into earlier features.
+    /// When the fraud was reported. This is the event time, so that no feature sees a chargeback before it was known.
     pub known_at: Timestamp,
 }
 
-/// A payment with what was known when it was made.
+/// A row of the training set: a payment with the features that were known at the time of the payment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the names say it")]
 pub struct Row {
     pub id: i64,
     pub at: Timestamp,
-    /// The label, once it is attached.
+    /// Whether the payment received a chargeback. It is `None` until the row is joined with the chargebacks.
     pub fraud: Option<bool>,
     #[serde(flatten)]
     pub features: FeatureColumns,
 }
 
-/// What happens at a terminal.
+/// A payment or a chargeback. Both are merged into one stream that is keyed by terminal.
 #[derive(Serialize, Deserialize)]
 enum Event {
     Payment(Row),
@@ -54,7 +54,7 @@ enum Event {
 
 millstream::json_serde!(Payment, Chargeback, Row, Event);
 
-/// Returns the rows and the chargebacks, both keyed by payment.
+/// Returns the feature rows and the chargebacks, both keyed by payment ID. Records before `cut_over` come from files.
 fn features(builder: &StreamsBuilder, cut_over: Option<i64>) -> (KStream<i64, Row>, KStream<i64, Chargeback>) {
     builder.event_time(EventTime::ordered());
     let chargebacks = Consumed::topic("chargebacks").event_time(|c: &Chargeback| c.known_at.0);
@@ -138,7 +138,7 @@ impl Model {
     }
 }
 
-/// Writes each payment's score to `scores`, from `cut_over` on. Earlier records come from files.
+/// Builds the live topology, which writes scores to `scores`. Records before the timestamp `cut_over` come from files.
 ///
 /// # Errors
 /// If the model needs a column that the features lack.

@@ -1,4 +1,4 @@
-//! The steps of the example, on the files of one directory.
+//! The steps of the training example: `generate`, `replay` and `live`. All their files are in one directory.
 use std::path::Path;
 
 use millstream::{
@@ -68,7 +68,8 @@ fn records<I: Input>(mut input: I) -> Result<Vec<(I::Key, I::Value, i64)>, BoxEr
     Ok(records)
 }
 
-/// Scores the last day with `model.json`, as live traffic on an in-process cluster, after a warm start from the days before.
+/// Scores the last day's payments with `model.json` on an in-process cluster. The earlier days are read from the files
+/// as a warm start. Returns `(payment ID, score)` pairs.
 ///
 /// # Errors
 /// If a file cannot be read, or the application fails.

@@ -1,4 +1,5 @@
-//! Labels reach the row of their payment, and features only once they are known.
+//! Tests that a chargeback labels its own payment, and affects only the features of payments made after it was
+//! reported.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream::{prelude::*, replay::Input};

@@ -1,19 +1,19 @@
-//! Matches the fields of a type with the columns of a file.
+//! Matches the fields of the row type with the columns of a file. A `Binding` says which columns a field is read from.
 use super::{cell::Cell, number::FieldKind, settings::Settings, shape::Shape, source::Source};
 use crate::{VALUE_COLUMN, problem::Problem};
 
 /// An error lists at most this many columns.
 const LISTED_COLUMNS: usize = 40;
 
-/// Lists the columns of a file for an error message. Returns `None` if the names may be data, which must not reach a
-/// log: in a file without a header, they are the first row. Not a stable interface.
+/// Lists the column names for an error message. In a file without a header, `names` is really the first row of data,
+/// which must not be logged. Returns `None` if that may be the case. Not a stable interface.
 #[doc(hidden)]
 pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option<String> {
     is_header(names, is_known).then(|| join_columns(names))
 }
 
-/// Returns whether a row is clearly not data. A row of text looks like a header, so `is_known` must also accept one of
-/// the names.
+/// Returns whether `names` is certainly a header. No name may look like a number, a time or an ID. A data row can also
+/// be all text, so `is_known` must accept at least one of the names.
 pub(super) fn is_header(names: &[String], is_known: impl Fn(&str) -> bool) -> bool {
     names.iter().any(|name| is_known(name)) && names.iter().all(|name| FieldKind::of(name) == FieldKind::Text)
 }
@@ -33,13 +33,14 @@ pub(super) fn same_name(a: &str, b: &str) -> bool {
     letters(a).eq(letters(b))
 }
 
-/// Where a field gets its value.
+/// The column or columns from which a field is read. A column is identified by its index in the file.
 #[derive(Debug)]
 pub(super) enum Binding {
     Column(usize),
     /// A column that is always read as text.
     Text(usize),
-    /// The columns `field.a` and `field.b`, as the CSV writer names them.
+    /// A nested struct. The CSV writer flattens it into columns such as `field.a` and `field.b`; the members are `a`
+    /// and `b`.
     Group(Vec<(String, Binding)>),
 }
 
@@ -63,7 +64,7 @@ impl Binding {
         }
     }
 
-    /// Groups columns by the first part of their names, down to a fixed depth.
+    /// Builds nested groups from `(name, index)` pairs: `a.x` and `a.y` form the group `a`. Nesting stops at depth 16.
     fn group(columns: &[(&str, usize)], depth: usize) -> Self {
         let split = |name| if depth < 16 { str::split_once(name, '.') } else { None };
         let mut members: Vec<(String, Binding)> = Vec::new();
@@ -81,7 +82,7 @@ impl Binding {
     }
 }
 
-/// Returns the columns named `prefix.rest` whose prefix matches, each under the name `rest`.
+/// Selects the columns named `prefix.rest` for which `is_match(prefix)` is true. Returns their `(rest, index)` pairs.
 fn columns_with_prefix<'a>(
     columns: impl Iterator<Item = (&'a str, usize)>,
     is_match: impl Fn(&str) -> bool,
@@ -95,7 +96,7 @@ fn columns_with_prefix<'a>(
 
 #[derive(Debug)]
 pub(super) struct Bindings {
-    /// The name of each field, and its source.
+    /// The name of each field of the row type, and the columns from which the field is read.
     pub(super) fields: Vec<(String, Binding)>,
     pub(super) key: Option<Binding>,
     pub(super) time: Option<Binding>,
@@ -174,8 +175,8 @@ fn index_of(binding: &Binding) -> Option<usize> {
     }
 }
 
-/// Finds the column of a field, preferring an exact match. A column that has the exact name of one of `others` belongs
-/// to that field instead.
+/// Finds the column for the field `wanted`. An exact match is preferred, then a `same_name` match, then a nested group.
+/// `others` lists the fields of the row type. A column with the exact name of another field is not a `same_name` match.
 fn find(names: &[String], wanted: &str, others: &[&str]) -> Result<Option<Binding>, Problem> {
     let columns = || names.iter().map(String::as_str).zip(0_usize..);
     let mut found: Vec<_> = columns().filter(|(name, _)| *name == wanted).collect();

@@ -1,10 +1,10 @@
-//! One value of any format, and its conversions to the type that a field asks for.
+//! A `Cell` is one value of a CSV, JSON or Parquet row. Its methods convert it to the type of the field that reads it.
 use std::borrow::Cow;
 
 use super::number::{self, DecimalMark};
 use crate::{Timestamp, problem::Problem, time::TimeParser};
 
-/// Every integer up to this is exact as an `f64`.
+/// An `f64` represents every integer up to this magnitude exactly.
 const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 
 #[derive(Debug)]
@@ -17,14 +17,14 @@ pub(super) enum Cell<'a> {
     Bool(bool),
     Int(i128),
     Float(f64),
-    /// A JSON number or a decimal, with all its digits.
+    /// A JSON number or a Parquet decimal. It is kept as text, so that no digit is lost.
     Number(Cow<'a, str>),
     /// Milliseconds since the epoch.
     Time(i64),
     Text(Cow<'a, str>),
-    /// A CSV field, which may be of any type.
+    /// A CSV field, whose type is unknown. The `DecimalMark` of its column is used if it is read as a number.
     Untyped(&'a str, DecimalMark),
-    /// A value of a Parquet text column, with the decimal mark that it has if it is read as a number.
+    /// A value of a Parquet text column. The `DecimalMark` of its column is used if it is read as a number.
     TextWithMark(&'a str, DecimalMark),
     Bytes(&'a [u8]),
     List(Vec<Cell<'a>>),
@@ -56,7 +56,7 @@ impl<'a> Cell<'a> {
     #[inline]
     pub(super) fn to_text(&self) -> Option<Cow<'_, str>> {
         match self {
-            // The fast path: the name of each field of each row is such a cell.
+            // This is the common case, because every field name of every row is passed to serde as a `Text` cell.
             Self::Text(text) => Some(Cow::Borrowed(text)),
             _ => self.formatted(),
         }
@@ -110,7 +110,8 @@ impl<'a> Cell<'a> {
         })
     }
 
-    /// Like `to_integer`, but also converts a time in text to milliseconds. Used for 64-bit fields.
+    /// Like `to_integer`, but also parses text such as `2025-03-04 10:30` to epoch milliseconds. Used for 64-bit
+    /// fields.
     pub(super) fn to_integer_or_time(&self, times: &TimeParser) -> Result<i128, Problem> {
         self.to_integer().or_else(|problem| {
             let has_date = |text: &&str| text.trim().split(['-', '/', '.', ':']).count() > 2;
@@ -141,7 +142,7 @@ impl<'a> Cell<'a> {
         }
     }
 
-    /// Infers the type of text, for a field that accepts any type.
+    /// Guesses whether a textual cell is a null, a boolean or a number. Used if the field accepts any type.
     pub(super) fn infer_type(self) -> Result<Cell<'a>, Problem> {
         let plain = match &self {
             Self::Untyped(..) if self.is_null() => return Ok(Self::Null),

@@ -26,10 +26,10 @@ pub(super) struct CsvSource {
     records: Records<Box<dyn BufRead + Send>>,
     bytes_read: Arc<AtomicU64>,
     names: Vec<String>,
-    /// The header's width with its trailing unnamed columns, which a row may have or omit.
+    /// The number of header fields, including blank ones at the end. A row may include or omit those unnamed columns.
     max_width: usize,
     decimal_marks: Vec<DecimalMark>,
-    /// Whether the header may be a row of data, and no row has followed it yet.
+    /// True if the header may really be a row of data. It becomes false when a non-empty row follows the header.
     is_header_in_doubt: bool,
 }
 
@@ -57,7 +57,8 @@ impl CsvSource {
         if self.records.is_unterminated && width < expected {
             Problem::file(format!("the file is truncated: {cause}"), EXPORT_AGAIN)
         } else if self.records.spans_lines {
-            // This is fatal, because skipping a record that spans lines could skip many rows.
+            // A stray quote may have merged many rows into this record. Skipping it would lose them all, so this is
+            // fatal.
             Problem::file(cause, "look for a quote that is not closed on this line")
         } else {
             Problem::row(cause)
@@ -75,8 +76,9 @@ impl Source for CsvSource {
                 _ => return Err(self.wrong_width()),
             }
         }
-        // A missing header is normally noticed in the first row of data, which lacks the expected columns. If the file
-        // has only one row, that row was taken for the header, and would be lost without an error.
+        // A missing header is normally detected when the next row is decoded, because the expected columns are not
+        // found.
+        // But if the file has only one row, that row was used as the header and would be lost without an error.
         match self.is_header_in_doubt {
             true => Err(Problem::setting(
                 "the only row is not a header with the expected column names",

@@ -1,4 +1,4 @@
-//! Presents cells and rows to serde.
+//! Serde deserializers for a single `Cell` and for a whole row.
 use serde::de::{
     self, DeserializeSeed, Deserializer, IntoDeserializer, Visitor,
     value::{MapAccessDeserializer, SeqDeserializer},
@@ -13,7 +13,7 @@ use crate::{
 pub(super) struct CellDeserializer<'a>(pub(super) Cell<'a>, pub(super) &'a TimeParser);
 
 impl CellDeserializer<'_> {
-    /// Visits a list, map or struct. In text, these are JSON.
+    /// Deserializes a list, map or struct. If the cell is text that starts with `[` or `{`, it is parsed as JSON first.
     fn nested<'de, V: Visitor<'de>>(self, fields: &[&'static str], visitor: V) -> Result<V::Value, Problem> {
         let is_json = |text: &&str| text.trim_start().starts_with(['[', '{']);
         if let Some(text) = self.0.as_str().filter(is_json) {
@@ -66,10 +66,11 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
             Cell::Time(ms) => visitor.visit_i64(ms),
             Cell::Number(text) | Cell::Text(text) => visitor.visit_str(&text),
             Cell::Untyped(text, _) | Cell::TextWithMark(text, _) => visitor.visit_str(text),
-            // Older Parquet writers do not mark text as such.
+            // Older Parquet writers store strings as plain binary columns, so treat valid UTF-8 as a string.
             Cell::Bytes(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => visitor.visit_str(text),
-                // Visit a sequence instead of bytes, which a `serde_json::Value` and a flattened `Vec<u8>` reject.
+                // `serde_json::Value` and a flattened `Vec<u8>` reject `visit_bytes`, so present the bytes as a
+                // sequence.
                 Err(_) => SeqDeserializer::<_, Problem>::new(bytes.iter().copied()).deserialize_any(visitor),
             },
             Cell::List(cells) => {
@@ -123,7 +124,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Problem> {
         match self.0 {
-            // The writers store a tuple as a struct.
+            // This crate's CSV and Parquet writers store a tuple as a struct with the fields `0`, `1` and so on.
             Cell::Map(entries) => {
                 let cells = entries.into_iter().map(|(_, cell)| cell).collect();
                 CellDeserializer(Cell::List(cells), self.1).deserialize_any(visitor)
@@ -157,7 +158,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
         visitor: V,
     ) -> Result<V::Value, Problem> {
         if let Cell::Map(entries) = self.0 {
-            // The writers give each variant its own column, so all variants but one are null.
+            // This crate's writers store each variant in its own column. Only the actual variant is not null.
             let present = entries.into_iter().filter(|(_, value)| !value.is_null());
             let entries = Entries::new(present.map(|(name, value)| (name, Ok(value))), Some(variants), self.1);
             return visitor.visit_enum(MapAccessDeserializer::new(entries));
@@ -175,10 +176,11 @@ impl<'de> IntoDeserializer<'de, Problem> for CellDeserializer<'_> {
     }
 }
 
-/// The fields of a row or a struct, or the entries of a map.
+/// Implements serde's `MapAccess` over `(name, value)` cells: the fields of a row or a struct, or the entries of a map.
 pub(super) struct Entries<'a, I> {
     entries: I,
-    /// The names that errors may show, or `None` for all. The keys of a nested map are data, so they are not shown.
+    /// The names that an error message may contain. `None` allows all. It is empty for a nested map, whose keys are
+    /// data.
     shown: Option<&'a [&'static str]>,
     times: &'a TimeParser,
     current: Option<(Cell<'a>, Result<Cell<'a>, Problem>)>,
@@ -221,7 +223,7 @@ impl<'de, 'a, I: Iterator<Item = (Cell<'a>, Result<Cell<'a>, Problem>)>> de::Map
     }
 }
 
-/// Presents the fields of a row as a map, also to a newtype or an `Option` around one.
+/// Deserializes a row as a map of its fields. The row type may be wrapped in a newtype or an `Option`.
 pub(super) struct RowDeserializer<A>(pub(super) A);
 
 impl<'de, A: de::MapAccess<'de, Error = Problem>> Deserializer<'de> for RowDeserializer<A> {

@@ -1,6 +1,7 @@
-//! Detects the delimiter, the header and the decimal marks of a CSV file from its first rows.
+//! Detects the delimiter, the header line and the decimal marks of a CSV file from a sample of its first rows.
 //!
-//! A *title* is a row above the header, such as the name of a report. Titles are skipped.
+//! Each pair of a delimiter and a candidate header row is scored, and the highest score wins. A *title* is a row above
+//! the header, such as the name of a report. Titles are skipped.
 use std::{cmp::Reverse, rc::Rc};
 
 use super::{
@@ -13,7 +14,7 @@ use crate::{MAX_ROW_BYTES, VALUE_COLUMN, problem::Problem};
 
 pub(super) const SAMPLE_BYTES: usize = 256 << 10;
 const SAMPLE_ROWS: usize = 200;
-/// The header must be one of this many non-empty rows.
+/// Only this many non-empty rows at the start of the file are candidates for the header.
 const HEADER_ROWS: usize = 20;
 /// The delimiters that are detected, in order of preference.
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -21,7 +22,7 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 pub(super) struct Dialect {
     pub(super) delimiter: u8,
     pub(super) header_line: u64,
-    /// Whether the header could be the first row of a file that has none.
+    /// True if the detected header may really be the first data row of a file without a header.
     pub(super) header_may_be_data: bool,
     /// The decimal mark of each column of the header.
     pub(super) decimal_marks: Vec<DecimalMark>,
@@ -29,6 +30,7 @@ pub(super) struct Dialect {
 
 struct SampleRow {
     line: u64,
+    /// The number of fields, including trailing blank ones.
     width: usize,
     /// The fields, without trailing blank ones.
     fields: Vec<String>,
@@ -48,7 +50,8 @@ impl Dialect {
             for (index, header) in rows.iter().enumerate().take(candidates) {
                 let is_in_header = |name: &&&str| header.fields.iter().any(|field| same_name(field, name));
                 let found = expected.iter().filter(is_in_header).count();
-                // If names are expected, a wrong header is reported later, with the columns that it lacks.
+                // With expected names, `is_unsplit_data` is not needed: a wrong header later fails with a missing
+                // column.
                 let is_plausible =
                     || is_plausible_header(header, &rows[..index]) && !(expected.is_empty() && is_unsplit_data(header));
                 if found == 0 && settings.header_line.is_none() && !is_plausible() {
@@ -59,6 +62,8 @@ impl Dialect {
                     .iter()
                     .filter(|row| row.width >= width && row.fields.len() <= header.width);
                 let fits = fitting.count() * 2 >= below.len() && !is_title(header, below.first());
+                // Scores compare element by element: most expected names, then a width that fits at least half of the
+                // rows below, then more than one column, then the earliest line, then the most columns.
                 let score = (found, fits, width > 1, Reverse(header.line), width);
                 if best.as_ref().is_none_or(|(best, _, _, _)| score > *best) {
                     best = Some((score, delimiter, rows.clone(), index));
@@ -70,7 +75,7 @@ impl Dialect {
         };
         let (header, below) = (&rows[index], &rows[index + 1..]);
         check_titles(&rows[..index], header, below)?;
-        // A file that this crate wrote without any rows has the column `value` instead of the type's fields.
+        // An empty file written by this crate has only the column `value`, so that name is always accepted as known.
         let is_known = |name: &str| {
             expected
                 .iter()
@@ -79,8 +84,9 @@ impl Dialect {
         };
         let is_field =
             |name: &&String| is_known(name) || name.split_once('.').is_some_and(|(first, _)| is_known(first));
-        // A row of data can contain one expected name by chance, so `is_header` also requires all fields to be text. Two
-        // expected names are enough, even next to a name such as `2024`.
+        // A data row can contain one expected name by chance, so with one match `is_header` requires all fields to be
+        // text.
+        // Two matches are enough by themselves, even if another column has a numeric name such as `2024`.
         let is_certain = header.fields.iter().filter(is_field).count() > 1 || is_header(&header.fields, is_known);
         Ok(Self {
             delimiter,
@@ -101,7 +107,8 @@ fn no_header(sample: &[u8]) -> Problem {
     }
 }
 
-/// Returns the complete non-empty rows from a line on, and the error that ended them.
+/// Parses the non-empty rows of `sample`, starting at `first_line`. A last row that the end of the sample cuts off is
+/// omitted. Also returns the parse error, if one ended the rows early.
 fn sample_rows(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>, Option<Problem>) {
     let mut records = Records::new(sample, delimiter, MAX_ROW_BYTES);
     let mut rows = Vec::new();
@@ -122,15 +129,15 @@ fn sample_rows(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>
     (rows, problem)
 }
 
-/// Returns whether a row can be the header: it has no numbers or times, and is wider than the titles above it. Without
-/// this check, rows of data could be skipped.
+/// Returns whether a row can be the header. It must contain no number or time, and be wider than every row above it.
+/// Without this check, a later row could be chosen as the header, and the data above it would be skipped as titles.
 fn is_plausible_header(header: &SampleRow, above: &[SampleRow]) -> bool {
     let is_narrower = |row: &SampleRow| row.fields.len() < header.fields.len();
     value_columns(header).is_empty() && above.iter().all(is_narrower)
 }
 
-/// Returns whether a row has one field only because it was read with the wrong delimiter, and has a number or a time
-/// under another delimiter. Accepting it as the header would read the whole file as one column of text.
+/// Returns whether a row such as `ann;7` is data that was parsed with the wrong delimiter: it has one field, in which
+/// another delimiter separates a number or a time. With such a header, the whole file would be read as one text column.
 fn is_unsplit_data(row: &SampleRow) -> bool {
     let [field] = &row.fields[..] else { return false };
     let mut parts = field.split(DELIMITERS.map(char::from));
@@ -176,7 +183,7 @@ fn is_title(row: &SampleRow, next: Option<&SampleRow>) -> bool {
 
 fn decimal_marks(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<DecimalMark> {
     let mut marks = Vec::from_iter((0..width).map(|column| decimal_mark_of_column(rows, column, delimiter, settings)));
-    // Next to a column with decimal commas, `1.000` may well be a thousand.
+    // If any column has decimal commas, `1.000` in another column may mean 1000. So do not assume a decimal point.
     if marks.contains(&DecimalMark::Seen(',')) {
         let guessed = marks.iter_mut().filter(|mark| **mark == DecimalMark::LikelyPoint);
         guessed.for_each(|mark| *mark = DecimalMark::Unknown);
@@ -189,7 +196,7 @@ fn decimal_mark_of_column(rows: &[SampleRow], column: usize, delimiter: u8, sett
         return DecimalMark::Set(mark);
     }
     let values = rows.iter().filter_map(|row| row.fields.get(column));
-    // Spreadsheets use semicolons where the decimal mark is a comma.
+    // Spreadsheets use `;` as the delimiter in locales with a decimal comma, so do not assume a decimal point then.
     let default = if delimiter == b';' {
         DecimalMark::Unknown
     } else {

@@ -30,12 +30,12 @@ pub(super) struct JsonSource {
     line: String,
     line_number: u64,
     has_rows: bool,
-    /// Whether a row may be a list. If not, a list of objects in the first line means that the file is one JSON
-    /// document.
+    /// Whether the row type can be a list. If it cannot, and the first line starts with `[{`, then the file is one JSON
+    /// array instead of JSON Lines, and it is rejected.
     reads_lists: bool,
     names: Vec<String>,
     has_new_names: bool,
-    /// Where each value is in the line.
+    /// The byte range in `line` of each field's value, in the order of `names`.
     values: Vec<Range<usize>>,
 }
 
@@ -147,7 +147,7 @@ pub(super) fn parse(text: &str) -> Result<Cell<'_>, Problem> {
     cell(serde_json::from_str::<&RawValue>(text).map_err(invalid)?.get(), 0)
 }
 
-/// Converts valid JSON. Numbers keep their digits, which a `serde_json::Value` would round.
+/// Converts valid JSON text to a `Cell`. Numbers are kept as text, because a `serde_json::Value` would round them.
 fn cell(json: &str, depth: usize) -> Result<Cell<'_>, Problem> {
     if depth > MAX_DEPTH {
         return Err(Problem::row(format!("the value has more than {MAX_DEPTH} levels")));
@@ -172,11 +172,11 @@ fn cell(json: &str, depth: usize) -> Result<Cell<'_>, Problem> {
     })
 }
 
-/// A string that is borrowed unless it has escapes.
+/// A JSON string. It borrows from the input, unless it contains escape sequences.
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// The fields of an object, in order and unparsed.
+/// The fields of a JSON object in their original order. The values are not parsed yet.
 struct Object<'a>(Vec<(Name<'a>, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Object<'de> {

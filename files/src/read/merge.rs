@@ -1,4 +1,5 @@
-//! Reads several files one after another, or merged by time.
+//! Reads several files, either one after another or merged by timestamp. A file stays open only while its rows are due.
+//! due.
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque},
@@ -11,27 +12,30 @@ use serde::de::DeserializeOwned;
 use super::source::{Decoder, Reader};
 use crate::problem::Problem;
 
-/// The maximum number of files that overlap in time. Each needs a file descriptor and a buffer.
+/// The maximum number of open files. Files whose time ranges overlap are open together, each with its own buffer.
 const MAX_OPEN: usize = 256;
 
-/// A time and the index of a file, which breaks ties.
+/// A row's timestamp and the index of its file in `Merge::files`. On equal timestamps, the lower index comes first.
 type TimeAndIndex = (i64, usize);
 
 struct File<V, K> {
     path: PathBuf,
     size: u64,
     reader: Option<Box<Reader>>,
-    /// The key and value of the file's next row. A whole `Row` is not stored, because it is not `Send`.
+    /// The key and value of the file's next row. The timestamp is in `Merge::heads`. `Row` is not used, as it is not
+    /// `Send`.
     head: (Option<K>, Option<V>),
 }
 
 pub(super) struct Merge<V, K> {
     files: Vec<File<V, K>>,
     is_by_time: bool,
-    /// The unopened files, by the time of their first row.
+    /// The files that are not open yet, sorted by the timestamp of their first row. All timestamps are 0 unless
+    /// `is_by_time`.
     unopened: VecDeque<TimeAndIndex>,
+    /// A min-heap with the timestamp of each open file's next row.
     heads: BinaryHeap<Reverse<TimeAndIndex>>,
-    /// The file to read from next: either it has just been started, or it supplied the last row that was returned.
+    /// The file to read a row from next. It was just taken from `unopened`, or it supplied the last returned row.
     current: Option<usize>,
     finished_bytes: u64,
 }
@@ -115,8 +119,8 @@ impl<V: DeserializeOwned, K> Merge<V, K> {
     }
 }
 
-/// Returns the time of a file's first readable row. Bad rows are skipped here, and reported when the file is read
-/// again.
+/// Returns the timestamp of a file's first readable row. Bad rows are skipped here. They are reported later, when
+/// `Merge::next` reads the file from the start.
 fn first_time<V: DeserializeOwned, K>(mut reader: Reader, decoder: &Decoder<V, K>) -> Result<i64, InputError> {
     loop {
         match reader.next(decoder) {

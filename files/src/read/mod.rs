@@ -1,4 +1,4 @@
-//! The input of a replay or a warm start, and its options.
+//! `FileInput`, which reads files as the input of a replay or a warm start.
 mod binding;
 mod cell;
 mod csv;
@@ -39,16 +39,18 @@ use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 
 /// Reads values of type `V` and keys of type `K` from CSV, JSON Lines or Parquet files.
 ///
-/// A field is read from the column of its name, without regard to case, spaces and punctuation. A value without fields
-/// is read from the column `value`. Either [`time`](Self::time) or [`time_column`](Self::time_column) is required.
+/// Each field of `V` is read from the column with the same name, ignoring case, spaces and punctuation. A value without
+/// fields, such as an `i64`, is read from the column `value`.
+/// Either [`time`](Self::time) or [`time_column`](Self::time_column) is required.
 /// The files are opened, and the options checked, when the first row is read.
 #[must_use]
 pub struct FileInput<V, K = String> {
     pattern: PathBuf,
     decoder: Decoder<V, K>,
     order: RowOrder,
-    /// Whether the time of the first row is still to be checked, because it may be a number that is not in
-    /// milliseconds.
+    /// True until the first row's timestamp has been checked. The `time` function may return a raw number from the
+    /// file,
+    /// which could be in seconds or microseconds instead of milliseconds.
     is_unit_unchecked: bool,
     files: Option<Merge<V, K>>,
     failure: Option<Error>,
@@ -108,11 +110,12 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
 
     /// Computes the time of each row, as a [`Timestamp`] or in milliseconds since the epoch.
     ///
-    /// An `i64` field gets milliseconds from ISO 8601 text and Parquet timestamps, but a number is left unchanged. It
-    /// is an error if the first one appears to have another unit.
+    /// If the function returns an `i64` field, ISO 8601 text and Parquet timestamps are converted to milliseconds, but
+    /// plain numbers are not. Reading fails if the first row's number appears to be in another unit, such as seconds.
     pub fn time<T: Into<i64> + 'static>(mut self, time: impl Fn(&V) -> T + Send + 'static) -> Self {
-        // Serde buffers a flattened struct before it knows the types of the fields, so even a `Timestamp` in such a
-        // struct receives its number unconverted.
+        // A `Timestamp` normally converts the unit itself. But with `#[serde(flatten)]` (`Shape::Map`), serde buffers
+        // the
+        // fields before it knows their types, so the number is not converted and must be checked.
         self.is_unit_unchecked =
             TypeId::of::<T>() != TypeId::of::<Timestamp>() || self.decoder.settings.shape == Shape::Map;
         self.decoder.settings.time_column = None;
@@ -120,7 +123,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
-    /// Reads the time from a column, like a [`Timestamp`]. It need not be a field of `V`.
+    /// Reads the time from a column, which need not be a field of `V`. The column is parsed like a [`Timestamp`] field.
     pub fn time_column(mut self, name: impl Into<String>) -> Self {
         self.is_unit_unchecked = false;
         self.decoder.settings.time_column = Some(name.into());
@@ -142,8 +145,9 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
-    /// Sets the unit of numbers in the time column and in [`Timestamp`] fields. By default, it is the unit that gives
-    /// a time between 1980 and 2286.
+    /// Sets the unit of numbers in the time column and in [`Timestamp`] fields. By default, the unit is detected for
+    /// each
+    /// number, by choosing the unit that gives a date between the years 1980 and 2286.
     pub fn time_unit(mut self, unit: TimeUnit) -> Self {
         self.decoder.settings.times.unit = Some(unit);
         self
@@ -155,7 +159,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
-    /// Processes the rows in the order of the file names and lines, so that some may be late.
+    /// Processes the rows unsorted, in the order of the file names and lines. Out-of-order rows may then be late.
     pub fn arrival_order(mut self) -> Self {
         self.order = RowOrder::Arrival;
         self
@@ -169,8 +173,9 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
-    /// Reads a column as text even if it has only digits. This matters where `V` does not state the type: in a
-    /// `serde_json::Value`, and under `#[serde(flatten)]`.
+    /// Reads a column as text even if it contains only digits. This is needed where the field's type is not known to
+    /// the
+    /// reader, and is therefore guessed: in a `serde_json::Value`, and in a struct with `#[serde(flatten)]`.
     pub fn text_column(mut self, name: impl Into<String>) -> Self {
         self.decoder.settings.text_columns.push(name.into());
         self
@@ -273,7 +278,7 @@ impl<V: DeserializeOwned + Send + 'static, K: Send + 'static> Input for FileInpu
 
     fn rewind(&mut self) -> bool {
         self.files = None;
-        // Only regular files can be read again. A pipe would block, or continue with other rows.
+        // Only regular files can be read again. Reopening a pipe would block, or would return different rows.
         self.paths()
             .is_ok_and(|paths| paths.iter().all(|(path, _)| path.is_file()))
     }

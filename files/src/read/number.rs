@@ -1,4 +1,4 @@
-//! Numbers in text, with decimal commas and thousands separators.
+//! Parses numbers in text. The *decimal mark* is the `.` or `,` before the fraction; the other one separates thousands.
 use std::borrow::Cow;
 
 use crate::problem::Problem;
@@ -6,18 +6,19 @@ use crate::problem::Problem;
 const MARKS: [char; 2] = ['.', ','];
 const OTHER_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
-/// What is known about the decimal mark of a column. Only numbers such as `1.234` and `1,234` need it.
+/// What is known about the decimal mark of a column. It resolves ambiguous numbers such as `1.234` and `1,234`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DecimalMark {
     Unknown,
-    /// `1.234` is a fraction, but `1,234` is ambiguous.
+    /// Nothing suggests a decimal comma. `1.234` is read as a fraction, but `1,234` is rejected as ambiguous.
     LikelyPoint,
-    /// Other rows have this mark.
+    /// Unambiguous numbers in the sampled rows of the column use this mark.
     Seen(char),
-    /// The program has set this mark, so a number with the other mark is an error.
+    /// The user has set this mark with `decimal_mark`, so a number with the other decimal mark is an error.
     Set(char),
 }
 
+/// What one number reveals: nothing for `12`, `Decimal(',')` for `12,5` or `1.234.567`, `Ambiguous(',')` for `1,234`.
 enum MarkEvidence {
     None,
     Decimal(char),
@@ -49,7 +50,7 @@ fn evidence(text: &str) -> MarkEvidence {
 }
 
 impl DecimalMark {
-    /// Infers the mark from the first values of a column. Returns `default` if none of them reveals it.
+    /// Infers the mark from sample values. Returns `default` if no value reveals it, and `Unknown` if values disagree.
     pub(super) fn of<'a>(values: impl Iterator<Item = &'a str>, default: Self) -> Self {
         let mut proven = values.filter_map(proven_mark);
         match proven.next() {
@@ -69,7 +70,7 @@ fn proven_mark(text: &str) -> Option<char> {
     plain.parse::<f64>().is_ok().then_some(mark)
 }
 
-/// Rewrites a number into the syntax that Rust parses. Returns `None` if its separators are misplaced.
+/// Rewrites a number into Rust's syntax, such as `1.234,5` to `1234.5`. Returns `None` if separators are misplaced.
 pub(super) fn normalize(text: &str, mark: DecimalMark) -> Result<Option<Cow<'_, str>>, Problem> {
     let text = text.trim();
     let decimal = match (mark, evidence(text)) {
@@ -103,19 +104,20 @@ fn rewrite(text: &str, decimal: char) -> Option<Cow<'_, str>> {
     is_grouped.then(|| Cow::Owned(text.replace(is_separator, "").replace(',', ".")))
 }
 
-/// Parses the result of [`normalize`]. Exports of columns with nulls often write integers as `12.0`.
+/// Parses the result of [`normalize`] as an integer. Accepts `12.0`, as many tools export nullable integers that way.
 pub(super) fn integer(plain: &str) -> Option<i128> {
     let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));
     fraction.bytes().all(|byte| byte == b'0').then(|| whole.parse().ok())?
 }
 
-/// How much a CSV field looks like data instead of the name of a column.
+/// Classifies a CSV field for header detection: it may look like a column name, like data, or like either.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FieldKind {
     /// Text that can be a name, such as `amount` or `30 day sum`.
     Text,
-    /// Digits with symbols, or at least six digits among letters. This may be an amount or an ID (`$7`, `c123456`), but
-    /// also a name (`25%`, `sales_20250304`).
+    /// Digits without any letter, or at least six digits among letters. This may be data, such as `$7` or `c123456`. It
+    /// may
+    /// also be a column name, such as `25%` or `sales_20250304`.
     Doubtful,
     /// A number or a time, such as `1.234,5` or `2025-03-04T10:30Z`.
     NumberOrTime,

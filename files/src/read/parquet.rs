@@ -1,4 +1,4 @@
-//! Reads the rows of a Parquet file, in batches of the columns that are needed.
+//! Reads the rows of a Parquet file in batches. Only the columns that the row type and the options use are decoded.
 use std::{
     borrow::Cow,
     fmt,
@@ -37,15 +37,17 @@ pub(super) struct ParquetSource {
     batches: ParquetRecordBatchReader,
     names: Vec<String>,
     projection: Vec<usize>,
-    /// The current batch, by the column's index in the file.
+    /// The arrays of the current batch, indexed by the column's position in the file. `None` if a column is not
+    /// decoded.
     columns: Vec<Option<ArrayRef>>,
-    /// The values of the partition columns, which follow the file's own columns in `names`.
+    /// The values of the columns from `partition_columns`. In `names`, these columns follow the file's own columns.
     partition_values: Vec<Option<String>>,
-    /// The decimal mark of each column. Unless it is set, a text column's mark is inferred from its first batch.
+    /// The decimal mark of each column. Unless the user has set it, it is inferred from the first batch of a text
+    /// column.
     decimal_marks: Vec<Option<DecimalMark>>,
     batch_rows: usize,
     index: usize,
-    /// The current row, from 1.
+    /// The number of the current row in the file, counted from 1. `index` is the position of that row in its batch.
     row: u64,
     total_rows: u64,
     total_bytes: u64,
@@ -67,7 +69,7 @@ impl ParquetSource {
                 partition_values.push(value);
             }
         }
-        // A binding error is left for the first row to report, because a file without rows needs no columns.
+        // Ignore a missing column here. Decoding the first row reports it, and a file without rows is not an error.
         let mut projection = Bindings::new(&names, settings).map_or(Vec::new(), |bindings| bindings.columns());
         projection.retain(|index| *index < width);
         let mask = ProjectionMask::roots(metadata.parquet_schema(), projection.iter().copied());
@@ -90,7 +92,7 @@ impl ParquetSource {
     }
 }
 
-/// Returns the columns that Hive, Spark and pandas keep in the names of directories, as `name=value`, innermost first.
+/// Returns the Hive-style partition columns in a path such as `day=1/shop=A/0.parquet`, innermost directory first.
 fn partition_columns(path: &Path) -> impl Iterator<Item = (String, Option<String>)> {
     let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let directories = path.ancestors().skip(1).filter_map(|path| path.file_name()?.to_str());
@@ -103,8 +105,9 @@ fn partition_columns(path: &Path) -> impl Iterator<Item = (String, Option<String
     })
 }
 
-/// Loads the metadata. The writer's Arrow schema is ignored, so that each Parquet type has one Arrow type. INT96 is
-/// read as microseconds, as in Spark, because nanoseconds overflow after the year 2262.
+/// Loads the metadata. The embedded Arrow schema is ignored, so that each Parquet type always maps to the same Arrow
+/// type.
+/// INT96 timestamps are read as microseconds, as in Spark, because nanoseconds overflow after the year 2262.
 fn metadata(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let metadata = ArrowReaderMetadata::load(file, options.clone())?;
@@ -127,7 +130,7 @@ fn metadata(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
     ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)
 }
 
-/// Converts the decoder's errors and panics into a `Problem`. It panics on some corrupt files.
+/// Runs `decode`, and converts its error or panic into a `Problem`. The `parquet` crate panics on some corrupt files.
 fn catch_decoder_failure<T, E: fmt::Display>(decode: impl FnOnce() -> Result<T, E>) -> Result<T, Problem> {
     let cause = match catch_unwind(AssertUnwindSafe(decode)) {
         Ok(Ok(value)) => return Ok(value),
@@ -227,7 +230,7 @@ fn cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
         DataType::Timestamp(TimeUnit::Nanosecond, _) => {
             Cell::Time(value!(TimestampNanosecondType).div_euclid(1_000_000))
         }
-        // Milliseconds since midnight.
+        // A time of day is converted to milliseconds since midnight.
         DataType::Time32(TimeUnit::Millisecond) => Cell::Int(value!(Time32MillisecondType).into()),
         DataType::Time64(TimeUnit::Microsecond) => Cell::Int((value!(Time64MicrosecondType) / 1_000).into()),
         DataType::Time64(TimeUnit::Nanosecond) => Cell::Int((value!(Time64NanosecondType) / 1_000_000).into()),

@@ -5,7 +5,8 @@ use glob::{MatchOptions, Pattern};
 
 use crate::{format::Format, problem::Problem};
 
-/// Returns the files of a path, a directory or a glob pattern with their sizes, sorted by name. There is at least one.
+/// Expands a file path, a directory or a glob pattern into `(path, size)` pairs, sorted by name. Fails if there are
+/// none.
 pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(PathBuf, u64)>, Problem> {
     let text = pattern.to_string_lossy();
     let mut paths = if pattern.is_dir() {
@@ -29,8 +30,8 @@ pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(Path
     paths.into_iter().map(sized).collect()
 }
 
-/// Returns the data files in a directory, without the markers, checksums and unfinished files of Spark and Hive. A file
-/// that may or may not be data is an error.
+/// Returns the data files in a directory. Ignores the auxiliary files of Spark and Hive, such as `_SUCCESS` and
+/// `_temporary/x.csv`. Fails on a name such as `_b.csv` or `b.csv.1`, because ignoring that file might lose data.
 fn in_directory(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>, Problem> {
     let has_format = |path: &Path| Format::of(path).is_ok_and(|found| format.is_none_or(|wanted| wanted == found));
     let has_underscore_component = |path: &Path| path.iter().any(|name| name.as_encoded_bytes().starts_with(b"_"));
@@ -51,7 +52,7 @@ fn in_directory(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>
     Ok(paths)
 }
 
-/// Returns the files that match a glob pattern, except hidden ones such as an unfinished output.
+/// Returns the files that match a glob pattern. Wildcards do not match hidden files, such as an unfinished output.
 fn matches(pattern: &str) -> Result<Vec<PathBuf>, Problem> {
     let options = MatchOptions {
         require_literal_leading_dot: true,

@@ -1,4 +1,4 @@
-//! Splits CSV into records, with line numbers and size limits.
+//! Splits CSV text into records (rows of raw fields). Also tracks line numbers and enforces the size limits.
 use std::io::BufRead;
 
 use csv_core::ReadRecordResult;
@@ -10,11 +10,12 @@ pub(crate) struct Records<R> {
     input: R,
     parser: csv_core::Reader,
     max_bytes: usize,
+    /// The current record's unquoted fields, concatenated. Field `i` ends at `ends[i]`, and there are `width` fields.
     bytes: Vec<u8>,
     ends: Vec<usize>,
     width: usize,
     lines: LineCounter,
-    /// The first line of the current record.
+    /// The number of the line on which the current record starts, counted from 1.
     pub(super) line: u64,
     pub(super) spans_lines: bool,
     /// Whether the input ends in the current record, without a line break.
@@ -53,7 +54,7 @@ impl<R: BufRead> Records<R> {
         }
     }
 
-    /// Skips lines without parsing them, because a title may have an unbalanced quote.
+    /// Skips lines without parsing them as CSV, because text above the header may have an unbalanced quote.
     pub(super) fn skip_lines(&mut self, count: u64) -> Result<(), Problem> {
         while self.lines.count < count {
             let buffer = self.input.fill_buf().map_err(Problem::reading)?;
@@ -92,7 +93,8 @@ impl<R: BufRead> Records<R> {
         loop {
             let buffer = self.input.fill_buf().map_err(Problem::reading)?;
             self.is_unterminated = buffer.is_empty();
-            // At the end, a line break completes the record unless a quote is open.
+            // At the end of the input, pass the parser a line break. That completes the last record, unless a quote is
+            // open.
             let buffer = if self.is_unterminated { &b"\n"[..] } else { buffer };
             let (bytes, ends) = (&mut self.bytes[length..], &mut self.ends[self.width..]);
             let (result, read, written, fields) = self.parser.read_record(buffer, bytes, ends);
@@ -127,7 +129,7 @@ impl<R: BufRead> Records<R> {
         self.width
     }
 
-    /// Returns a field of the current record, which is empty beyond its end.
+    /// Returns a field of the current record. Returns an empty slice if the record has no field at `index`.
     pub(crate) fn field(&self, index: usize) -> &[u8] {
         match index {
             _ if index >= self.width => &[],
@@ -136,7 +138,7 @@ impl<R: BufRead> Records<R> {
         }
     }
 
-    /// Returns the width without trailing blank fields.
+    /// Returns the number of fields in the current record, not counting blank fields at its end.
     pub(super) fn used_width(&self) -> usize {
         let last = (0..self.width).rfind(|&index| !self.field(index).trim_ascii().is_empty());
         last.map_or(0, |index| index + 1)

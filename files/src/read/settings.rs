@@ -1,4 +1,4 @@
-//! The options of an input.
+//! The options of a `FileInput`, and their validation.
 use super::shape::Shape;
 use crate::{VALUE_COLUMN, format::Format, problem::Problem, time::TimeParser};
 
@@ -10,7 +10,7 @@ pub(super) struct Settings {
     pub(super) key_column: Option<String>,
     pub(super) time_column: Option<String>,
     pub(super) tombstone_column: Option<String>,
-    /// Pairs of a field and the differently named column that it is read from.
+    /// The `(field, column)` pairs from `FileInput::column`, for fields that are read from a column with another name.
     pub(super) column_by_field: Vec<(String, String)>,
     pub(super) text_columns: Vec<String>,
     pub(super) times: TimeParser,
@@ -20,7 +20,7 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    /// Returns the fields that the type is known to read.
+    /// Returns the field names of the row type. The list is empty for types that accept any column.
     pub(super) fn fields(&self) -> &'static [&'static str] {
         match self.shape {
             Shape::Struct(fields) => fields,

@@ -1,18 +1,18 @@
-//! Determines which columns a type reads, before any row has been read.
+//! Determines the `Shape` of a row type, which says which columns it reads. No row is needed to determine it.
 use serde::de::{DeserializeOwned, Deserializer, Visitor};
 
 use crate::{problem::Problem, time::TIMESTAMP_NEWTYPE};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// The names of the fields, and their aliases.
+    /// A struct. It reads the columns that match these field names and serde aliases.
     Struct(&'static [&'static str]),
-    /// All columns: a map, or a struct with `#[serde(flatten)]`.
+    /// A map, a `serde_json::Value` or a struct with `#[serde(flatten)]`. It reads all columns.
     Map,
-    /// One value without fields.
+    /// A value without fields, such as an `i64` or a list. It reads the single column `value`.
     #[default]
     Single,
-    /// `serde_json::value::RawValue`.
+    /// `serde_json::value::RawValue`. It reads a whole line of a JSON Lines file.
     RawJson,
 }
 
@@ -24,7 +24,7 @@ impl Shape {
     }
 }
 
-/// A deserializer that records which shape the type requests, and then fails.
+/// A deserializer without data. It records which `deserialize_*` method the type calls, and then returns a dummy error.
 struct ShapeProbe<'a>(&'a mut Shape);
 
 impl ShapeProbe<'_> {

@@ -1,4 +1,4 @@
-//! The interface of the formats, and the reader that turns one file into typed rows.
+//! `Source` is the trait that each file format implements. `Reader` uses a `Source` to read one file as typed rows.
 use std::path::{Path, PathBuf};
 
 use millstream::replay::{InputError, Row};
@@ -21,7 +21,7 @@ pub(super) trait Source: Send {
     fn advance(&mut self) -> Result<bool, Problem>;
     fn names(&self) -> &[String];
 
-    /// Returns whether the names come from a row, which is data if the file has no header.
+    /// Returns true if `names` was read from a row of the file, as in CSV. Without a header, that row is really data.
     fn names_may_be_data(&self) -> bool {
         false
     }
@@ -35,7 +35,7 @@ pub(super) trait Source: Send {
         None
     }
 
-    /// Returns whether the names differ from those of the previous readable row.
+    /// Returns whether the column names differ from those of the previous readable row. This occurs only in JSON Lines.
     fn has_new_names(&self) -> bool {
         false
     }
@@ -175,7 +175,8 @@ impl Reader {
         decoder.row(&*self.source, bindings).map(Some)
     }
 
-    /// Turns errors about fields into errors about the file's columns.
+    /// Rewrites a serde error, which names a field of the row type, so that it names the column of the file. If a
+    /// column is missing from CSV or Parquet, every row would fail, so the error becomes a fatal configuration error.
     fn in_terms_of_columns(&self, mut problem: Problem, settings: &Settings) -> Problem {
         let names = self.source.names();
         if let Some(name) = problem.missing_column().filter(|_| self.source.json_line().is_none()) {

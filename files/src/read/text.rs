@@ -1,4 +1,4 @@
-//! Opens a text file as UTF-8, whether it is compressed with gzip, has a byte-order mark or is UTF-16.
+//! Opens a text file as a UTF-8 stream. Decompresses gzip, skips a byte-order mark and converts UTF-16 as needed.
 use std::{
     fs::File,
     io::{self, BufRead, BufReader, Cursor, Read},
@@ -19,7 +19,7 @@ type Bytes = Box<dyn Read + Send>;
 
 pub(crate) struct Text {
     pub(crate) reader: Box<dyn BufRead + Send>,
-    /// The bytes read from the file, before decompression and decoding.
+    /// The number of bytes read from the file, before decompression and decoding. It is used to report progress.
     pub(super) bytes_read: Arc<AtomicU64>,
 }
 
@@ -64,7 +64,7 @@ fn read_prefix(bytes: &mut dyn Read, length: usize) -> Result<Vec<u8>, Problem> 
 
 type DecodeCodeUnit = fn([u8; 2]) -> u16;
 
-/// Returns the length of the byte-order mark, and the byte order of UTF-16.
+/// Detects the encoding. Returns the length of the byte-order mark and, for UTF-16, a decoder for its byte order.
 fn encoding(start: &[u8]) -> Result<(usize, Option<DecodeCodeUnit>), Problem> {
     let other = match start {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
@@ -99,7 +99,7 @@ impl Read for CountingReader {
 struct Utf16 {
     bytes: Bytes,
     unit: DecodeCodeUnit,
-    /// The start of a character whose end has not been read.
+    /// The first bytes of a character whose remaining bytes have not been read yet.
     undecoded: Vec<u8>,
     decoded: Cursor<Vec<u8>>,
 }
@@ -120,7 +120,8 @@ impl Utf16 {
         for character in char::decode_utf16(units) {
             match character {
                 Ok(character) => text.extend(character.encode_utf8(&mut [0; 4]).as_bytes()),
-                // This byte is invalid in UTF-8, so the row is reported with its line and column.
+                // Emit 0xff, which is invalid in UTF-8. The caller then rejects the row and reports its line and
+                // column.
                 Err(_) => text.push(0xff),
             }
         }

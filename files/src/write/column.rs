@@ -1,27 +1,29 @@
-//! A batch of values of one column. Its type follows the values, and widens when they require it.
+//! Buffers the values of one output column for one batch of rows. The type is inferred from the first non-null value,
+//! and widens when later values require it, for example from integers to floats.
 use std::ops::Range;
 
 use serde::Serialize;
 
 use crate::problem::Problem;
 
-/// Every integer up to this is exact as an `f64`.
+/// An `f64` represents every integer up to this magnitude exactly.
 const MAX_EXACT_INTEGER: u128 = 1 << 53;
 
 #[derive(Debug, Default)]
 pub(super) struct Column {
-    /// Whether each row has a value. A null has a placeholder in `data`.
+    /// For each row, false if the value is null. A null row still has a placeholder entry in `data`.
     pub(super) valid: Vec<bool>,
     pub(super) data: Data,
 }
 
+/// The values of a column. For variable-length types, row `i` ends at the offset `ends[i]` in `bytes` or `items`.
 #[derive(Debug, Default)]
 pub(super) enum Data {
     /// Every value so far was null.
     #[default]
     Unknown,
     Bool(Vec<bool>),
-    /// `min` and `max` include earlier batches.
+    /// `min` and `max` cover all batches so far. They decide whether the column fits an `i64`, a `u64` or an `f64`.
     Int {
         values: Vec<i128>,
         min: i128,
@@ -66,7 +68,7 @@ impl Data {
         )
     }
 
-    /// Adds placeholders up to this length.
+    /// Resizes the data to `length` rows. New rows are placeholders for nulls.
     fn pad(&mut self, length: usize) {
         match self {
             Self::Unknown => {}
@@ -83,16 +85,16 @@ impl Data {
 }
 
 impl Column {
-    /// Returns an empty column with the type of a value.
+    /// Returns an empty column that has the type of `sample`.
     pub(super) fn with_type_of(sample: &impl Serialize) -> Self {
         let mut column = Self::default();
-        // This cannot conflict, because a new column accepts any type.
+        // Ignore the result. A type conflict is impossible, because a new column accepts any type.
         let _ = sample.serialize(&mut column);
         column.clear();
         column
     }
 
-    /// Gives each field that has had only nulls the type of the sample with its name.
+    /// Sets the type of each struct field that has only had nulls so far. The type is that of `samples[field name]`.
     pub(super) fn type_null_fields(&mut self, samples: &serde_json::Value) {
         let Data::Struct(fields) = &mut self.data else {
             return;
@@ -110,7 +112,7 @@ impl Column {
         self.valid.len()
     }
 
-    /// Adds nulls up to this length.
+    /// Appends nulls until the column has `length` rows.
     pub(super) fn pad(&mut self, length: usize) {
         if self.len() < length {
             self.valid.resize(length, false);
@@ -118,7 +120,7 @@ impl Column {
         }
     }
 
-    /// Starts a row that is not null. The caller adds its value to the result.
+    /// Starts a non-null row, whose value the caller must push to the returned `Data`. `empty` types an untyped column.
     #[inline]
     pub(super) fn begin(&mut self, empty: impl FnOnce() -> Data) -> &mut Data {
         if matches!(self.data, Data::Unknown) {
@@ -192,7 +194,7 @@ impl Column {
     }
 }
 
-/// Returns the bytes or items of a row.
+/// Returns the range of `bytes` or `items` that belongs to `row`, given the end offset of each row.
 pub(super) fn row_range(ends: &[usize], row: usize) -> Range<usize> {
     row.checked_sub(1).map_or(0, |previous| ends[previous])..ends[row]
 }

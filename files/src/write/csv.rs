@@ -21,7 +21,7 @@ pub(super) struct CsvEncoder {
     buffer: Vec<u8>,
     delimiter: u8,
     allows_formulas: bool,
-    /// The header of `file`, which is empty before the first batch.
+    /// The column names in the header of `file`. The list is empty before the first batch.
     names: Vec<String>,
 }
 
@@ -37,8 +37,9 @@ impl CsvEncoder {
         })
     }
 
-    /// Starts a new file with another header, and copies the rows so far into it. No value is lost, because the new
-    /// header can lack only a column that was always null.
+    /// Writes the header `names`. If rows were already written, starts a new file and copies those rows into it. No
+    /// value
+    /// is lost, because an old column can be absent from `names` only if all its values were null.
     fn change_header(&mut self, names: Vec<String>) -> Result<(), Problem> {
         check_names(names.iter().map(String::as_str))?;
         self.file.write_and_clear(&mut self.buffer)?;
@@ -71,7 +72,7 @@ impl CsvEncoder {
             self.buffer.extend((index > 0).then_some(self.delimiter));
             write(self, cell);
         }
-        // Write an empty quoted field, because readers skip an empty line.
+        // The row is a single empty field. Write it as `""`, because CSV readers skip empty lines.
         if self.buffer.len() == start {
             self.buffer.extend(b"\"\"");
         }
@@ -89,8 +90,8 @@ impl CsvEncoder {
         self.quoted(prefix, text);
     }
 
-    /// Appends a field, quoted if necessary. The delimiters of other dialects are quoted too, because a spreadsheet may
-    /// assume them.
+    /// Appends `prefix` and `text` as one field. The field is quoted if it contains a quote, a line break or any common
+    /// delimiter. That includes delimiters that this file does not use, because a spreadsheet may assume another one.
     fn quoted(&mut self, prefix: &[u8], text: &[u8]) {
         let quote = text.iter().any(|byte| b",;\t|\"\r\n".contains(byte)).then_some(b'"');
         self.buffer.extend(quote);

@@ -39,7 +39,8 @@ impl JsonWriter {
         }
     }
 
-    /// Rejects duplicate column names. The value is parsed only if its text contains the name of an added column.
+    /// Fails if two of the key, time, tombstone and value columns have the same name. To save time, the serialized
+    /// value is parsed only if its text contains the name of one of the first three.
     fn check_names<K>(&self, layout: &Layout<K>) -> Result<(), Problem> {
         let key = layout.key.as_ref().map(|key| key.name.as_str());
         let added = key

@@ -1,4 +1,4 @@
-//! Turns the key of a map into the name of a column.
+//! Converts the key of a serialized map to a column name.
 use serde::{
     Serialize, Serializer,
     ser::{Error as _, Impossible},
@@ -9,7 +9,7 @@ use crate::{problem::Problem, time::TIMESTAMP_NEWTYPE};
 
 type Never = Impossible<(), Problem>;
 
-/// Passes the name to a function, so that a text key is not copied.
+/// A serializer that calls `F` with the key as a string. A callback is used so that a string key need not be copied.
 pub(super) struct KeyName<F>(pub(super) F);
 
 fn unsupported<T>() -> Result<T, Problem> {

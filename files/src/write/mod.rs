@@ -1,4 +1,4 @@
-//! The output of a replay, and its options.
+//! `FileOutput`, which writes an output topic of a replay to a file.
 mod column;
 mod csv;
 mod json;
@@ -31,16 +31,16 @@ use self::{
 };
 use crate::{format::Format, problem::Problem};
 
-/// The key, time and tombstone columns, which precede the columns of the value, and type hints for the value's columns.
+/// The optional key, time and tombstone columns, which are written before the columns of the value.
 struct Layout<K> {
     key: Option<KeyColumn<K>>,
     time: Option<String>,
     tombstone: Option<String>,
-    /// A sample value for each rolling feature column, which determines the type of a column that has only nulls.
+    /// Maps each rolling feature column to a sample value. If a column has only nulls, it takes the sample's type.
     samples: serde_json::Value,
 }
 
-/// Holds the functions that need `K: Serialize`, so that other outputs accept any key.
+/// The key's name and serializers. As function pointers, they need `K: Serialize` only where `key_column` is called.
 struct KeyColumn<K> {
     name: String,
     to_column: fn(&Option<K>, &mut Column) -> Result<(), Problem>,
@@ -62,7 +62,7 @@ enum State {
 
 /// Writes values of type `V`, whose keys have type `K`, to a CSV, JSON Lines or Parquet file.
 ///
-/// Each field of `V` is a column, and a value without fields is the column `value`. A tombstone is a row of nulls.
+/// Each field of `V` is a column. A value without fields is written to the column `value`. A tombstone has only nulls.
 /// The rows go to a hidden temporary file, which replaces the target only when the replay has succeeded.
 #[must_use]
 pub struct FileOutput<V, K = String> {
@@ -98,7 +98,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
         }
     }
 
-    /// Leaves out the records before a [`Timestamp`](crate::Timestamp), or a time in milliseconds since the epoch.
+    /// Omits the records that are older than `time`, which is a [`Timestamp`](crate::Timestamp) or epoch milliseconds.
     pub fn since(mut self, time: impl Into<i64>) -> Self {
         self.since = time.into();
         self
@@ -129,8 +129,8 @@ impl<V: Serialize, K> FileOutput<V, K> {
         self
     }
 
-    /// Writes CSV text unchanged. By default, text that starts with `=`, `+`, `-`, `@`, a tab or a carriage return
-    /// gets a leading `'`, so that a spreadsheet does not run it. The other formats never change text.
+    /// Writes CSV text unchanged. By default, `'` is prepended to text that starts with `=`, `+`, `-`, `@`, a tab or a
+    /// carriage return, so that a spreadsheet does not evaluate it as a formula. The other formats never change text.
     pub fn allow_formulas(mut self) -> Self {
         self.allows_formulas = true;
         self
@@ -178,7 +178,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
         Ok(is_kept)
     }
 
-    /// Completes the temporary file, and leaves the output closed.
+    /// Completes the temporary file and returns it with the claim on the target path. Sets the state to `Closed`.
     fn finish(&mut self) -> Result<(TemporaryFile, TargetClaim), Problem> {
         let (writer, target) = match std::mem::replace(&mut self.state, State::Closed) {
             State::New => self.start()?,

@@ -27,7 +27,7 @@ use crate::problem::Problem;
 /// A row group is held in memory until it has this many rows or bytes.
 const ROW_GROUP_ROWS: usize = 128 << 10;
 const ROW_GROUP_BYTES: usize = 32 << 20;
-/// A column of integers or times gives up its dictionary beyond 16,384 values in a row group.
+/// The dictionary size limit for integer and time columns. Above 16,384 distinct values, a row group is written plain.
 const NUMBER_DICTIONARY_BYTES: usize = 128 << 10;
 
 pub(super) struct ParquetEncoder {
@@ -35,7 +35,8 @@ pub(super) struct ParquetEncoder {
     part: Option<PartialFile>,
 }
 
-/// A temporary file with one schema.
+/// An unfinished temporary file. A Parquet file has one schema, so a new `PartialFile` is started if the columns
+/// change.
 struct PartialFile {
     writer: ArrowWriter<File>,
     schema: SchemaRef,
@@ -60,13 +61,14 @@ impl ParquetEncoder {
         Self { target, part: None }
     }
 
-    /// Starts a file with this schema, and copies the rows so far.
+    /// Starts a new file with the schema `fields`, and copies the rows of `old` into it.
     fn start(&self, fields: Fields, old: Option<PartialFile>) -> Result<PartialFile, Problem> {
         let mut properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
             .set_max_row_group_row_count(Some(ROW_GROUP_ROWS))
             .set_max_row_group_bytes(Some(ROW_GROUP_BYTES));
-        // Computed floats and IDs rarely repeat, so a dictionary would only take time.
+        // Floats and IDs rarely repeat, so dictionary encoding wastes time. Disable it for floats; limit it for
+        // integers.
         for field in &fields {
             let column = ColumnPath::new(vec![field.name().clone()]);
             if field.data_type().is_floating() {
@@ -163,7 +165,7 @@ fn array(column: &Column) -> Result<ArrayRef, Problem> {
             let (fields, arrays) = arrays(fields.iter().map(|(name, field)| (name.as_str(), field)))?;
             Arc::new(StructArray::try_new(fields, arrays, nulls).map_err(invalid)?)
         }
-        // Parquet has no struct without fields.
+        // Parquet cannot store a struct without fields, so such a column is written as nulls.
         Data::Unknown | Data::Struct(_) => Arc::new(NullArray::new(column.len())),
     })
 }
@@ -182,8 +184,8 @@ fn widen_fields(old: &StructArray, fields: &Fields) -> Result<Vec<ArrayRef>, Arr
     widened.collect()
 }
 
-/// Converts an earlier batch to the type that its column has now. `Column` has already checked that this changes no
-/// value.
+/// Converts an array that was written earlier to the column's current type `to`. `Column` widens a type only if the
+/// conversion is lossless, so no check is needed here.
 fn widen(old: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
     let nulls = old.nulls().cloned();
     Ok(match (old.data_type(), to) {

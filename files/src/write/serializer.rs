@@ -1,4 +1,4 @@
-//! Appends serde values to a column. Structs, tuples, maps and enum variants with data become struct columns.
+//! Implements `Serializer` for `Column`. Structs, tuples, maps and enum variants with data become struct columns.
 use serde::{Serialize, Serializer, ser};
 
 use super::{
@@ -194,11 +194,11 @@ impl ser::SerializeSeq for Items<'_> {
     }
 }
 
-/// Adds one row to a struct column.
+/// Adds one row to a struct column. Each field of the struct is a child column in `fields`.
 pub(super) struct Fields<'a> {
     fields: &'a mut Vec<(String, Column)>,
     row: usize,
-    /// The index of the field that probably comes next.
+    /// One more than the index of the current field. Rows usually repeat the field order, so this index is tried first.
     next: usize,
 }
 
@@ -211,7 +211,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Makes a field the current one.
+    /// Makes `name` the current field, to which `put` appends the next value.
     #[inline]
     fn select(&mut self, name: &str) -> Done {
         self.next = 1 + match self.fields.get(self.next) {
@@ -247,7 +247,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Returns the index of a field. A new one is null in all earlier rows.
+/// Returns the index of the field `name`. If the field is new, adds it with nulls in all rows before `row`.
 fn find(fields: &mut Vec<(String, Column)>, name: &str, row: usize) -> Result<usize, Problem> {
     match fields.iter().position(|(other, _)| other == name) {
         Some(index) if fields[index].1.len() > row => Err(duplicate_column(&fields[index].0)),

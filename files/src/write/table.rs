@@ -14,10 +14,11 @@ use crate::{Timestamp, VALUE_COLUMN, problem::Problem};
 const BATCH_ROWS: usize = 4096;
 const BATCH_BYTES: usize = 16 << 20;
 
-/// Writes batches to a temporary file. When columns appear or their types widen, it rewrites the earlier batches.
+/// Writes batches to a temporary file. If a batch adds a column or widens a type, earlier batches are rewritten as
+/// needed.
 pub(super) trait Encoder: Send {
     fn write(&mut self, columns: &[(&str, &Column)]) -> Result<(), Problem>;
-    /// Completes the file, after at least one batch.
+    /// Completes the file. `write` must have been called at least once.
     fn finish(self: Box<Self>) -> Result<TemporaryFile, Problem>;
 }
 
@@ -56,7 +57,8 @@ impl Table {
         row.value.serialize(&mut self.value)
     }
 
-    /// Learns the columns from a row that is left out, so that the file has them even if no row follows.
+    /// Infers the columns from a row that `FileOutput::since` omits. The file then has its columns even if it has no
+    /// rows.
     pub(super) fn infer_columns<K, V: Serialize>(
         &mut self,
         row: &Row<K, V>,

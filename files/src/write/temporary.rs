@@ -14,14 +14,14 @@ use flate2::{Compression, write::GzEncoder};
 
 use crate::problem::Problem;
 
-/// The targets of this process's unfinished outputs.
+/// The target paths of all unfinished outputs in this process.
 static TARGETS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// A claim on a path, which keeps other outputs of this process from writing the same file.
+/// Reserves a path in `TARGETS` until it is dropped, so that no other output of this process writes the same file.
 pub(super) struct TargetClaim(pub(super) PathBuf);
 
 impl TargetClaim {
-    /// Claims a path. Symbolic links are resolved, because a rename would replace the link.
+    /// Claims a path. Symbolic links are resolved, because the final rename would otherwise replace the link itself.
     pub(super) fn claim(path: &Path) -> Result<Self, Problem> {
         let path = std::path::absolute(path).map_err(Problem::writing)?;
         let path = match (path.parent(), path.file_name()) {
@@ -69,7 +69,7 @@ impl TemporaryFile {
                 file => file.map_err(Problem::writing)?,
             };
             let temporary = Self(path);
-            // A private file must not become readable by being replaced.
+            // Copy the permissions of the existing target, so that replacing a private file does not make it readable.
             if let Ok(existing) = target.metadata() {
                 file.set_permissions(existing.permissions()).map_err(Problem::writing)?;
             }
@@ -79,7 +79,7 @@ impl TemporaryFile {
 
     pub(super) fn commit(self, target: &Path) -> Result<(), Problem> {
         fs::rename(&self.0, target).map_err(Problem::writing)?;
-        // Not every platform and file system can synchronize a directory.
+        // Sync the directory to make the rename durable. Errors are ignored, as not every file system supports this.
         if let Some(directory) = target.parent().and_then(|directory| File::open(directory).ok()) {
             let _ = directory.sync_all();
         }
@@ -113,7 +113,6 @@ impl TextFile {
         })
     }
 
-    /// Writes and clears the buffer.
     pub(super) fn write_and_clear(&mut self, buffer: &mut Vec<u8>) -> Result<(), Problem> {
         let written = match self {
             Self::Plain(file, _) => file.write_all(buffer),

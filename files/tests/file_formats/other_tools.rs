@@ -1,4 +1,4 @@
-//! pyarrow, DuckDB and Polars write files for this crate, and read those that it writes. Their side is `other_tools.py`.
+//! Tests that files are interchangeable with pyarrow, DuckDB and Polars. The script `other_tools.py` runs those tools.
 
 mod extended {
     use std::{
@@ -14,10 +14,10 @@ mod extended {
     use crate::support::*;
 
     const PACKAGES: [&str; 4] = ["pyarrow==27.0.0", "duckdb==2.0.1", "polars==2.2.0", "pytz==2026.6"];
-    /// A directory of further Parquet files, such as `data` of `apache/parquet-testing`.
+    /// This variable can name a directory of more Parquet files to test, such as `data` of `apache/parquet-testing`.
     const MORE_FILES: &str = "MILLSTREAM_TEST_PARQUET";
 
-    /// The interpreter of a virtual environment in the cache.
+    /// The Python interpreter of a cached virtual environment, in which `PACKAGES` are installed on first use.
     static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
         let set = |name| std::env::var_os(name).filter(|v| !v.is_empty()).map(PathBuf::from);
         let cache = set("XDG_CACHE_HOME").or_else(|| Some(set("HOME")?.join(".cache")));
@@ -76,7 +76,7 @@ mod extended {
         note: String,
     }
 
-    /// Returns the same rows as `flat` in the script. They span several batches, and one column is null in the first.
+    /// Returns the same rows as `flat` in `other_tools.py`. `fraud` is null throughout the first batch of 4,096 rows.
     fn flat() -> impl Iterator<Item = Flat> {
         let notes = ["plain", "a,b;c", "say \"é😀\"", "two\nlines"];
         (0..5_000).map(move |n: i64| Flat {

@@ -1,4 +1,4 @@
-//! What the writers produce, and when it becomes visible.
+//! Tests the content of output files, and that the target file changes only on commit.
 use std::collections::BTreeMap;
 
 use millstream::replay::{Output, Row};
@@ -35,7 +35,7 @@ struct Wide {
     extra: Option<String>,
 }
 
-/// Returns row `n`. All optional fields are absent in the first batch.
+/// Returns row `n`. Optional fields are `None` up to row 4,200, so the writer first sees them in its second batch.
 fn wide(n: u64) -> Wide {
     let late = (n > 4_200 && n.is_multiple_of(2)).then_some(n);
     Wide {

@@ -1,4 +1,4 @@
-//! Random tables in random dialects, and random times in every form. `SEED` selects other cases.
+//! Property tests with random rows, CSV dialects and time formats. The environment variable `SEED` changes the cases.
 use millstream_files::{FileInput, FileOutput, Timestamp};
 use proptest::{prelude::*, sample::select, test_runner::RngSeed};
 

@@ -63,7 +63,7 @@ fn error_of_an_operator_names_the_file_and_line_of_its_row() {
     });
     let folder = Folder::new();
     let lines = |step: i64| String::from_iter((0..3_000).map(|n| format!("c{},{},{n}\n", n % 7, T + n * step)));
-    // The rows before the failing one are out of order, span lines, or are skipped.
+    // To test the line number, the rows before the failing row (-1) are out of order, span two lines, or are skipped.
     let last = format!("\"two\nlines\",{T},1\nc1,{T},none\nc1,{},-1\nc1,{T},1\n", T + 5);
     folder.file("in/a.csv", format!("card,at,limit\n{}", lines(1)));
     folder.file("in/b.csv", format!("card,at,limit\n{}{last}", lines(2)));
@@ -148,7 +148,7 @@ fn truncated_input_leaves_no_output() {
     }
 }
 
-/// A file size limit makes writes fail as on a full disk. It applies to a whole process, so this uses a child process.
+/// Simulates a full disk with `ulimit -f`. That limit applies to a whole process, so the test reruns itself as a child.
 #[cfg(unix)]
 #[test]
 fn full_disk_keeps_the_old_output() {

@@ -1,4 +1,4 @@
-//! Temporary files, and loops over inputs and outputs.
+//! Test helpers that create temporary files, read an `Input` to its end, and write values to an `Output`.
 use std::{io::Write, path::PathBuf};
 
 use flate2::{Compression, write::GzEncoder};

@@ -19,7 +19,7 @@ pub struct ServerConfig {
     /// Listeners in addition to each broker's default listener.
     pub listeners: Vec<Listener>,
     pub(crate) properties: Vec<(String, String)>,
-    /// Index of the broker, name and value.
+    /// Properties that apply to a single broker, as `(broker index, name, value)`.
     pub(crate) broker_properties: Vec<(usize, String, String)>,
     pub(crate) disks: usize,
     pub(crate) jvm_options: Vec<String>,
@@ -43,8 +43,9 @@ pub struct Listener {
 }
 
 impl ServerConfig {
-    /// Configures a cluster of 1 to 3 brokers, each also a controller. With two brokers only the first is a controller,
-    /// so that the second can fail.
+    /// Configures a cluster of 1 to 3 brokers. Each broker is also a KRaft controller. The exception is a cluster of
+    /// two,
+    /// where only the first broker is a controller, so that the quorum survives the loss of the second.
     pub fn new(brokers: usize) -> Self {
         Self {
             brokers,
@@ -90,8 +91,10 @@ impl ServerConfig {
         self
     }
 
-    /// Adds a listener on `port` to the next broker and advertises the proxy port `advertised` for it. Inter-broker
-    /// traffic uses the default listener. Call this once per broker or not at all.
+    /// Adds a listener on `port` that advertises the port `advertised`, so that clients connect through a proxy there.
+    /// The
+    /// n-th call applies to the n-th broker. Call this once per broker or not at all. Inter-broker traffic uses the
+    /// default listener.
     #[must_use]
     pub fn second_listener(mut self, port: u16, advertised: u16) -> Self {
         let broker = self.listeners.iter().filter(|l| l.name == "SECOND").count();

@@ -12,12 +12,12 @@ use super::ports::free_ports;
 use super::server::Server;
 use super::version::KAFKA_VERSION;
 
-/// Later versions of the sink do not resolve from Maven Central.
+/// The Debezium plugins and their versions. Later versions of the JDBC sink cannot be resolved from Maven Central.
 const PLUGINS: [(&str, &str); 2] = [
     ("debezium-connector-postgres", "3.7.1.Final"),
     ("debezium-connector-jdbc", "3.1.2.Final"),
 ];
-/// The prefixes of libraries that the worker provides. A second copy in a plugin would conflict with them.
+/// The name prefixes of jars that the worker provides. They are removed from plugins, where they would conflict.
 const PROVIDED: [&str; 3] = ["kafka-", "connect-", "jackson-"];
 const CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
 const MIRROR: &str = "
@@ -49,7 +49,7 @@ impl ConnectWorker {
         Self::with_libraries(bootstrap, connectors, &PLUGINS, &[kafka_libs()?])
     }
 
-    /// Mirrors all topics and consumer groups under their own names, with the settings that the manual gives.
+    /// Starts MirrorMaker 2 with the settings from the manual. It mirrors all topics and groups without renaming them.
     pub fn mirror(source: &str, target: &str) -> Result<Self> {
         let connectors = ["MirrorSourceConnector", "MirrorCheckpointConnector"].map(|name| {
             format!(

@@ -110,7 +110,7 @@ pub fn stop_detached() -> Result<usize> {
     Ok(pids.len())
 }
 
-/// Returns the live brokers of the directory, ignoring process IDs that another program has reused.
+/// Returns the process IDs of the running brokers, from the pid files in `dir`. Ignores IDs reused by other programs.
 fn running(dir: &Path) -> Vec<u32> {
     let Ok(entries) = fs::read_dir(dir) else {
         return Vec::new();

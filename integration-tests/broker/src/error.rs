@@ -35,7 +35,7 @@ pub enum HarnessError {
     /// A wait timed out.
     #[error("{what} within {seconds} s")]
     TimeOut {
-        /// The awaited event, phrased as "no ...".
+        /// The event that did not occur, such as "broker 1 did not stop".
         what: String,
         /// The timeout.
         seconds: u64,

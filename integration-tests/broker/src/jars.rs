@@ -8,10 +8,10 @@ use super::version::{KAFKA_VERSION, Version};
 
 /// The logging backend of Kafka's own distribution. Without it a broker does not log why it stopped.
 const LOG4J_VERSION: &str = "2.25.4";
-/// For brokers before 4.0, which do not support log4j 2.
+/// The version of `slf4j-simple`, the logging backend for brokers before 4.0, which do not support log4j 2.
 const SLF4J_VERSION: &str = "1.7.36";
 
-/// The last version that Maven Central has as a standalone program.
+/// The last version of Apicurio Registry that Maven Central provides as a standalone program.
 const REGISTRY_VERSION: &str = "2.3.1.Final";
 
 /// A marker file, written last so that an interrupted download is not mistaken for a complete one.
@@ -70,7 +70,7 @@ pub(crate) fn registry_libs() -> Result<PathBuf> {
     })
 }
 
-/// Group, name and version.
+/// Maven coordinates: group ID, artifact ID and version.
 type Artifact<'a> = (&'a str, &'a str, &'a str);
 
 const KAFKA: &str = "org.apache.kafka";
@@ -81,7 +81,7 @@ pub(crate) fn libs(name: &str, wanted: &[Artifact<'_>]) -> Result<PathBuf> {
     once(name, |dir| download(wanted, dir))
 }
 
-/// Returns the cache entry `name`. On a miss, `fetch` fills the `libs` folder of the directory that it is given.
+/// Returns the cache directory `name`. On a miss, calls `fetch(dir)`, which must download the files to `dir/libs`.
 pub(crate) fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<PathBuf> {
     let cache = cache_dir()?;
     let target = cache.join(name);
@@ -108,7 +108,8 @@ pub(crate) fn download(wanted: &[Artifact<'_>], dir: &Path) -> Result<()> {
     download_pinned(wanted, &[], dir)
 }
 
-/// Downloads the artifacts. The POMs in `pins` determine the versions of indirect dependencies.
+/// Downloads the artifacts to `dir/libs`. `pins` are imported as BOMs, which set the versions of transitive
+/// dependencies.
 pub(crate) fn download_pinned(wanted: &[Artifact<'_>], pins: &[Artifact<'_>], dir: &Path) -> Result<()> {
     let list = |artifacts: &[Artifact<'_>], more: &str| {
         let dependencies = artifacts.iter().map(|(group, artifact, version)| {

@@ -95,7 +95,7 @@ fn jvm_options(config: &ServerConfig) -> Vec<String> {
     options
 }
 
-/// Returns a unique cluster ID: 16 bytes in base64url, as Kafka writes it. It distinguishes a mirror from its source.
+/// Returns a unique cluster ID (16 bytes in base64url). Mirroring tests need the two clusters to have different IDs.
 fn cluster_id() -> String {
     use base64::Engine;
     static CLUSTERS: AtomicU32 = AtomicU32::new(0);
@@ -191,7 +191,8 @@ impl JvmCluster {
         node.wait_ready()
     }
 
-    /// Restarts a broker with another version of Kafka and changed settings. A cluster with ZooKeeper keeps it.
+    /// Restarts a broker with another Kafka version and changed settings. A cluster in ZooKeeper mode stays in that
+    /// mode.
     pub fn upgrade_broker(&mut self, index: usize, version: Version, properties: &[(&str, &str)]) -> Result<()> {
         let libs = kafka_libs_of(version)?;
         self.stop_broker(index)?;
@@ -207,7 +208,8 @@ impl JvmCluster {
         Ok(log_dirs(&spec.data(), spec.disks))
     }
 
-    /// Starts all stopped brokers together, because a single one has no quorum.
+    /// Launches all stopped brokers before waiting for any, because a broker is not ready until the controller quorum
+    /// is.
     pub fn start_all(&mut self) -> Result<()> {
         for node in &mut self.nodes {
             node.launch()?;

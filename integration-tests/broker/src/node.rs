@@ -1,4 +1,4 @@
-//! One JVM broker: format, start, kill, pause, stop.
+//! Manages the process of one Kafka broker: formats its storage, and starts, signals, stops and kills it.
 use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -9,7 +9,7 @@ use super::ports::wait_until_open;
 use super::process::{Signal, send_signal};
 use super::server::Server;
 
-/// Appends to the process's standard output, which goes to the broker's log file.
+/// The log4j 2 configuration. It logs to standard output, which is redirected to the broker's log file.
 const LOG4J2: &str = "\
 status=error
 appenders=out

@@ -49,12 +49,14 @@ pub(crate) fn is_free(port: u16) -> bool {
 
 /// Binds a socket to the port without listening on it. Fails if a server listens there.
 ///
-/// If another thread starts a process meanwhile, that process holds a copy of the socket until it calls `exec`. A
-/// listening copy would accept connections after `is_free` has returned, and `wait_until_open` would mistake it for
-/// the server.
+/// The socket must not listen. If another thread forks a process meanwhile, the child inherits the socket until it
+/// calls
+/// `exec`. A listening socket would then accept connections after `is_free` has returned, and `wait_until_open` would
+/// mistake it for the server.
 fn probe(port: u16) -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    // Servers set this option too. Then neither a connection in TIME_WAIT nor a copy of this socket blocks the port.
+    // With `SO_REUSEADDR`, which servers set too, neither a TIME_WAIT connection nor an inherited probe blocks the
+    // port.
     socket.set_reuse_address(true)?;
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
     Ok(socket)

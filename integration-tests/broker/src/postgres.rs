@@ -12,7 +12,7 @@ use super::ports::free_ports;
 use super::server::Server;
 
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// The user and group ID to use instead of root, as which PostgreSQL cannot run.
+/// PostgreSQL refuses to run as root. If the tests run as root, it runs with this user and group ID instead.
 const UNPRIVILEGED: u32 = 65_534;
 const SETTINGS: [&str; 7] = [
     "--listen_addresses=127.0.0.1",
@@ -55,7 +55,7 @@ impl PostgresServer {
         server.restart().map(|()| server)
     }
 
-    /// Stops the server without a checkpoint if it runs, and starts it with its data and on its port.
+    /// Restarts the server with the same data and port. A running server is first stopped without a checkpoint.
     pub fn restart(&mut self) -> Result<()> {
         self.stop();
         let child = program("postgres", self.dir.path())?
@@ -119,7 +119,7 @@ impl Drop for PostgresServer {
 
 /// Returns a command that runs as the owner of `dir`, without the user's `PG*` variables.
 fn program(name: &str, dir: &Path) -> Result<Command> {
-    // Debian keeps the server's programs off the path.
+    // Debian installs the server programs in `/usr/lib/postgresql/VERSION/bin`, which is not on the `PATH`.
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let folders = versions.map(|version| version.path().join("bin"));
     let folder: Option<PathBuf> = folders.filter(|bin| bin.join("initdb").exists()).max();

@@ -36,14 +36,14 @@ pub fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {
     }
 }
 
-/// Kills a process if the current one exits without dropping the watchdog, for example after `kill -9`.
+/// Kills a server process if the test process exits without running destructors, for example after `kill -9`.
 #[derive(Debug)]
 pub(crate) struct Watchdog {
     shell: Child,
 }
 
 impl Watchdog {
-    /// Starts a shell that kills `pid` on EOF. Only this process can write to the pipe, so EOF means it has exited.
+    /// Starts a shell that kills `pid` when its stdin pipe closes. The pipe closes when the test process exits.
     pub(crate) fn watch(pid: u32) -> io::Result<Self> {
         let shell = Command::new("sh")
             .arg("-c")
@@ -57,7 +57,7 @@ impl Watchdog {
 }
 
 impl Drop for Watchdog {
-    /// Kills the shell before closing its pipe, so that a normal drop does not trigger it.
+    /// Kills the shell before its pipe closes, so that a normal drop does not make the shell kill the watched process.
     fn drop(&mut self) {
         let _ = self.shell.kill();
         let _ = self.shell.wait();

@@ -116,7 +116,7 @@ pub(crate) fn log_dirs(data: &Path, disks: usize) -> Vec<PathBuf> {
     }
 }
 
-/// Adds the settings for ZooKeeper mode, which has no KRaft controllers.
+/// Replaces the KRaft settings with those for ZooKeeper mode. `zookeeper` is the port of ZooKeeper.
 fn use_zookeeper(zookeeper: u16, index: usize, own: &NodePorts, all: &mut BTreeMap<String, String>) {
     all.retain(|name, _| !matches!(&**name, "process.roles" | "node.id") && !name.starts_with("controller."));
     for (name, value) in [

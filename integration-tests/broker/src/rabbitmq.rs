@@ -9,7 +9,7 @@ use super::ports::free_ports;
 use super::server::Server;
 
 const START_LIMIT: Duration = Duration::from_secs(180);
-/// The start script. The wrapper on the `PATH` would switch to the system's user and directories.
+/// The real start script. The `rabbitmq-server` on the `PATH` would switch to the system-wide user and directories.
 const SCRIPT: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 const PATHS: [&str; 6] = [
     "CONF_ENV_FILE",
@@ -50,7 +50,8 @@ impl RabbitServer {
             mapper_port: ports[1],
             cluster_port: ports[2],
         };
-        // Erlang would start its port mapper as a daemon that outlives the test.
+        // Start Erlang's port mapper, `epmd`, explicitly. Erlang would otherwise start it as a daemon that outlives the
+        // test.
         let mapper = server.command("epmd").spawn().context(what)?;
         server.port_mapper = Some(Server::watch_until_ready(
             "epmd",
@@ -61,7 +62,7 @@ impl RabbitServer {
         server.restart().map(|()| server)
     }
 
-    /// Kills the server if it runs, and starts it with its data and on its port.
+    /// Restarts the server with the same data and port. A running server is killed first.
     pub fn restart(&mut self) -> Result<()> {
         self.server = None;
         let dir = self.dir.path();
@@ -74,7 +75,7 @@ impl RabbitServer {
             .env("RABBITMQ_NODE_PORT", self.port.to_string())
             .env("RABBITMQ_DIST_PORT", self.cluster_port.to_string())
             .env("ERL_FLAGS", "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}")
-            // Makes the script replace itself with the server, so that a signal reaches the server.
+            // This variable makes the script `exec` the server, so that a signal to the child reaches the server.
             .env("RUNNING_UNDER_SYSTEMD", "true")
             .stdout(Stdio::null())
             .spawn()

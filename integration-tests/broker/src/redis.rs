@@ -41,7 +41,7 @@ impl RedisServer {
         self.server = None;
     }
 
-    /// Kills the server if it runs, and starts it with its data and on its port.
+    /// Restarts the server with the same data and port. A running server is killed first.
     pub fn restart(&mut self) -> Result<()> {
         self.kill();
         let child = Command::new("redis-server")
@@ -62,7 +62,7 @@ impl RedisServer {
         self.cli("DBSIZE").map(drop)
     }
 
-    /// Runs one command per line with `redis-cli`. Returns a line per value, and fails if a command does.
+    /// Runs `commands`, one per line, with `redis-cli`. Returns one line per value. Fails if any command fails.
     pub fn cli(&self, commands: &str) -> Result<String> {
         let what = || "running redis-cli".to_owned();
         let mut input = tempfile::tempfile().context(what)?;
@@ -76,7 +76,7 @@ impl RedisServer {
             .output()
             .context(what)?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        // When `redis-cli` reads commands from its input, its exit status is always zero.
+        // `redis-cli` always exits with status 0 when it reads commands from stdin, so search its output for errors.
         let errors = ["ERR ", "LOADING ", "WRONGTYPE ", "Could not connect"];
         match text
             .lines()

@@ -10,7 +10,7 @@ pub const KAFKA_VERSION: &str = "4.3.1";
 pub struct Version([u16; 3]);
 
 impl Version {
-    /// A release without topic IDs, from which upgrade tests start. It is older than the versions that can be parsed.
+    /// A release from before topic IDs, for tests that upgrade a broker. `from_str` rejects versions that are this old.
     pub const WITHOUT_TOPIC_IDS: Self = Self([2, 5, 1]);
 
     pub(crate) fn has_streams_groups(self) -> bool {

@@ -1,4 +1,4 @@
-//! ZooKeeper for brokers before 3.0. Their KRaft mode supports groups and records, but not producer IDs.
+//! Runs ZooKeeper for brokers before Kafka 3.0, because their KRaft mode does not support producer IDs.
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

@@ -1,4 +1,4 @@
-//! Invalid numbers, definitions, times and rows.
+//! Tests `rolling` with invalid numbers, invalid feature definitions, extreme timestamps and corrupt store rows.
 
 use millstream_dsl::{driver::DriverError, engine::ProcessErrorKind, prelude::*};
 

@@ -1,4 +1,4 @@
-//! Map and list stores equal the standard collections.
+//! Compares `MapStore` and `ListStore` with a model that uses `BTreeMap` and `VecDeque`.
 use std::collections::{BTreeMap, VecDeque};
 
 use millstream_dsl::prelude::*;
@@ -7,7 +7,8 @@ use super::{Changelogs, Random, pipe_one, row_count};
 
 type Context<'a, 'b> = FixedKeyContext<'a, 'b, String, String>;
 
-/// Applies the store operation that the last digit of a value selects. It uses two handles to the same list store.
+/// Runs one store operation per record. The last digit of the value selects the operation, and the other digits are its
+/// argument. The processor switches between two handles to the same list store.
 struct Operations(Vec<ListStore<String, Option<i64>>>);
 
 fn element(n: i64) -> Option<i64> {
@@ -72,7 +73,7 @@ fn topology(
     builder.build()
 }
 
-/// The elements of one key, with their timestamps.
+/// The expected list and map of one key. Each element is a pair of its value and its timestamp.
 #[derive(Default)]
 struct Model {
     list: VecDeque<(Option<i64>, i64)>,

@@ -1,4 +1,4 @@
-//! Features as named columns of a row.
+//! Tests `FeatureColumns`, which serializes rolling features as the named columns of an output row.
 use millstream_dsl::prelude::*;
 
 use crate::support::input;

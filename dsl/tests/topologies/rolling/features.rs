@@ -1,4 +1,7 @@
-//! Rolling features equal a filter over all earlier records, and their cost and state are bounded.
+//! Compares rolling features with a model that filters all earlier records, and tests that work and state are bounded.
+//!
+//! A horizon is the length of time that a feature covers. The start of a horizon longer than `exact_up_to` is rounded
+//! down to a multiple of `tile`.
 use std::{
     collections::BTreeSet,
     sync::{
@@ -317,7 +320,7 @@ fn late_records_can_be_merged_with_the_results_and_no_name_changes() {
     }
 }
 
-/// A different digest means a change of the stored format or of a result.
+/// If the digest differs, then the format of the stored rows or the value of a result has changed.
 #[test]
 fn rows_and_results_keep_their_bytes() {
     let (mut features, show) = Settings {

@@ -1,4 +1,4 @@
-//! Rolling features, top N and collections against naive models, with restarts from the changelog.
+//! Compares rolling features, `top_n` and collection stores with naive models, including restarts from the changelog.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod bad_input;
 mod collections;
@@ -14,7 +14,7 @@ use millstream_state::{ChangelogRecord, MemoryDisk, StateEngine, StoreIndex};
 
 use crate::{random::Random, support::row_count};
 
-/// The compacted changelogs of earlier drivers.
+/// The compacted changelogs of earlier drivers. Maps `(store name, key)` to the latest `(value, timestamp)`.
 #[derive(Default)]
 struct Changelogs(BTreeMap<(String, Vec<u8>), (Vec<u8>, i64)>);
 

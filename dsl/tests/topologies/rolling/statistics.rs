@@ -1,4 +1,4 @@
-//! Last values, gaps, variances, quantiles, decay and previews equal a model that keeps every record.
+//! Compares the statistical features of `rolling`, and `preview`, with a model that keeps every record.
 use millstream_dsl::prelude::*;
 
 use super::{
@@ -21,7 +21,8 @@ struct Settings {
     share: f64,
 }
 
-/// The numbers that must be equal, those that may differ by rounding, and the quantile.
+/// The features of one horizon, grouped by how precisely they are compared: `(last, since_previous, distinct)` exactly,
+/// `[variance, std_dev, decayed_sum, decayed_mean]` up to rounding errors, and the quantile up to `QUANTILE_ERROR`.
 type Results = ((Vec<i64>, Option<i64>, i64), [Option<f64>; 4], Option<f64>);
 
 fn is_marked(n: &i64) -> bool {
@@ -51,7 +52,7 @@ impl Settings {
         let sum = f.decayed_sum("sum", ms(HALF_LIFE), all, |n| *n);
         let mean = f.decayed_mean("mean", ms(HALF_LIFE), all, |n| *n as f64);
         let quantile = f.quantile("quantile", self.share, all, |n| *n as f64 * 0.37);
-        // `distinct` splits a tile into several entries, which are not in arrival order.
+        // With `distinct`, the records of one tile (time bucket) are stored as several entries, not in arrival order.
         let values = f.distinct("values", all, |n| (n % 2 == 0).then_some(n % 5));
         let show = move |r: &Features| {
             assert!(last.iter().all(|feature| r.is_complete(*feature)));
@@ -64,8 +65,9 @@ impl Settings {
         (f, show)
     }
 
-    /// Computes the model's results from the times and values of a key, in arrival order. `is_record_result` is true
-    /// for the result of the last record, and false for a query.
+    /// Computes the expected features at time `end`. `records` are the `(timestamp, value)` pairs of one key, in
+    /// arrival
+    /// order. `is_record_result` is true for the output of the last record, and false for an interactive query.
     fn expected(self, horizon: i64, records: &[(i64, i64)], end: i64, is_record_result: bool) -> Results {
         let tile = if horizon > self.exact_up_to { self.tile } else { 1 };
         let times = (end - horizon).div_euclid(tile) * tile..=end;
@@ -186,7 +188,7 @@ fn the_variance_of_large_numbers_keeps_its_digits() {
     let mut f = Rolling::<i64>::named("f");
     let [feature] = f.variance("var", [millis(99)], |n| *n);
     let driver = TopologyTestDriver::new(&rolling(f, move |r| r[feature].unwrap_or(0.0).to_string())).unwrap();
-    // The first number leaves the horizon, and must cause no rounding error afterwards.
+    // The huge first number leaves the horizon at time 100. It must not leave a rounding error in later results.
     let numbers: Vec<_> = [i64::MAX]
         .into_iter()
         .chain((1..300).map(|n| 1_000_000_000 + n % 7))

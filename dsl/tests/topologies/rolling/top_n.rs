@@ -1,4 +1,4 @@
-//! `top_n` equals a sort of all rows.
+//! Compares `top_n` with a model that sorts all rows of the table.
 use std::collections::BTreeMap;
 
 use millstream_dsl::{engine::mutants, operators::Numeric, prelude::*, testing::Runner};
@@ -119,8 +119,8 @@ fn nan_is_rejected_and_removes_the_old_score() {
     assert_eq!(driver.dropped_records(), 1);
 }
 
-/// Deletes the top row under at-least-once processing, and crashes when only the ranks' changelog has the deletion.
-/// Returns the top key after the restart.
+/// Simulates a crash under at-least-once processing, just after the top row was deleted. The deletion has reached the
+/// changelog of `best-ranks`, but not those of the other stores. Returns the top key after the deletion is reprocessed.
 fn leader_after_a_lost_list() -> String {
     let (topology, query) = ranking(1, |n| n);
     let (runner, mut changelogs) = (Runner::new(&topology).unwrap(), Changelogs::default());

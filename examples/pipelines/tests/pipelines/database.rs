@@ -1,4 +1,4 @@
-//! PostgreSQL, Debezium, a foreign-key join and the JDBC sink.
+//! Tests the pipeline from PostgreSQL through Debezium, a foreign-key join and the JDBC sink back to PostgreSQL.
 use std::time::Duration;
 
 use millstream::prelude::*;
@@ -30,12 +30,13 @@ fn the_target_table_equals_the_sql_join_after_random_changes_and_kills() {
         let before = checksum();
         let mut application = Program::start(&["order-details"], &broker, state.path());
         application.wait_while(|| (checksum() == before).then(|| format!("no output in round {round}")));
-        // Debezium converts a snapshot and the log with different code, so both get all samples.
+        // Debezium converts snapshot rows and WAL changes with different code, so insert the sample rows in both
+        // phases.
         seeded(
             round,
             &format!("call add_samples({}); call change(150)", 1000 + round * 100),
         );
-        // Varies how much of this input is in flight.
+        // The delay varies how much of this input is still in flight when the application is killed.
         std::thread::sleep(Duration::from_millis(300 * round));
         drop(application);
         seeded(
@@ -51,7 +52,7 @@ fn the_target_table_equals_the_sql_join_after_random_changes_and_kills() {
         || Some(sql("select * from differences order by key, id limit 100")).filter(|rows| !rows.is_empty());
     let mut application = Program::start(&["order-details"], &broker, state.path());
     application.wait_while(differences);
-    // Every row is joined again, which reveals corrupt stores.
+    // Updating every customer makes the application join every row again, which would reveal a corrupt store.
     sql("update customers set name = name || '!'");
     application.wait_while(differences);
 

@@ -1,4 +1,4 @@
-//! The examples with real servers on loopback, and with crashes.
+//! Tests the pipeline examples against real servers on loopback, while processes are killed and restarted.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod database;

@@ -1,4 +1,4 @@
-//! RabbitMQ, the bridge and a deduplicated count.
+//! Tests the pipeline from RabbitMQ through `amqp-bridge` to `message-counts`, which deduplicates and counts.
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -17,14 +17,14 @@ const KEYS: usize = 20;
 const ROUNDS: usize = 4;
 const PER_ROUND: usize = 500;
 
-/// Forwards connections up to the first acknowledgement, which never reaches RabbitMQ. Then hands out both sockets, so that
-/// the test can kill the bridge at exactly that point.
+/// Starts a TCP proxy to RabbitMQ that withholds the first `basic.ack`. Returns the proxy's port and a channel. At the
+/// ack, the channel receives the sockets to the bridge and to RabbitMQ, so the test can kill the bridge at that point.
 fn withhold_acknowledgement(rabbit: u16) -> (u16, Receiver<[TcpStream; 2]>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
-        // The bridge's first connection only checks the queue.
+        // The bridge's first connection only checks the queue and sends no ack, so accept further connections.
         for bridge in listener.incoming().map(Result::unwrap) {
             let server = TcpStream::connect(("127.0.0.1", rabbit)).unwrap();
             if forward_until_acknowledgement(&bridge, &server).is_ok() {
@@ -57,7 +57,7 @@ fn forward_until_acknowledgement(mut bridge: &TcpStream, mut server: &TcpStream)
     }
 }
 
-/// All bodies are equal, so only the ID tells messages apart.
+/// Publishes one message per ID. All bodies are equal, so only the message ID distinguishes the messages.
 async fn publish(channel: &Channel, ids: Range<usize>) {
     for id in ids {
         let properties = BasicProperties::default().with_message_id(&id.to_string()).finish();
@@ -90,7 +90,7 @@ async fn each_message_counts_once_although_the_bridge_is_killed_before_it_acknow
     let start_bridge = |port: u16| start(&["amqp-bridge", "clicks", "--port", &port.to_string()]);
     let records = || cluster.read("messages", StringSerde, StringSerde).unwrap();
     let distinct = || records().into_iter().collect::<BTreeSet<_>>().len();
-    // The topic is missing until the application has asked the broker for it.
+    // The output topic does not exist until the application's first request makes the broker auto-create it.
     let counts = || {
         BTreeMap::from_iter(
             cluster
@@ -107,7 +107,7 @@ async fn each_message_counts_once_although_the_bridge_is_killed_before_it_acknow
         let [_, server] = &withheld.recv_timeout(TIMEOUT).unwrap();
         drop(bridge);
         server.shutdown(Shutdown::Both).unwrap();
-        // The counter is killed too.
+        // Wait until the counter has caught up. It is killed when `counter` is dropped at the end of the round.
         counter.wait_while(|| (counted() < distinct()).then(|| format!("counted {}", counted())));
     }
 
@@ -116,7 +116,7 @@ async fn each_message_counts_once_although_the_bridge_is_killed_before_it_acknow
     bridge.wait_while(|| (distinct() < total).then(|| format!("{} messages arrived", distinct())));
     assert_eq!(records().len(), total, "a kill repeats a message");
     let mut counter = start(&["message-counts"]);
-    // A last record per key follows all duplicates in its partition. Its timestamp shows when it has been counted.
+    // For each key, send a duplicate and then a final record. The count with the timestamp `end` is the final count.
     let now = std::time::UNIX_EPOCH.elapsed().unwrap();
     let end = i64::try_from((now + minutes(10)).as_millis()).unwrap();
     let mut writer = cluster.writer("messages", StringSerde, StringSerde).unwrap();

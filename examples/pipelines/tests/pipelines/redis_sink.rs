@@ -61,7 +61,7 @@ fn redis_has_the_latest_list_of_each_person_after_crashes() {
     expect(&mut start(), &server, 3);
 }
 
-/// The released `redis-sink` called Redis from an async operator, whose store holds the pending calls.
+/// An earlier release of `redis-sink` called Redis from an async operator and kept pending calls in a state store.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pending_calls_of_the_released_version_are_published() {
     let (broker, cluster) = kafka(&["recommendations"]);

@@ -1,4 +1,4 @@
-//! A broker, and the example programs as processes.
+//! Helpers that start a Kafka broker and run the example programs as child processes.
 use std::path::Path;
 use std::process::{Child, Command};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use millstream_test_broker::{JvmCluster, ServerConfig};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Starts a broker and creates the input topics. The broker creates output topics on request.
+/// Starts a broker and creates the input topics. Output topics are auto-created by the broker.
 pub(crate) fn kafka(topics: &[&str]) -> (JvmCluster, KafkaCluster) {
     let config = ServerConfig::new(1)
         .streams_session_timeout(seconds(6))
@@ -38,7 +38,7 @@ impl Program {
         Self(child.unwrap())
     }
 
-    /// Waits until `pending` has nothing to report. The program must keep running.
+    /// Polls `pending` until it returns `None`. Panics with its last message if the program exits or `TIMEOUT` passes.
     #[track_caller]
     pub(crate) fn wait_while(&mut self, mut pending: impl FnMut() -> Option<String>) {
         let start = Instant::now();

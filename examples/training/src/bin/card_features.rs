@@ -13,7 +13,7 @@ struct Label {
     tx_datetime: i64,
     tx_fraud: i64,
 }
-/// A label, or the terminal, the ID and the customer's features of a payment.
+/// `(fraud label, terminal ID, transaction ID, customer features)`. A label sets only field 0, and a payment the rest.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Event(Option<i64>, i64, i64, FeatureColumns);
 
@@ -30,7 +30,7 @@ fn main() -> Result<(), BoxError> {
     builder.default_serde::<Event>(msgpack());
     builder.default_serde::<FeatureColumns>(msgpack());
     builder.event_time(EventTime::ordered());
-    // The first source goes first, so a payment sees a label of the same instant.
+    // On equal timestamps, the source declared first is processed first. A payment thus sees a label of the same time.
     let known = |label: &Label| Event(Some(label.tx_fraud), 0, 0, FeatureColumns::default());
     let labels = builder.stream(Consumed::topic("labels")).map_values(known);
     let customers = builder.stream(Consumed::<i64, _>::topic("payments")).group_by_key();

@@ -59,7 +59,7 @@ fn main() -> Result<(), BoxError> {
         read::<Columns>(published, |_| true)?,
     );
     let ours = read::<Columns>(features, |id| theirs.contains_key(&id))?;
-    // The handbook orders the payments of one customer and second differently.
+    // Payments of one customer in the same second are "tied". The handbook orders them differently, so they may differ.
     let mut per_second = HashMap::<_, u32>::new();
     for payment in payments.values() {
         *per_second

@@ -1,9 +1,10 @@
-//! Recognizes the columns of a payment by their usual names.
+//! Finds the time, card, amount and label columns of a payments file by comparing the header with commonly used names.
 use std::fmt;
 
 use clap::Args;
 
-// In order of preference, in lower case and without punctuation.
+// Each list is in order of preference. A header name is converted to lower case and stripped of punctuation before it
+// is compared. It may also start with one of `PREFIXES`, so `TX_AMOUNT` matches `amount`.
 const TIME: &[&str] = &[
     "timestamp",
     "datetime",

@@ -59,7 +59,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Replaces the library's options in an error with the flags that set them, and removes advice that has no flag.
+/// Rewrites an error of `millstream-files` for command-line users. Option names such as `time_format` become flags such
+/// as `--time-format`. Advice that would require a code change is removed.
 fn with_flags(error: &str) -> String {
     let error = error.replace(
         " or the field's type, or install a deserialization handler that skips the row",

@@ -5,15 +5,15 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) const PAYMENTS: &str = "payments";
 pub(crate) const VERDICTS: &str = "verdicts";
-/// An amount is unusual if it exceeds the card's mean by this factor.
+/// An amount raises an alert if it is more than this many times the mean of the card's earlier payments in 30 days.
 const MEAN_FACTOR: f64 = 3.0;
-/// The number of earlier payments that make a mean meaningful.
+/// The amount rule applies only if the card has at least this many earlier payments in the last 30 days.
 const MIN_EARLIER_PAYMENTS: i64 = 5;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Payment {
     amount: f64,
-    /// The fraud label. The rules copy it to their output and do not use it.
+    /// Whether the file labels the payment as fraud. The rules only copy the label to the `Verdict`.
     label: Option<bool>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn topology() -> Result<Topology, BuildError> {
         .stream(Consumed::topic(PAYMENTS).with(StringSerde, json::<Payment>()))
         .group_by_key()
         .rolling(features, move |payment, card| {
-            // The features include this payment.
+            // The rolling features include the current payment. Subtract it to get the mean of the earlier payments.
             let (amount, earlier) = (payment.amount.abs(), card[in_month] - 1);
             let is_large =
                 earlier >= MIN_EARLIER_PAYMENTS && amount > MEAN_FACTOR * (card[spent] - amount) / earlier as f64;

@@ -1,4 +1,4 @@
-//! An output that counts the verdicts.
+//! A replay `Output` that counts alerts and fraud labels, and sends the totals to a channel when the replay commits.
 use std::sync::mpsc::Sender;
 
 use millstream::replay::{Output, Row};
@@ -16,7 +16,8 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Formats precision and recall. A blank label means unknown, unless the file marks only its frauds.
+    /// Formats precision and recall. Payments with a blank label are normally left out. But if every label in the file
+    /// is either "fraud" or blank, a blank label means "not fraud".
     pub(crate) fn quality(&self) -> String {
         let share = |whole: u64| match whole {
             0 => "undefined".to_owned(),
