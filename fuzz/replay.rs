@@ -11,7 +11,7 @@ const MUTATED_PREFIX: usize = 2_048;
 
 /// Runs `decode` on mutations of the files in `fuzz/corpus/<target>`, and on random bytes. `decode` must not panic.
 pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
-    let root = package();
+    let root = package_dir();
     let candidates = ["fuzz", "../fuzz", "../../fuzz"].map(|fuzz| root.join(fuzz).join("corpus").join(target));
     let folder = candidates
         .iter()
@@ -31,7 +31,7 @@ pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
 
 /// Returns the package directory. It is read at run time, because a binary may be shared by two clones of the
 /// repository.
-fn package() -> PathBuf {
+fn package_dir() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").unwrap().into()
 }
 

@@ -153,7 +153,7 @@ impl TimeParser {
             return parse_with_format(format, text)
                 .ok_or_else(|| Problem::row(format!("the time does not match `{format}`")));
         }
-        if let Some((whole, billionths)) = decimal(text) {
+        if let Some((whole, billionths)) = split_decimal(text) {
             return self.epoch(whole, billionths);
         }
         parse_calendar_time(text).ok_or_else(|| match has_ambiguous_date(text) {
@@ -192,12 +192,12 @@ impl TimeParser {
 }
 
 /// Splits a decimal number into its whole part and its billionths. For example, `-1.5` gives `(-1, -500_000_000)`.
-fn decimal(text: &str) -> Option<(i128, i128)> {
+fn split_decimal(text: &str) -> Option<(i128, i128)> {
     let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
     let number = whole.parse().ok()?;
     if fraction.contains(['e', 'E']) {
         let float: f64 = text.parse().ok()?;
-        return decimal(&float.to_string());
+        return split_decimal(&float.to_string());
     }
     if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
@@ -216,7 +216,7 @@ fn decimal(text: &str) -> Option<(i128, i128)> {
 
 /// Parses ISO 8601, and other forms in which day and month cannot be confused, such as `2025/3/4` and `04.03.2025`.
 fn parse_calendar_time(text: &str) -> Option<i64> {
-    iso(text).or_else(|| {
+    parse_iso_8601(text).or_else(|| {
         let (date, rest) = text.split_once([' ', 'T']).unwrap_or((text, ""));
         let (year, month, day) = match (date_parts(date, &['/', '-']), date_parts(date, &['.'])) {
             (Some([year, month, day]), _) | (_, Some([year, month, day])) if year.len() == 4 => (year, month, day),
@@ -230,18 +230,18 @@ fn parse_calendar_time(text: &str) -> Option<i64> {
             Some(1) => format!("0{time}"),
             _ => time,
         };
-        iso(format!("{year}-{month:0>2}-{day:0>2}T{time}").trim_end())
+        parse_iso_8601(format!("{year}-{month:0>2}-{day:0>2}T{time}").trim_end())
     })
 }
 
-fn iso(text: &str) -> Option<i64> {
+fn parse_iso_8601(text: &str) -> Option<i64> {
     let pieces = Pieces::parse(text).ok()?;
     let offset = match (pieces.to_numeric_offset(), pieces.time_zone_annotation()) {
         (None, Some(_)) => return None,
         (offset, _) => offset,
     };
     let time = pieces.time().unwrap_or(Time::midnight());
-    Some(milliseconds(pieces.date().to_datetime(time), offset))
+    Some(epoch_milliseconds(pieces.date().to_datetime(time), offset))
 }
 
 fn parse_with_format(format: &str, text: &str) -> Option<i64> {
@@ -253,12 +253,12 @@ fn parse_with_format(format: &str, text: &str) -> Option<i64> {
     if parsed.iana_time_zone().is_some() && parsed.offset().is_none() {
         return None;
     }
-    Some(milliseconds(parsed.to_datetime().ok()?, parsed.offset()))
+    Some(epoch_milliseconds(parsed.to_datetime().ok()?, parsed.offset()))
 }
 
 /// Converts a time to epoch milliseconds. It avoids `jiff::Timestamp`, which cannot hold 9999-12-31, a common value for
 /// "never".
-fn milliseconds(time: DateTime, offset: Option<Offset>) -> i64 {
+fn epoch_milliseconds(time: DateTime, offset: Option<Offset>) -> i64 {
     let since_epoch = time.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0));
     let ms = since_epoch.as_nanos().div_euclid(1_000_000) as i64;
     ms - i64::from(offset.map_or(0, Offset::seconds)) * 1_000

@@ -46,7 +46,7 @@ impl Service {
         .await
     }
 
-    fn after(&self, stream: &Stream, options: Options) -> Stream {
+    fn call_for_each(&self, stream: &Stream, options: Options) -> Stream {
         let service = self.clone();
         stream.map_values_async(move |call| service.clone().call(call), options)
     }
@@ -84,14 +84,14 @@ fn build(pipeline: impl FnOnce(Stream) -> Stream) -> Result<Topology, BuildError
     builder.build()
 }
 
-fn automatic(pipeline: impl FnOnce(Stream) -> Stream) -> TopologyTestDriver {
+fn automatic_driver(pipeline: impl FnOnce(Stream) -> Stream) -> TopologyTestDriver {
     TopologyTestDriver::builder(&build(pipeline).unwrap())
         .cache_bytes(1 << 20)
         .build()
         .unwrap()
 }
 
-fn manual(pipeline: impl FnOnce(Stream) -> Stream) -> TopologyTestDriver {
+fn manual_driver(pipeline: impl FnOnce(Stream) -> Stream) -> TopologyTestDriver {
     TopologyTestDriver::builder(&build(pipeline).unwrap())
         .manual_calls()
         .build()
@@ -127,7 +127,7 @@ const NONE: [i64; 0] = [];
 #[test]
 fn results_keep_input_order_and_free_their_slot_while_they_wait() {
     let service = Service::default();
-    let driver = manual(|s| service.after(&s, Async::named("a").concurrency(2)));
+    let driver = manual_driver(|s| service.call_for_each(&s, Async::named("a").concurrency(2)));
     pipe(&driver, &[(0, 1), (0, 2), (1, 3), (2, 4)]);
     assert_eq!(service.calls(|call| call.value), [1, 2]);
     assert_eq!(service.allow(&driver, &[2, 3, 4]), NONE);
@@ -143,7 +143,7 @@ fn results_keep_input_order_and_free_their_slot_while_they_wait() {
 #[test]
 fn key_order_has_one_call_per_key_and_lets_other_keys_pass() {
     let service = Service::default();
-    let driver = manual(|s| service.after(&s, Async::named("a").order(CallOrder::Key)));
+    let driver = manual_driver(|s| service.call_for_each(&s, Async::named("a").order(CallOrder::Key)));
     pipe(&driver, &[(0, 1), (0, 2), (1, 3)]);
     assert_eq!(service.allow(&driver, &[2, 3]), [3]);
     assert_eq!(service.calls(|call| call.value), [1, 3]);
@@ -152,7 +152,7 @@ fn key_order_has_one_call_per_key_and_lets_other_keys_pass() {
 
 #[test]
 fn a_fast_call_is_not_stored_and_keeps_timestamp_and_headers() {
-    let driver = automatic(|s| echo(&s, Async::named("a")));
+    let driver = automatic_driver(|s| echo(&s, Async::named("a")));
     driver
         .input("in", I64Serde, I64Serde)
         .unwrap()
@@ -175,7 +175,7 @@ fn a_hanging_call_is_retried_with_its_id_and_then_falls_back() {
             0
         }
     });
-    let driver = manual(|s| service.after(&s, options));
+    let driver = manual_driver(|s| service.call_for_each(&s, options));
     pipe(&driver, &[(0, 5)]);
     for (ms, attempts) in [(1_000, 1), (49, 1), (51, 2), (1_000, 2), (99, 2), (101, 3), (999, 3)] {
         driver.advance_wall_clock(millis(ms)).unwrap();
@@ -192,7 +192,7 @@ fn a_hanging_call_is_retried_with_its_id_and_then_falls_back() {
 #[test]
 fn the_timeout_starts_with_the_call() {
     let service = Service::default();
-    let driver = manual(|s| service.after(&s, Async::named("a").concurrency(1).or_else(|_, _, _| -1)));
+    let driver = manual_driver(|s| service.call_for_each(&s, Async::named("a").concurrency(1).or_else(|_, _, _| -1)));
     pipe(&driver, &[(0, 1), (0, 2)]);
     driver.advance_wall_clock(seconds(30)).unwrap();
     driver.advance_wall_clock(seconds(29)).unwrap();
@@ -200,7 +200,7 @@ fn the_timeout_starts_with_the_call() {
 }
 
 /// Calls a service that fails in a different way for each input value from 100 to 105. Larger values succeed.
-fn faulty(stream: Stream) -> Stream {
+fn call_faulty_service(stream: Stream) -> Stream {
     let call = |batch: Vec<Call<i64, i64>>| {
         assert!(batch[0].value != 0, "before the future");
         async move {
@@ -230,7 +230,7 @@ fn a_faulty_service_gives_typed_errors_that_name_the_record() {
         "failed: down",
     ];
     for (value, expected) in (100i64..).zip(expected) {
-        let Err(DriverError::Process(error)) = automatic(faulty).pipe("in", 0i64, value) else {
+        let Err(DriverError::Process(error)) = automatic_driver(call_faulty_service).pipe("in", 0i64, value) else {
             panic!("{value} passed")
         };
         let cause: &CallError = error.source().unwrap().downcast_ref().unwrap();
@@ -241,7 +241,7 @@ fn a_faulty_service_gives_typed_errors_that_name_the_record() {
 
 #[test]
 fn failed_records_become_dead_letters_with_their_source_bytes() {
-    let driver = driver_with(&build(faulty).unwrap(), with_dead_letters("dead"));
+    let driver = driver_with(&build(call_faulty_service).unwrap(), with_dead_letters("dead"));
     let input: Vec<_> = (100..107).map(|value| (0, value)).collect();
     pipe(&driver, &input);
     assert_eq!(driver.read::<i64, i64>("dead").unwrap(), input[..6]);
@@ -249,7 +249,7 @@ fn failed_records_become_dead_letters_with_their_source_bytes() {
 }
 
 #[test]
-fn batches_fill_or_linger_and_only_failed_records_are_retried() {
+fn a_batch_is_sent_when_full_or_after_linger_and_only_failed_records_are_retried() {
     let (sender, batches) = std::sync::mpsc::channel();
     let call = move |batch: Vec<Call<i64, i64>>| {
         sender
@@ -264,7 +264,7 @@ fn batches_fill_or_linger_and_only_failed_records_are_retried() {
         };
         ready(Ok(batch.iter().map(result).collect()))
     };
-    let driver = manual(|s| s.map_values_batched(call, Async::named("a").batch(3, millis(5)).retries(1)));
+    let driver = manual_driver(|s| s.map_values_batched(call, Async::named("a").batch(3, millis(5)).retries(1)));
     pipe(&driver, &[(0, 1), (0, 2), (0, 3), (0, 4)]);
     for (ms, batch) in [(4, vec![1, 2, 3]), (1, vec![4]), (100, vec![1, 3])] {
         driver.advance_wall_clock(millis(ms)).unwrap();
@@ -277,7 +277,7 @@ fn batches_fill_or_linger_and_only_failed_records_are_retried() {
 fn state_changes_together_with_the_output_and_only_on_success() {
     let service = Service::default();
     let processor: Box<dyn AsyncProcessor<i64, i64, State = i64, Out = i64>> = Box::new(service.clone());
-    let driver = manual(|s| {
+    let driver = manual_driver(|s| {
         s.select_key(|key, _| key % 2)
             .process_async(processor, Async::named("sums").or_else(|_, _, _| vec![-1]))
     });
@@ -299,14 +299,14 @@ fn state_changes_together_with_the_output_and_only_on_success() {
 #[test]
 fn calls_have_distinct_ids_after_fan_outs_caches_and_other_calls() {
     let service = Service::default();
-    let driver = automatic(|s| {
+    let driver = automatic_driver(|s| {
         let twice = s.flat_map_values(|value| [*value; 2]);
         let cached = s
             .group_by_key()
             .reduce(|_, value| *value)
             .to_stream()
             .map_values(|value| value.unwrap());
-        service.after(
+        service.call_for_each(
             &echo(&twice, Async::named("first")).merge(&cached).merge(&twice),
             Async::named("second"),
         )
@@ -320,7 +320,7 @@ fn calls_have_distinct_ids_after_fan_outs_caches_and_other_calls() {
 #[test]
 fn windows_stay_open_for_held_records() {
     let service = Service::default();
-    let driver = manual(|s| final_counts(&service.after(&s, Async::named("a"))));
+    let driver = manual_driver(|s| final_counts(&service.call_for_each(&s, Async::named("a"))));
     pipe(&driver, &[(0, 1), (0, 2)]);
     service.allow(&driver, &[1]);
     driver.advance_stream_time(1_000).unwrap();
@@ -331,9 +331,9 @@ fn windows_stay_open_for_held_records() {
 }
 
 /// Forwards the current stream time for each record. A punctuation at time 10 forwards -10, to tell the two apart.
-struct Times;
+struct TimeReporter;
 
-impl Processor<i64, i64, i64, i64> for Times {
+impl Processor<i64, i64, i64, i64> for TimeReporter {
     fn init(&mut self, ctx: &ProcessorContext<'_, i64, i64>) -> Result<(), BoxError> {
         ctx.schedule(millis(10), PunctuationType::StreamTime)?;
         Ok(())
@@ -349,11 +349,11 @@ impl Processor<i64, i64, i64, i64> for Times {
 }
 
 #[test]
-fn stream_time_and_punctuations_downstream_are_those_without_the_call() {
+fn an_async_call_does_not_change_downstream_stream_time_or_punctuations() {
     let (service, input) = (Service::default(), [(0, 1), (0, 12), (0, 5), (0, 31)]);
     let (driver, plain) = (
-        manual(|s| service.after(&s, Async::named("a")).process(|| Times)),
-        manual(|s| s.process(|| Times)),
+        manual_driver(|s| service.call_for_each(&s, Async::named("a")).process(|| TimeReporter)),
+        manual_driver(|s| s.process(|| TimeReporter)),
     );
     pipe(&driver, &input);
     pipe(&plain, &input);
@@ -378,7 +378,7 @@ fn topologies_whose_results_would_depend_on_latency_are_rejected() {
 }
 
 #[test]
-fn invalid_settings_are_rejected_and_generated_names_stay() {
+fn invalid_settings_are_rejected_and_generated_names_do_not_shift() {
     let named = || Options::named("a");
     for options in [
         named().concurrency(0),

@@ -10,7 +10,7 @@ impl Processor<String, Opaque, (), ()> for Opaque {
     }
 }
 
-fn assert_at(line: u32, built: Result<Topology, BuildError>) {
+fn assert_violations_at_line(line: u32, built: Result<Topology, BuildError>) {
     let violations = built.err().map(|error| error.violations).unwrap_or_default();
     assert!(!violations.is_empty(), "line {line} was accepted");
     let location = format!("(at {}:{line}:", file!());
@@ -26,7 +26,7 @@ fn rejects<T>(define: fn(&StreamsBuilder, &KStream<String, Opaque>, &KTable<Stri
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, String>("in").map_values(|_| Opaque);
     define(&builder, &stream, &builder.table_with("rows", "rows"));
-    assert_at(std::panic::Location::caller().line(), builder.build());
+    assert_violations_at_line(std::panic::Location::caller().line(), builder.build());
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn every_violation_names_the_line_that_caused_it() {
 
     let mut builder = TopologyBuilder::new();
     builder.add_sink::<String, Opaque>("sink", "out", &["missing"]);
-    assert_at(line!() - 1, builder.build());
+    assert_violations_at_line(line!() - 1, builder.build());
 }
 
 #[test]

@@ -52,9 +52,9 @@ fn the_repartition_changes_no_result_within_a_partition() {
     }
 }
 
-struct Pass;
+struct PassThrough;
 
-impl FixedKeyProcessor<String, i64, i64> for Pass {
+impl FixedKeyProcessor<String, i64, i64> for PassThrough {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, String, i64>,
@@ -64,26 +64,26 @@ impl FixedKeyProcessor<String, i64, i64> for Pass {
     }
 }
 
-fn assert_only_warns(topology: &Topology) {
+fn assert_warning_instead_of_repartition(topology: &Topology) {
     assert_eq!(topology.subtopologies().len(), 1);
     let is_advice = |warning: &String| warning.starts_with("once") && warning.contains("repartition()");
     assert!(topology.warnings().iter().any(is_advice), "{:?}", topology.warnings());
 }
 
 #[test]
-fn a_downstream_store_is_not_moved_away_from_its_rows() {
-    assert_only_warns(&topology(|builder| {
+fn no_repartition_is_added_upstream_of_a_user_store() {
+    assert_warning_instead_of_repartition(&topology(|builder| {
         let rekeyed = builder.stream::<String, i64>("in").select_key(|_, id| id.to_string());
         let store = Processing::new().with_store(Store::<String, i64>::key_value("rows"));
         let once = rekeyed.deduplicate_with(|_, id| *id, hours(1), "once");
-        once.process_values_with(|| Pass, store).to("out");
+        once.process_values_with(|| PassThrough, store).to("out");
     }));
 }
 
 #[test]
 fn a_type_without_a_serde_still_builds() {
     struct Payment(i64);
-    assert_only_warns(&topology(|builder| {
+    assert_warning_instead_of_repartition(&topology(|builder| {
         let payments = builder
             .stream::<String, i64>("in")
             .map(|key, id| (key.clone(), Payment(*id)));

@@ -32,7 +32,10 @@ fn a_registered_type_is_json_in_repartition_topics_stores_and_sinks() -> TestRes
     Ok(())
 }
 
-fn check<T: DefaultSerde + Copy + Debug + PartialEq + Send + Sync + ToString>(value: T, bytes: &[u8]) -> TestResult {
+fn check_default_serde<T: DefaultSerde + Copy + Debug + PartialEq + Send + Sync + ToString>(
+    value: T,
+    bytes: &[u8],
+) -> TestResult {
     let builder = StreamsBuilder::new();
     let values = builder.stream::<String, i64>("in").map(move |_, _| (value, value));
     let latest = values.group_by_key().reduce_with(|_, new| *new, "rows");
@@ -51,15 +54,15 @@ fn check<T: DefaultSerde + Copy + Debug + PartialEq + Send + Sync + ToString>(va
 
 #[test]
 fn every_primitive_type_has_a_serde() -> TestResult {
-    check(true, &[1])?;
-    check('é', &[0, 0, 0, 0xe9])?;
-    check(u64::MAX, &[0xff; 8])?;
+    check_default_serde(true, &[1])?;
+    check_default_serde('é', &[0, 0, 0, 0xe9])?;
+    check_default_serde(u64::MAX, &[0xff; 8])?;
     fn bytes<T: DefaultSerde + Debug + PartialEq>(value: T) -> Option<Vec<u8>> {
         let mut bytes = Vec::new();
         T::default_serde().serialize(&value, &mut bytes).ok()?;
         (T::default_serde().deserialize(&bytes).ok()? == value).then_some(bytes)
     }
-    let ones = [
+    let encodings_of_one = [
         bytes(1_i8),
         bytes(1_u8),
         bytes(1_u16),
@@ -70,7 +73,7 @@ fn every_primitive_type_has_a_serde() -> TestResult {
         bytes(1_u128),
     ];
     assert_eq!(
-        ones,
+        encodings_of_one,
         [1, 1, 2, 4, 8, 8, 16, 16].map(|size| Some([vec![0; size - 1], vec![1]].concat()))
     );
     assert!(bool::default_serde().deserialize(&[2]).is_err());
@@ -79,7 +82,7 @@ fn every_primitive_type_has_a_serde() -> TestResult {
 }
 
 #[test]
-fn a_serde_chosen_after_the_use_of_a_primitive_type_keeps_its_format() -> TestResult {
+fn a_default_serde_set_after_a_primitive_type_is_used_still_applies() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     numbers.map_values(|n| n.unsigned_abs()).to("out");

@@ -11,7 +11,7 @@ const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 
 /// Fails on a negative value.
-fn validated(stream: &KStream<String, i64>) -> KStream<String, i64> {
+fn reject_negative(stream: &KStream<String, i64>) -> KStream<String, i64> {
     stream.try_map_values(|n| if *n >= 0 { Ok(*n) } else { Err("negative") })
 }
 
@@ -40,7 +40,7 @@ fn assert_dead_letter(driver: &TopologyTestDriver, timestamp: i64) {
 /// time, so the value is emitted and fails validation. Asserts that the dead letter belongs to `card-17`.
 fn assert_own_dead_letter(timestamp: i64, results: fn(&KStream<String, i64>) -> KStream<String, i64>) {
     let driver = driver_with_dead_letters(&topology(|builder| {
-        validated(&results(&builder.stream("in"))).to("out")
+        reject_negative(&results(&builder.stream("in"))).to("out")
     }));
     driver.pipe_at("in", "card-17".to_owned(), -5_i64, 3).unwrap();
     driver.pipe_at("in", "card-42".to_owned(), 7_i64, HOUR).unwrap();

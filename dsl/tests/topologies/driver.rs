@@ -23,13 +23,13 @@ fn text_output(driver: &TopologyTestDriver, topic: &str) -> TestOutput<String, S
     driver.output(topic, StringSerde, StringSerde).unwrap()
 }
 
-fn upper() -> Topology {
+fn uppercase_topology() -> Topology {
     topology(|b| text(b, "in").map_values(|v| v.to_uppercase()).to("out"))
 }
 
 #[test]
 fn output_keeps_timestamp_and_headers() {
-    let driver = TopologyTestDriver::new(&upper()).unwrap();
+    let driver = TopologyTestDriver::new(&uppercase_topology()).unwrap();
     let input = text_input(&driver, "in");
     let output = text_output(&driver, "out");
     input.at_ms(1_000).header("trace", b"42").pipe("k", "value").unwrap();
@@ -49,7 +49,7 @@ fn output_keeps_timestamp_and_headers() {
 
 #[test]
 fn auto_advance_increments_timestamps() {
-    let driver = TopologyTestDriver::builder(&upper())
+    let driver = TopologyTestDriver::builder(&uppercase_topology())
         .initial_wall_clock_ms(7)
         .build()
         .unwrap();
@@ -64,8 +64,8 @@ fn auto_advance_increments_timestamps() {
 }
 
 #[test]
-fn unknown_names_are_errors_that_name_them() {
-    let driver = TopologyTestDriver::new(&upper()).unwrap();
+fn an_unknown_topic_or_store_is_named_in_the_error() {
+    let driver = TopologyTestDriver::new(&uppercase_topology()).unwrap();
     let error = driver
         .input::<String, String>("nope", StringSerde, StringSerde)
         .err()
@@ -134,7 +134,7 @@ fn a_topic_written_and_read_is_looped_back_in_order() {
 
 #[test]
 fn outputs_can_be_taken_by_a_callback_or_discarded() {
-    let driver = TopologyTestDriver::new(&upper()).unwrap();
+    let driver = TopologyTestDriver::new(&uppercase_topology()).unwrap();
     let input = text_input(&driver, "in");
     let seen = Rc::new(RefCell::new(Vec::new()));
     let sink = seen.clone();
@@ -150,7 +150,7 @@ fn outputs_can_be_taken_by_a_callback_or_discarded() {
 
 #[test]
 fn a_callback_cannot_use_the_driver_it_runs_in() {
-    let driver = Rc::new(TopologyTestDriver::new(&upper()).unwrap());
+    let driver = Rc::new(TopologyTestDriver::new(&uppercase_topology()).unwrap());
     let outcome = Rc::new(RefCell::new(None));
     let (inner, result) = (driver.clone(), outcome.clone());
     driver.on_output("out", move |_| {
@@ -182,7 +182,7 @@ fn failed_step_is_rolled_back_and_the_driver_continues() {
 }
 
 #[test]
-fn an_idle_topic_is_waited_for_as_long_as_configured() {
+fn a_task_waits_for_an_idle_topic_until_max_task_idle() {
     let topology = topology(|b| text(b, "left").merge(&text(b, "right")).to("out"));
     let driver = TopologyTestDriver::builder(&topology)
         .max_task_idle(Duration::from_millis(100))

@@ -78,7 +78,7 @@ fn a_panic_is_an_error_of_its_operator() -> TestResult {
 }
 
 #[test]
-fn the_default_handler_stops_at_the_operator_with_the_cause() -> TestResult {
+fn the_default_handler_fails_and_reports_the_operator_and_the_cause() -> TestResult {
     let builder = StreamsBuilder::new();
     input::<String>(&builder)
         .try_map_values_with(fail_if_bad, "parse")
@@ -153,7 +153,7 @@ fn null_requires_an_option_type() -> TestResult {
 }
 
 #[test]
-fn bytes_that_cannot_be_read_are_dropped_and_do_not_move_time() -> TestResult {
+fn an_undeserializable_record_is_dropped_and_does_not_advance_stream_time() -> TestResult {
     let builder = StreamsBuilder::new();
     builder.stream::<String, i64>("in").to("out");
     let handlers = Handlers {
@@ -214,7 +214,7 @@ fn a_handler_sees_where_the_record_came_from() -> TestResult {
 }
 
 #[test]
-fn a_handler_without_source_bytes_does_not_see_those_of_another_record() -> TestResult {
+fn a_handler_does_not_see_the_source_bytes_of_an_earlier_record() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     numbers

@@ -10,13 +10,13 @@ use millstream_dsl::{
 use crate::support::{FnProcessor, TestResult};
 
 /// Adds a header to its input record, in place.
-fn mark(ctx: &ProcessorContext<'_, String, i64>, record: Record<'_, String, i64>) -> Result<(), BoxError> {
+fn add_header(ctx: &ProcessorContext<'_, String, i64>, record: Record<'_, String, i64>) -> Result<(), BoxError> {
     record.headers.add("mark", Some(b"x"));
     Ok(ctx.forward(record)?)
 }
 
 /// Returns the header count of each record in a topic.
-fn marks(runner: &Runner, topic: &str) -> Vec<usize> {
+fn header_counts(runner: &Runner, topic: &str) -> Vec<usize> {
     let written = runner.written();
     written
         .iter()
@@ -30,42 +30,42 @@ fn a_sibling_that_gets_the_same_record_later_sees_the_header() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     numbers.to("before");
-    numbers.process(|| FnProcessor(mark)).to("marked");
+    numbers.process(|| FnProcessor(add_header)).to("marked");
     numbers.to("after");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe("in", "k".to_owned(), 1i64)?;
     assert_eq!(
-        ["before", "marked", "after"].map(|topic| marks(&runner, topic)),
+        ["before", "marked", "after"].map(|topic| header_counts(&runner, topic)),
         [[0], [1], [1]]
     );
     Ok(())
 }
 
 #[test]
-fn derived_record_has_its_own_shared_headers() -> TestResult {
+fn a_header_added_to_a_derived_record_does_not_reach_the_original() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     let doubled = numbers.map_values(|n| n * 2);
-    doubled.process(|| FnProcessor(mark)).to("marked");
+    doubled.process(|| FnProcessor(add_header)).to("marked");
     doubled.to("doubled");
     numbers.to("numbers");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe("in", "k".to_owned(), 1i64)?;
     assert_eq!(
-        ["marked", "doubled", "numbers"].map(|topic| marks(&runner, topic)),
+        ["marked", "doubled", "numbers"].map(|topic| header_counts(&runner, topic)),
         [[1], [1], [0]]
     );
     Ok(())
 }
 
 #[test]
-fn each_of_several_results_of_one_record_has_headers_of_its_own() -> TestResult {
+fn each_result_of_flat_map_values_has_its_own_headers() -> TestResult {
     let builder = StreamsBuilder::new();
     let twice = builder.stream::<String, i64>("in").flat_map_values(|n| vec![*n, *n]);
-    twice.process(|| FnProcessor(mark)).to("marked");
+    twice.process(|| FnProcessor(add_header)).to("marked");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe("in", "k".to_owned(), 1i64)?;
-    assert_eq!(marks(&runner, "marked"), [1, 1]);
+    assert_eq!(header_counts(&runner, "marked"), [1, 1]);
     Ok(())
 }
 

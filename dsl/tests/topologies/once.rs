@@ -14,8 +14,8 @@ use millstream_dsl::{
 use crate::support::TestResult;
 
 /// Counts its deserializations.
-struct Counting(Arc<AtomicU32>);
-impl Serde<i64> for Counting {
+struct CountingSerde(Arc<AtomicU32>);
+impl Serde<i64> for CountingSerde {
     fn serialize(&self, n: &i64, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         I64Serde.serialize(n, out)
     }
@@ -31,7 +31,7 @@ fn a_record_whose_time_is_in_its_value_is_decoded_once() -> TestResult {
     let builder = StreamsBuilder::new();
     let time = TimestampExtractor::custom(|record| *record.value);
     let consumed = Consumed::<String, i64>::topics(["one", "two"]);
-    let consumed = consumed.value_serde(Counting(reads.clone())).timestamps(time);
+    let consumed = consumed.value_serde(CountingSerde(reads.clone())).timestamps(time);
     builder.stream(consumed).to("out");
     let driver = TopologyTestDriver::new(&builder.build()?)?;
     for (topic, n) in [("one", 5i64), ("two", 6), ("one", 7)] {

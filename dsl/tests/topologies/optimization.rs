@@ -11,7 +11,7 @@ use millstream_state::StoreBackend;
 
 use crate::support::{FnProcessor, TestResult, text, values};
 
-fn optimized() -> StreamsBuilder {
+fn optimizing_builder() -> StreamsBuilder {
     StreamsBuilder::with_config(TopologyConfig {
         optimizations: Optimizations::ALL,
         ..TopologyConfig::default()
@@ -20,8 +20,8 @@ fn optimized() -> StreamsBuilder {
 
 /// Serializes text in reverse.
 #[derive(Clone)]
-struct Backwards;
-impl Serde<String> for Backwards {
+struct ReversingSerde;
+impl Serde<String> for ReversingSerde {
     fn serialize(&self, value: &String, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         out.extend(value.bytes().rev());
         Ok(())
@@ -34,17 +34,17 @@ impl Serde<String> for Backwards {
 
 #[test]
 fn aggregations_after_a_shared_topic_keep_their_key_serdes() -> TestResult {
-    let builder = optimized();
+    let builder = optimizing_builder();
     let rekeyed = builder.stream::<String, String>("in").select_key(|_, v| v.clone());
     let forwards = Grouped::new().with(StringSerde, StringSerde);
-    let backwards = Grouped::new().with(Backwards, StringSerde);
+    let backwards = Grouped::new().with(ReversingSerde, StringSerde);
     let _ = rekeyed.group_by_key_with(forwards).count_with("forwards");
     let reduced = rekeyed
         .group_by_key_with(backwards)
         .reduce_with(|a, b| a + b, "backwards");
     reduced
         .to_stream()
-        .to(Produced::topic("out").with(Backwards, OptionSerde::new(StringSerde)));
+        .to(Produced::topic("out").with(ReversingSerde, OptionSerde::new(StringSerde)));
     let topology = builder.build()?;
     assert_eq!(topology.subtopologies().len(), 2);
     let driver = millstream_dsl::driver::TopologyTestDriver::new(&topology)?;
@@ -67,7 +67,7 @@ fn set_key(ctx: &ProcessorContext<'_, String, String>, record: Record<'_, String
 
 #[test]
 fn a_processor_is_a_barrier_for_shared_topics() -> TestResult {
-    let builder = optimized();
+    let builder = optimizing_builder();
     let rekeyed = builder.stream::<String, String>("in").select_key(|_, _| text("x"));
     let _ = rekeyed.group_by_key().count();
     let processed = rekeyed.process(|| FnProcessor(set_key));
@@ -82,7 +82,7 @@ fn a_processor_is_a_barrier_for_shared_topics() -> TestResult {
 
 #[test]
 fn a_self_join_sees_the_types_of_both_sides() -> TestResult {
-    let builder = optimized();
+    let builder = optimizing_builder();
     let stream = builder.stream::<String, i64>("in");
     let other = builder.stream::<String, i64>("in");
     stream
@@ -120,7 +120,7 @@ fn stores_use_the_default_backend_unless_overridden() -> TestResult {
 }
 
 #[test]
-fn versions_are_major_and_minor() {
+fn upgrade_from_accepts_only_major_dot_minor() {
     let version = UpgradeFrom::parse("3.4");
     assert_eq!(version, Ok(UpgradeFrom { major: 3, minor: 4 }));
     for wrong in ["3", "three.4", "3.4.1", ""] {

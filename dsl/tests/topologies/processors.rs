@@ -66,8 +66,8 @@ fn unconnected_or_mistyped_store_fails_in_init() -> TestResult {
 }
 
 /// A processor that only requests its store as a handle of type `S`.
-struct Opens<S>(std::marker::PhantomData<S>);
-impl<S: Handle + 'static> Processor<String, String, String, String> for Opens<S> {
+struct StoreOpener<S>(std::marker::PhantomData<S>);
+impl<S: Handle + 'static> Processor<String, String, String, String> for StoreOpener<S> {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
         ctx.store::<S>("store").map(drop)
     }
@@ -80,10 +80,10 @@ impl<S: Handle + 'static> Processor<String, String, String, String> for Opens<S>
     }
 }
 
-fn opened<S: Handle + 'static>(store: Store<String, i64>) -> Result<(), Box<dyn std::error::Error>> {
+fn open_store_as<S: Handle + 'static>(store: Store<String, i64>) -> Result<(), Box<dyn std::error::Error>> {
     let builder = StreamsBuilder::new();
     let processing = Processing::new().with_store(store);
-    let opens = || Opens::<S>(std::marker::PhantomData);
+    let opens = || StoreOpener::<S>(std::marker::PhantomData);
     input::<String>(&builder).process_with(opens, processing).to("out");
     Runner::new(&builder.build()?).map(drop)
 }
@@ -93,37 +93,37 @@ fn store_handle_must_match_the_row_format() -> TestResult {
     type Windows = TimestampedWindowStore<String, i64>;
     type WindowsAndHeaders = TimestampedWindowStoreWithHeaders<String, i64>;
     let second = std::time::Duration::from_secs(1);
-    opened::<Windows>(Store::timestamped_window("store", second, second, false))?;
-    opened::<WindowsAndHeaders>(Store::window_with_headers("store", second, second, true))?;
-    opened::<KeyValueStore<String, i64>>(Store::timestamped_key_value("store"))?;
+    open_store_as::<Windows>(Store::timestamped_window("store", second, second, false))?;
+    open_store_as::<WindowsAndHeaders>(Store::window_with_headers("store", second, second, true))?;
+    open_store_as::<KeyValueStore<String, i64>>(Store::timestamped_key_value("store"))?;
     let rejected = [
         (
-            opened::<Windows>(Store::window("store", second, second, false)),
+            open_store_as::<Windows>(Store::window("store", second, second, false)),
             "its rows have no timestamps",
         ),
         (
-            opened::<WindowsAndHeaders>(Store::timestamped_window("store", second, second, false)),
+            open_store_as::<WindowsAndHeaders>(Store::timestamped_window("store", second, second, false)),
             "its rows keep no headers",
         ),
         (
-            opened::<Windows>(Store::window_with_headers("store", second, second, false)),
+            open_store_as::<Windows>(Store::window_with_headers("store", second, second, false)),
             "its rows keep headers",
         ),
         (
-            opened::<KeyValueStore<String, i64>>(Store::key_value_with_headers("store")),
+            open_store_as::<KeyValueStore<String, i64>>(Store::key_value_with_headers("store")),
             "its rows keep headers",
         ),
         (
-            opened::<SessionStoreWithHeaders<String, i64>>(Store::session("store", second)),
+            open_store_as::<SessionStoreWithHeaders<String, i64>>(Store::session("store", second)),
             "its rows keep no headers",
         ),
         (
-            opened::<SessionStoreWithHeaders<String, i64>>(Store::key_value_with_headers("store")),
+            open_store_as::<SessionStoreWithHeaders<String, i64>>(Store::key_value_with_headers("store")),
             "it is no session store",
         ),
     ];
-    for (opened, why) in rejected {
-        let error = opened.err().map(|error| error.to_string()).unwrap_or_default();
+    for (result, why) in rejected {
+        let error = result.err().map(|error| error.to_string()).unwrap_or_default();
         assert!(error.contains("store store: ") && error.contains(why), "{error}");
     }
     Ok(())
@@ -183,7 +183,7 @@ impl Processor<String, String, String, String> for Tick {
 }
 
 #[test]
-fn stream_time_punctuations_collapse_and_stay_on_the_grid() -> TestResult {
+fn stream_time_punctuations_skip_missed_intervals_and_stay_aligned() -> TestResult {
     let builder = StreamsBuilder::new();
     input::<String>(&builder)
         .process(|| Tick::new(PunctuationType::StreamTime, 0))
@@ -217,14 +217,17 @@ fn wall_clock_punctuations_begin_one_interval_later_and_can_be_cancelled() -> Te
     Ok(())
 }
 
-fn route(ctx: &ProcessorContext<'_, String, String>, record: Record<'_, String, String>) -> Result<(), BoxError> {
+fn forward_to_child(
+    ctx: &ProcessorContext<'_, String, String>,
+    record: Record<'_, String, String>,
+) -> Result<(), BoxError> {
     Ok(ctx.forward_to(record.value, record)?)
 }
 
 #[test]
 fn records_go_to_the_named_child_and_an_unknown_one_is_an_error() -> TestResult {
     let builder = StreamsBuilder::new();
-    let routed = input::<String>(&builder).process(|| FnProcessor(route));
+    let routed = input::<String>(&builder).process(|| FnProcessor(forward_to_child));
     routed.to(Produced::topic("left-topic").named("left"));
     routed.to(Produced::topic("right-topic").named("right"));
     let runner = Runner::new(&builder.build()?)?;
@@ -236,14 +239,19 @@ fn records_go_to_the_named_child_and_an_unknown_one_is_an_error() -> TestResult 
     Ok(())
 }
 
-fn shift(ctx: &ProcessorContext<'_, String, String>, record: Record<'_, String, String>) -> Result<(), BoxError> {
+fn subtract_2_ms(
+    ctx: &ProcessorContext<'_, String, String>,
+    record: Record<'_, String, String>,
+) -> Result<(), BoxError> {
     Ok(ctx.forward(record.with_timestamp(record.timestamp - 2))?)
 }
 
 #[test]
 fn a_negative_timestamp_cannot_be_forwarded() -> TestResult {
     let builder = StreamsBuilder::new();
-    input::<String>(&builder).process(|| FnProcessor(shift)).to("out");
+    input::<String>(&builder)
+        .process(|| FnProcessor(subtract_2_ms))
+        .to("out");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe_at("in", text("a"), text("x"), 5)?;
     assert_eq!(runner.written()[0].timestamp, 3);

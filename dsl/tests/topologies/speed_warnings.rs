@@ -7,7 +7,7 @@ type Stream = KStream<String, i64>;
 type Operator = fn(&StreamsBuilder, &Stream);
 
 /// The operators whose results depend on record order. All but the joins are named `affected`.
-const SENSITIVE: [Operator; 8] = [
+const ORDER_SENSITIVE: [Operator; 8] = [
     |_, input| {
         drop(
             input
@@ -67,8 +67,8 @@ fn joined_by_foreign_key(builder: &StreamsBuilder) -> Stream {
 }
 
 #[test]
-fn an_unordered_repartition_names_the_operator_its_line_and_the_setting() {
-    for (n, operator) in SENSITIVE.into_iter().enumerate() {
+fn an_unordered_repartition_causes_a_warning_with_operator_line_and_setting() {
+    for (n, operator) in ORDER_SENSITIVE.into_iter().enumerate() {
         let found = warnings(EventTime::default(), repartitioned, &[operator]);
         assert_eq!(found.len(), 1, "{n}: {found:?}");
         let name = if n < 6 { "affected" } else { "JOIN" };
@@ -81,7 +81,7 @@ fn an_unordered_repartition_names_the_operator_its_line_and_the_setting() {
 
 #[test]
 fn a_foreign_key_join_causes_a_warning_even_with_ordering() {
-    for operator in SENSITIVE {
+    for operator in ORDER_SENSITIVE {
         for event_time in [EventTime::default(), EventTime::ordered()] {
             let found = warnings(event_time, joined_by_foreign_key, &[operator]);
             let named = found
@@ -94,14 +94,18 @@ fn a_foreign_key_join_causes_a_warning_even_with_ordering() {
 
 #[test]
 fn one_cause_gives_one_warning() {
-    let found = warnings(EventTime::default(), repartitioned, &[SENSITIVE[0], SENSITIVE[6]]);
+    let found = warnings(
+        EventTime::default(),
+        repartitioned,
+        &[ORDER_SENSITIVE[0], ORDER_SENSITIVE[6]],
+    );
     assert_eq!(found.len(), 1, "{found:?}");
     assert_eq!(found[0].matches(file!()).count(), 2, "{found:?}");
 }
 
 #[test]
 fn results_that_do_not_depend_on_speed_give_no_warning() {
-    for operator in SENSITIVE {
+    for operator in ORDER_SENSITIVE {
         assert_eq!(warnings(EventTime::ordered(), repartitioned, &[operator]), [""; 0]);
         assert_eq!(
             warnings(EventTime::default(), |builder| builder.stream("in"), &[operator]),

@@ -11,10 +11,10 @@ fn all<T>(rows: impl Iterator<Item = Result<T, StoreFailure>>) -> Result<Vec<T>,
 
 type Lookups = fn(&FixedKeyContext<'_, '_, String, String>) -> Result<Vec<String>, BoxError>;
 
-/// Runs `look` once inside a processor that is connected to `store`, and returns the strings that it produces.
-fn run_lookups(store: Store<String, i64>, look: Lookups) -> Result<Vec<String>, Box<dyn Error>> {
-    struct Look(Lookups);
-    impl FixedKeyProcessor<String, String, String> for Look {
+/// Runs `lookups` once inside a processor that is connected to `store`, and returns the strings that it produces.
+fn run_lookups(store: Store<String, i64>, lookups: Lookups) -> Result<Vec<String>, Box<dyn Error>> {
+    struct LookupProcessor(Lookups);
+    impl FixedKeyProcessor<String, String, String> for LookupProcessor {
         fn process(
             &mut self,
             ctx: &FixedKeyContext<'_, '_, String, String>,
@@ -28,7 +28,7 @@ fn run_lookups(store: Store<String, i64>, look: Lookups) -> Result<Vec<String>, 
     }
     let builder = StreamsBuilder::new();
     input::<String>(&builder)
-        .process_values_with(move || Look(look), Processing::new().with_store(store))
+        .process_values_with(move || LookupProcessor(lookups), Processing::new().with_store(store))
         .to("out");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe_at("in", text("k"), text("go"), 100)?;
@@ -73,12 +73,12 @@ fn window_store_lookups_and_scans() -> TestResult {
             windows.put(key, Some(&value), start)?;
         }
         windows.put(&b, None, 30)?;
-        let reach = |keys, reverse| all(windows.fetch_range(keys, 10, 20, reverse)?);
+        let fetch_keys = |keys, reverse| all(windows.fetch_range(keys, 10, 20, reverse)?);
         Ok(vec![
             format!("{:?}", all(windows.fetch(&a, 0, 19, false)?)?),
             format!("{:?}", all(windows.fetch(&a, 0, 20, true)?)?),
-            format!("{:?}", reach((None, None), false)?),
-            format!("{:?}", reach((None, Some(&a)), true)?),
+            format!("{:?}", fetch_keys((None, None), false)?),
+            format!("{:?}", fetch_keys((None, Some(&a)), true)?),
             format!("{:?} {:?}", windows.get(&b, 10)?, windows.get(&b, 30)?),
             format!("{:?}", all(windows.all(true))?),
         ])

@@ -63,7 +63,7 @@ fn latest(rows: Rows) -> Rows {
     BTreeMap::from_iter(rows).into_iter().filter(|(_, n)| *n > 0).collect()
 }
 
-fn named(table: &KTable<Windowed<String>, i64>) -> Stream {
+fn keyed_by_window(table: &KTable<Windowed<String>, i64>) -> Stream {
     table
         .to_stream()
         .map(|w, n| (format!("{}@{}-{}", w.key, w.window.start, w.window.end), n.unwrap_or(0)))
@@ -92,12 +92,12 @@ const OPERATORS: u64 = 12;
 
 /// Adds an operator that buffers its results until stream time has advanced. `kind` is below `OPERATORS` and selects
 /// it.
-fn waiting(kind: u64, builder: &StreamsBuilder, a: &Stream, b: &Stream) -> Stream {
+fn buffering_operator(kind: u64, builder: &StreamsBuilder, a: &Stream, b: &Stream) -> Stream {
     let windows = JoinWindows::of(millis(30)).after(millis(90)).grace(millis(25));
     let counts = |emit| count(kind % 4, &a.merge(b).group_by_key(), emit, Materialized::new());
     match kind {
-        0..4 => named(&counts(EmitStrategy::OnWindowClose)),
-        4..8 => named(
+        0..4 => keyed_by_window(&counts(EmitStrategy::OnWindowClose)),
+        4..8 => keyed_by_window(
             &counts(EmitStrategy::OnWindowUpdate).suppress(Suppressed::until_window_closes(BufferConfig::unbounded())),
         ),
         8 => a.left_join_stream(b, |l, r| l + r.unwrap_or(&1), windows),
@@ -122,11 +122,11 @@ fn idle() -> EventTime {
 }
 
 #[test]
-fn advancing_time_equals_a_record_of_an_unused_key() {
+fn advancing_time_has_the_same_effect_as_a_record_with_an_unused_key() {
     for seed in 0..OPERATORS * 10 {
         let topology = topology(|builder, a, b| {
             builder.event_time(idle());
-            waiting(seed % OPERATORS, builder, &a, &b)
+            buffering_operator(seed % OPERATORS, builder, &a, &b)
         });
         let (advanced, piped, mut results) = (driver_after(&topology, &[]), driver_after(&topology, &[]), 0);
         for (n, part) in events(seed, 3).chunks(5).enumerate() {
@@ -154,7 +154,8 @@ fn final_results_are_the_last_updates_whatever_the_store_the_cache_and_the_emit_
                 Materialized::new().in_memory()
             }
         };
-        let counting = |emit| topology(|_, a, b| named(&count(seed % 4, &a.merge(&b).group_by_key(), emit, store())));
+        let counting =
+            |emit| topology(|_, a, b| keyed_by_window(&count(seed % 4, &a.merge(&b).group_by_key(), emit, store())));
         let (events, finals) = (events(seed, 3), counting(EmitStrategy::OnWindowClose));
         let driver = TopologyTestDriver::builder(&finals).emit_interval(seconds(seed & 8));
         let driver = driver
@@ -174,7 +175,7 @@ fn an_outer_join_emits_exactly_the_pairs_and_the_unmatched_records() {
         let events = events(seed, 3);
         let topology = topology(|builder, a, b| {
             builder.event_time(if seed % 2 == 0 { idle() } else { EventTime::default() });
-            waiting(9, builder, &a, &b)
+            buffering_operator(9, builder, &a, &b)
         });
         let driver = driver_after(&topology, &events);
         let is_match =
@@ -202,8 +203,8 @@ fn an_outer_join_emits_exactly_the_pairs_and_the_unmatched_records() {
 fn advancing_time_does_not_close_a_window_on_results_that_are_held_upstream() {
     for kind in 0..OPERATORS {
         let topology = topology(|builder, a, b| {
-            let grouped = waiting(kind, builder, &a, &b).group_by(|_, _| "all".to_owned());
-            named(
+            let grouped = buffering_operator(kind, builder, &a, &b).group_by(|_, _| "all".to_owned());
+            keyed_by_window(
                 &grouped
                     .windowed_by(TimeWindows::of(millis(10)))
                     .emit(EmitStrategy::OnWindowClose)
@@ -224,7 +225,7 @@ fn advancing_time_does_not_close_a_window_on_results_that_are_held_upstream() {
 fn the_wall_clock_of_the_driver_closes_idle_windows() {
     let topology = topology(|builder, a, b| {
         builder.event_time(idle());
-        waiting(0, builder, &a, &b)
+        buffering_operator(0, builder, &a, &b)
     });
     let driver = driver_after(&topology, &[("a", "k".to_owned(), 0)]);
     for (by, results) in [(1_099, 0), (1, 1)] {
@@ -253,13 +254,13 @@ fn each_record_is_either_in_a_result_or_late() {
             kind @ 0..4 => {
                 let grouped = a.merge(&b).group_by(|key, _| key.clone());
                 grouped.late("late").to("late");
-                named(&count(kind, &grouped, EmitStrategy::OnWindowClose, Materialized::new()))
+                keyed_by_window(&count(kind, &grouped, EmitStrategy::OnWindowClose, Materialized::new()))
             }
             4 => {
                 let (a, b) = (a.group_by_key(), b.group_by_key());
                 a.late("late-a").merge(&b.late("late-b")).to("late");
                 let both = a.cogroup(|_, _, n: i64| n + 1).cogroup(&b, |_, _, n| n + 1);
-                named(&both.windowed_by(TimeWindows::of(millis(100))).aggregate(|| 0))
+                keyed_by_window(&both.windowed_by(TimeWindows::of(millis(100))).aggregate(|| 0))
             }
             kind => {
                 let a = if kind == 5 {
@@ -293,7 +294,7 @@ fn each_record_is_either_in_a_result_or_late() {
 }
 
 #[test]
-fn counted_plus_late_equals_input() {
+fn counted_and_late_records_add_up_to_the_input() {
     for seed in 0..120 {
         let topology = topology(|_, a, b| {
             let (grouped, emit) = (a.merge(&b).group_by_key(), EmitStrategy::OnWindowClose);
@@ -303,7 +304,7 @@ fn counted_plus_late_equals_input() {
                 1 => Materialized::new().in_memory(),
                 _ => Materialized::new().retention(days(1)),
             };
-            named(&match seed % 2 {
+            keyed_by_window(&match seed % 2 {
                 0 => count(0, &grouped, emit, store),
                 _ => grouped
                     .windowed_by(SessionWindows::of(millis(40)))
@@ -327,9 +328,9 @@ fn settings_that_cannot_work_are_rejected() {
         define(&builder, builder.stream("a"));
         builder.build().err().unwrap().to_string()
     };
-    let repartitioned = error(|builder, a| waiting(0, builder, &a.repartition(), &a).to("out"));
+    let repartitioned = error(|builder, a| buffering_operator(0, builder, &a.repartition(), &a).to("out"));
     assert!(repartitioned.contains("EventTime::ordered()"), "{repartitioned}");
-    let looped = error(|builder, a| waiting(0, builder, &a, &a).to("a"));
+    let looped = error(|builder, a| buffering_operator(0, builder, &a, &a).to("a"));
     assert!(looped.contains("unordered topic a"), "{looped}");
     let unused = error(|_, a| a.group_by_key().late("late").to("late"));
     assert!(unused.contains("no windowed aggregation"), "{unused}");

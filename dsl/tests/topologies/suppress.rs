@@ -4,7 +4,7 @@ use millstream_dsl::{engine::ProcessErrorKind, prelude::*, serde::TimeWindowedSe
 
 use crate::support::{TestResult, continuing, text, topology, values};
 
-fn limited(buffer: BufferConfig<impl Sized>) -> Topology {
+fn suppress_topology(buffer: BufferConfig<impl Sized>) -> Topology {
     topology(|builder| {
         let limit = Suppressed::until_time_limit(millis(100), buffer).named("held");
         builder.table::<String, i64>("in").suppress(limit).to_stream().to("out");
@@ -12,8 +12,8 @@ fn limited(buffer: BufferConfig<impl Sized>) -> Topology {
 }
 
 #[test]
-fn a_full_strict_buffer_is_an_error_of_its_operator_without_payload() -> TestResult {
-    let runner = Runner::new(&limited(BufferConfig::max_records(1).shut_down_when_full()))?;
+fn a_full_strict_buffer_fails_with_the_operator_name_but_not_the_key() -> TestResult {
+    let runner = Runner::new(&suppress_topology(BufferConfig::max_records(1).shut_down_when_full()))?;
     runner.pipe_at("in", text("a"), Some(1i64), 1)?;
     let Err(error) = runner.pipe_at("in", text("secret"), Some(2i64), 2) else {
         return Err("the second key does not fit".into());
@@ -25,7 +25,7 @@ fn a_full_strict_buffer_is_an_error_of_its_operator_without_payload() -> TestRes
 
 #[test]
 fn update_stays_buffered_if_the_handler_continues_on_a_full_buffer() -> TestResult {
-    let topology = limited(BufferConfig::max_records(1).shut_down_when_full());
+    let topology = suppress_topology(BufferConfig::max_records(1).shut_down_when_full());
     let runner = Runner::with(&topology, continuing(), 0)?;
     runner.pipe_at("in", text("a"), Some(1i64), 1)?;
     runner.pipe_at("in", text("b"), Some(2i64), 2)?;
@@ -39,7 +39,7 @@ fn update_stays_buffered_if_the_handler_continues_on_a_full_buffer() -> TestResu
 }
 
 #[test]
-fn while_updates_wait_a_join_sees_the_value_from_before_them() -> TestResult {
+fn a_join_sees_the_old_value_while_updates_are_suppressed() -> TestResult {
     let builder = StreamsBuilder::new();
     let held = builder
         .table::<String, i64>("in")
@@ -65,7 +65,7 @@ fn while_updates_wait_a_join_sees_the_value_from_before_them() -> TestResult {
 
 #[test]
 fn abort_discards_uncommitted_updates() -> TestResult {
-    let runner = Runner::new(&limited(BufferConfig::max_records(2)))?;
+    let runner = Runner::new(&suppress_topology(BufferConfig::max_records(2)))?;
     runner.pipe_at("in", text("a"), Some(1i64), 1)?;
     runner.graph().state().commit(&[])?;
     runner.pipe_at("in", text("b"), Some(2i64), 2)?;
@@ -79,7 +79,7 @@ fn abort_discards_uncommitted_updates() -> TestResult {
 
 #[test]
 fn emitted_update_keeps_its_own_timestamp() -> TestResult {
-    let runner = Runner::new(&limited(BufferConfig::unbounded()))?;
+    let runner = Runner::new(&suppress_topology(BufferConfig::unbounded()))?;
     runner.pipe_at("in", text("a"), Some(1i64), 10)?;
     runner.pipe_at("in", text("a"), Some(2i64), 7)?;
     runner.pipe_at("in", text("z"), Some(9i64), 500)?;

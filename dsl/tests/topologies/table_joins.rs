@@ -8,7 +8,7 @@ use millstream_dsl::{
 
 use crate::support::{TestResult, continuing, text, values};
 
-fn to_topic(runner: &Runner, part: &str) -> Vec<Written> {
+fn written_to(runner: &Runner, part: &str) -> Vec<Written> {
     let written = runner.written().into_iter();
     written.filter(|w| w.topic.contains(part)).collect()
 }
@@ -32,7 +32,7 @@ fn global_table_has_no_task_and_does_not_advance_stream_time() -> TestResult {
 }
 
 #[test]
-fn a_global_table_cannot_have_history() {
+fn a_global_table_cannot_be_versioned() {
     let builder = StreamsBuilder::new();
     let _ = builder.global_table_with("table", Materialized::<String, String>::named("t").versioned(hours(1)));
     let rejected = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
@@ -61,7 +61,7 @@ fn a_panic_in_a_key_selector_goes_to_the_handler() -> TestResult {
     Ok(())
 }
 
-fn joined(joined: TableJoined<String, String>) -> Result<Runner, Box<dyn Error>> {
+fn join_runner(joined: TableJoined<String, String>) -> Result<Runner, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     let left = builder.table::<String, String>("left");
     let right = builder.table::<String, String>("right");
@@ -79,12 +79,15 @@ fn joined(joined: TableJoined<String, String>) -> Result<Runner, Box<dyn Error>>
 
 #[test]
 fn responses_return_to_the_subscribing_partition() -> TestResult {
-    let runner = joined(TableJoined::new())?;
+    let runner = join_runner(TableJoined::new())?;
     runner.pipe("right", text("p"), Some(text("P")))?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
-    let partitions: Vec<_> = to_topic(&runner, "RESPONSE").iter().map(|w| w.partition).collect();
+    let partitions: Vec<_> = written_to(&runner, "RESPONSE").iter().map(|w| w.partition).collect();
     assert_eq!(partitions, [Some(0)]);
-    let partitions: Vec<_> = to_topic(&runner, "REGISTRATION").iter().map(|w| w.partition).collect();
+    let partitions: Vec<_> = written_to(&runner, "REGISTRATION")
+        .iter()
+        .map(|w| w.partition)
+        .collect();
     assert_eq!(partitions, [None]);
     Ok(())
 }
@@ -103,15 +106,15 @@ fn partitioners_of_both_sides_see_their_own_keys() -> TestResult {
             );
             Some(2)
         });
-    let runner = joined(options)?;
+    let runner = join_runner(options)?;
     runner.pipe("right", text("p"), Some(text("P")))?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     assert_eq!(
-        to_topic(&runner, "registration").first().map(|w| w.partition),
+        written_to(&runner, "registration").first().map(|w| w.partition),
         Some(Some(2))
     );
     assert_eq!(
-        to_topic(&runner, "response").first().map(|w| w.partition),
+        written_to(&runner, "response").first().map(|w| w.partition),
         Some(Some(3))
     );
     assert_eq!(
@@ -123,7 +126,7 @@ fn partitioners_of_both_sides_see_their_own_keys() -> TestResult {
 
 #[test]
 fn foreign_key_does_not_match_its_prefix() -> TestResult {
-    let runner = joined(TableJoined::new())?;
+    let runner = join_runner(TableJoined::new())?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     runner.pipe("left", text("b"), Some(text("pp,2")))?;
     runner.pipe("right", text("p"), Some(text("P")))?;
@@ -136,11 +139,11 @@ fn foreign_key_does_not_match_its_prefix() -> TestResult {
 
 #[test]
 fn response_to_an_older_value_is_dropped() -> TestResult {
-    let runner = joined(TableJoined::named("j"))?;
+    let runner = join_runner(TableJoined::named("j"))?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     runner.pipe("left", text("a"), Some(text("p,2")))?;
     // Builds the delayed response to the subscription of the outdated value `p,1`. Bytes 2..18 are that value's hash.
-    let registered = to_topic(&runner, "registration");
+    let registered = written_to(&runner, "registration");
     let first = registered.first().and_then(|w| w.value.clone()).unwrap_or_default();
     let late = [&[0][..], first.get(2..18).unwrap_or_default(), b"P"].concat();
     runner.pipe_bytes("app-j-subscription-response-topic", Some(b"a"), Some(&late), 9)?;
@@ -150,7 +153,7 @@ fn response_to_an_older_value_is_dropped() -> TestResult {
 
 #[test]
 fn a_subscription_that_cannot_be_read_goes_to_the_handler() -> TestResult {
-    let runner = joined(TableJoined::named("j"))?;
+    let runner = join_runner(TableJoined::named("j"))?;
     for bytes in [&b"\x05"[..], b"", b"\x01\x09"] {
         let failed = runner.pipe_bytes("app-j-subscription-registration-topic", Some(b"p"), Some(bytes), 1);
         assert!(failed.is_err(), "{bytes:?}");
@@ -158,7 +161,7 @@ fn a_subscription_that_cannot_be_read_goes_to_the_handler() -> TestResult {
     Ok(())
 }
 
-fn with_history(builder: &StreamsBuilder, topic: &'static str) -> millstream_dsl::table::KTable<String, String> {
+fn versioned_table(builder: &StreamsBuilder, topic: &'static str) -> millstream_dsl::table::KTable<String, String> {
     builder.table_with(
         topic,
         Materialized::<String, String>::named(format!("{topic}-rows")).versioned(millis(100)),
@@ -168,7 +171,7 @@ fn with_history(builder: &StreamsBuilder, topic: &'static str) -> millstream_dsl
 #[test]
 fn versioned_lookups_work_through_filters_and_mappings() -> TestResult {
     let builder = StreamsBuilder::new();
-    let table = with_history(&builder, "table")
+    let table = versioned_table(&builder, "table")
         .filter(|_, v| v != "hidden")
         .map_values(|v| v.to_uppercase());
     builder
@@ -190,8 +193,8 @@ fn versioned_lookups_work_through_filters_and_mappings() -> TestResult {
 #[test]
 fn out_of_order_updates_of_versioned_tables_change_no_join_result() -> TestResult {
     let builder = StreamsBuilder::new();
-    let left = with_history(&builder, "left");
-    let right = with_history(&builder, "right");
+    let left = versioned_table(&builder, "left");
+    let right = versioned_table(&builder, "right");
     left.join_on(&right, |v| v.clone(), |v, vo| format!("{v}+{vo}"))
         .to_stream()
         .to("out");
@@ -208,7 +211,7 @@ fn out_of_order_updates_of_versioned_tables_change_no_join_result() -> TestResul
 }
 
 #[test]
-fn a_table_with_history_needs_a_name_and_is_not_suppressed() {
+fn a_versioned_table_needs_a_name_and_cannot_be_suppressed() {
     let builder = StreamsBuilder::new();
     builder
         .table_with("table", Materialized::<String, String>::new().versioned(hours(1)))
@@ -217,7 +220,7 @@ fn a_table_with_history_needs_a_name_and_is_not_suppressed() {
     let rejected = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
     assert!(rejected.contains("needs a name"), "{rejected}");
     let builder = StreamsBuilder::new();
-    with_history(&builder, "table")
+    versioned_table(&builder, "table")
         .filter(|_, _| true)
         .suppress(Suppressed::until_time_limit(millis(10), BufferConfig::unbounded()))
         .to_stream()

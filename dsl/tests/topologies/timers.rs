@@ -47,7 +47,7 @@ pub(crate) fn output(driver: &TopologyTestDriver) -> String {
 
 /// Emits the sum of a key's values once the key has had no record for 10 ms. A zero resets the sum and cancels the
 /// timer.
-fn timeouts(stream: &Stream, keyed: Keyed<String, i64>) -> Stream {
+fn sum_when_quiet(stream: &Stream, keyed: Keyed<String, i64>) -> Stream {
     stream.process_keyed(keyed, |sum: &mut i64, event, out| match event {
         KeyedEvent::Record(0) => {
             *sum = 0;
@@ -63,7 +63,7 @@ fn timeouts(stream: &Stream, keyed: Keyed<String, i64>) -> Stream {
 
 #[test]
 fn a_timer_fires_before_the_record_that_reaches_its_time() {
-    let driver = start(&topology(|stream| timeouts(&stream, "t".into())));
+    let driver = start(&topology(|stream| sum_when_quiet(&stream, "t".into())));
     pipe(
         &driver,
         &[
@@ -94,7 +94,7 @@ fn chained_operators_fire_in_time_order_however_far_time_jumps() {
             KeyedEvent::Record(due) => out.set_timer(&due.to_string(), At::StreamTime(*due)),
             KeyedEvent::Timer(_) => out.emit(1),
         });
-        timeouts(&delayed, Keyed::named("t").ttl(millis(10)))
+        sum_when_quiet(&delayed, Keyed::named("t").ttl(millis(10)))
     });
     for is_idle in [false, true] {
         let driver = start(&topology);
@@ -113,7 +113,7 @@ fn timers_do_not_overtake_records_that_are_held_upstream() {
         let held = stream
             .to_table()
             .suppress(Suppressed::until_time_limit(millis(100), BufferConfig::unbounded()));
-        timeouts(&held.to_stream().map_values(|value| value.unwrap_or(0)), "t".into())
+        sum_when_quiet(&held.to_stream().map_values(|value| value.unwrap_or(0)), "t".into())
     }));
     pipe(&driver, &[("a", 1, 0), ("b", 2, 1), ("x", 0, 101), ("a", 3, 5)]);
     assert_eq!(output(&driver), "");
@@ -124,7 +124,7 @@ fn timers_do_not_overtake_records_that_are_held_upstream() {
 #[test]
 fn a_changed_key_is_repartitioned_without_renaming_later_operators() {
     let rekeyed = |stream: Stream| stream.select_key(|_, _| "all".to_owned());
-    let keyed = topology(|stream| timeouts(&rekeyed(stream), "t".into()));
+    let keyed = topology(|stream| sum_when_quiet(&rekeyed(stream), "t".into()));
     assert_eq!(keyed.subtopologies().len(), 2);
     assert!(keyed.describe().contains("KSTREAM-SINK-0000000002"));
     let driver = start(&keyed);
@@ -194,7 +194,9 @@ fn a_failed_call_has_no_effect() {
 
 #[test]
 fn a_hot_key_keeps_one_index_entry() {
-    let driver = start(&topology(|stream| timeouts(&stream, Keyed::named("t").ttl(millis(50)))));
+    let driver = start(&topology(|stream| {
+        sum_when_quiet(&stream, Keyed::named("t").ttl(millis(50)))
+    }));
     // With no memory budget, 200 keys force the TTL index and the timer index into their stores. The keys expire later.
     driver.state().unwrap().share_memory(0, 0);
     (0..200).for_each(|key| pipe(&driver, &[(&key.to_string(), 1, 0)]));

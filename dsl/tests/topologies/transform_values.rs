@@ -6,8 +6,8 @@ use millstream_dsl::{prelude::*, testing::Runner};
 use crate::support::{TestResult, continuing, input, text, topology, values};
 
 /// Formats the key, the value, the timestamp and the input offset as text. Fails on the value `bad`.
-struct Show;
-impl ValueTransformer<String, String, String> for Show {
+struct Describe;
+impl ValueTransformer<String, String, String> for Describe {
     fn transform(
         &mut self,
         ctx: &TransformContext<'_>,
@@ -24,9 +24,9 @@ impl ValueTransformer<String, String, String> for Show {
 }
 
 #[test]
-fn deletions_are_seen_and_times_and_origins_are_those_of_the_update() -> TestResult {
+fn a_transformer_sees_deletions_and_the_timestamp_and_offset_of_each_update() -> TestResult {
     let builder = StreamsBuilder::new();
-    let table = builder.table::<String, String>("in").transform_values(|| Show);
+    let table = builder.table::<String, String>("in").transform_values(|| Describe);
     assert_eq!(table.name(), "KTABLE-TRANSFORMVALUES-0000000003");
     table.to_stream().to("out");
     let runner = Runner::new(&builder.build()?)?;
@@ -40,7 +40,7 @@ fn deletions_are_seen_and_times_and_origins_are_those_of_the_update() -> TestRes
 #[test]
 fn each_reader_has_its_own_transformer_that_also_sees_absent_rows() -> TestResult {
     let builder = StreamsBuilder::new();
-    let table = builder.table::<String, String>("table").transform_values(|| Show);
+    let table = builder.table::<String, String>("table").transform_values(|| Describe);
     input::<String>(&builder)
         .join(&table, |v, row| format!("{v}: {row}"))
         .to("out");
@@ -55,8 +55,8 @@ fn each_reader_has_its_own_transformer_that_also_sees_absent_rows() -> TestResul
 
 /// Counts its calls in a store.
 #[derive(Default)]
-struct Calls(Option<KeyValueStore<String, i64>>);
-impl ValueTransformer<String, String, i64> for Calls {
+struct CallCounter(Option<KeyValueStore<String, i64>>);
+impl ValueTransformer<String, String, i64> for CallCounter {
     fn init(&mut self, ctx: &TransformContext<'_>) -> Result<(), BoxError> {
         self.0 = Some(ctx.store("calls")?);
         Ok(())
@@ -81,11 +81,11 @@ fn calls() -> Processing {
 }
 
 /// Returns the history of a downstream aggregation. For example, `+1-1+2` means: added 1, subtracted 1, added 2.
-fn added_and_taken(materialized: Materialized<String, i64>) -> Result<Vec<String>, Box<dyn Error>> {
+fn aggregation_history(materialized: Materialized<String, i64>) -> Result<Vec<String>, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     builder
         .table::<String, String>("in")
-        .transform_values_with(Calls::default, calls(), materialized)
+        .transform_values_with(CallCounter::default, calls(), materialized)
         .group_by(|k, n| (k.clone(), *n))
         .aggregate(
             String::new,
@@ -105,11 +105,14 @@ fn added_and_taken(materialized: Materialized<String, i64>) -> Result<Vec<String
 #[test]
 fn materialized_result_supplies_old_values_without_a_second_call() -> TestResult {
     assert_eq!(
-        added_and_taken(Materialized::named("result"))?,
+        aggregation_history(Materialized::named("result"))?,
         ["+1", "+1-1+2", "+1-1+2-2+3"]
     );
     // Without a result store, the transformer also runs for the old value.
-    assert_eq!(added_and_taken(Materialized::new())?, ["+1", "+1-4+3", "+1-4+3-6+5"]);
+    assert_eq!(
+        aggregation_history(Materialized::new())?,
+        ["+1", "+1-4+3", "+1-4+3-6+5"]
+    );
     Ok(())
 }
 
@@ -117,7 +120,7 @@ fn materialized_result_supplies_old_values_without_a_second_call() -> TestResult
 fn transformer_failure_goes_to_the_processing_handler() -> TestResult {
     let topology = topology(|builder| {
         let table = builder.table::<String, String>("in");
-        table.transform_values(|| Show).to_stream().to("out");
+        table.transform_values(|| Describe).to_stream().to("out");
     });
     let error = Runner::new(&topology)?
         .pipe("in", text("k"), Some(text("bad")))

@@ -31,7 +31,7 @@ fn assert_nothing_is_left(driver: &TopologyTestDriver) {
 }
 
 #[test]
-fn a_deletion_precedes_the_record_that_makes_it_due() {
+fn a_row_is_deleted_before_the_record_that_expires_it_is_processed() {
     for caching in [false, true] {
         let driver = run(
             |b| {
@@ -117,7 +117,7 @@ fn swap(builder: &StreamsBuilder, store: Store<String, i64>) {
 }
 
 #[test]
-fn reads_and_older_records_do_not_change_the_life_of_a_row() {
+fn reads_and_older_records_do_not_change_when_a_row_expires() {
     for caching in [false, true] {
         let driver = run(
             |b| swap(b, Store::key_value("rows").ttl(millis(10)).caching(caching)),

@@ -8,7 +8,7 @@ use crate::support::{TestResult, input, text};
 /// Computes the expected record count for each window start. A window is `[start, start + difference]`. Each record has
 /// a left window, which ends at the record, and a right window, which starts 1 ms after the record. Empty right windows
 /// are omitted. No window starts before the epoch.
-fn defined(records: &[i64], difference: i64) -> BTreeMap<i64, i64> {
+fn expected_counts(records: &[i64], difference: i64) -> BTreeMap<i64, i64> {
     let count = |start: i64| {
         let inside = records.iter().filter(|t| (start..=start + difference).contains(*t));
         (start, i64::try_from(inside.count()).unwrap_or(-1))
@@ -19,7 +19,7 @@ fn defined(records: &[i64], difference: i64) -> BTreeMap<i64, i64> {
 }
 
 /// Pipes records with these timestamps, interleaved with records of another key. Returns the count per window start.
-fn counted(records: &[i64], difference: i64) -> Result<BTreeMap<i64, i64>, Box<dyn Error>> {
+fn actual_counts(records: &[i64], difference: i64) -> Result<BTreeMap<i64, i64>, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     let windows = SlidingWindows::of(millis(difference.unsigned_abs())).grace(seconds(10));
     let counts = input::<i64>(&builder).group_by_key().windowed_by(windows).count();
@@ -36,12 +36,12 @@ fn counted(records: &[i64], difference: i64) -> Result<BTreeMap<i64, i64>, Box<d
     Ok(runner.read::<i64, i64>("out").into_iter().collect())
 }
 
-fn orders(records: &[i64]) -> Vec<Vec<i64>> {
+fn permutations(records: &[i64]) -> Vec<Vec<i64>> {
     let Some((first, rest)) = records.split_first() else {
         return vec![Vec::new()];
     };
     let mut all = Vec::new();
-    for order in orders(rest) {
+    for order in permutations(rest) {
         for place in 0..=order.len() {
             let mut order = order.clone();
             order.insert(place, *first);
@@ -61,8 +61,12 @@ fn sliding_windows_match_the_definition_in_any_record_order() -> TestResult {
         &[10, 11, 20, 21, 31],
     ];
     for records in sets {
-        for order in orders(records) {
-            assert_eq!(counted(&order, 10)?, defined(records, 10), "in the order {order:?}");
+        for order in permutations(records) {
+            assert_eq!(
+                actual_counts(&order, 10)?,
+                expected_counts(records, 10),
+                "in the order {order:?}"
+            );
         }
     }
     Ok(())
@@ -70,15 +74,19 @@ fn sliding_windows_match_the_definition_in_any_record_order() -> TestResult {
 
 #[test]
 fn early_records_share_the_first_window_in_any_order() -> TestResult {
-    for order in orders(&[0, 3, 9, 14]) {
-        assert_eq!(counted(&order, 10)?, defined(&order, 10), "in the order {order:?}");
+    for order in permutations(&[0, 3, 9, 14]) {
+        assert_eq!(
+            actual_counts(&order, 10)?,
+            expected_counts(&order, 10),
+            "in the order {order:?}"
+        );
     }
     Ok(())
 }
 
 #[test]
 fn sliding_windows_at_the_end_of_time_do_not_overflow() -> TestResult {
-    let counts = counted(&[i64::MAX - 20, i64::MAX - 12], 10)?;
+    let counts = actual_counts(&[i64::MAX - 20, i64::MAX - 12], 10)?;
     assert_eq!(counts.get(&(i64::MAX - 22)), Some(&2));
     let eternal = SlidingWindows::of(millis(1 << 61)).grace(millis(1 << 61));
     let builder = StreamsBuilder::new();

@@ -71,8 +71,8 @@ fn a_panic_of_the_wrapper_is_an_error_of_the_operator() -> TestResult {
 }
 
 /// Forwards a record every ten milliseconds of stream time.
-struct Ticking;
-impl Processor<String, i64, String, i64> for Ticking {
+struct Ticker;
+impl Processor<String, i64, String, i64> for Ticker {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, i64>) -> Result<(), BoxError> {
         ctx.schedule(millis(10), PunctuationType::StreamTime)?;
         Ok(())
@@ -125,7 +125,7 @@ fn punctuations_are_seen_and_can_be_skipped() -> TestResult {
         (&**operator == "ticking").then(around)
     });
     let ticking = Processing::new().named("ticking");
-    input::<i64>(&builder).process_with(|| Ticking, ticking).to("out");
+    input::<i64>(&builder).process_with(|| Ticker, ticking).to("out");
     let runner = Runner::new(&builder.build()?)?;
     for time in [0, 10, 20] {
         runner.pipe_at("in", "k".to_owned(), 1i64, time)?;

@@ -9,22 +9,22 @@ pub fn log_to_terminal() {
         eprintln!(
             "RUST_LOG cannot be read, only errors are logged: levels and targets are given as in info,millstream=debug"
         );
-        errors()
+        errors_only()
     });
     tracing_subscriber::registry()
         .with(fmt::layer().with_filter(wanted))
         .init();
 }
 
-fn errors() -> Targets {
+fn errors_only() -> Targets {
     Targets::new().with_default(tracing::Level::ERROR)
 }
 
-fn targets(wanted: &str) -> Option<Targets> {
-    if wanted.is_empty() {
-        return Some(errors());
+fn targets(filter_text: &str) -> Option<Targets> {
+    if filter_text.is_empty() {
+        return Some(errors_only());
     }
-    wanted.parse().ok()
+    filter_text.parse().ok()
 }
 
 #[cfg(test)]

@@ -18,9 +18,9 @@ pub fn topology() -> Result<Topology, BuildError> {
     let profiles = builder.table(Consumed::topic(PROFILES).with(StringSerde, json::<Profile>()));
     let presents = builder.stream(Consumed::topic(CARD_PRESENTS).with(StringSerde, json::<CardPresent>()));
 
-    let unlike_the_customer = payments.left_join(&profiles, rules::against_profile);
+    let profile_alerts = payments.left_join(&profiles, rules::against_profile);
 
-    let too_many = payments
+    let burst_alerts = payments
         .group_by_key()
         .windowed_by(TimeWindows::of(MINUTE).grace(GRACE))
         .aggregate_with(
@@ -36,11 +36,11 @@ pub fn topology() -> Result<Topology, BuildError> {
             )
         });
 
-    let within = JoinWindows::of(FIVE_MINUTES).grace(GRACE);
-    let elsewhere = payments.join_stream(&presents, rules::elsewhere, within);
+    let join_windows = JoinWindows::of(FIVE_MINUTES).grace(GRACE);
+    let elsewhere = payments.join_stream(&presents, rules::elsewhere, join_windows);
 
-    unlike_the_customer
-        .merge(&too_many)
+    profile_alerts
+        .merge(&burst_alerts)
         .merge(&elsewhere)
         .filter(|_, alert| rules::is_suspicious(alert))
         .to(Produced::topic(ALERTS).with(StringSerde, json()));

@@ -37,7 +37,7 @@ fn unsorted_file_with_labels_gives_precision_and_recall() {
 }
 
 #[test]
-fn blank_labels_mean_no_fraud_unless_another_label_does() {
+fn blank_labels_mean_no_fraud_unless_the_file_has_a_negative_label() {
     let mut file = "time,card,amount,fraud\n2025-03-09,a,99,yes\n2025-03-09,b,99,\n".to_owned();
     file.extend((1..=5).map(|day| format!("2025-03-0{day},a,10,\n2025-03-0{day},b,10,\n")));
     let (_, text) = replay(&file, &[]);
@@ -53,7 +53,7 @@ fn blank_labels_mean_no_fraud_unless_another_label_does() {
 }
 
 #[test]
-fn the_advice_for_a_bad_row_needs_no_program() {
+fn the_advice_for_a_bad_row_requires_no_code_change() {
     let (code, text) = replay("time,card,amount\n2025-03-09,a,99\n2025-03-10,a,much\n", &[]);
     assert_ne!(code, Some(0));
     assert!(text.contains("line 3") && text.contains("correct the row"), "{text}");

@@ -62,8 +62,8 @@ impl SourceReader for WithIds<Box<dyn SourceReader>> {
         let mut batch = self.0.read(limit).await?;
         for message in &mut batch.messages {
             let text = |bytes: &Option<Vec<u8>>| String::from_utf8(bytes.clone().unwrap_or_default()).ok();
-            let both = text(&message.id).zip(text(&message.value));
-            match both.and_then(|(id, body)| serde_json::to_vec(&Message { id, body }).ok()) {
+            let id_and_body = text(&message.id).zip(text(&message.value));
+            match id_and_body.and_then(|(id, body)| serde_json::to_vec(&Message { id, body }).ok()) {
                 Some(json) => message.value = Some(json),
                 None => message.error = Some("it is not UTF-8 text; remove it or adapt `Message`".into()),
             }

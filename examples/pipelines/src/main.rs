@@ -32,14 +32,14 @@ async fn main() -> Result<(), BoxError> {
         Program::MessageCounts => (app("message-counts")?, message_counts::topology()?),
         Program::AmqpBridge(options) => {
             let app = app("amqp-bridge")?.source(TOPIC, amqp_bridge::source(&options));
-            (app, idle(TOPIC)?)
+            (app, no_op_topology(TOPIC)?)
         }
         Program::RedisSink { url } => {
             // An earlier version called Redis from an async operator, whose store may still contain pending calls. The
             // store can be dropped, because the sink publishes those records too.
             let app = app("redis-sink")?.topology_changes(TopologyChanges::Always);
             let app = app.sink("recommendations", Redis::keys(url, "recommendations:"));
-            (app, idle("recommendations")?)
+            (app, no_op_topology("recommendations")?)
         }
     };
     Ok(app.start(topology).await?.until_stopped().await?)
@@ -56,7 +56,7 @@ fn app(id: &str) -> millstream::Result<KafkaStreamsBuilder> {
 
 /// Returns a topology that reads `topic` and discards the records. Source and sink connectors run only on instances
 /// that have a task, so even a program that only copies records needs a topology.
-fn idle(topic: &str) -> Result<Topology, BuildError> {
+fn no_op_topology(topic: &str) -> Result<Topology, BuildError> {
     let (builder, bytes) = (StreamsBuilder::new(), || OptionSerde::new(BytesSerde));
     builder
         .stream(Consumed::topic(topic).with(bytes(), bytes()))

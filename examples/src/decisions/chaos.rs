@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::BoxError;
 
-const COPIES: usize = 2;
+const INSTANCES: usize = 2;
 const KILL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Kills and restarts instances in the background until it is dropped.
@@ -25,31 +25,31 @@ impl Chaos {
     pub(super) fn start(arguments: Vec<String>) -> Result<Self, BoxError> {
         let program = std::env::current_exe()?;
         let folder = std::env::temp_dir().join(format!("millstream-decisions-{}", std::process::id()));
-        let copies: Result<Vec<Child>, BoxError> = (0..COPIES)
+        let instances: Result<Vec<Child>, BoxError> = (0..INSTANCES)
             .map(|n| spawn_instance(&program, &arguments, folder.join(n.to_string())))
             .collect();
-        let mut copies = copies?;
+        let mut instances = instances?;
         let (stop, stopped) = mpsc::channel();
         let kills = Arc::new(AtomicU32::new(0));
-        let counted = kills.clone();
+        let kill_count = kills.clone();
         let thread = thread::spawn(move || {
             let mut next = 0;
             while stopped.recv_timeout(KILL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                if let Some(victim) = copies.get_mut(next) {
+                if let Some(victim) = instances.get_mut(next) {
                     // Use SIGKILL, so that the instance has no chance to leave the group.
                     let _ = victim.kill();
                     let _ = victim.wait();
-                    counted.fetch_add(1, Ordering::Relaxed);
+                    kill_count.fetch_add(1, Ordering::Relaxed);
                     match spawn_instance(&program, &arguments, folder.join(next.to_string())) {
-                        Ok(again) => *victim = again,
+                        Ok(restarted) => *victim = restarted,
                         Err(error) => tracing::error!(%error, "an instance failed to restart"),
                     }
                 }
-                next = (next + 1) % COPIES;
+                next = (next + 1) % INSTANCES;
             }
-            for mut copy in copies {
-                let _ = copy.kill();
-                let _ = copy.wait();
+            for mut instance in instances {
+                let _ = instance.kill();
+                let _ = instance.wait();
             }
             let _ = std::fs::remove_dir_all(folder);
         });

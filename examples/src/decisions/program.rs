@@ -108,11 +108,11 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let step_ms = if arguments.chaos { STEP_MS } else { step_ms };
     let mut decided: BTreeMap<u64, Vec<Verdict>> = BTreeMap::new();
     let mut quality = Quality::default();
-    for hours in generator
+    for step_events in generator
         .events()
         .chunk_by(|(one, _), (next, _)| one / step_ms == next / step_ms)
     {
-        writers.events(hours)?;
+        writers.events(step_events)?;
         app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         decisions.read_to_end(|decision| {
             let payment = decision.key.parse().unwrap_or(u64::MAX);
@@ -273,17 +273,17 @@ impl Quality {
 
     /// Returns the fraction of challenged or declined payments that were fraudulent.
     pub fn precision(&self) -> f64 {
-        share(self.caught, self.caught + self.disturbed)
+        fraction(self.caught, self.caught + self.disturbed)
     }
 
     /// Returns the fraction of fraudulent payments that were challenged or declined.
     pub fn recall(&self) -> f64 {
-        share(self.caught, self.caught + self.missed)
+        fraction(self.caught, self.caught + self.missed)
     }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "they are counts of payments")]
-fn share(part: usize, whole: usize) -> f64 {
+fn fraction(part: usize, whole: usize) -> f64 {
     if whole == 0 { 1.0 } else { part as f64 / whole as f64 }
 }
 

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fraudulent_device_suffices_and_travel_does_not() {
+    fn a_chargeback_declines_a_payment_but_travel_only_requires_confirmation() {
         let mut evidence = Evidence {
             card: "c".into(),
             payment: Payment {

@@ -71,8 +71,8 @@ impl Generator {
         } else {
             taste
         };
-        let place = (0..3).map(|_| self.random.below(ITEMS_PER_TASTE)).min().unwrap_or(0);
-        format!("item-{taste:02}-{place:02}")
+        let rank = (0..3).map(|_| self.random.below(ITEMS_PER_TASTE)).min().unwrap_or(0);
+        format!("item-{taste:02}-{rank:02}")
     }
 }
 
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clicks_come_by_time_and_are_the_same_for_the_same_seed() {
+    fn clicks_are_sorted_by_time_and_depend_only_on_the_seed() {
         let clicks = Generator::new(1, 50, 400).ending_at(2_000_000_000_000).clicks();
         assert_eq!(clicks, Generator::new(1, 50, 400).ending_at(2_000_000_000_000).clicks());
         assert!(clicks.len() > 400 * 3 && clicks.is_sorted_by_key(|(_, _, at_ms)| *at_ms));

@@ -88,8 +88,8 @@ impl List {
         for entry in &mut self.entries {
             entry.score *= DECAY;
         }
-        for (place, item) in (1_u32..).zip(&suggestion.items) {
-            let score = 1.0 / f64::from(place).sqrt();
+        for (rank, item) in (1_u32..).zip(&suggestion.items) {
+            let score = 1.0 / f64::from(rank).sqrt();
             match self.entries.iter_mut().find(|entry| entry.item == *item) {
                 Some(entry) => entry.score += score,
                 None => self.entries.push(Entry {

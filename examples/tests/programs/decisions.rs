@@ -91,17 +91,17 @@ mod extended {
             .topic(decisions::CHARGEBACKS, 4)
             .topic(decisions::DECISIONS, 4)
             .timed_records(decisions::PAYMENTS, StringSerde, json::<Payment>(), payments());
-        let mut wanted: Vec<String> = payments()
+        let mut expected_ids: Vec<String> = payments()
             .iter()
             .map(|(_, payment, _)| payment.id.to_string())
             .collect();
-        wanted.sort();
+        expected_ids.sort();
         for seed in 0..20 {
             let run = simulator.run(seed).unwrap();
             let decisions = run.read(decisions::DECISIONS, StringSerde, json::<Decision>()).unwrap();
             let mut decided: Vec<String> = decisions.into_iter().map(|(payment, _)| payment).collect();
             decided.sort();
-            assert_eq!(decided, wanted, "seed {seed}");
+            assert_eq!(decided, expected_ids, "seed {seed}");
         }
     }
 }

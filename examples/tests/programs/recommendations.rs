@@ -21,15 +21,15 @@ fn lists_predict_more_clicks_than_trending_items() {
     let output = driver
         .output(recommendations::QUALITY, StringSerde, json::<Quality>())
         .unwrap();
-    let judged = output.read_values().unwrap();
+    let qualities = output.read_values().unwrap();
     // Lists are empty until the first visits close after half an hour, so evaluate only the second half of the run.
-    let (learned, all) = (judged[judged.len() / 2], judged[judged.len() - 1]);
-    let (foreseen, popular) = (all.foreseen - learned.foreseen, all.popular - learned.popular);
-    assert!(foreseen > 3 * popular && foreseen > 300, "{learned}, and then {all}");
+    let (at_halfway, all) = (qualities[qualities.len() / 2], qualities[qualities.len() - 1]);
+    let (foreseen, popular) = (all.foreseen - at_halfway.foreseen, all.popular - at_halfway.popular);
+    assert!(foreseen > 3 * popular && foreseen > 300, "{at_halfway}, and then {all}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_program_judges_every_click() {
+async fn the_program_evaluates_every_click() {
     let arguments = ["recommendations", "--visits", "200", "--people", "20"];
     let quality = recommendations::run(&recommendations::Arguments::parse_from(arguments))
         .await
@@ -53,11 +53,11 @@ fn every_click_is_evaluated_once_under_faults() {
         .timed_records(recommendations::CLICKS, StringSerde, json::<Click>(), clicks);
     for seed in 0..20 {
         let run = simulator.run(seed).unwrap();
-        let judged = run
+        let qualities = run
             .read(recommendations::QUALITY, StringSerde, json::<Quality>())
             .unwrap();
         assert_eq!(
-            judged.last().map(|(_, quality)| quality.clicks),
+            qualities.last().map(|(_, quality)| quality.clicks),
             Some(count),
             "seed {seed}"
         );

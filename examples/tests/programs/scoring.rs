@@ -29,7 +29,7 @@ async fn the_service_decides_like_the_rules_in_process() -> TestResult {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_response_decides_and_the_built_in_rules_replace_a_bad_one() -> TestResult {
+async fn a_valid_response_is_used_and_a_bad_one_falls_back_to_the_built_in_rules() -> TestResult {
     let decision = r#"{"verdict":"decline","score":999,"reasons":[],"card":"card","device":"phone"}"#;
     for (status, body, score) in [(200, decision, 999), (503, decision, 30), (200, "not JSON", 30)] {
         let listener = TcpListener::bind("127.0.0.1:0").await?;

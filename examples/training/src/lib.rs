@@ -143,12 +143,12 @@ impl Model {
 /// # Errors
 /// If the model needs a column that the features lack.
 pub fn scoring(model: Model, cut_over: i64) -> Result<Topology, BoxError> {
-    let (builder, needed) = (StreamsBuilder::new(), Vec::from_iter(model.weights.keys().cloned()));
+    let (builder, model_columns) = (StreamsBuilder::new(), Vec::from_iter(model.weights.keys().cloned()));
     let (rows, _) = features(&builder, Some(cut_over));
     rows.map_values(move |row| model.score(&row.features)).to("scores");
     let topology = builder.build()?;
     let columns = topology.feature_columns();
-    match needed.iter().find(|name| columns.get(name).is_none()) {
+    match model_columns.iter().find(|name| columns.get(name).is_none()) {
         Some(name) => {
             Err(format!("the model needs the column `{name}`, which is not a feature; train it again").into())
         }

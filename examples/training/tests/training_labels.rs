@@ -9,7 +9,7 @@ use millstream_files::{FileInput, Timestamp};
 const DAY: i64 = 86_400_000;
 
 #[test]
-fn a_label_reaches_its_row_and_only_later_features() -> Result<(), BoxError> {
+fn a_chargeback_labels_its_payment_and_affects_only_later_features() -> Result<(), BoxError> {
     assert!(training()?.warnings().is_empty(), "{:?}", training()?.warnings());
     let driver = TopologyTestDriver::new(&training()?)?;
     let (card, terminal, amount) = (7, 9, 20.0);

@@ -116,13 +116,13 @@ impl Bindings {
             fields.extend(find(names, field, wanted)?.map(|binding| ((*field).to_owned(), binding)));
         }
         if settings.shape == Shape::Map {
-            let taken: Vec<_> = fields.iter().filter_map(|(_, binding)| index_of(binding)).collect();
+            let bound_columns: Vec<_> = fields.iter().filter_map(|(_, binding)| index_of(binding)).collect();
             let mut seen = std::collections::BTreeSet::new();
             for (index, name) in names.iter().enumerate() {
                 if !seen.insert(name) {
                     return Err(ambiguous(name));
                 }
-                if !taken.contains(&index) && !is_renamed(name) {
+                if !bound_columns.contains(&index) && !is_renamed(name) {
                     fields.push((name.clone(), Binding::Column(index)));
                 }
             }
@@ -176,12 +176,12 @@ fn index_of(binding: &Binding) -> Option<usize> {
 }
 
 /// Finds the column for the field `wanted`. An exact match is preferred, then a `same_name` match, then a nested group.
-/// `others` lists the fields of the row type. A column with the exact name of another field is not a `same_name` match.
-fn find(names: &[String], wanted: &str, others: &[&str]) -> Result<Option<Binding>, Problem> {
+/// `all_fields` lists the fields of the row type. A column with the exact name of another field is not a `same_name` match.
+fn find(names: &[String], wanted: &str, all_fields: &[&str]) -> Result<Option<Binding>, Problem> {
     let columns = || names.iter().map(String::as_str).zip(0_usize..);
     let mut found: Vec<_> = columns().filter(|(name, _)| *name == wanted).collect();
     if found.is_empty() {
-        found.extend(columns().filter(|(name, _)| same_name(name, wanted) && !others.contains(name)));
+        found.extend(columns().filter(|(name, _)| same_name(name, wanted) && !all_fields.contains(name)));
     }
     match found[..] {
         [(_, index)] => Ok(Some(Binding::Column(index))),

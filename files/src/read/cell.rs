@@ -58,11 +58,11 @@ impl<'a> Cell<'a> {
         match self {
             // This is the common case, because every field name of every row is passed to serde as a `Text` cell.
             Self::Text(text) => Some(Cow::Borrowed(text)),
-            _ => self.formatted(),
+            _ => self.format_as_text(),
         }
     }
 
-    fn formatted(&self) -> Option<Cow<'_, str>> {
+    fn format_as_text(&self) -> Option<Cow<'_, str>> {
         Some(Cow::Owned(match self {
             Self::Bool(value) => value.to_string(),
             Self::Int(value) => value.to_string(),

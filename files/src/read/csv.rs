@@ -30,7 +30,7 @@ pub(super) struct CsvSource {
     max_width: usize,
     decimal_marks: Vec<DecimalMark>,
     /// True if the header may really be a row of data. It becomes false when a non-empty row follows the header.
-    is_header_in_doubt: bool,
+    header_may_be_data: bool,
 }
 
 impl CsvSource {
@@ -42,7 +42,7 @@ impl CsvSource {
         records.advance()?;
         let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
         Ok(Self {
-            is_header_in_doubt: dialect.header_may_be_data,
+            header_may_be_data: dialect.header_may_be_data,
             names: (0..records.used_width()).map(name).collect(),
             max_width: records.width(),
             records,
@@ -51,7 +51,7 @@ impl CsvSource {
         })
     }
 
-    fn wrong_width(&self) -> Problem {
+    fn wrong_width_error(&self) -> Problem {
         let (width, expected) = (self.records.width(), self.names.len());
         let cause = format!("the row has {width} fields, but the header has {expected}");
         if self.records.is_unterminated && width < expected {
@@ -69,17 +69,17 @@ impl CsvSource {
 impl Source for CsvSource {
     fn advance(&mut self) -> Result<bool, Problem> {
         while self.records.advance()? {
-            self.is_header_in_doubt &= self.records.used_width() == 0;
+            self.header_may_be_data &= self.records.used_width() == 0;
             match self.records.used_width() {
                 0 => {}
                 used if used <= self.max_width && self.records.width() >= self.names.len() => return Ok(true),
-                _ => return Err(self.wrong_width()),
+                _ => return Err(self.wrong_width_error()),
             }
         }
         // A missing header is normally detected when the next row is decoded, because the expected columns are not
         // found.
         // But if the file has only one row, that row was used as the header and would be lost without an error.
-        match self.is_header_in_doubt {
+        match self.header_may_be_data {
             true => Err(Problem::setting(
                 "the only row is not a header with the expected column names",
                 "add a header line, or give the columns' names (`column`)",

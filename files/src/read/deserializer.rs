@@ -14,10 +14,14 @@ pub(super) struct CellDeserializer<'a>(pub(super) Cell<'a>, pub(super) &'a TimeP
 
 impl CellDeserializer<'_> {
     /// Deserializes a list, map or struct. If the cell is text that starts with `[` or `{`, it is parsed as JSON first.
-    fn nested<'de, V: Visitor<'de>>(self, fields: &[&'static str], visitor: V) -> Result<V::Value, Problem> {
+    fn deserialize_nested<'de, V: Visitor<'de>>(
+        self,
+        fields: &[&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Problem> {
         let is_json = |text: &&str| text.trim_start().starts_with(['[', '{']);
         if let Some(text) = self.0.as_str().filter(is_json) {
-            return CellDeserializer(json::parse(text)?, self.1).nested(fields, visitor);
+            return CellDeserializer(json::parse(text)?, self.1).deserialize_nested(fields, visitor);
         }
         let Self(Cell::Map(mut entries), times) = self else {
             return self.deserialize_any(visitor);
@@ -77,7 +81,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
                 let cells = cells.into_iter().map(|cell| CellDeserializer(cell, times));
                 SeqDeserializer::<_, Problem>::new(cells).deserialize_any(visitor)
             }
-            map @ Cell::Map(_) => CellDeserializer(map, times).nested(&[], visitor),
+            map @ Cell::Map(_) => CellDeserializer(map, times).deserialize_nested(&[], visitor),
         }
     }
 
@@ -109,9 +113,9 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
     });
     deserialize!(deserialize_seq => |this, visitor| match this.0 {
         Cell::Bytes(bytes) => SeqDeserializer::<_, Problem>::new(bytes.iter().copied()).deserialize_any(visitor),
-        _ => this.nested(&[], visitor),
+        _ => this.deserialize_nested(&[], visitor),
     });
-    deserialize!(deserialize_map => |this, visitor| this.nested(&[], visitor));
+    deserialize!(deserialize_map => |this, visitor| this.deserialize_nested(&[], visitor));
     deserialize!(deserialize_ignored_any => |_this, visitor| visitor.visit_unit());
     serde::forward_to_deserialize_any!(unit unit_struct);
 
@@ -148,7 +152,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Problem> {
-        self.nested(fields, visitor)
+        self.deserialize_nested(fields, visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -181,16 +185,16 @@ pub(super) struct Entries<'a, I> {
     entries: I,
     /// The names that an error message may contain. `None` allows all. It is empty for a nested map, whose keys are
     /// data.
-    shown: Option<&'a [&'static str]>,
+    loggable_names: Option<&'a [&'static str]>,
     times: &'a TimeParser,
     current: Option<(Cell<'a>, Result<Cell<'a>, Problem>)>,
 }
 
 impl<'a, I> Entries<'a, I> {
-    pub(super) fn new(entries: I, shown: Option<&'a [&'static str]>, times: &'a TimeParser) -> Self {
+    pub(super) fn new(entries: I, loggable_names: Option<&'a [&'static str]>, times: &'a TimeParser) -> Self {
         Self {
             entries,
-            shown,
+            loggable_names,
             times,
             current: None,
         }
@@ -215,8 +219,8 @@ impl<'de, 'a, I: Iterator<Item = (Cell<'a>, Result<Cell<'a>, Problem>)>> de::Map
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Problem> {
         let (name, cell) = self.current.take().ok_or_else(|| Problem::row("expected a field"))?;
         let value = cell.and_then(|cell| seed.deserialize(CellDeserializer(cell, self.times)));
-        let is_shown = |name: &&str| self.shown.is_none_or(|shown| shown.contains(name));
-        value.map_err(|problem| match name.as_str().filter(is_shown) {
+        let is_loggable = |name: &&str| self.loggable_names.is_none_or(|names| names.contains(name));
+        value.map_err(|problem| match name.as_str().filter(is_loggable) {
             Some(name) => problem.in_column(name),
             None => problem,
         })

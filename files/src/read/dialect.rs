@@ -49,12 +49,12 @@ impl Dialect {
             let candidates = if settings.header_line.is_some() { 1 } else { HEADER_ROWS };
             for (index, header) in rows.iter().enumerate().take(candidates) {
                 let is_in_header = |name: &&&str| header.fields.iter().any(|field| same_name(field, name));
-                let found = expected.iter().filter(is_in_header).count();
+                let matching_names = expected.iter().filter(is_in_header).count();
                 // With expected names, `is_unsplit_data` is not needed: a wrong header later fails with a missing
                 // column.
                 let is_plausible =
                     || is_plausible_header(header, &rows[..index]) && !(expected.is_empty() && is_unsplit_data(header));
-                if found == 0 && settings.header_line.is_none() && !is_plausible() {
+                if matching_names == 0 && settings.header_line.is_none() && !is_plausible() {
                     continue;
                 }
                 let (below, width) = (&rows[index + 1..], header.fields.len());
@@ -64,14 +64,14 @@ impl Dialect {
                 let fits = fitting.count() * 2 >= below.len() && !is_title(header, below.first());
                 // Scores compare element by element: most expected names, then a width that fits at least half of the
                 // rows below, then more than one column, then the earliest line, then the most columns.
-                let score = (found, fits, width > 1, Reverse(header.line), width);
+                let score = (matching_names, fits, width > 1, Reverse(header.line), width);
                 if best.as_ref().is_none_or(|(best, _, _, _)| score > *best) {
                     best = Some((score, delimiter, rows.clone(), index));
                 }
             }
         }
         let Some((_, delimiter, rows, index)) = best else {
-            return Err(first_problem.unwrap_or_else(|| no_header(sample)));
+            return Err(first_problem.unwrap_or_else(|| no_header_error(sample)));
         };
         let (header, below) = (&rows[index], &rows[index + 1..]);
         check_titles(&rows[..index], header, below)?;
@@ -97,7 +97,7 @@ impl Dialect {
     }
 }
 
-fn no_header(sample: &[u8]) -> Problem {
+fn no_header_error(sample: &[u8]) -> Problem {
     match sample.trim_ascii().is_empty() {
         true => Problem::file("the file is empty", crate::problem::EXPORT_AGAIN),
         false => Problem::setting(
@@ -133,7 +133,7 @@ fn sample_rows(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>
 /// Without this check, a later row could be chosen as the header, and the data above it would be skipped as titles.
 fn is_plausible_header(header: &SampleRow, above: &[SampleRow]) -> bool {
     let is_narrower = |row: &SampleRow| row.fields.len() < header.fields.len();
-    value_columns(header).is_empty() && above.iter().all(is_narrower)
+    numeric_columns(header).is_empty() && above.iter().all(is_narrower)
 }
 
 /// Returns whether a row such as `ann;7` is data that was parsed with the wrong delimiter: it has one field, in which
@@ -145,7 +145,7 @@ fn is_unsplit_data(row: &SampleRow) -> bool {
 }
 
 /// Returns the columns in which a row has a number or a time.
-fn value_columns(row: &SampleRow) -> Vec<usize> {
+fn numeric_columns(row: &SampleRow) -> Vec<usize> {
     (0..row.fields.len())
         .filter(|column| FieldKind::of(&row.fields[*column]) == FieldKind::NumberOrTime)
         .collect()
@@ -154,9 +154,9 @@ fn value_columns(row: &SampleRow) -> Vec<usize> {
 /// Fails if a row above the header has numbers and times in the same columns as the data. Such a row is probably data,
 /// and would otherwise be skipped as a title.
 fn check_titles(above: &[SampleRow], header: &SampleRow, below: &[SampleRow]) -> Result<(), Problem> {
-    let data_values: Vec<_> = below.iter().map(value_columns).collect();
+    let data_values: Vec<_> = below.iter().map(numeric_columns).collect();
     let is_data = |row: &&SampleRow| {
-        let (values, width) = (value_columns(row), header.fields.len());
+        let (values, width) = (numeric_columns(row), header.fields.len());
         let is_like_data = match below {
             [] => row.fields.len() >= width,
             _ => row.width >= width && data_values.contains(&values),

@@ -68,7 +68,7 @@ impl JsonSource {
         Ok(!self.line.is_empty())
     }
 
-    fn split(&mut self) -> Result<(), Problem> {
+    fn parse_fields(&mut self) -> Result<(), Problem> {
         let line = &self.line;
         let items = line.trim_start().strip_prefix('[');
         if !self.has_rows && !self.reads_lists && items.is_some_and(|items| items.trim_start().starts_with('{')) {
@@ -81,7 +81,7 @@ impl JsonSource {
         let fields = fields.map_err(|error| match error.is_eof() {
             true if !line.ends_with('\n') => Problem::file("the file is truncated", EXPORT_AGAIN),
             true if !self.has_rows && matches!(line.trim(), "[" | "{" | "[{") => not_json_lines(),
-            _ => invalid(error),
+            _ => invalid_json(error),
         })?;
         if fields.len() > MAX_COLUMNS {
             return Err(too_wide());
@@ -104,7 +104,7 @@ impl Source for JsonSource {
     fn advance(&mut self) -> Result<bool, Problem> {
         while self.read_line()? {
             if !self.line.trim().is_empty() {
-                return self.split().map(|()| true);
+                return self.parse_fields().map(|()| true);
             }
         }
         Ok(false)
@@ -139,12 +139,12 @@ fn not_json_lines() -> Problem {
     Problem::file("the file is a JSON document, not JSON Lines", ONE_PER_LINE)
 }
 
-pub(super) fn invalid(error: serde_json::Error) -> Problem {
+pub(super) fn invalid_json(error: serde_json::Error) -> Problem {
     Problem::row(format!("invalid JSON at character {}", error.column()))
 }
 
 pub(super) fn parse(text: &str) -> Result<Cell<'_>, Problem> {
-    cell(serde_json::from_str::<&RawValue>(text).map_err(invalid)?.get(), 0)
+    cell(serde_json::from_str::<&RawValue>(text).map_err(invalid_json)?.get(), 0)
 }
 
 /// Converts valid JSON text to a `Cell`. Numbers are kept as text, because a `serde_json::Value` would round them.
@@ -156,14 +156,14 @@ fn cell(json: &str, depth: usize) -> Result<Cell<'_>, Problem> {
         Some(b'n') | None => Cell::Null,
         Some(b't') => Cell::Bool(true),
         Some(b'f') => Cell::Bool(false),
-        Some(b'"') => Cell::Text(serde_json::from_str::<Name<'_>>(json).map_err(invalid)?.0),
+        Some(b'"') => Cell::Text(serde_json::from_str::<Name<'_>>(json).map_err(invalid_json)?.0),
         Some(b'[') => {
-            let items: Vec<&RawValue> = serde_json::from_str(json).map_err(invalid)?;
+            let items: Vec<&RawValue> = serde_json::from_str(json).map_err(invalid_json)?;
             let cells = items.into_iter().map(|item| cell(item.get(), depth + 1));
             Cell::List(cells.collect::<Result<_, _>>()?)
         }
         Some(b'{') => {
-            let Object(fields) = serde_json::from_str(json).map_err(invalid)?;
+            let Object(fields) = serde_json::from_str(json).map_err(invalid_json)?;
             let entries = fields.into_iter();
             let entries = entries.map(|(name, raw)| Ok((Cell::Text(name.0), cell(raw.get(), depth + 1)?)));
             Cell::Map(entries.collect::<Result<_, Problem>>()?)

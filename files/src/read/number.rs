@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use crate::problem::Problem;
 
 const MARKS: [char; 2] = ['.', ','];
-const OTHER_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
+const OTHER_THOUSANDS_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
 /// What is known about the decimal mark of a column. It resolves ambiguous numbers such as `1.234` and `1,234`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,9 +52,9 @@ fn evidence(text: &str) -> MarkEvidence {
 impl DecimalMark {
     /// Infers the mark from sample values. Returns `default` if no value reveals it, and `Unknown` if values disagree.
     pub(super) fn of<'a>(values: impl Iterator<Item = &'a str>, default: Self) -> Self {
-        let mut proven = values.filter_map(proven_mark);
-        match proven.next() {
-            Some(first) if proven.all(|mark| mark == first) => Self::Seen(first),
+        let mut marks = values.filter_map(unambiguous_mark);
+        match marks.next() {
+            Some(first) if marks.all(|mark| mark == first) => Self::Seen(first),
             Some(_) => Self::Unknown,
             None => default,
         }
@@ -62,11 +62,11 @@ impl DecimalMark {
 }
 
 /// Returns the decimal mark of a number, if it is unambiguous.
-fn proven_mark(text: &str) -> Option<char> {
+fn unambiguous_mark(text: &str) -> Option<char> {
     let MarkEvidence::Decimal(mark) = evidence(text.trim()) else {
         return None;
     };
-    let plain = rewrite(text.trim(), mark)?;
+    let plain = to_rust_syntax(text.trim(), mark)?;
     plain.parse::<f64>().is_ok().then_some(mark)
 }
 
@@ -83,11 +83,11 @@ pub(super) fn normalize(text: &str, mark: DecimalMark) -> Result<Option<Cow<'_, 
             ));
         }
     };
-    Ok(rewrite(text, decimal))
+    Ok(to_rust_syntax(text, decimal))
 }
 
-fn rewrite(text: &str, decimal: char) -> Option<Cow<'_, str>> {
-    let is_separator = |c: char| c == other_mark(decimal) || OTHER_SEPARATORS.contains(&c);
+fn to_rust_syntax(text: &str, decimal: char) -> Option<Cow<'_, str>> {
+    let is_separator = |c: char| c == other_mark(decimal) || OTHER_THOUSANDS_SEPARATORS.contains(&c);
     let (whole, fraction) = text.split_once(decimal).unwrap_or((text, ""));
     if fraction.contains(is_separator) {
         return None;

@@ -194,8 +194,8 @@ impl Source for ParquetSource {
     }
 
     fn bytes_read(&self) -> u64 {
-        let share = self.row as f64 / self.total_rows.max(1) as f64;
-        (share.min(1.0) * self.total_bytes as f64) as u64
+        let fraction = self.row as f64 / self.total_rows.max(1) as f64;
+        (fraction.min(1.0) * self.total_bytes as f64) as u64
     }
 }
 
@@ -237,11 +237,11 @@ fn cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
         DataType::Utf8 => Cell::Text(array.as_string::<i32>().value(row).into()),
         DataType::Binary => Cell::Bytes(array.as_binary::<i32>().value(row)),
         DataType::FixedSizeBinary(_) => Cell::Bytes(array.as_fixed_size_binary().value(row)),
-        _ => return nested(array, row),
+        _ => return nested_cell(array, row),
     })
 }
 
-fn nested(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
+fn nested_cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
     let range = |offsets: &[i32]| offsets[row] as usize..offsets[row + 1] as usize;
     if let Some(list) = array.as_list_opt::<i32>() {
         let items = range(list.value_offsets()).map(|index| cell(list.values().as_ref(), index));

@@ -14,7 +14,7 @@ pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(Path
     } else if pattern.exists() || !text.contains(['*', '?', '[']) {
         vec![pattern.to_owned()]
     } else {
-        matches(&text)?
+        glob_files(&text)?
     };
     if paths.is_empty() {
         return Err(Problem::setting(
@@ -23,11 +23,11 @@ pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(Path
         ));
     }
     paths.sort();
-    let sized = |path: PathBuf| {
+    let with_size = |path: PathBuf| {
         let size = path.metadata().map_err(Problem::reading)?.len();
         Ok((path, size))
     };
-    paths.into_iter().map(sized).collect()
+    paths.into_iter().map(with_size).collect()
 }
 
 /// Returns the data files in a directory. Ignores the auxiliary files of Spark and Hive, such as `_SUCCESS` and
@@ -36,10 +36,10 @@ fn in_directory(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>
     let has_format = |path: &Path| Format::of(path).is_ok_and(|found| format.is_none_or(|wanted| wanted == found));
     let has_underscore_component = |path: &Path| path.iter().any(|name| name.as_encoded_bytes().starts_with(b"_"));
     let mut paths = Vec::new();
-    for path in matches(&format!("{}/**/*", Pattern::escape(&directory.to_string_lossy())))? {
+    for path in glob_files(&format!("{}/**/*", Pattern::escape(&directory.to_string_lossy())))? {
         let inner = path.strip_prefix(directory).unwrap_or(&path);
-        let shorter = |name: &PathBuf| name.extension().map(|_| name.with_extension(""));
-        let mut names = std::iter::successors(Some(inner.to_owned()), shorter);
+        let strip_extension = |name: &PathBuf| name.extension().map(|_| name.with_extension(""));
+        let mut names = std::iter::successors(Some(inner.to_owned()), strip_extension);
         if has_format(inner) && !has_underscore_component(inner) {
             paths.push(path);
         } else if !inner.parent().is_some_and(has_underscore_component) && names.any(|name| has_format(&name)) {
@@ -53,7 +53,7 @@ fn in_directory(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>
 }
 
 /// Returns the files that match a glob pattern. Wildcards do not match hidden files, such as an unfinished output.
-fn matches(pattern: &str) -> Result<Vec<PathBuf>, Problem> {
+fn glob_files(pattern: &str) -> Result<Vec<PathBuf>, Problem> {
     let options = MatchOptions {
         require_literal_leading_dot: true,
         ..MatchOptions::new()

@@ -28,16 +28,16 @@ impl Shape {
 struct ShapeProbe<'a>(&'a mut Shape);
 
 impl ShapeProbe<'_> {
-    fn found<T>(self, shape: Shape) -> Result<T, Problem> {
+    fn record_shape<T>(self, shape: Shape) -> Result<T, Problem> {
         *self.0 = shape;
         Err(Problem::row(""))
     }
 }
 
-macro_rules! found {
+macro_rules! record_shape {
     ($shape:expr => $($method:ident($($argument:ty),*))*) => {
         $(fn $method<V: Visitor<'de>>(self, $(_: $argument,)* _: V) -> Result<V::Value, Problem> {
-            self.found($shape)
+            self.record_shape($shape)
         })*
     };
 }
@@ -45,9 +45,9 @@ macro_rules! found {
 impl<'de> Deserializer<'de> for ShapeProbe<'_> {
     type Error = Problem;
 
-    found!(Shape::Map => deserialize_any() deserialize_map());
-    found!(Shape::Struct(&[]) => deserialize_ignored_any());
-    found!(Shape::Single =>
+    record_shape!(Shape::Map => deserialize_any() deserialize_map());
+    record_shape!(Shape::Struct(&[]) => deserialize_ignored_any());
+    record_shape!(Shape::Single =>
         deserialize_bool() deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
         deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128() deserialize_f32()
         deserialize_f64() deserialize_char() deserialize_str() deserialize_string() deserialize_bytes()
@@ -62,8 +62,8 @@ impl<'de> Deserializer<'de> for ShapeProbe<'_> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Problem> {
         match name {
-            TIMESTAMP_NEWTYPE => self.found(Shape::Single),
-            _ if name.ends_with("::RawValue") => self.found(Shape::RawJson),
+            TIMESTAMP_NEWTYPE => self.record_shape(Shape::Single),
+            _ if name.ends_with("::RawValue") => self.record_shape(Shape::RawJson),
             _ => visitor.visit_newtype_struct(self),
         }
     }
@@ -74,6 +74,6 @@ impl<'de> Deserializer<'de> for ShapeProbe<'_> {
         fields: &'static [&'static str],
         _: V,
     ) -> Result<V::Value, Problem> {
-        self.found(Shape::Struct(fields))
+        self.record_shape(Shape::Struct(fields))
     }
 }

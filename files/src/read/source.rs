@@ -81,8 +81,8 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
             )?,
             None => false,
         };
-        let is_needed = !is_tombstone || self.time.is_some() || matches!(self.key, Key::Function(_));
-        let value = is_needed.then(|| self.value(source, bindings)).transpose()?;
+        let is_value_needed = !is_tombstone || self.time.is_some() || matches!(self.key, Key::Function(_));
+        let value = is_value_needed.then(|| self.value(source, bindings)).transpose()?;
         let key = match (&self.key, &bindings.key) {
             (Key::Function(key), _) => value.as_ref().map(key),
             (Key::Column(key), Some(binding)) => read(binding, source, times, |cell| match cell.0.is_null() {
@@ -105,7 +105,7 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
     fn value(&self, source: &dyn Source, bindings: &Bindings) -> Result<V, Problem> {
         let times = &self.settings.times;
         match (self.settings.shape, source.json_line()) {
-            (Shape::RawJson, Some(line)) => serde_json::from_str(line).map_err(json::invalid),
+            (Shape::RawJson, Some(line)) => serde_json::from_str(line).map_err(json::invalid_json),
             (Shape::Single, Some(line)) if bindings.fields.is_empty() => {
                 V::deserialize(CellDeserializer(json::parse(line)?, times))
             }
@@ -156,7 +156,7 @@ impl Reader {
     ) -> Result<Option<Row<K, V>>, InputError> {
         let row = self.decode(decoder);
         row.map_err(|problem| {
-            self.in_terms_of_columns(problem, &decoder.settings)
+            self.name_file_columns(problem, &decoder.settings)
                 .in_input(self.position())
         })
     }
@@ -177,7 +177,7 @@ impl Reader {
 
     /// Rewrites a serde error, which names a field of the row type, so that it names the column of the file. If a
     /// column is missing from CSV or Parquet, every row would fail, so the error becomes a fatal configuration error.
-    fn in_terms_of_columns(&self, mut problem: Problem, settings: &Settings) -> Problem {
+    fn name_file_columns(&self, mut problem: Problem, settings: &Settings) -> Problem {
         let names = self.source.names();
         if let Some(name) = problem.missing_column().filter(|_| self.source.json_line().is_none()) {
             let expected = settings.expected_names();

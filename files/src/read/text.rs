@@ -33,8 +33,8 @@ impl Text {
             bytes = Box::new(MultiGzDecoder::new(Cursor::new(start).chain(bytes)));
             start = read_prefix(&mut bytes, 8)?;
         }
-        let (skipped, utf16) = encoding(&start)?;
-        bytes = Box::new(Cursor::new(start.split_off(skipped)).chain(bytes));
+        let (bom_length, utf16) = encoding(&start)?;
+        bytes = Box::new(Cursor::new(start.split_off(bom_length)).chain(bytes));
         if let Some(unit) = utf16 {
             bytes = Box::new(Utf16 {
                 bytes,
@@ -66,7 +66,7 @@ type DecodeCodeUnit = fn([u8; 2]) -> u16;
 
 /// Detects the encoding. Returns the length of the byte-order mark and, for UTF-16, a decoder for its byte order.
 fn encoding(start: &[u8]) -> Result<(usize, Option<DecodeCodeUnit>), Problem> {
-    let other = match start {
+    let unsupported_format = match start {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
         [b'P', b'K', 3, 4, ..] => "a ZIP archive or an Excel workbook",
         [0xd0, 0xcf, 0x11, 0xe0, ..] => "an Excel workbook",
@@ -80,7 +80,7 @@ fn encoding(start: &[u8]) -> Result<(usize, Option<DecodeCodeUnit>), Problem> {
         _ => return Ok((0, None)),
     };
     Err(Problem::file(
-        format!("expected UTF-8 or UTF-16 text, but the file is {other}"),
+        format!("expected UTF-8 or UTF-16 text, but the file is {unsupported_format}"),
         "save the file as CSV or JSON Lines, or correct its extension",
     ))
 }

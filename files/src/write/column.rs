@@ -95,7 +95,7 @@ impl Column {
     }
 
     /// Sets the type of each struct field that has only had nulls so far. The type is that of `samples[field name]`.
-    pub(super) fn type_null_fields(&mut self, samples: &serde_json::Value) {
+    pub(super) fn set_types_of_null_fields(&mut self, samples: &serde_json::Value) {
         let Data::Struct(fields) = &mut self.data else {
             return;
         };
@@ -104,7 +104,7 @@ impl Column {
                 field.data = Self::with_type_of(sample).data;
                 field.data.pad(field.valid.len());
             }
-            field.type_null_fields(samples);
+            field.set_types_of_null_fields(samples);
         }
     }
 

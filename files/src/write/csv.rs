@@ -47,7 +47,7 @@ impl CsvEncoder {
             true => None,
             false => Some(std::mem::replace(&mut self.file, TextFile::create(&self.target)?).finish()?),
         };
-        let sources: Vec<_> = names
+        let old_indexes: Vec<_> = names
             .iter()
             .map(|name| self.names.iter().position(|old| old == name))
             .collect();
@@ -59,8 +59,8 @@ impl CsvEncoder {
         let mut records = Records::new(Text::open(&old.0)?.reader, self.delimiter, usize::MAX);
         records.advance()?;
         while records.advance()? {
-            self.row(&sources, |this, source| {
-                this.quoted(b"", source.map_or(&[][..], |index| records.field(index)));
+            self.row(&old_indexes, |this, source| {
+                this.write_field(b"", source.map_or(&[][..], |index| records.field(index)));
             })?;
         }
         Ok(())
@@ -87,12 +87,12 @@ impl CsvEncoder {
         let is_formula = matches!(text.first(), Some(b'\t' | b'\r'))
             || matches!(text.trim_ascii_start().first(), Some(b'=' | b'+' | b'-' | b'@'));
         let prefix: &[u8] = if is_formula && !self.allows_formulas { b"'" } else { b"" };
-        self.quoted(prefix, text);
+        self.write_field(prefix, text);
     }
 
     /// Appends `prefix` and `text` as one field. The field is quoted if it contains a quote, a line break or any common
     /// delimiter. That includes delimiters that this file does not use, because a spreadsheet may assume another one.
-    fn quoted(&mut self, prefix: &[u8], text: &[u8]) {
+    fn write_field(&mut self, prefix: &[u8], text: &[u8]) {
         let quote = text.iter().any(|byte| b",;\t|\"\r\n".contains(byte)).then_some(b'"');
         self.buffer.extend(quote);
         self.buffer.extend(prefix);
@@ -119,7 +119,7 @@ impl CsvEncoder {
             Data::Bytes { .. } | Data::List { .. } => {
                 let mut text = Vec::new();
                 let _ = json(column, row, &mut text);
-                return self.quoted(b"", &text);
+                return self.write_field(b"", &text);
             }
         };
     }

@@ -32,7 +32,7 @@ impl JsonWriter {
         self.value.clear();
         serde_json::to_writer(&mut self.value, &row.value).map_err(Problem::custom)?;
         self.check_names(layout)?;
-        self.line(row, layout).map_err(Problem::custom)?;
+        self.write_line(row, layout).map_err(Problem::custom)?;
         match self.buffer.len() >= BUFFER_BYTES {
             true => self.file.write_and_clear(&mut self.buffer),
             false => Ok(()),
@@ -43,24 +43,24 @@ impl JsonWriter {
     /// value is parsed only if its text contains the name of one of the first three.
     fn check_names<K>(&self, layout: &Layout<K>) -> Result<(), Problem> {
         let key = layout.key.as_ref().map(|key| key.name.as_str());
-        let added = key
+        let layout_names = key
             .into_iter()
             .chain(layout.time.as_deref())
             .chain(layout.tombstone.as_deref());
         if !self.value.starts_with(b"{") {
-            return check_names(added.chain([VALUE_COLUMN]));
+            return check_names(layout_names.chain([VALUE_COLUMN]));
         }
         let mut fields = BTreeMap::<String, IgnoredAny>::new();
-        if added
+        if layout_names
             .clone()
             .any(|name| String::from_utf8_lossy(&self.value).contains(name))
         {
             fields = serde_json::from_slice(&self.value).map_err(Problem::custom)?;
         }
-        check_names(added.chain(fields.keys().map(String::as_str)))
+        check_names(layout_names.chain(fields.keys().map(String::as_str)))
     }
 
-    fn line<K, V>(&mut self, row: &Row<K, V>, layout: &Layout<K>) -> serde_json::Result<()> {
+    fn write_line<K, V>(&mut self, row: &Row<K, V>, layout: &Layout<K>) -> serde_json::Result<()> {
         let out = &mut self.buffer;
         out.push(b'{');
         if let Some(key) = &layout.key {

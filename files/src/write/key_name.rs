@@ -16,7 +16,7 @@ fn unsupported<T>() -> Result<T, Problem> {
     Err(Problem::custom("the keys of a map must be text or integers"))
 }
 
-macro_rules! displayed {
+macro_rules! format_as_name {
     ($($method:ident($type:ty))*) => {
         $(fn $method(self, value: $type) -> Done {
             self.0(&value.to_string())
@@ -43,7 +43,7 @@ impl<F: FnOnce(&str) -> Done> Serializer for KeyName<F> {
     type SerializeStruct = Never;
     type SerializeStructVariant = Never;
 
-    displayed! {
+    format_as_name! {
         serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
         serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
         serialize_char(char)

@@ -173,7 +173,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
             (State::Writing(Writer::Table(table), _), false) => table.infer_columns(row, &self.layout)?,
             (State::Writing(Writer::Json(json), _), true) => json.push(row, &self.layout)?,
             (State::Writing(Writer::Json(_), _), false) => {}
-            _ => return Err(closed()),
+            _ => return Err(closed_error()),
         }
         Ok(is_kept)
     }
@@ -184,7 +184,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
             State::New => self.start()?,
             State::Writing(writer, target) => (writer, target),
             State::Flushed(temporary, target) => return Ok((temporary, target)),
-            State::Closed => return Err(closed()),
+            State::Closed => return Err(closed_error()),
         };
         let temporary = match writer {
             Writer::Table(table) => table.finish(&self.layout)?,
@@ -200,7 +200,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
     }
 }
 
-fn closed() -> Problem {
+fn closed_error() -> Problem {
     Problem::file("the output is complete or has failed", "create a new output")
 }
 

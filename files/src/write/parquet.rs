@@ -51,7 +51,7 @@ impl PartialFile {
     }
 
     fn write(&mut self, columns: Vec<ArrayRef>) -> Result<(), Problem> {
-        let batch = RecordBatch::try_new(self.schema.clone(), columns).map_err(invalid)?;
+        let batch = RecordBatch::try_new(self.schema.clone(), columns).map_err(encoding_error)?;
         self.writer.write(&batch).map_err(Problem::writing)
     }
 }
@@ -89,7 +89,7 @@ impl ParquetEncoder {
             let reader = ParquetRecordBatchReaderBuilder::try_new(File::open(&old.0).map_err(Problem::writing)?);
             for batch in reader.and_then(|reader| reader.build()).map_err(Problem::writing)? {
                 let batch = StructArray::from(batch.map_err(Problem::writing)?);
-                part.write(widen_fields(&batch, &fields).map_err(invalid)?)?;
+                part.write(widen_fields(&batch, &fields).map_err(encoding_error)?)?;
             }
         }
         Ok(part)
@@ -113,7 +113,7 @@ impl Encoder for ParquetEncoder {
     }
 }
 
-fn invalid(error: ArrowError) -> Problem {
+fn encoding_error(error: ArrowError) -> Problem {
     Problem::file(format!("cannot encode the values: {error}"), "write JSON Lines")
 }
 
@@ -150,20 +150,20 @@ fn array(column: &Column) -> Result<ArrayRef, Problem> {
         Data::Time(values) => {
             Arc::new(TimestampMillisecondArray::new(values.clone().into(), nulls).with_timezone("UTC"))
         }
-        Data::Text { ends, bytes } => {
-            Arc::new(StringArray::try_new(offsets(ends)?, Buffer::from_slice_ref(bytes), nulls).map_err(invalid)?)
-        }
-        Data::Bytes { ends, bytes } => {
-            Arc::new(BinaryArray::try_new(offsets(ends)?, Buffer::from_slice_ref(bytes), nulls).map_err(invalid)?)
-        }
+        Data::Text { ends, bytes } => Arc::new(
+            StringArray::try_new(offsets(ends)?, Buffer::from_slice_ref(bytes), nulls).map_err(encoding_error)?,
+        ),
+        Data::Bytes { ends, bytes } => Arc::new(
+            BinaryArray::try_new(offsets(ends)?, Buffer::from_slice_ref(bytes), nulls).map_err(encoding_error)?,
+        ),
         Data::List { ends, items } => {
             let items = array(items)?;
             let field = Arc::new(Field::new("element", items.data_type().clone(), true));
-            Arc::new(ListArray::try_new(field, offsets(ends)?, items, nulls).map_err(invalid)?)
+            Arc::new(ListArray::try_new(field, offsets(ends)?, items, nulls).map_err(encoding_error)?)
         }
         Data::Struct(fields) if !fields.is_empty() => {
             let (fields, arrays) = arrays(fields.iter().map(|(name, field)| (name.as_str(), field)))?;
-            Arc::new(StructArray::try_new(fields, arrays, nulls).map_err(invalid)?)
+            Arc::new(StructArray::try_new(fields, arrays, nulls).map_err(encoding_error)?)
         }
         // Parquet cannot store a struct without fields, so such a column is written as nulls.
         Data::Unknown | Data::Struct(_) => Arc::new(NullArray::new(column.len())),

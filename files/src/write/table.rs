@@ -81,7 +81,7 @@ impl Table {
     }
 
     fn write<K>(&mut self, layout: &Layout<K>) -> Result<(), Problem> {
-        self.value.type_null_fields(&layout.samples);
+        self.value.set_types_of_null_fields(&layout.samples);
         let mut columns = Vec::new();
         columns.extend(layout.key.as_ref().map(|key| (key.name.as_str(), &self.key)));
         columns.extend(layout.time.as_deref().map(|name| (name, &self.time)));

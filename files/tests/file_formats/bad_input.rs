@@ -65,7 +65,7 @@ fn bad_json_rows_name_the_field_but_no_value() {
 }
 
 #[test]
-fn wrong_columns_end_the_input() {
+fn missing_columns_and_wrong_formats_are_fatal() {
     let folder = Folder::new();
     let missing = folder.payments("p.csv", "card_id,at,sum\n1,0,2\n");
     fails(missing, &["no column `amount`", "card_id, at, sum", "`column`"]);
@@ -177,7 +177,7 @@ fn stray_quote_cannot_hide_rows() {
 }
 
 #[test]
-fn limits_reject_before_the_end_of_the_file() {
+fn oversized_rows_are_rejected_before_the_end_of_the_file() {
     let folder = Folder::new();
     let endless = "x".repeat(9 << 20);
     fails(

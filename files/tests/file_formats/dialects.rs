@@ -23,12 +23,12 @@ fn expected() -> Vec<Payment> {
 
 #[test]
 fn every_dialect_gives_the_rows_of_the_clean_file() {
-    let marked = format!("\u{feff}{CLEAN}");
+    let with_bom = format!("\u{feff}{CLEAN}");
     let semicolons = CLEAN.replace(',', ";");
     let texts = [
         CLEAN.to_owned(),
         CLEAN.trim_end().to_owned(),
-        marked.clone(),
+        with_bom.clone(),
         semicolons.clone(),
         CLEAN.replace(',', "\t"),
         CLEAN.replace(',', "|"),
@@ -50,11 +50,11 @@ fn every_dialect_gives_the_rows_of_the_clean_file() {
         CLEAN.replace("5,\n", "5,NULL,\n"),
     ];
     let binary = [
-        utf16(&marked, u16::to_le_bytes),
-        utf16(&marked, u16::to_be_bytes),
+        utf16(&with_bom, u16::to_le_bytes),
+        utf16(&with_bom, u16::to_be_bytes),
         utf16(CLEAN, u16::to_le_bytes),
         gzip(CLEAN),
-        gzip(utf16(&marked, u16::to_le_bytes)),
+        gzip(utf16(&with_bom, u16::to_le_bytes)),
         [gzip(&CLEAN[..30]), gzip(&CLEAN[30..])].concat(),
     ];
     let folder = Folder::new();
@@ -83,7 +83,7 @@ fn utf16_characters_may_cross_a_buffer() {
 }
 
 #[test]
-fn ambiguous_number_needs_another_row_or_the_option() {
+fn an_ambiguous_number_is_resolved_by_another_row_or_by_decimal_mark() {
     let folder = Folder::new();
     let amounts = |input| -> Vec<f64> { values::<FileInput<Payment>>(input).iter().map(|p| p.amount).collect() };
     let file = |rows: &str| folder.payments("p.csv", format!("card_id;at;amount\n{rows}"));

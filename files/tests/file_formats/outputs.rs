@@ -57,7 +57,7 @@ fn wide(n: u64) -> Wide {
 }
 
 #[test]
-fn columns_that_appear_late_lose_nothing() {
+fn no_value_is_lost_when_columns_appear_in_a_later_batch() {
     let expected: Vec<_> = (0..4_300).map(wide).collect();
     for name in ["o.tsv", "o.csv.gz", "o.jsonl", "o.parquet"] {
         let folder = Folder::new();

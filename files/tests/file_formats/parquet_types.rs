@@ -35,10 +35,10 @@ fn other_types(folder: &Folder) -> std::path::PathBuf {
         ("label", Arc::new(Int8Array::from(vec![1]))),
         ("map", Arc::new(map.finish())),
     ];
-    saved(folder, "types", columns)
+    write_parquet(folder, "types", columns)
 }
 
-fn saved<const N: usize>(folder: &Folder, name: &str, columns: [(&str, ArrayRef); N]) -> std::path::PathBuf {
+fn write_parquet<const N: usize>(folder: &Folder, name: &str, columns: [(&str, ArrayRef); N]) -> std::path::PathBuf {
     let (batch, path) = (RecordBatch::try_from_iter(columns).unwrap(), folder.file(name, ""));
     let mut writer = ArrowWriter::try_new(File::create(&path).unwrap(), batch.schema(), None).unwrap();
     writer.write(&batch).unwrap();
@@ -57,7 +57,7 @@ fn a_text_column_has_one_decimal_mark() {
     let folder = Folder::new();
     let file = |amounts: [&str; 2]| {
         let column: ArrayRef = Arc::new(StringArray::from(amounts.to_vec()));
-        Parquet::<Sale>::open(saved(&folder, "sales", [("amount", column)])).time(|_| 0)
+        Parquet::<Sale>::open(write_parquet(&folder, "sales", [("amount", column)])).time(|_| 0)
     };
     let amounts = |input| Vec::from_iter(values(input).iter().map(|sale: &Sale| sale.amount));
     assert_eq!(amounts(file(["1.250", "57,55"])), [1250.0, 57.55]);
@@ -73,7 +73,7 @@ fn partition_directories_are_columns() {
         "day=1/shop=A%2FB/0.parquet",
         "day=2/shop=__HIVE_DEFAULT_PARTITION__/0.parquet",
     ] {
-        saved(&folder, name, [("amount", Arc::new(Float64Array::from(vec![7.5])))]);
+        write_parquet(&folder, name, [("amount", Arc::new(Float64Array::from(vec![7.5])))]);
     }
     let input = Parquet::<Sale>::open(folder.path("**/*.parquet"));
     let found = rows(input.key_column("day").time(|_| 0)).into_iter();

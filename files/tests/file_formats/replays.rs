@@ -84,7 +84,7 @@ fn error_of_an_operator_names_the_file_and_line_of_its_row() {
 }
 
 #[test]
-fn feature_that_is_always_null_has_its_type() {
+fn a_feature_column_with_only_nulls_keeps_its_declared_type() {
     let topology = topology(|builder| {
         let mut features = Rolling::<i64>::named("card");
         features.since_previous("gap", [days(1)], |_| true);
@@ -108,7 +108,7 @@ fn feature_that_is_always_null_has_its_type() {
     assert_eq!(found, [serde_json::json!({"card_gap_1d": null, "card_none_1d": null})]);
 }
 
-fn copy(input: impl millstream::replay::Input, to: std::path::PathBuf) -> String {
+fn copy_error(input: impl millstream::replay::Input, to: std::path::PathBuf) -> String {
     let topology = topology(|builder| builder.stream::<String, Card>("in").to("out"));
     let replay = Replay::new(&topology).input("in", input);
     replay
@@ -130,7 +130,7 @@ fn missing_directory_is_reported_before_the_input_is_read() {
     let folder = Folder::new();
     let input = FileInput::<Card>::open(folder.path("none.csv")).time(|_| 0);
     has(
-        &copy(input, folder.path("missing/o.parquet")),
+        &copy_error(input, folder.path("missing/o.parquet")),
         &["o.parquet", "directory exists"],
     );
 }
@@ -142,7 +142,7 @@ fn truncated_input_leaves_no_output() {
         write(FileOutput::create(folder.path(name)), cards(15_000)).unwrap();
         let bytes = std::fs::read(folder.path(name)).unwrap();
         let input = FileInput::<Card>::open(folder.file(name, &bytes[..bytes.len() - 20]));
-        let error = copy(input.time(|card| card.limit.signum().abs()), folder.path("o.csv"));
+        let error = copy_error(input.time(|card| card.limit.signum().abs()), folder.path("o.csv"));
         has(&error, &[name, "truncated"]);
         assert_eq!(folder.names(), [name]);
     }
@@ -165,7 +165,7 @@ fn full_disk_keeps_the_old_output() {
     for (name, count) in names.into_iter().flat_map(|name| [(name, 1_500), (name, 10_000)]) {
         let folder = Folder::new();
         let input = MemoryInput::new(cards(count).map(|card| (String::new(), card, T)));
-        has(&copy(input, folder.file(name, "old")), &[name, "free space"]);
+        has(&copy_error(input, folder.file(name, "old")), &[name, "free space"]);
         assert_eq!((folder.names(), &*folder.text(name)), (vec![name.to_owned()], "old"));
     }
 }

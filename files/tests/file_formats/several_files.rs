@@ -67,7 +67,7 @@ fn only_overlapping_files_count_towards_the_limit() {
 }
 
 #[test]
-fn a_directory_does_not_silently_leave_out_what_may_be_data() {
+fn a_file_in_a_directory_that_may_be_data_is_an_error_instead_of_being_skipped() {
     for name in ["_b.csv", "old/b.csv.1", "b.csv.2.gz", "b.csv.bz2"] {
         let folder = Folder::new();
         folder.file("a.csv", "at,value\n2,a\n");

@@ -17,7 +17,7 @@ where
 }
 
 #[test]
-fn all_certain_forms_are_read() {
+fn all_unambiguous_time_formats_are_parsed() {
     let folder = Folder::new();
     for (text, expected) in [
         ("2025-03-04T10:30:00Z", T),
@@ -95,7 +95,7 @@ fn ambiguous_time_names_the_option() {
 }
 
 #[test]
-fn plain_integer_takes_text_times_and_rejects_other_units() {
+fn an_i64_time_accepts_iso_text_and_rejects_numbers_that_are_not_milliseconds() {
     let folder = Folder::new();
     assert_eq!(rows(input::<i64>(&folder, "2025-03-04 10:30:00"))[0].timestamp, T);
     assert_eq!(rows(input::<i64>(&folder, "1741084200000"))[0].timestamp, T);

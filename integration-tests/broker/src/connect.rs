@@ -18,9 +18,9 @@ const PLUGINS: [(&str, &str); 2] = [
     ("debezium-connector-jdbc", "3.1.2.Final"),
 ];
 /// The name prefixes of jars that the worker provides. They are removed from plugins, where they would conflict.
-const PROVIDED: [&str; 3] = ["kafka-", "connect-", "jackson-"];
+const PROVIDED_JAR_PREFIXES: [&str; 3] = ["kafka-", "connect-", "jackson-"];
 const CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
-const MIRROR: &str = "
+const MIRROR_SETTINGS: &str = "
     source.cluster.alias=source
     target.cluster.alias=target
     key.converter=org.apache.kafka.connect.converters.ByteArrayConverter
@@ -54,7 +54,7 @@ impl ConnectWorker {
         let connectors = ["MirrorSourceConnector", "MirrorCheckpointConnector"].map(|name| {
             format!(
                 "name={name}\nconnector.class=org.apache.kafka.connect.mirror.{name}\n\
-                 source.cluster.bootstrap.servers={source}\ntarget.cluster.bootstrap.servers={target}\n{MIRROR}"
+                 source.cluster.bootstrap.servers={source}\ntarget.cluster.bootstrap.servers={target}\n{MIRROR_SETTINGS}"
             )
         });
         let mirror = [("org.apache.kafka", "connect-mirror", KAFKA_VERSION)];
@@ -107,7 +107,7 @@ fn plugin(name: &str, version: &str) -> Result<PathBuf> {
         download(&[("io.debezium", name, version)], dir)?;
         let what = || format!("removing duplicate libraries from {name}");
         for jar in fs::read_dir(dir.join("libs")).context(what)?.flatten() {
-            if PROVIDED
+            if PROVIDED_JAR_PREFIXES
                 .iter()
                 .any(|prefix| jar.file_name().to_string_lossy().starts_with(prefix))
             {

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use super::config::ServerConfig;
 use super::error::{Context, HarnessError, Result};
 use super::jars::cache_dir;
-use super::jvm::{Prepared, bootstrap, prepare};
+use super::jvm::{ClusterSpec, bootstrap, prepare};
 use super::ports::is_free;
 use super::process::{Signal, send_signal};
 
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 /// The file with the process ID of ZooKeeper, which is stopped after the brokers.
-const ZOOKEEPER: &str = "zookeeper-pid";
+const ZOOKEEPER_PID_FILE: &str = "zookeeper-pid";
 
 /// A cluster that outlives this process.
 #[derive(Debug)]
@@ -27,14 +27,14 @@ pub struct DetachedCluster {
     pub pids: Vec<u32>,
 }
 
-fn home() -> Result<PathBuf> {
+fn cluster_dir() -> Result<PathBuf> {
     Ok(cache_dir()?.join("broker"))
 }
 
 /// Starts brokers that outlive this process. Each user can run only one such cluster.
 pub fn start_detached(config: &ServerConfig) -> Result<DetachedCluster> {
-    let dir = home()?;
-    if !running(&dir).is_empty() {
+    let dir = cluster_dir()?;
+    if !running_pids(&dir).is_empty() {
         return Err(HarnessError::Unsupported(
             "a broker is running already; `cargo xtask broker stop` ends it".to_owned(),
         ));
@@ -52,9 +52,9 @@ pub fn start_detached(config: &ServerConfig) -> Result<DetachedCluster> {
     if dir.exists() {
         fs::remove_dir_all(&dir).context(|| format!("removing {}", dir.display()))?;
     }
-    let Prepared { zookeeper, brokers } = prepare(config, &dir)?;
+    let ClusterSpec { zookeeper, brokers } = prepare(config, &dir)?;
     if let Some(zookeeper) = zookeeper {
-        spawn_detached(zookeeper.command()?, "ZooKeeper", &dir.join(ZOOKEEPER))?;
+        spawn_detached(zookeeper.command()?, "ZooKeeper", &dir.join(ZOOKEEPER_PID_FILE))?;
         zookeeper.wait_for_port()?;
     }
     let mut children = Vec::with_capacity(brokers.len());
@@ -84,23 +84,23 @@ fn spawn_detached(mut command: Command, name: &str, pid_file: &Path) -> Result<C
 
 /// Stops the brokers of [`start_detached`] and removes their data. Returns how many were running.
 pub fn stop_detached() -> Result<usize> {
-    let dir = home()?;
-    let pids = running(&dir);
+    let dir = cluster_dir()?;
+    let pids = running_pids(&dir);
     for pid in &pids {
         // The process may have exited already.
         let _ = send_signal(*pid, Signal::Terminate);
     }
     let start = Instant::now();
-    while !running(&dir).is_empty() && start.elapsed() < STOP_LIMIT {
+    while !running_pids(&dir).is_empty() && start.elapsed() < STOP_LIMIT {
         std::thread::sleep(Duration::from_millis(50));
     }
-    for pid in running(&dir) {
+    for pid in running_pids(&dir) {
         let _ = send_signal(pid, Signal::Kill);
     }
-    let zookeeper = fs::read_to_string(dir.join(ZOOKEEPER)).ok();
+    let zookeeper = fs::read_to_string(dir.join(ZOOKEEPER_PID_FILE)).ok();
     if let Some(pid) = zookeeper
         .and_then(|pid| pid.trim().parse().ok())
-        .filter(|pid| is_ours(*pid, &dir))
+        .filter(|pid| is_process_of_cluster(*pid, &dir))
     {
         let _ = send_signal(pid, Signal::Kill);
     }
@@ -111,7 +111,7 @@ pub fn stop_detached() -> Result<usize> {
 }
 
 /// Returns the process IDs of the running brokers, from the pid files in `dir`. Ignores IDs reused by other programs.
-fn running(dir: &Path) -> Vec<u32> {
+fn running_pids(dir: &Path) -> Vec<u32> {
     let Ok(entries) = fs::read_dir(dir) else {
         return Vec::new();
     };
@@ -120,10 +120,10 @@ fn running(dir: &Path) -> Vec<u32> {
         .map(|e| e.path())
         .filter(|p| p.extension().is_some_and(|e| e == "pid"));
     let pids = pid_files.filter_map(|p| fs::read_to_string(p).ok()?.trim().parse::<u32>().ok());
-    pids.filter(|pid| is_ours(*pid, dir)).collect()
+    pids.filter(|pid| is_process_of_cluster(*pid, dir)).collect()
 }
 
-fn is_ours(pid: u32, dir: &Path) -> bool {
+fn is_process_of_cluster(pid: u32, dir: &Path) -> bool {
     let ours = dir.display().to_string();
     fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| String::from_utf8_lossy(&line).contains(&ours))
 }

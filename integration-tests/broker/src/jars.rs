@@ -15,7 +15,7 @@ const SLF4J_VERSION: &str = "1.7.36";
 const REGISTRY_VERSION: &str = "2.3.1.Final";
 
 /// A marker file, written last so that an interrupted download is not mistaken for a complete one.
-const COMPLETE: &str = "complete";
+const COMPLETE_MARKER: &str = "complete";
 
 /// Returns `${XDG_CACHE_HOME:-~/.cache}/millstream`.
 pub fn cache_dir() -> Result<PathBuf> {
@@ -85,7 +85,7 @@ pub(crate) fn libs(name: &str, wanted: &[Artifact<'_>]) -> Result<PathBuf> {
 pub(crate) fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<PathBuf> {
     let cache = cache_dir()?;
     let target = cache.join(name);
-    if target.join(COMPLETE).is_file() {
+    if target.join(COMPLETE_MARKER).is_file() {
         return Ok(target);
     }
     fs::create_dir_all(&cache).context(|| format!("creating {}", cache.display()))?;
@@ -94,10 +94,10 @@ pub(crate) fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<Pa
         .context(|| format!("creating a directory in {}", cache.display()))?;
     eprintln!("downloading {name} from Maven Central (once)");
     fetch(scratch.path())?;
-    fs::write(scratch.path().join("libs").join(COMPLETE), "").context(|| "marking the download".to_owned())?;
+    fs::write(scratch.path().join("libs").join(COMPLETE_MARKER), "").context(|| "marking the download".to_owned())?;
     match fs::rename(scratch.path().join("libs"), &target) {
         Ok(()) => Ok(target),
-        Err(_) if target.join(COMPLETE).is_file() => Ok(target),
+        Err(_) if target.join(COMPLETE_MARKER).is_file() => Ok(target),
         moved => moved
             .context(|| format!("moving the jars to {}", target.display()))
             .map(|()| target),

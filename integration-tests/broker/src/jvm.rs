@@ -23,13 +23,13 @@ const STOP_LIMIT: Duration = Duration::from_secs(30);
 const ATTEMPTS: usize = 3;
 
 /// The processes to start. ZooKeeper starts first.
-pub(crate) struct Prepared {
+pub(crate) struct ClusterSpec {
     pub(crate) zookeeper: Option<ZooKeeperSpec>,
     pub(crate) brokers: Vec<NodeSpec>,
 }
 
 /// Writes the settings of a cluster and formats its data directories.
-pub(crate) fn prepare(config: &ServerConfig, dir: &Path) -> Result<Prepared> {
+pub(crate) fn prepare(config: &ServerConfig, dir: &Path) -> Result<ClusterSpec> {
     if !matches!(config.brokers, 1..=3) {
         return Err(HarnessError::Unsupported(format!(
             "a cluster has 1 to 3 brokers, not {}",
@@ -49,12 +49,12 @@ pub(crate) fn prepare(config: &ServerConfig, dir: &Path) -> Result<Prepared> {
     let zookeeper_port = zookeeper.as_ref().map(|spec| spec.port);
     let cluster_id = cluster_id();
     let mut specs = Vec::with_capacity(config.brokers);
-    for (index, own) in ports.iter().enumerate() {
+    for (index, node_ports) in ports.iter().enumerate() {
         let spec = NodeSpec {
             id: index + 1,
             libs: libs.clone(),
             dir: dir.join(format!("broker-{}", index + 1)),
-            port: own.client,
+            port: node_ports.client,
             jvm_options: jvm_options(config),
             format: config.format.clone(),
             has_zookeeper: zookeeper.is_some(),
@@ -64,7 +64,7 @@ pub(crate) fn prepare(config: &ServerConfig, dir: &Path) -> Result<Prepared> {
         spec.prepare(&properties, &cluster_id)?;
         specs.push(spec);
     }
-    Ok(Prepared {
+    Ok(ClusterSpec {
         zookeeper,
         brokers: specs,
     })

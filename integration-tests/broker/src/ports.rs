@@ -13,9 +13,9 @@ use socket2::{Domain, Socket, Type};
 
 use super::error::{HarnessError, Result};
 
-const LOWEST: u32 = 15_000;
-const COUNT: u32 = 16_000;
-/// A step coprime to `COUNT`, so that consecutive allocations are far apart.
+const LOWEST_PORT: u32 = 15_000;
+const PORT_COUNT: u32 = 16_000;
+/// A step coprime to `PORT_COUNT`, so that consecutive allocations are far apart.
 const STRIDE: u32 = 4_799;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -23,11 +23,11 @@ static NEXT: AtomicU32 = AtomicU32::new(0);
 /// Returns `count` ports that are currently unused. Each process starts at a different position in the range.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let mut found = Vec::with_capacity(count);
-    for _ in 0..COUNT {
+    for _ in 0..PORT_COUNT {
         let turn = NEXT
             .fetch_add(1, Ordering::Relaxed)
             .wrapping_add(std::process::id().wrapping_mul(97));
-        let candidate = LOWEST + (turn % COUNT) * STRIDE % COUNT;
+        let candidate = LOWEST_PORT + (turn % PORT_COUNT) * STRIDE % PORT_COUNT;
         let Ok(port) = u16::try_from(candidate) else { continue };
         if is_free(port) {
             found.push(port);
@@ -37,8 +37,8 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
         }
     }
     Err(HarnessError::Missing(format!(
-        "no {count} free ports between {LOWEST} and {}",
-        LOWEST + COUNT
+        "no {count} free ports between {LOWEST_PORT} and {}",
+        LOWEST_PORT + PORT_COUNT
     )))
 }
 

@@ -13,7 +13,7 @@ use super::server::Server;
 
 const START_LIMIT: Duration = Duration::from_secs(120);
 /// PostgreSQL refuses to run as root. If the tests run as root, it runs with this user and group ID instead.
-const UNPRIVILEGED: u32 = 65_534;
+const UNPRIVILEGED_ID: u32 = 65_534;
 const SETTINGS: [&str; 7] = [
     "--listen_addresses=127.0.0.1",
     "--unix_socket_directories=",
@@ -37,7 +37,7 @@ impl PostgresServer {
         let what = || "preparing the directory of PostgreSQL".to_owned();
         let dir = TempDir::with_prefix("millstream-postgres-").context(what)?;
         if dir.path().metadata().context(what)?.uid() == 0 {
-            std::os::unix::fs::chown(&dir, Some(UNPRIVILEGED), Some(UNPRIVILEGED)).context(what)?;
+            std::os::unix::fs::chown(&dir, Some(UNPRIVILEGED_ID), Some(UNPRIVILEGED_ID)).context(what)?;
         }
         let options = [
             "--auth=trust",

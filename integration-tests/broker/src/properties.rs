@@ -101,9 +101,9 @@ pub(crate) fn for_loopback(
     if let Some(port) = zookeeper {
         use_zookeeper(port, index, own, &mut all);
     }
-    let more: Vec<&Listener> = config.listeners.iter().filter(|l| l.broker == index).collect();
-    if !more.is_empty() {
-        add_listeners(&mut all, own, &more);
+    let extra_listeners: Vec<&Listener> = config.listeners.iter().filter(|l| l.broker == index).collect();
+    if !extra_listeners.is_empty() {
+        add_listeners(&mut all, own, &extra_listeners);
     }
     all.iter().map(|(name, value)| format!("{name}={value}\n")).collect()
 }
@@ -129,9 +129,9 @@ fn use_zookeeper(zookeeper: u16, index: usize, own: &NodePorts, all: &mut BTreeM
     }
 }
 
-fn add_listeners(all: &mut BTreeMap<String, String>, own: &NodePorts, more: &[&Listener]) {
+fn add_listeners(all: &mut BTreeMap<String, String>, own: &NodePorts, extra_listeners: &[&Listener]) {
     let mut advertised = format!("PLAINTEXT://127.0.0.1:{}", own.client);
-    for listener in more {
+    for listener in extra_listeners {
         let Listener {
             name, protocol, port, ..
         } = listener;

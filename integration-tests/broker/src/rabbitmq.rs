@@ -11,7 +11,7 @@ use super::server::Server;
 const START_LIMIT: Duration = Duration::from_secs(180);
 /// The real start script. The `rabbitmq-server` on the `PATH` would switch to the system-wide user and directories.
 const SCRIPT: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
-const PATHS: [&str; 6] = [
+const PATH_VARIABLES: [&str; 6] = [
     "CONF_ENV_FILE",
     "CONFIG_FILE",
     "CONFIG_FILES",
@@ -68,7 +68,7 @@ impl RabbitServer {
         let dir = self.dir.path();
         let child = self
             .command(SCRIPT)
-            .envs(PATHS.map(|name| (format!("RABBITMQ_{name}"), dir.join(name))))
+            .envs(PATH_VARIABLES.map(|name| (format!("RABBITMQ_{name}"), dir.join(name))))
             .env("RABBITMQ_LOG_BASE", dir)
             .env("RABBITMQ_NODENAME", "rabbit@localhost")
             .env("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1")

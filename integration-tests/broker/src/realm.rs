@@ -68,8 +68,8 @@ impl Realm {
             .path()
             .join(principal.replace('/', "-"))
             .with_extension("keytab");
-        let keep = format!("ktadd -k {} {principal}", file.display());
-        for request in [format!("addprinc -randkey {principal}"), keep] {
+        let export_keytab = format!("ktadd -k {} {principal}", file.display());
+        for request in [format!("addprinc -randkey {principal}"), export_keytab] {
             run(tool("kadmin.local", self.dir.path()).args(["-q", &request]))?;
         }
         Ok(file)
@@ -104,8 +104,8 @@ impl Realm {
 
 /// Returns a command for an MIT Kerberos tool. These are usually installed outside an ordinary user's `PATH`.
 fn tool(name: &str, dir: &Path) -> Command {
-    let known = env::var_os("PATH").unwrap_or_default();
-    let places = env::split_paths(&known).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);
+    let search_path = env::var_os("PATH").unwrap_or_default();
+    let places = env::split_paths(&search_path).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);
     let found = places.map(|place| place.join(name)).find(|path| path.is_file());
     let mut command = Command::new(found.unwrap_or_else(|| name.into()));
     command

@@ -5,11 +5,11 @@ use millstream_dsl::{driver::DriverError, engine::ProcessErrorKind, prelude::*};
 use super::{Changelogs, Random, pipe_one, rolling};
 use crate::support::{driver_with, input, with_dead_letters};
 
-pub(super) fn skipping(topology: &Topology) -> TopologyTestDriver {
+pub(super) fn dead_letter_driver(topology: &Topology) -> TopologyTestDriver {
     driver_with(topology, with_dead_letters("dead"))
 }
 
-pub(super) fn cause(error: DriverError) -> Option<FeatureError> {
+pub(super) fn feature_error(error: DriverError) -> Option<FeatureError> {
     let DriverError::Process(error) = error else {
         return None;
     };
@@ -43,10 +43,10 @@ fn a_rejected_record_has_a_typed_error_and_is_not_counted() {
         let driver = TopologyTestDriver::new(&topology).unwrap();
         pipe_one(&driver, "a", 1, 0);
         assert_eq!(
-            cause(driver.pipe_at("in", "a".to_owned(), value, 1).unwrap_err()),
+            feature_error(driver.pipe_at("in", "a".to_owned(), value, 1).unwrap_err()),
             expected
         );
-        let driver = skipping(&topology);
+        let driver = dead_letter_driver(&topology);
         let results = [1, value, 5].map(|value| pipe_one(&driver, "a", value, 0).unwrap_or_default());
         assert_eq!(results, ["1 1", "", "6 2"]);
         assert_eq!((driver.dropped_records(), driver.produced_to("dead").len()), (1, 1));
@@ -60,7 +60,7 @@ fn an_overflow_rejects_the_record_even_if_it_is_not_emitted() {
         let [count] = f.count("count", [days(1)]);
         f.sum("cents", [days(1)], |n| (*n > 0).then_some(*n));
         f.mean("ratio", [days(1)], |n| (*n < 0).then_some(f64::MAX));
-        let driver = skipping(&rolling(f, move |r| r[count].to_string()));
+        let driver = dead_letter_driver(&rolling(f, move |r| r[count].to_string()));
         let results = values.map(|value| pipe_one(&driver, "a", value, 0).unwrap_or_default());
         assert_eq!(results, ["", "", "2"]);
         assert_eq!(driver.produced_to("dead").len(), 1);
@@ -99,7 +99,7 @@ fn invalid_definitions_fail_to_build() {
 }
 
 #[test]
-fn a_foreign_handle_and_an_expired_query_time_are_errors() {
+fn a_feature_of_another_operator_and_an_expired_query_time_are_errors() {
     let [foreign] = Rolling::<i64>::named("other").count("count", [millis(10)]);
     let mut f = Rolling::<i64>::named("f").grace(millis(5));
     let ([count], query) = (f.count("count", [millis(10)]), f.queryable::<String>());

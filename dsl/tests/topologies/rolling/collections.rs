@@ -172,7 +172,7 @@ fn each_element_expires_by_its_own_timestamp() {
 }
 
 #[test]
-fn a_push_logs_one_record_whatever_the_length() {
+fn a_push_writes_one_changelog_record_regardless_of_list_length() {
     let driver = Changelogs::default()
         .start(&topology(Store::list("list"), Store::map("map")).unwrap())
         .unwrap();

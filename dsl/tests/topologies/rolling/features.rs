@@ -40,7 +40,7 @@ impl Settings {
             f.max("max", all, |n| *n as f64 / 4.0),
         );
         let (mean, xor) = (f.mean("mean", all, |n| *n), f.fold("xor", all, |n| *n, |a, b| a ^ b));
-        let (values, signs) = (
+        let (values, remainders) = (
             f.distinct("values", all, |n| *n),
             f.distinct("rest", [all[0]], |n| (*n > 0).then_some(n % 7)),
         );
@@ -57,7 +57,7 @@ impl Settings {
                     r[values[h]],
                 )
             });
-            format!("{each:?} {}", r[signs[0]])
+            format!("{each:?} {}", r[remainders[0]])
         };
         (f, show)
     }
@@ -71,7 +71,7 @@ impl Settings {
                 .filter(|(k, _, time)| start <= *time && *time <= end && k == key);
             records.map(|(_, n, _)| *n).collect::<Vec<_>>()
         });
-        let rests: BTreeSet<_> = within[0].iter().filter(|n| **n > 0).map(|n| n % 7).collect();
+        let remainders: BTreeSet<_> = within[0].iter().filter(|n| **n > 0).map(|n| n % 7).collect();
         let each = within.map(|all| {
             let sum: i64 = all.iter().sum();
             (
@@ -84,7 +84,7 @@ impl Settings {
                 all.iter().collect::<BTreeSet<_>>().len(),
             )
         });
-        format!("{each:?} {}", rests.len())
+        format!("{each:?} {}", remainders.len())
     }
 }
 
@@ -105,7 +105,7 @@ fn compare_with_model(seed: u64, records: usize) {
         random.pick(&[3, 25, 400]),
         random.pick(&[1, 3, 40]),
     );
-    let (mut taken, mut now, mut clock) = (Vec::new(), 0, 0);
+    let (mut accepted, mut now, mut clock) = (Vec::new(), 0, 0);
     for n in 0..records {
         now += if random.below(150) == 0 {
             random.below(500)
@@ -120,8 +120,8 @@ fn compare_with_model(seed: u64, records: usize) {
         let (key, value, time) = (random.key(), random.below(2 * spread) - spread, (now - delay).max(0));
         clock = time.max(clock);
         let expected = (time >= clock - settings.grace).then(|| {
-            taken.push((key.clone(), value, time));
-            settings.expected(&taken, &key, time)
+            accepted.push((key.clone(), value, time));
+            settings.expected(&accepted, &key, time)
         });
         assert_eq!(
             pipe_one(&driver, &key, value, time),
@@ -134,7 +134,7 @@ fn compare_with_model(seed: u64, records: usize) {
             let found = found.map_or_else(|| settings.expected(&[], "", 0), |r| show(&r));
             assert_eq!(
                 found,
-                settings.expected(&taken, &key, time),
+                settings.expected(&accepted, &key, time),
                 "seed {seed}, query {n}, {settings:?}"
             );
         }
@@ -276,7 +276,7 @@ fn features_can_be_added_removed_and_reordered() {
 }
 
 #[test]
-fn a_half_logged_record_leaves_no_lasting_error() {
+fn results_recover_after_restoring_a_partly_written_changelog() {
     let mut f = Rolling::<i64>::named("f").grace(millis(0));
     let ([count], [values]) = (
         f.count("count", [millis(19)]),
@@ -322,7 +322,7 @@ fn late_records_can_be_merged_with_the_results_and_no_name_changes() {
 
 /// If the digest differs, then the format of the stored rows or the value of a result has changed.
 #[test]
-fn rows_and_results_keep_their_bytes() {
+fn the_bytes_of_rows_and_results_match_the_recorded_digest() {
     let (mut features, show) = Settings {
         horizons: [30, 900, 200],
         grace: 40,

@@ -3,7 +3,7 @@ use millstream_dsl::prelude::*;
 
 use super::{
     Changelogs, Random,
-    bad_input::{cause, skipping},
+    bad_input::{dead_letter_driver, feature_error},
     pipe_one, rolling, row_count,
 };
 use crate::support::input;
@@ -18,14 +18,14 @@ struct Settings {
     tile: i64,
     exact_up_to: i64,
     last: usize,
-    share: f64,
+    fraction: f64,
 }
 
 /// The features of one horizon, grouped by how precisely they are compared: `(last, since_previous, distinct)` exactly,
 /// `[variance, std_dev, decayed_sum, decayed_mean]` up to rounding errors, and the quantile up to `QUANTILE_ERROR`.
 type Results = ((Vec<i64>, Option<i64>, i64), [Option<f64>; 4], Option<f64>);
 
-fn is_marked(n: &i64) -> bool {
+fn is_multiple_of_three(n: &i64) -> bool {
     n % 3 == 0
 }
 
@@ -43,7 +43,7 @@ impl Settings {
         let all = self.horizons.map(ms);
         let (last, gap) = (
             f.last("last", self.last, all, |n| *n),
-            f.since_previous("gap", all, is_marked),
+            f.since_previous("gap", all, is_multiple_of_three),
         );
         let (variance, std_dev) = (
             f.variance("var", all, |n| *n),
@@ -51,7 +51,7 @@ impl Settings {
         );
         let sum = f.decayed_sum("sum", ms(HALF_LIFE), all, |n| *n);
         let mean = f.decayed_mean("mean", ms(HALF_LIFE), all, |n| *n as f64);
-        let quantile = f.quantile("quantile", self.share, all, |n| *n as f64 * 0.37);
+        let quantile = f.quantile("quantile", self.fraction, all, |n| *n as f64 * 0.37);
         // With `distinct`, the records of one tile (time bucket) are stored as several entries, not in arrival order.
         let values = f.distinct("values", all, |n| (n % 2 == 0).then_some(n % 5));
         let show = move |r: &Features| {
@@ -73,7 +73,10 @@ impl Settings {
         let times = (end - horizon).div_euclid(tile) * tile..=end;
         let mut within: Vec<_> = records.iter().copied().filter(|(t, _)| times.contains(t)).collect();
         let others = within[..within.len() - usize::from(is_record_result)].iter();
-        let gap = others.filter(|(_, n)| is_marked(n)).map(|(t, _)| end - t).min();
+        let gap = others
+            .filter(|(_, n)| is_multiple_of_three(n))
+            .map(|(t, _)| end - t)
+            .min();
         within.sort_by_key(|(time, _)| *time);
         let mut numbers: Vec<_> = within.iter().map(|(_, n)| *n).collect();
         let last = numbers.iter().rev().take(self.last).copied().collect();
@@ -91,7 +94,7 @@ impl Settings {
             (!within.is_empty()).then(|| decayed(|n| n as f64) / decayed(|_| 1.0)),
         ];
         numbers.sort_unstable();
-        let rank = (self.share * numbers.len() as f64).ceil() as usize;
+        let rank = (self.fraction * numbers.len() as f64).ceil() as usize;
         let quantile = numbers.get(rank.saturating_sub(1)).map(|n| *n as f64 * 0.37);
         ((last, gap, values), floats, quantile)
     }
@@ -128,7 +131,7 @@ fn compare_with_model(seed: u64, records: i64) {
         tile: random.pick(&[1, 2, 7, 50]),
         exact_up_to: random.pick(&[0, 60, 200]),
         last: random.pick(&[1, 3, 40]),
-        share: random.pick(&[0.0, 0.5, 0.9, 1.0]),
+        fraction: random.pick(&[0.0, 0.5, 0.9, 1.0]),
     };
     let (features, show) = settings.define();
     let query = features.queryable::<String>();
@@ -249,9 +252,9 @@ fn last_values_are_columns_of_their_type() {
 
 #[test]
 fn changing_the_length_or_half_life_resets_a_feature_but_changing_the_quantile_does_not() {
-    let version = |n: usize, share: f64| {
+    let version = |n: usize, fraction: f64| {
         let (mut f, all) = (Rolling::<i64>::named("f"), [millis(100)]);
-        let ([last], [quantile]) = (f.last("last", n, all, |n| *n), f.quantile("q", share, all, |n| *n));
+        let ([last], [quantile]) = (f.last("last", n, all, |n| *n), f.quantile("q", fraction, all, |n| *n));
         let [sum] = f.decayed_sum("sum", millis(n as u64), all, |n| *n);
         let query = f.queryable::<String>();
         let show = move |r: &Features| {
@@ -290,7 +293,7 @@ fn a_preview_writes_nothing_and_fails_where_processing_would() {
     });
     let (query, key) = (f.queryable::<String>(), "a".to_owned());
     let topology = rolling(f, move |r| r[last].concat());
-    let driver = skipping(&topology);
+    let driver = dead_letter_driver(&topology);
     pipe_one(&driver, "a", 1, 100);
     let written = driver.produced().len();
     assert_eq!(driver.preview(&query, &key, &4i64, 90).unwrap()[last], ["xxxx"]);
@@ -306,7 +309,7 @@ fn a_preview_writes_nothing_and_fails_where_processing_would() {
         assert!(failure(driver.preview(&query, &key, &value, 100)).contains(&error.to_string()));
         let failing = TopologyTestDriver::new(&topology).unwrap();
         assert_eq!(
-            cause(failing.pipe_at("in", key.clone(), value, 0).unwrap_err()),
+            feature_error(failing.pipe_at("in", key.clone(), value, 0).unwrap_err()),
             Some(error)
         );
     }
@@ -315,7 +318,7 @@ fn a_preview_writes_nothing_and_fails_where_processing_would() {
 
 #[test]
 fn invalid_parameters_fail_to_build() {
-    for (n, share, half_life, message) in [
+    for (n, fraction, half_life, message) in [
         (0, 0.5, 1, "`last` from 1 to 100"),
         (101, 0.5, 1, "`last` from 1 to 100"),
         (1, 95.0, 1, "`q` a share"),
@@ -324,7 +327,7 @@ fn invalid_parameters_fail_to_build() {
     ] {
         let (builder, mut f, all) = (StreamsBuilder::new(), Rolling::<i64>::named("f"), [days(1)]);
         f.last("last", n, all, |n| *n);
-        f.quantile("q", share, all, |n| *n);
+        f.quantile("q", fraction, all, |n| *n);
         f.decayed_sum("sum", millis(half_life), all, |n| *n);
         input::<i64>(&builder).group_by_key().rolling(f, |n, _| *n).to("out");
         assert!(builder.build().err().unwrap().to_string().contains(message));

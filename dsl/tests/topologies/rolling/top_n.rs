@@ -5,7 +5,7 @@ use millstream_dsl::{engine::mutants, operators::Numeric, prelude::*, testing::R
 
 use super::{
     Changelogs, Random,
-    bad_input::{cause, skipping},
+    bad_input::{dead_letter_driver, feature_error},
     row_count,
 };
 
@@ -107,8 +107,11 @@ fn nan_is_rejected_and_removes_the_old_score() {
     let error = TopologyTestDriver::new(&topology)
         .unwrap()
         .pipe("in", "a".to_owned(), 2_000i64);
-    assert_eq!(cause(error.unwrap_err()), Some(FeatureError::NotFinite("best".into())));
-    let driver = skipping(&topology);
+    assert_eq!(
+        feature_error(error.unwrap_err()),
+        Some(FeatureError::NotFinite("best".into()))
+    );
+    let driver = dead_letter_driver(&topology);
     for (key, value) in [("a", 0i64), ("b", 1_000), ("c", 0), ("c", 2_000), ("d", 3_000)] {
         driver.pipe("in", key.to_owned(), value).unwrap();
     }
@@ -121,7 +124,7 @@ fn nan_is_rejected_and_removes_the_old_score() {
 
 /// Simulates a crash under at-least-once processing, just after the top row was deleted. The deletion has reached the
 /// changelog of `best-ranks`, but not those of the other stores. Returns the top key after the deletion is reprocessed.
-fn leader_after_a_lost_list() -> String {
+fn top_key_after_crash() -> String {
     let (topology, query) = ranking(1, |n| n);
     let (runner, mut changelogs) = (Runner::new(&topology).unwrap(), Changelogs::default());
     let mut log = |store: &str| {
@@ -152,9 +155,9 @@ fn leader_after_a_lost_list() -> String {
 
 #[test]
 fn a_list_that_was_not_acknowledged_is_sent_again() {
-    assert_eq!(leader_after_a_lost_list(), "b");
+    assert_eq!(top_key_after_crash(), "b");
     mutants::inject(Some("TopNListNotResent"));
-    let leader = leader_after_a_lost_list();
+    let leader = top_key_after_crash();
     mutants::inject(None);
     assert_eq!(leader == "a", mutants::AVAILABLE);
 }

@@ -31,8 +31,8 @@ fn main() -> Result<(), BoxError> {
     builder.default_serde::<FeatureColumns>(msgpack());
     builder.event_time(EventTime::ordered());
     // On equal timestamps, the source declared first is processed first. A payment thus sees a label of the same time.
-    let known = |label: &Label| Event(Some(label.tx_fraud), 0, 0, FeatureColumns::default());
-    let labels = builder.stream(Consumed::topic("labels")).map_values(known);
+    let label_event = |label: &Label| Event(Some(label.tx_fraud), 0, 0, FeatureColumns::default());
+    let labels = builder.stream(Consumed::topic("labels")).map_values(label_event);
     let customers = builder.stream(Consumed::<i64, _>::topic("payments")).group_by_key();
     let event = |p: &Payment, r: &Features| Event(None, p.terminal_id, p.transaction_id, r.columns());
     let payments = customers.rolling(customer, event).select_key(|_, event| event.1);

@@ -73,14 +73,14 @@ fn main() -> Result<(), BoxError> {
     };
     let differs = |id: &i64| !ours.get(id).is_some_and(|row| is_equal(row, &theirs[id]));
     let different = theirs.keys().copied().filter(differs);
-    let (tied, wrong): (Vec<i64>, Vec<i64>) = different.partition(|id| is_tied(id) && ours.contains_key(id));
+    let (tied, mismatches): (Vec<i64>, Vec<i64>) = different.partition(|id| is_tied(id) && ours.contains_key(id));
     println!(
         "{} rows compared; {} tied and {} other rows differ",
         theirs.len(),
         tied.len(),
-        wrong.len()
+        mismatches.len()
     );
-    match wrong.iter().min() {
+    match mismatches.iter().min() {
         Some(id) => Err(format!("transaction {id} is the first that is missing or has other features").into()),
         None if theirs.is_empty() => Err(format!("{published} has no rows").into()),
         None => Ok(()),

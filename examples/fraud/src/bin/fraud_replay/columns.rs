@@ -77,34 +77,41 @@ pub(crate) struct ChosenColumns {
 
 impl Columns {
     pub(crate) fn choose(&self, names: &[String]) -> Result<ChosenColumns, String> {
-        let required = |given: &Option<String>, usual, flag: &str| {
-            given.clone().or_else(|| recognize(names, usual)).ok_or_else(|| {
-                let is_known = |name: &str| [TIME, CARD, AMOUNT].iter().any(|usual| is_usual(name, usual));
-                let advice = match millstream_files::list_columns(names, is_known) {
-                    Some(names) => format!("add `--{flag} COLUMN` with one of: {names}"),
-                    None => format!("add a header row, or `--{flag} COLUMN`"),
-                };
-                format!("no column has a usual name for the {flag}; {advice}")
-            })
+        let required = |from_flag: &Option<String>, candidates, flag: &str| {
+            from_flag
+                .clone()
+                .or_else(|| find_column(names, candidates))
+                .ok_or_else(|| {
+                    let is_known = |name: &str| {
+                        [TIME, CARD, AMOUNT]
+                            .iter()
+                            .any(|candidates| matches_candidate(name, candidates))
+                    };
+                    let advice = match millstream_files::list_columns(names, is_known) {
+                        Some(names) => format!("add `--{flag} COLUMN` with one of: {names}"),
+                        None => format!("add a header row, or `--{flag} COLUMN`"),
+                    };
+                    format!("no column has a usual name for the {flag}; {advice}")
+                })
         };
         Ok(ChosenColumns {
             time: required(&self.time, TIME, "time")?,
             card: required(&self.card, CARD, "card")?,
             amount: required(&self.amount, AMOUNT, "amount")?,
-            label: self.label.clone().or_else(|| recognize(names, LABEL)),
+            label: self.label.clone().or_else(|| find_column(names, LABEL)),
         })
     }
 }
 
-fn is_usual(name: &str, usual: &[&str]) -> bool {
+fn matches_candidate(name: &str, candidates: &[&str]) -> bool {
     let name = name.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
-    let mut prefixes = usual.iter().filter_map(|usual| name.strip_suffix(usual));
+    let mut prefixes = candidates.iter().filter_map(|candidate| name.strip_suffix(candidate));
     prefixes.any(|prefix| PREFIXES.contains(&prefix))
 }
 
-fn recognize(names: &[String], usual: &[&str]) -> Option<String> {
-    let find = |usual: &&str| names.iter().find(|name| is_usual(name, &[usual]));
-    usual.iter().find_map(find).cloned()
+fn find_column(names: &[String], candidates: &[&str]) -> Option<String> {
+    let find = |candidate: &&str| names.iter().find(|name| matches_candidate(name, &[candidate]));
+    candidates.iter().find_map(find).cloned()
 }
 
 impl fmt::Display for ChosenColumns {

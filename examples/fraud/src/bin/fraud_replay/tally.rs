@@ -19,7 +19,7 @@ impl Tally {
     /// Formats precision and recall. Payments with a blank label are normally left out. But if every label in the file
     /// is either "fraud" or blank, a blank label means "not fraud".
     pub(crate) fn quality(&self) -> String {
-        let share = |whole: u64| match whole {
+        let percentage_of = |whole: u64| match whole {
             0 => "undefined".to_owned(),
             _ => format!("{:.1} %", 100.0 * self.caught as f64 / whole as f64),
         };
@@ -34,8 +34,8 @@ impl Tally {
         };
         format!(
             "{labels}precision  {} ({caught} of {alerts} alerts are fraud)\nrecall     {} ({caught} of {frauds} frauds have an alert)",
-            share(alerts),
-            share(frauds)
+            percentage_of(alerts),
+            percentage_of(frauds)
         )
     }
 }
