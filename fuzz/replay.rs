@@ -29,8 +29,7 @@ pub(crate) fn decode_everything(target: &str, decode: impl Fn(&[u8])) {
     });
 }
 
-/// Returns the package directory. It is read at run time, because a binary may be shared by two clones of the
-/// repository.
+/// Returns the package directory. It is read at run time, because two Git clones may share one test binary.
 fn package_dir() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR").unwrap().into()
 }

@@ -41,8 +41,7 @@ impl Problem {
     }
 
     /// Creates an error that the user must fix by changing an option. The error is fatal. Most rows would fail in the
-    /// same
-    /// way, so a handler that skips bad rows would skip most of the file.
+    /// same way, so a handler that skips bad rows would skip most of the file.
     pub(crate) fn setting(cause: impl Into<String>, advice: &'static str) -> Self {
         Self::new(ErrorKind::Configuration, cause.into(), advice)
     }

@@ -1,6 +1,5 @@
-//! Tests results that are emitted later than their input, such as the final result of a window. If processing such a
-//! result fails, the dead letter must have the key, partition and timestamp of the result, not those of the current
-//! input.
+//! Tests results emitted later than their input, such as the final result of a window. If processing such a result
+//! fails, the dead letter must have the key, partition and timestamp of the result, not of the current input.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use millstream_dsl::{driver::TopologyTestDriver, engine::Topology, prelude::*};

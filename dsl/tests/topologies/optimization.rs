@@ -1,5 +1,4 @@
-//! Tests topology optimization and `TopologyConfig`. A "shared topic" is a repartition topic that the optimizer has
-//! merged.
+//! Tests topology optimization and `TopologyConfig`. A "shared topic" is a merged repartition topic.
 
 use millstream_dsl::{
     prelude::*,

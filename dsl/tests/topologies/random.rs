@@ -16,8 +16,7 @@ impl Random {
     }
 
     /// Returns a random key. The keys are chosen to test the row encoding: some are prefixes of others, and `a\0`
-    /// contains
-    /// the zero byte, which terminates a key inside a store row.
+    /// contains the zero byte, which terminates a key inside a store row.
     pub(crate) fn key(&mut self) -> String {
         self.pick(&["a", "a", "a", "a", "a\0", "ab", ""]).to_owned()
     }

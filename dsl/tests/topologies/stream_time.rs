@@ -90,8 +90,7 @@ fn count(
 
 const OPERATORS: u64 = 12;
 
-/// Adds an operator that buffers its results until stream time has advanced. `kind` is below `OPERATORS` and selects
-/// it.
+/// Adds an operator that buffers its results until stream time has advanced. `kind` selects which operator.
 fn buffering_operator(kind: u64, builder: &StreamsBuilder, a: &Stream, b: &Stream) -> Stream {
     let windows = JoinWindows::of(millis(30)).after(millis(90)).grace(millis(25));
     let counts = |emit| count(kind % 4, &a.merge(b).group_by_key(), emit, Materialized::new());

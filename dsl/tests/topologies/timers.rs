@@ -45,8 +45,7 @@ pub(crate) fn output(driver: &TopologyTestDriver) -> String {
     shown.collect::<Vec<_>>().join(" ")
 }
 
-/// Emits the sum of a key's values once the key has had no record for 10 ms. A zero resets the sum and cancels the
-/// timer.
+/// Emits the sum of a key's values after 10 ms without a record. A zero resets the sum and cancels the timer.
 fn sum_when_quiet(stream: &Stream, keyed: Keyed<String, i64>) -> Stream {
     stream.process_keyed(keyed, |sum: &mut i64, event, out| match event {
         KeyedEvent::Record(0) => {

@@ -74,8 +74,7 @@ impl Generator {
         (0..self.cards).map(move |card| (card_name(card), profile_of(card), before))
     }
 
-    /// Returns the next events as `(card, event, timestamp)`. The result is empty once all payments have been
-    /// generated.
+    /// Returns the next events as `(card, event, timestamp)`. The result is empty after the last payment.
     pub fn step(&mut self) -> Vec<(String, Event, i64)> {
         if self.next_payment >= self.payments {
             return Vec::new();
@@ -129,8 +128,7 @@ impl Generator {
         vec![present_at_home(card, at_ms), self.payment(card, 500, country, at_ms)]
     }
 
-    /// Generates small payments `STEP_MS` apart. `at_ms` must be early enough in a minute for all to fall in one
-    /// window.
+    /// Generates small payments `STEP_MS` apart. `at_ms` must be early in a minute, so that they share a window.
     fn burst_fraud(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
         self.injected.burst += 1;
         let home = profile_of(card).home_country;

@@ -93,8 +93,7 @@ async fn count_alerts_until_done(
 ) -> Result<Summary, BoxError> {
     let mut summary = Summary::default();
     loop {
-        // Check the writer before the lag. A lag of zero proves that all alerts exist only if all input was written
-        // first.
+        // Check the writer before the lag. A lag of zero is final only if all input had been written before.
         let complete = all_is_written();
         let lag = app.lag().await?;
         alerts.read_to_end(|alert| summary.add(&alert.key, alert.value))?;

@@ -8,10 +8,9 @@
 //! | `decisions` (out) | payment ID | [`Decision`], with its reasons |
 //!
 //! Each payment is enriched with its device's history, its card's rolling features and the customer's row. A
-//! [`scoring`]
-//! service then applies [`rules::decide`] over HTTP. After a chargeback, further payments from the same device are
-//! declined. All state except the customers expires. With `--http 8080`, any instance returns a
-//! decision at `http://127.0.0.1:8080/tables/decided/1234`.
+//! [`scoring`] service then applies [`rules::decide`] over HTTP. After a chargeback, further payments from the same
+//! device are declined. All state except the customers expires. With `--http 8080`, any instance returns a decision at
+//! `http://127.0.0.1:8080/tables/decided/1234`.
 //!
 //! The repartition topics are ordered by event time, so a backlog or a replay gives the same verdicts as live input.
 //!

@@ -84,8 +84,7 @@ pub fn topology() -> Result<Topology, BuildError> {
     builder.build()
 }
 
-/// Ranks items by their click count in the hour before their latest click. An item expires after an hour without
-/// clicks.
+/// Ranks items by their click count in the hour before their latest click. An item expires after an idle hour.
 fn trending_items(clicks: &KStream<String, Click>) -> KStream<String, Option<Trending>> {
     let mut features = Rolling::<Click>::named("item-clicks");
     let [last_hour] = features.count("clicks", [hours(1)]);

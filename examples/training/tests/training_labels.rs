@@ -1,5 +1,4 @@
-//! Tests that a chargeback labels its own payment, and affects only the features of payments made after it was
-//! reported.
+//! Tests that a chargeback labels its own payment, and affects only the features of later payments.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream::{prelude::*, replay::Input};

@@ -39,8 +39,7 @@ pub(super) enum Binding {
     Column(usize),
     /// A column that is always read as text.
     Text(usize),
-    /// A nested struct. The CSV writer flattens it into columns such as `field.a` and `field.b`; the members are `a`
-    /// and `b`.
+    /// A nested struct that is stored in flattened columns, such as `field.a` and `field.b`, as the CSV writer does.
     Group(Vec<(String, Binding)>),
 }
 
@@ -176,7 +175,7 @@ fn index_of(binding: &Binding) -> Option<usize> {
 }
 
 /// Finds the column for the field `wanted`. An exact match is preferred, then a `same_name` match, then a nested group.
-/// `all_fields` lists the fields of the row type. A column with the exact name of another field is not a `same_name` match.
+/// A column whose exact name is in `all_fields` belongs to that field, so it is never a `same_name` match.
 fn find(names: &[String], wanted: &str, all_fields: &[&str]) -> Result<Option<Binding>, Problem> {
     let columns = || names.iter().map(String::as_str).zip(0_usize..);
     let mut found: Vec<_> = columns().filter(|(name, _)| *name == wanted).collect();

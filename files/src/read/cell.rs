@@ -110,8 +110,7 @@ impl<'a> Cell<'a> {
         })
     }
 
-    /// Like `to_integer`, but also parses text such as `2025-03-04 10:30` to epoch milliseconds. Used for 64-bit
-    /// fields.
+    /// Like `to_integer`, but also parses text such as `2025-03-04` to epoch milliseconds. Used for 64-bit fields.
     pub(super) fn to_integer_or_time(&self, times: &TimeParser) -> Result<i128, Problem> {
         self.to_integer().or_else(|problem| {
             let has_date = |text: &&str| text.trim().split(['-', '/', '.', ':']).count() > 2;

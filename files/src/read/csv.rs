@@ -57,8 +57,7 @@ impl CsvSource {
         if self.records.is_unterminated && width < expected {
             Problem::file(format!("the file is truncated: {cause}"), EXPORT_AGAIN)
         } else if self.records.spans_lines {
-            // A stray quote may have merged many rows into this record. Skipping it would lose them all, so this is
-            // fatal.
+            // A stray quote may have merged many rows into this record. This is fatal, so that none is skipped.
             Problem::file(cause, "look for a quote that is not closed on this line")
         } else {
             Problem::row(cause)
@@ -77,8 +76,7 @@ impl Source for CsvSource {
             }
         }
         // A missing header is normally detected when the next row is decoded, because the expected columns are not
-        // found.
-        // But if the file has only one row, that row was used as the header and would be lost without an error.
+        // found. But if the file has only one row, that row was used as the header and would be lost without an error.
         match self.header_may_be_data {
             true => Err(Problem::setting(
                 "the only row is not a header with the expected column names",

@@ -73,8 +73,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
             // Older Parquet writers store strings as plain binary columns, so treat valid UTF-8 as a string.
             Cell::Bytes(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => visitor.visit_str(text),
-                // `serde_json::Value` and a flattened `Vec<u8>` reject `visit_bytes`, so present the bytes as a
-                // sequence.
+                // `serde_json::Value` and a flattened `Vec<u8>` reject `visit_bytes`, so visit a sequence instead.
                 Err(_) => SeqDeserializer::<_, Problem>::new(bytes.iter().copied()).deserialize_any(visitor),
             },
             Cell::List(cells) => {
@@ -183,8 +182,7 @@ impl<'de> IntoDeserializer<'de, Problem> for CellDeserializer<'_> {
 /// Implements serde's `MapAccess` over `(name, value)` cells: the fields of a row or a struct, or the entries of a map.
 pub(super) struct Entries<'a, I> {
     entries: I,
-    /// The names that an error message may contain. `None` allows all. It is empty for a nested map, whose keys are
-    /// data.
+    /// The names that errors may contain; `None` allows all. The list is empty for a nested map, whose keys are data.
     loggable_names: Option<&'a [&'static str]>,
     times: &'a TimeParser,
     current: Option<(Cell<'a>, Result<Cell<'a>, Problem>)>,

@@ -50,8 +50,7 @@ impl Dialect {
             for (index, header) in rows.iter().enumerate().take(candidates) {
                 let is_in_header = |name: &&&str| header.fields.iter().any(|field| same_name(field, name));
                 let matching_names = expected.iter().filter(is_in_header).count();
-                // With expected names, `is_unsplit_data` is not needed: a wrong header later fails with a missing
-                // column.
+                // With expected names, skip `is_unsplit_data`: a wrong header later fails with a missing column.
                 let is_plausible =
                     || is_plausible_header(header, &rows[..index]) && !(expected.is_empty() && is_unsplit_data(header));
                 if matching_names == 0 && settings.header_line.is_none() && !is_plausible() {
@@ -85,8 +84,7 @@ impl Dialect {
         let is_field =
             |name: &&String| is_known(name) || name.split_once('.').is_some_and(|(first, _)| is_known(first));
         // A data row can contain one expected name by chance, so with one match `is_header` requires all fields to be
-        // text.
-        // Two matches are enough by themselves, even if another column has a numeric name such as `2024`.
+        // text. Two matches are enough by themselves, even if another column has a numeric name such as `2024`.
         let is_certain = header.fields.iter().filter(is_field).count() > 1 || is_header(&header.fields, is_known);
         Ok(Self {
             delimiter,

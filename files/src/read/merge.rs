@@ -1,5 +1,4 @@
 //! Reads several files, either one after another or merged by timestamp. A file stays open only while its rows are due.
-//! due.
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque},
@@ -22,16 +21,14 @@ struct File<V, K> {
     path: PathBuf,
     size: u64,
     reader: Option<Box<Reader>>,
-    /// The key and value of the file's next row. The timestamp is in `Merge::heads`. `Row` is not used, as it is not
-    /// `Send`.
+    /// The key and value of the file's next row. A whole `Row` is not stored, because it is not `Send`.
     head: (Option<K>, Option<V>),
 }
 
 pub(super) struct Merge<V, K> {
     files: Vec<File<V, K>>,
     is_by_time: bool,
-    /// The files that are not open yet, sorted by the timestamp of their first row. All timestamps are 0 unless
-    /// `is_by_time`.
+    /// The files that are not open yet, sorted by their first row's timestamp, which is 0 unless `is_by_time`.
     unopened: VecDeque<TimeAndIndex>,
     /// A min-heap with the timestamp of each open file's next row.
     heads: BinaryHeap<Reverse<TimeAndIndex>>,

@@ -49,8 +49,7 @@ pub struct FileInput<V, K = String> {
     decoder: Decoder<V, K>,
     order: RowOrder,
     /// True until the first row's timestamp has been checked. The `time` function may return a raw number from the
-    /// file,
-    /// which could be in seconds or microseconds instead of milliseconds.
+    /// file, which could be in seconds or microseconds instead of milliseconds.
     is_unit_unchecked: bool,
     files: Option<Merge<V, K>>,
     failure: Option<Error>,
@@ -114,8 +113,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     /// plain numbers are not. Reading fails if the first row's number appears to be in another unit, such as seconds.
     pub fn time<T: Into<i64> + 'static>(mut self, time: impl Fn(&V) -> T + Send + 'static) -> Self {
         // A `Timestamp` normally converts the unit itself. But with `#[serde(flatten)]` (`Shape::Map`), serde buffers
-        // the
-        // fields before it knows their types, so the number is not converted and must be checked.
+        // the fields before it knows their types, so the number is not converted and must be checked.
         self.is_unit_unchecked =
             TypeId::of::<T>() != TypeId::of::<Timestamp>() || self.decoder.settings.shape == Shape::Map;
         self.decoder.settings.time_column = None;
@@ -146,8 +144,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     /// Sets the unit of numbers in the time column and in [`Timestamp`] fields. By default, the unit is detected for
-    /// each
-    /// number, by choosing the unit that gives a date between the years 1980 and 2286.
+    /// each number, by choosing the unit that gives a date between the years 1980 and 2286.
     pub fn time_unit(mut self, unit: TimeUnit) -> Self {
         self.decoder.settings.times.unit = Some(unit);
         self
@@ -174,8 +171,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     /// Reads a column as text even if it contains only digits. This is needed where the field's type is not known to
-    /// the
-    /// reader, and is therefore guessed: in a `serde_json::Value`, and in a struct with `#[serde(flatten)]`.
+    /// the reader, and is therefore guessed: in a `serde_json::Value`, and in a struct with `#[serde(flatten)]`.
     pub fn text_column(mut self, name: impl Into<String>) -> Self {
         self.decoder.settings.text_columns.push(name.into());
         self

@@ -116,8 +116,7 @@ pub(super) enum FieldKind {
     /// Text that can be a name, such as `amount` or `30 day sum`.
     Text,
     /// Digits without any letter, or at least six digits among letters. This may be data, such as `$7` or `c123456`. It
-    /// may
-    /// also be a column name, such as `25%` or `sales_20250304`.
+    /// may also be a column name, such as `25%` or `sales_20250304`.
     Doubtful,
     /// A number or a time, such as `1.234,5` or `2025-03-04T10:30Z`.
     NumberOrTime,

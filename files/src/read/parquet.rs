@@ -37,13 +37,11 @@ pub(super) struct ParquetSource {
     batches: ParquetRecordBatchReader,
     names: Vec<String>,
     projection: Vec<usize>,
-    /// The arrays of the current batch, indexed by the column's position in the file. `None` if a column is not
-    /// decoded.
+    /// The arrays of the current batch, indexed by the column's position in the file. `None` for an unused column.
     columns: Vec<Option<ArrayRef>>,
     /// The values of the columns from `partition_columns`. In `names`, these columns follow the file's own columns.
     partition_values: Vec<Option<String>>,
-    /// The decimal mark of each column. Unless the user has set it, it is inferred from the first batch of a text
-    /// column.
+    /// The decimal mark of each column. Unless the user has set it, a text column's first batch determines it.
     decimal_marks: Vec<Option<DecimalMark>>,
     batch_rows: usize,
     index: usize,
@@ -106,8 +104,7 @@ fn partition_columns(path: &Path) -> impl Iterator<Item = (String, Option<String
 }
 
 /// Loads the metadata. The embedded Arrow schema is ignored, so that each Parquet type always maps to the same Arrow
-/// type.
-/// INT96 timestamps are read as microseconds, as in Spark, because nanoseconds overflow after the year 2262.
+/// type. INT96 timestamps are read as microseconds, as in Spark, because nanoseconds overflow after the year 2262.
 fn metadata(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let metadata = ArrowReaderMetadata::load(file, options.clone())?;

@@ -5,8 +5,7 @@ use glob::{MatchOptions, Pattern};
 
 use crate::{format::Format, problem::Problem};
 
-/// Expands a file path, a directory or a glob pattern into `(path, size)` pairs, sorted by name. Fails if there are
-/// none.
+/// Expands a file, a directory or a glob pattern into `(path, size)` pairs, sorted by name. Fails if no file matches.
 pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(PathBuf, u64)>, Problem> {
     let text = pattern.to_string_lossy();
     let mut paths = if pattern.is_dir() {

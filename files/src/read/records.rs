@@ -93,8 +93,7 @@ impl<R: BufRead> Records<R> {
         loop {
             let buffer = self.input.fill_buf().map_err(Problem::reading)?;
             self.is_unterminated = buffer.is_empty();
-            // At the end of the input, pass the parser a line break. That completes the last record, unless a quote is
-            // open.
+            // At the end of input, pass the parser a line break. That ends the last record, unless a quote is open.
             let buffer = if self.is_unterminated { &b"\n"[..] } else { buffer };
             let (bytes, ends) = (&mut self.bytes[length..], &mut self.ends[self.width..]);
             let (result, read, written, fields) = self.parser.read_record(buffer, bytes, ends);

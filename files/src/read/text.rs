@@ -120,8 +120,7 @@ impl Utf16 {
         for character in char::decode_utf16(units) {
             match character {
                 Ok(character) => text.extend(character.encode_utf8(&mut [0; 4]).as_bytes()),
-                // Emit 0xff, which is invalid in UTF-8. The caller then rejects the row and reports its line and
-                // column.
+                // Emit 0xff, which is invalid in UTF-8. The row is then rejected with its line and column.
                 Err(_) => text.push(0xff),
             }
         }

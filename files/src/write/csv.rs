@@ -38,8 +38,7 @@ impl CsvEncoder {
     }
 
     /// Writes the header `names`. If rows were already written, starts a new file and copies those rows into it. No
-    /// value
-    /// is lost, because an old column can be absent from `names` only if all its values were null.
+    /// value is lost, because an old column can be absent from `names` only if all its values were null.
     fn change_header(&mut self, names: Vec<String>) -> Result<(), Problem> {
         check_names(names.iter().map(String::as_str))?;
         self.file.write_and_clear(&mut self.buffer)?;

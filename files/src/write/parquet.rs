@@ -35,8 +35,7 @@ pub(super) struct ParquetEncoder {
     part: Option<PartialFile>,
 }
 
-/// An unfinished temporary file. A Parquet file has one schema, so a new `PartialFile` is started if the columns
-/// change.
+/// An unfinished temporary file. A Parquet file has one schema, so a change of columns starts a new `PartialFile`.
 struct PartialFile {
     writer: ArrowWriter<File>,
     schema: SchemaRef,
@@ -67,8 +66,7 @@ impl ParquetEncoder {
             .set_compression(Compression::SNAPPY)
             .set_max_row_group_row_count(Some(ROW_GROUP_ROWS))
             .set_max_row_group_bytes(Some(ROW_GROUP_BYTES));
-        // Floats and IDs rarely repeat, so dictionary encoding wastes time. Disable it for floats; limit it for
-        // integers.
+        // Floats and IDs rarely repeat, so a dictionary wastes time. Disable it for floats, and limit it for integers.
         for field in &fields {
             let column = ColumnPath::new(vec![field.name().clone()]);
             if field.data_type().is_floating() {

@@ -14,8 +14,7 @@ use crate::{Timestamp, VALUE_COLUMN, problem::Problem};
 const BATCH_ROWS: usize = 4096;
 const BATCH_BYTES: usize = 16 << 20;
 
-/// Writes batches to a temporary file. If a batch adds a column or widens a type, earlier batches are rewritten as
-/// needed.
+/// Writes batches to a temporary file. If a batch changes the file's columns, the earlier batches are rewritten.
 pub(super) trait Encoder: Send {
     fn write(&mut self, columns: &[(&str, &Column)]) -> Result<(), Problem>;
     /// Completes the file. `write` must have been called at least once.
@@ -57,8 +56,7 @@ impl Table {
         row.value.serialize(&mut self.value)
     }
 
-    /// Infers the columns from a row that `FileOutput::since` omits. The file then has its columns even if it has no
-    /// rows.
+    /// Infers the columns from a row that `FileOutput::since` omits. A file without rows then still has columns.
     pub(super) fn infer_columns<K, V: Serialize>(
         &mut self,
         row: &Row<K, V>,

@@ -44,8 +44,7 @@ pub struct Listener {
 
 impl ServerConfig {
     /// Configures a cluster of 1 to 3 brokers. Each broker is also a KRaft controller. The exception is a cluster of
-    /// two,
-    /// where only the first broker is a controller, so that the quorum survives the loss of the second.
+    /// two, where only the first broker is a controller, so that the quorum survives the loss of the second.
     pub fn new(brokers: usize) -> Self {
         Self {
             brokers,
@@ -92,8 +91,7 @@ impl ServerConfig {
     }
 
     /// Adds a listener on `port` that advertises the port `advertised`, so that clients connect through a proxy there.
-    /// The
-    /// n-th call applies to the n-th broker. Call this once per broker or not at all. Inter-broker traffic uses the
+    /// The n-th call applies to the n-th broker. Call this once per broker or not at all. Inter-broker traffic uses the
     /// default listener.
     #[must_use]
     pub fn second_listener(mut self, port: u16, advertised: u16) -> Self {

@@ -108,8 +108,7 @@ pub(crate) fn download(wanted: &[Artifact<'_>], dir: &Path) -> Result<()> {
     download_pinned(wanted, &[], dir)
 }
 
-/// Downloads the artifacts to `dir/libs`. `pins` are imported as BOMs, which set the versions of transitive
-/// dependencies.
+/// Downloads the artifacts to `dir/libs`. `pins` are BOMs, which set the versions of transitive dependencies.
 pub(crate) fn download_pinned(wanted: &[Artifact<'_>], pins: &[Artifact<'_>], dir: &Path) -> Result<()> {
     let list = |artifacts: &[Artifact<'_>], more: &str| {
         let dependencies = artifacts.iter().map(|(group, artifact, version)| {

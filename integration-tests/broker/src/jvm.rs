@@ -191,8 +191,7 @@ impl JvmCluster {
         node.wait_ready()
     }
 
-    /// Restarts a broker with another Kafka version and changed settings. A cluster in ZooKeeper mode stays in that
-    /// mode.
+    /// Restarts a broker with another Kafka version and changed settings. A ZooKeeper cluster keeps using ZooKeeper.
     pub fn upgrade_broker(&mut self, index: usize, version: Version, properties: &[(&str, &str)]) -> Result<()> {
         let libs = kafka_libs_of(version)?;
         self.stop_broker(index)?;
@@ -208,8 +207,7 @@ impl JvmCluster {
         Ok(log_dirs(&spec.data(), spec.disks))
     }
 
-    /// Launches all stopped brokers before waiting for any, because a broker is not ready until the controller quorum
-    /// is.
+    /// Launches all stopped brokers before waiting for any, because a single broker has no controller quorum.
     pub fn start_all(&mut self) -> Result<()> {
         for node in &mut self.nodes {
             node.launch()?;

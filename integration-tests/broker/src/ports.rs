@@ -50,13 +50,11 @@ pub(crate) fn is_free(port: u16) -> bool {
 /// Binds a socket to the port without listening on it. Fails if a server listens there.
 ///
 /// The socket must not listen. If another thread forks a process meanwhile, the child inherits the socket until it
-/// calls
-/// `exec`. A listening socket would then accept connections after `is_free` has returned, and `wait_until_open` would
-/// mistake it for the server.
+/// calls `exec`. A listening socket would then accept connections after `is_free` has returned, and `wait_until_open`
+/// would mistake it for the server.
 fn probe(port: u16) -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    // With `SO_REUSEADDR`, which servers set too, neither a TIME_WAIT connection nor an inherited probe blocks the
-    // port.
+    // Servers set `SO_REUSEADDR` too, so neither a TIME_WAIT connection nor an inherited probe blocks the port.
     socket.set_reuse_address(true)?;
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
     Ok(socket)

@@ -50,8 +50,7 @@ impl RabbitServer {
             mapper_port: ports[1],
             cluster_port: ports[2],
         };
-        // Start Erlang's port mapper, `epmd`, explicitly. Erlang would otherwise start it as a daemon that outlives the
-        // test.
+        // Start Erlang's port mapper, `epmd`, explicitly. Erlang would start it as a daemon that outlives the test.
         let mapper = server.command("epmd").spawn().context(what)?;
         server.port_mapper = Some(Server::watch_until_ready(
             "epmd",

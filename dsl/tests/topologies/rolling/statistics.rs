@@ -66,8 +66,7 @@ impl Settings {
     }
 
     /// Computes the expected features at time `end`. `records` are the `(timestamp, value)` pairs of one key, in
-    /// arrival
-    /// order. `is_record_result` is true for the output of the last record, and false for an interactive query.
+    /// arrival order. `is_record_result` is true for the output of the last record, and false for an interactive query.
     fn expected(self, horizon: i64, records: &[(i64, i64)], end: i64, is_record_result: bool) -> Results {
         let tile = if horizon > self.exact_up_to { self.tile } else { 1 };
         let times = (end - horizon).div_euclid(tile) * tile..=end;

@@ -30,8 +30,7 @@ fn the_target_table_equals_the_sql_join_after_random_changes_and_kills() {
         let before = checksum();
         let mut application = Program::start(&["order-details"], &broker, state.path());
         application.wait_while(|| (checksum() == before).then(|| format!("no output in round {round}")));
-        // Debezium converts snapshot rows and WAL changes with different code, so insert the sample rows in both
-        // phases.
+        // Debezium converts snapshot rows and WAL changes with different code, so insert the samples in both phases.
         seeded(
             round,
             &format!("call add_samples({}); call change(150)", 1000 + round * 100),
