@@ -1,8 +1,8 @@
-//! The expected output of a counting application, regardless of faults.
+//! Computes the expected output of a counting application, and compares the committed output with it.
 //!
-//! This *reference fold* is computed from the input topic alone, and compared with the committed output element by
-//! element. The checker collects every violation, because their pattern (keys, loss or duplication, position)
-//! identifies the protocol step that failed. A run that compared nothing fails.
+//! The expected output is called the *fold*, and is computed from the input topic alone. The comparison collects every
+//! violation, because their pattern shows which protocol step failed: which keys are affected, at which position, and
+//! whether results were lost or duplicated. A comparison of zero results fails.
 
 use std::collections::BTreeMap;
 

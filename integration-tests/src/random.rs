@@ -1,4 +1,4 @@
-//! The random generator for seeded test input. Seeds are pinned, so its sequences must not change.
+//! The random number generator for test input. Tests rely on specific seeds, so its output must never change.
 
 /// A linear congruential generator with the multiplier of Knuth's MMIX.
 pub struct Lcg {

@@ -1,4 +1,4 @@
-//! Typed access to the fields of one JSON object of a case. A null field counts as absent.
+//! Typed access to the fields of one JSON object in a conformance test case. A null field counts as absent.
 use serde_json::Value as Json;
 
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +58,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// Rejects unknown fields.
+    /// Returns an error if the object has a field that is not in `known`.
     pub(crate) fn only(self, known: &[&str]) -> Result<(), String> {
         let mut fields = self.0.as_object().into_iter().flatten();
         match fields.find(|(name, v)| !v.is_null() && !known.contains(&name.as_str())) {
@@ -67,7 +67,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// Like `only`, and also accepts the fields that every step with an input has.
+    /// Like `only`, but also accepts `id`, `op` and `from`, which are common to all topology steps that have an input.
     pub(crate) fn only_step(self, known: &[&str]) -> Result<(), String> {
         self.only(&[known, &["id", "op", "from"]].concat())
     }

@@ -1,4 +1,6 @@
-//! Compares a result with the one recorded from Kafka Streams, using one rule per section (`README.md`, section 7).
+//! Compares Millstream's result for a test case with the result that was recorded from Kafka Streams.
+//!
+//! A *section* is a top-level field of the result object. `README.md`, section 7, gives the comparison rule for each.
 use serde_json::Value as Json;
 
 pub(crate) const SECTIONS: [&str; 11] = [
@@ -109,7 +111,7 @@ fn empty(json: &Json) -> bool {
     }
 }
 
-/// Describes the first difference between two values. Numbers are compared by value.
+/// Describes the first difference between two JSON values at the path `at`. Numbers are compared numerically.
 fn values(at: &str, want: &Json, got: &Json) -> Option<String> {
     match (want, got) {
         _ if at.is_empty() && empty(want) && empty(got) => None,

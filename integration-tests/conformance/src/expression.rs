@@ -1,4 +1,6 @@
-//! The function language of cases: steps joined by `|`, evaluated for one record.
+//! The expression language in which test cases write user functions (`README.md`, section 2).
+//!
+//! An expression is a chain of *steps* joined by `|`, such as `upper|append:!`. It is evaluated for one record.
 use crate::value::{Dyn, FunctionFailed};
 
 /// The value passed between the steps of an expression.
@@ -44,7 +46,7 @@ enum Step {
     OnValue(OnValue),
 }
 
-/// Steps that map null to null.
+/// Steps that transform a non-null value. If their input is null, their result is null.
 #[derive(Clone, Debug)]
 enum OnValue {
     Identity,

@@ -1,4 +1,4 @@
-//! The joiners, initializers and aggregators that cases refer to by name.
+//! The joiners, initializers and aggregators that conformance test cases refer to by name.
 use crate::value::{Dyn, FunctionFailed};
 
 /// Joins two values, either of which may be null.
@@ -55,7 +55,7 @@ pub(crate) fn initializer(name: &str) -> Result<Dyn, String> {
     }
 }
 
-/// Aggregators, adders, subtractors, reducers and session mergers.
+/// A function that combines an aggregate with a value: an aggregator, adder, subtractor, reducer or session merger.
 #[derive(Clone, Debug)]
 pub(crate) enum Fold {
     Joined(&'static str),

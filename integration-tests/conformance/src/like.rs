@@ -1,7 +1,7 @@
-//! The Rust types that keys and values of a case have in the DSL, and their conversion to the dynamic value.
+//! Converts between the Rust types of keys and values in the DSL and [`Dyn`], the dynamic value of test cases.
 //!
-//! The DSL is typed, cases are not: most steps use [`Dyn`], but some operators decide a type themselves (a count is an
-//! `i64`, a windowed key a `Windowed<K>`, a table seen as a stream has `Option<V>`).
+//! The DSL is statically typed, but test cases are not. Most operators can use [`Dyn`] directly. Some operators fix
+//! their result type: a count is an `i64`, a windowed key is a `Windowed<K>`, and `to_stream` yields `Option<V>`.
 use std::marker::PhantomData;
 
 use millstream_dsl::{
@@ -17,7 +17,7 @@ use crate::{
 /// A Rust type for keys or values that converts to and from `Dyn`.
 pub(crate) trait Like: Clone + Send + Sync + Sized + 'static {
     fn to_dyn(&self) -> Dyn;
-    /// Returns `None` for a value of another type, where Java would fail a cast.
+    /// Returns `None` if `value` does not have this type. Java would throw a `ClassCastException`.
     fn from_dyn(value: Dyn) -> Option<Self>;
 }
 
@@ -86,7 +86,7 @@ impl<T: Like> Like for Windowed<T> {
     }
 }
 
-/// Adapts a serde that a case names to one of these types.
+/// Implements `Serde<T>` for any `Like` type `T`, by delegating to the `SerdeKind` that the test case names.
 #[derive(Clone, Debug)]
 pub(crate) struct LikeSerde<T> {
     kind: SerdeKind,

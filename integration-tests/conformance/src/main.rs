@@ -1,9 +1,11 @@
-//! Runs recorded behaviour of Kafka Streams against Millstream: `conformance [--print] PATH...`.
+//! Runs test cases on Millstream and compares the results with results that were recorded from Kafka Streams.
 //!
-//! A path is a case, a folder of cases, or a `.jsonl` file with one case per line. Without `--print`, the output is one
-//! line for each failing case and section, then `N passed, M failed`; the exit status is 0 only if all pass. Cases that
-//! Kafka Streams gets wrong, and that `docs/from-kafka-streams.md` lists as deliberate deviations, are counted
-//! separately as `K deviating quirks`. With `--print`, the output is the results (section 9 of the case format).
+//! Usage: `conformance [--print] PATH...`. A path is a case file, a directory of cases, or a `.jsonl` file with one
+//! case per line. With `--print`, the results are printed instead of compared (`README.md`, section 9).
+//!
+//! Otherwise the output has one line for each part of a result that differs, and then `N passed, M failed`. The exit
+//! status is 0 only if no case fails. A *quirk* is a case that Kafka Streams gets wrong. If
+//! `docs/from-kafka-streams.md` lists it as a deliberate deviation, it is counted separately, in `K deviating quirks`.
 #![expect(clippy::print_stdout, reason = "a command that reports on standard output")]
 use std::{path::PathBuf, process::ExitCode};
 

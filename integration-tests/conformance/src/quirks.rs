@@ -16,12 +16,13 @@ pub(crate) fn deviating() -> Vec<&'static str> {
         .collect()
 }
 
-/// Returns the correct results of the cases in which Kafka Streams loses data.
+/// Returns the entries of `corrections.jsonl`. Each is the correct result of a case in which Kafka Streams loses data.
 pub(crate) fn corrections() -> Result<Vec<Json>, serde_json::Error> {
     CORRECTIONS.lines().map(serde_json::from_str).collect()
 }
 
-/// Returns the case with the sections of its correction as the expected result, if it has one.
+/// Returns a copy of `case` whose expected result is overridden by the fields of its entry in `corrections`. Returns
+/// `None` if the case has no entry.
 pub(crate) fn corrected(case: &Json, corrections: &[Json]) -> Option<Json> {
     let correction = corrections.iter().find(|c| c["name"] == case["name"])?;
     let mut case = case.clone();

@@ -1,4 +1,4 @@
-//! Reads stores, for `read` events and for the contents of all stores at the end of a run.
+//! Reads state stores and formats their rows as JSON, for the `read` events of a test case and for the end of a run.
 use std::rc::Rc;
 
 use millstream_dsl::{driver::TopologyTestDriver, engine::Topology};
@@ -14,7 +14,7 @@ use crate::{
     value::Dyn,
 };
 
-/// Parts of the names of join and buffer stores, which results omit.
+/// A store whose name contains one of these strings belongs to a join or a suppression buffer. Results omit it.
 const HIDDEN: [&str; 14] = [
     "JOINTHIS",
     "JOINOTHER",
@@ -50,6 +50,7 @@ fn row(mut cells: Vec<Json>, timestamped: bool, timestamp: i64) -> Json {
     Json::Array(cells)
 }
 
+/// Formats the raw rows of one store as JSON.
 struct View<'a> {
     serdes: &'a StoreSerdes,
     timestamped: bool,
@@ -131,7 +132,7 @@ fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> View<'a> 
     }
 }
 
-/// Returns the contents of all stores that results include.
+/// Returns the contents of the key-value, window and session stores, except those that `HIDDEN` excludes.
 pub(crate) fn stores(driver: &TopologyTestDriver, topology: &Topology, catalogue: &Catalogue) -> Result<Json, String> {
     let mut out = Map::new();
     for definition in topology.all_stores() {
@@ -175,7 +176,7 @@ fn session(state: &TaskState, name: &str) -> Result<Rc<SessionStore>, String> {
     state.session(name).ok_or_else(|| format!("no session store {name}"))
 }
 
-/// The arguments of a read, as bytes.
+/// The arguments of a `read` event. `from` and `to` are a time range, and `lo` and `hi` a range of serialized keys.
 struct Query<'a> {
     args: Args<'a>,
     from: i64,

@@ -11,6 +11,7 @@ use crate::value::Dyn;
 /// The side effects of a run. It is shared with the functions of the topology, which must be `Send + Sync`.
 #[derive(Debug)]
 pub(crate) struct Recorder {
+    /// The index of the test case's event that is being processed, or -1 before the first event.
     at: AtomicI64,
     peeks: Mutex<Vec<Json>>,
     branches: Mutex<Map<String, Json>>,

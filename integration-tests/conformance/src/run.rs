@@ -123,6 +123,7 @@ struct Run<'a> {
     recorder: Arc<Recorder>,
     catalogue: Catalogue,
     produced: Vec<Json>,
+    /// For each dropped record, the index of the event during which it was dropped, or -1 if that was during start-up.
     dropped: Vec<i64>,
     reads: Vec<Json>,
 }
@@ -228,7 +229,8 @@ fn decode(case: &Json, topic: &str, part: &str, bytes: &Json) -> Json {
     }
 }
 
-/// Separates the records of user topics from those of internal topics.
+/// Adds the produced records, branch names and `peek` calls to `out`. Records of internal topics go under `internal`,
+/// and all other records under `outputs`.
 fn finish(
     out: &mut Map<String, Json>,
     produced: Vec<Json>,

@@ -1,7 +1,7 @@
-//! The serdes of cases by name, over dynamic values.
+//! The serdes that test cases refer to by name. They serialize and deserialize the dynamically typed value `Dyn`.
 use crate::value::Dyn;
 
-/// A serde that a case names. Case format, section 1.
+/// A serde that a test case can name (`README.md`, section 1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum SerdeKind {
     #[default]
@@ -10,8 +10,9 @@ pub(crate) enum SerdeKind {
     Int,
     Double,
     Bytes,
-    /// A string serde that fails to serialize and deserialize `poison`.
+    /// A string serde that returns an error for the string `poison`, in both directions.
     Picky,
+    /// The serde of the inner key, and the window size in milliseconds.
     TimeWindowed(Box<SerdeKind>, i64),
     SessionWindowed(Box<SerdeKind>),
 }
@@ -54,7 +55,7 @@ impl SerdeKind {
         })
     }
 
-    /// Returns the variant of this serde that accepts every value, for events and reports.
+    /// Replaces `Picky` with the plain string serde, so that the runner itself can encode and decode `poison`.
     pub(crate) fn lenient(&self) -> Self {
         if *self == Self::Picky { Self::Text } else { self.clone() }
     }

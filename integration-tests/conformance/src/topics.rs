@@ -1,4 +1,4 @@
-//! The internal topics, co-partition groups and sub-topologies of a topology in the form of case results.
+//! Formats a topology's internal topics, co-partition groups and sub-topologies as JSON, for the result of a test case.
 use std::collections::BTreeSet;
 
 use millstream_dsl::engine::{InternalTopic, TopicRef, Topology};
@@ -20,7 +20,7 @@ fn config(topic: &InternalTopic) -> Json {
 pub(crate) fn subtopologies(topology: &Topology, application_id: &str) -> Json {
     let mut out = Map::new();
     for part in topology.subtopologies() {
-        // Recordings omit pattern subscriptions, and sub-topologies that read only from patterns.
+        // The results recorded from Kafka Streams omit topic patterns, and sub-topologies that read only patterns.
         let known: Vec<TopicRef> = part.sources.iter().filter(|t| !t.is_pattern()).cloned().collect();
         if known.is_empty() {
             continue;
@@ -72,7 +72,7 @@ pub(crate) fn copartition(topology: &Topology, application_id: &str) -> Json {
     json!(groups)
 }
 
-/// Returns the internal topics, which are those that the result lists under a sub-topology.
+/// Returns the names of all repartition and changelog topics in the JSON that the function `subtopologies` returned.
 pub(crate) fn internal(subtopologies: &Json) -> BTreeSet<String> {
     let parts = subtopologies.as_object().into_iter().flat_map(Map::values);
     let topics = parts.flat_map(|part| ["repartition", "changelogs"].map(|kind| part[kind].as_object()));

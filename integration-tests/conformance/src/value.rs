@@ -1,8 +1,8 @@
-//! The dynamically typed keys and values of cases.
+//! The dynamically typed keys and values of conformance test cases. `README.md` defines the format of a case.
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value as Json, json};
 
-/// A key or value of a case. Case format, section 1.
+/// A key or value of any type that a test case can use (`README.md`, section 1).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Dyn {
     Null,
@@ -14,7 +14,7 @@ pub(crate) enum Dyn {
     Windowed { key: Box<Dyn>, start: i64, end: i64 },
 }
 
-/// The error of a case's function, which stands in for a failing user function.
+/// The error that a function in a test case returns. It simulates an exception in user code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct FunctionFailed(pub String);
@@ -28,7 +28,7 @@ impl Dyn {
         Self::Text(text.to_owned())
     }
 
-    /// Implements `text(x)` of the case format.
+    /// Converts the value to a string, as `text(x)` in `README.md` specifies.
     pub(crate) fn text(&self) -> String {
         match self {
             Self::Null => "null".into(),
@@ -41,7 +41,7 @@ impl Dyn {
         }
     }
 
-    /// Implements `num(x)` of the case format.
+    /// Converts the value to an integer, as `num(x)` in `README.md` specifies. Null becomes 0.
     pub(crate) fn number(&self) -> Result<i64, FunctionFailed> {
         match self {
             Self::Null => Ok(0),
@@ -97,7 +97,7 @@ pub(crate) fn unbase64(text: &str) -> Result<Vec<u8>, String> {
     STANDARD.decode(text).map_err(|e| format!("{text}: {e}"))
 }
 
-/// Formats a double as Java does outside scientific notation (1.0, 0.25), which is enough for the cases.
+/// Formats a double like Java's `Double.toString` (1.0, 0.25). No test case needs Java's scientific notation.
 fn double_text(n: f64) -> String {
     if n == n.trunc() && n.abs() < 1e7 {
         format!("{n:.1}")

@@ -1,4 +1,4 @@
-//! Application processes of a scenario: started, killed with `kill -9`, restarted on the same state directory.
+//! Starts, signals and kills the application processes of a fault scenario. A restart can reuse the state directory.
 //!
 //! The process is this crate's `counting-app`, an ordinary Millstream application. It reports events as JSON lines on
 //! standard output, which [`AppProcess`] collects.
@@ -22,7 +22,7 @@ pub enum AppEvent {
     State {
         /// Name of the state, as in Kafka Streams.
         state: String,
-        /// Milliseconds since the process began.
+        /// Milliseconds since the process started.
         after_ms: u64,
         /// Changelog records restored so far.
         restored_records: u64,
@@ -45,7 +45,7 @@ pub struct AppOptions {
     pub application_id: String,
     /// State directory of this instance.
     pub state_dir: PathBuf,
-    /// Exactly-once or at-least-once.
+    /// Whether to use exactly-once processing instead of at-least-once.
     pub exactly_once: bool,
     /// Source topic.
     pub input: String,
@@ -53,11 +53,11 @@ pub struct AppOptions {
     pub output: String,
     /// The record cache size. 0 forwards every update.
     pub cache_bytes: usize,
-    /// Memory of the persistent stores.
+    /// The memory budget of the persistent state stores.
     pub state_memory_bytes: usize,
-    /// More arguments of `counting-app`.
+    /// Additional command-line arguments for `counting-app`.
     pub arguments: Vec<String>,
-    /// Environment of the process, for instance a failpoint.
+    /// Additional environment variables, for example the one that enables a failpoint.
     pub environment: Vec<(String, String)>,
     /// A wrapper program and its arguments. Empty to run the application directly.
     pub runner: Vec<String>,
@@ -120,7 +120,7 @@ impl AppProcess {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the milliseconds since start and the changelog records restored when the instance first reached RUNNING.
+    /// Returns `(milliseconds since start, changelog records restored)` from the first transition to RUNNING.
     pub fn first_running(&self) -> Option<(u64, u64)> {
         self.events().iter().find_map(|event| match event {
             AppEvent::State {
@@ -133,7 +133,7 @@ impl AppProcess {
         })
     }
 
-    /// Waits until the instance has reached RUNNING.
+    /// Waits until the instance has reached RUNNING. Returns the result of `first_running`, or `None` on timeout.
     pub fn wait_until_running(&self, limit: Duration) -> Option<(u64, u64)> {
         let deadline = Instant::now() + limit;
         loop {
@@ -254,7 +254,7 @@ impl AppProcess {
 
 impl Drop for AppProcess {
     fn drop(&mut self) {
-        // Fails only if the process has already exited.
+        // `kill` fails only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -6,7 +6,7 @@ use super::Application;
 use super::topologies::{JOIN_WITHIN_MS, SESSION_GAP_MS, rekeyed, window_end, window_of};
 use crate::history::Record;
 
-/// The committed input: by topic and partition, in the order of offsets.
+/// The committed input records, by topic and then by partition. Each list is in offset order.
 pub type Inputs<'a> = BTreeMap<&'a str, BTreeMap<i32, Vec<&'a Record>>>;
 
 type Key = Vec<u8>;
@@ -23,18 +23,19 @@ pub enum Shape {
     Sets(BTreeMap<Key, Vec<Value>>),
     /// The last value of each key. `None` matches a tombstone or no record.
     Last(BTreeMap<Key, Option<Value>>),
-    /// Each key's values in order. The part before `|` is fixed; the part after it is any version from the second list.
+    /// The results of a stream-table join, in order for each key. A result has the form `stream value|table value`. The
+    /// stream value must match exactly, but the table value may be any version that the table's row has had.
     Versioned {
-        /// The values and the versions of each key.
+        /// For each key, `(the stream's values, the successive versions of the table's row)`.
         sequences: BTreeMap<Key, (Vec<Value>, Vec<Value>)>,
-        /// Whether versions must be monotonic.
+        /// Whether each result must use the same table version as the previous result, or a newer version.
         ordered: bool,
     },
-    /// At-least-once: every value is present, and first occurrences are in order if `ordered` is set.
+    /// For at-least-once: every value must occur, and may be duplicated.
     Contains {
         /// The values of each key.
         values: BTreeMap<Key, Vec<Value>>,
-        /// Whether the values must first occur in this order.
+        /// Whether the first occurrences of the values must be in the order of the list.
         ordered: bool,
     },
     /// At-least-once: a lower bound for the last count of each key.
@@ -42,7 +43,7 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// Drops the ordering requirement, for runs in which a key may be in several partitions.
+    /// Drops the ordering requirement. This is for runs in which the records of one key may be in several partitions.
     pub fn in_any_order(self) -> Self {
         match self {
             Self::Partitions(partitions) => {
@@ -94,7 +95,7 @@ pub fn fold(application: Application, exactly_once: bool, inputs: &Inputs<'_>) -
         Application::TableJoin => tables(inputs),
         Application::StreamJoin => (stream_join(inputs, exactly_once), BTreeMap::new()),
     };
-    // Under at-least-once, state may be ahead of the committed offsets.
+    // Under at-least-once, a store may include records beyond the committed offsets, so its rows are not compared.
     let stores = if exactly_once { stores } else { BTreeMap::new() };
     Expected { shape, stores }
 }
@@ -182,8 +183,10 @@ fn suppressed(inputs: &Inputs<'_>) -> Shape {
     Shape::Keys(results)
 }
 
-/// A record deletes every session that it touches, and emits the merged session with their total count plus one.
+/// Computes session counts. A record merges all sessions within the inactivity gap of its timestamp. The old sessions
+/// are emitted as deleted, with a count of 0. Then the merged session is emitted, with their total count plus one.
 fn sessions(inputs: &Inputs<'_>) -> Shape {
+    // The sessions of each key, as `(start, end, count)`.
     let mut open = BTreeMap::<Key, Vec<(i64, i64, i64)>>::new();
     let mut results = BTreeMap::<Key, Vec<Value>>::new();
     for record in records(inputs, "in") {
@@ -240,7 +243,7 @@ fn stream_table(inputs: &Inputs<'_>, ordered: bool) -> (Shape, Stores) {
         let values = &mut sequences.entry(key(record)).or_default().0;
         values.push(value(record).unwrap_or_default());
     }
-    // The table has no value before its first row.
+    // Before the table has a row for the key, the join writes `-` as the table value.
     for (_, versions) in sequences.values_mut() {
         versions.push(b"-".to_vec());
     }

@@ -1,6 +1,6 @@
 //! The applications that run under simulated and real faults, and their expected output.
 //!
-//! Topic names are fixed, so that a history needs only the name of the application to be checked.
+//! Topic names are fixed. A recorded run (a *history*) can therefore be checked from the application's name alone.
 
 mod folds;
 mod topologies;
@@ -19,7 +19,7 @@ pub const OUTPUT: &str = "out";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Application {
-    /// Every record of `in` goes to `out`.
+    /// Copies every record from the topic `in` to the topic `out`.
     Relay,
     /// Running counts per key.
     Count,
@@ -27,19 +27,19 @@ pub enum Application {
     CachedCount,
     /// Counts by a part of the value: two sub-topologies with a repartition topic between them.
     RekeyedCount,
-    /// Running counts per key and window of ten seconds, with records out of order.
+    /// Running counts per key and ten-second window. Some input records are out of order.
     WindowedCount,
     /// Final counts per key and window of ten seconds.
     SuppressedCount,
     /// Running counts per key and session, with out-of-order records that merge sessions.
     SessionCount,
-    /// Parses numbers from text. The handler skips records that cannot be deserialized.
+    /// Parses numbers from text. The deserialization exception handler skips records that are not numbers.
     Numbers,
     /// Left-joins the records of `in` with the row of `table` for their key.
     StreamTableJoin,
     /// A join with a versioned table, which uses the row that was valid at the record's timestamp.
     VersionedJoin,
-    /// A join with a global table. Every instance has all rows, but some may have newer versions than others.
+    /// A join with a global table. Every instance has all rows, but one instance may be further ahead than another.
     GlobalTableJoin,
     /// Joins the rows of `left` and `right` by key. Both tables have deletions.
     TableJoin,
@@ -93,7 +93,8 @@ impl Application {
         }
     }
 
-    /// Returns the topics that may gain partitions during a run, because their records need not be partitioned by key.
+    /// Returns the topics to which a test may add partitions during a run. Adding partitions moves keys, so these are
+    /// only topics whose records need not be partitioned by key.
     pub fn growing_topics(self) -> &'static [&'static str] {
         match self {
             Self::Relay => &["in", OUTPUT],
@@ -109,7 +110,8 @@ impl Application {
         matches!(self, Self::Relay | Self::StreamJoin)
     }
 
-    /// Returns whether duplicates can be distinguished from bugs, which at-least-once checks require.
+    /// Returns whether the checker can tell the effect of a reprocessed record from a bug. Only such applications can
+    /// be checked under at-least-once.
     pub fn detects_duplicates(self) -> bool {
         matches!(
             self,

@@ -7,13 +7,13 @@ use millstream::prelude::*;
 
 use super::{Application, OUTPUT};
 
-/// Re-keyed records have this many keys.
+/// The number of distinct keys that `rekeyed` returns.
 pub const TABLE_KEYS: u64 = 7;
 const WINDOW: Duration = Duration::from_secs(10);
 const WINDOW_MS: i64 = 10_000;
 /// The inactivity gap of session windows.
 pub const SESSION_GAP_MS: i64 = 6_000;
-/// Longer than any run, so that no record is late.
+/// A grace period that is longer than any run, so that no record is dropped as late.
 const GRACE: Duration = Duration::from_secs(7_200);
 
 /// The topology of an application.
@@ -24,7 +24,7 @@ pub fn topology(application: Application) -> Result<Topology, millstream::dsl::t
     topology_with(application, OptionSerde::new(Number))
 }
 
-/// Like `topology`, with a custom serde for numbers.
+/// Like `topology`, but `Application::Numbers` deserializes its input values with the serde `number`.
 pub(crate) fn topology_with(
     application: Application,
     number: impl Serde<Option<i64>> + 'static,
@@ -114,7 +114,7 @@ fn named(window: &Windowed<String>, count: &Option<i64>) -> (String, i64) {
     (name, count.unwrap_or_default())
 }
 
-/// A session that was merged into another is deleted and has a count of zero.
+/// Formats a session key as `key@start-end`. The tombstone of a merged session becomes a count of 0.
 fn named_session(session: &Windowed<String>, count: &Option<i64>) -> (String, i64) {
     let Window { start, end } = session.window;
     (format!("{}@{start}-{end}", session.key), count.unwrap_or_default())
@@ -135,7 +135,7 @@ impl Serde<i64> for Number {
     }
 }
 
-/// The key of a re-keyed record.
+/// Returns the new key that `Application::RekeyedCount` derives from a record's value.
 pub fn rekeyed(value: &str) -> String {
     format!("r{}", value.parse::<u64>().unwrap_or_default() % TABLE_KEYS)
 }

@@ -69,7 +69,7 @@ pub fn a_producer_refreshes_a_partition_count(cluster: &dyn Cluster, names: &Tes
     Ok(())
 }
 
-/// The admin client lists a member's tasks, and members learn which endpoint hosts which partitions.
+/// The admin client lists a member's tasks. Heartbeat responses report which endpoint hosts which partitions.
 pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("in"), 2)])?;
     let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin")?;

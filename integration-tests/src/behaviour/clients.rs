@@ -1,4 +1,4 @@
-//! Blocking client helpers for scenarios. Every wait has a timeout.
+//! Blocking wrappers around the polled cluster clients, for the behaviour tests. Every wait has a timeout.
 use std::{
     sync::{
         Arc,
@@ -45,7 +45,7 @@ pub(super) fn timeout_error(what: &str) -> ClusterError {
     }
 }
 
-/// Polls until there is a result.
+/// Calls `poll` until it returns a value or an error. `what` describes the awaited event in the timeout error.
 pub(super) fn eventually<T>(what: &str, mut poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let start = Instant::now();
     loop {
@@ -59,7 +59,7 @@ pub(super) fn eventually<T>(what: &str, mut poll: impl FnMut() -> Result<Option<
     }
 }
 
-/// Polls a step to completion, retrying on `Retry`.
+/// Calls `step` until it returns `Step::Done`. Errors of class `ErrorClass::Retry` are ignored.
 pub(super) fn finish<T>(what: &str, mut step: impl FnMut() -> Result<Step<T>>) -> Result<T> {
     eventually(what, || match step() {
         Ok(Step::Done(value)) => Ok(Some(value)),
@@ -69,7 +69,7 @@ pub(super) fn finish<T>(what: &str, mut step: impl FnMut() -> Result<Step<T>>) -
     })
 }
 
-/// Repeats a call while it fails with `Retry`.
+/// Repeats a call while it fails with `ErrorClass::Retry`.
 pub(super) fn retried<T>(what: &str, mut call: impl FnMut() -> Result<T>) -> Result<T> {
     finish(what, || call().map(Step::Done))
 }
@@ -117,7 +117,7 @@ pub(super) fn transactional(cluster: &dyn Cluster, id: &str, timeout: Duration) 
     Ok(producer)
 }
 
-/// Sends one record; does not wait for it.
+/// Queues one record, without waiting for its acknowledgement.
 pub(super) fn send(producer: &mut dyn Producer, to: &TopicPartition, key: &str, value: &str) -> Result<()> {
     let topic = producer.topic(&to.topic)?;
     let record = ProducerRecord::new(topic, to.partition, Some(key.as_bytes()), Some(value.as_bytes()));
@@ -135,7 +135,7 @@ pub(super) fn flush(producer: &mut dyn Producer) -> Result<()> {
     finish("flush", || producer.poll_flush())
 }
 
-/// Sends values one by one, key = value, and waits until they are acknowledged.
+/// Sends a record for each value, with the value also as its key, and waits until all records are acknowledged.
 pub(super) fn produce(cluster: &dyn Cluster, to: &TopicPartition, values: &[&str]) -> Result<()> {
     let mut producer = producer(cluster)?;
     for value in values {
@@ -237,7 +237,8 @@ pub(super) fn ends(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<
     Ok((start, stable, end))
 }
 
-/// Waits until the partition ends at `end` with no open transaction. Brokers write markers after the EndTxn response.
+/// Waits until the partition's last stable offset and high watermark both equal `end`. A test must wait for this after
+/// a commit or abort, because the brokers write the transaction markers after the `EndTxn` response.
 pub(super) fn settled(cluster: &dyn Cluster, partition: &TopicPartition, end: i64) -> Result<()> {
     eventually(
         &format!("{}-{} to end at {end}", partition.topic, partition.partition),

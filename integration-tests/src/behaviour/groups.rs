@@ -1,4 +1,4 @@
-//! Joining a streams group: task assignment, internal topics, and coordinator statuses.
+//! Tests joining a streams group (KIP-1071): task assignment, internal topics, and the statuses in heartbeat responses.
 use millstream::cluster::{
     Cluster, ClusterError, CopartitionGroup, ErrorClass, HeartbeatResponse, OffsetToCommit, SubtopologyDescription,
     TaskId, TopicInfo, TopicPartition, TopologyDescription,
@@ -19,7 +19,7 @@ fn status(response: &HeartbeatResponse, code: i8) -> Option<&str> {
     found.next().map(|(_, detail)| detail.as_str())
 }
 
-/// The assignment is sent in full, and is not repeated once it has been acknowledged.
+/// The first member is assigned all tasks. After it has acknowledged them, responses do not repeat the assignment.
 pub fn the_first_member_gets_every_task_once(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
     let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 4)?;
@@ -34,7 +34,7 @@ pub fn the_first_member_gets_every_task_once(cluster: &dyn Cluster, names: &Test
     Ok(())
 }
 
-/// The status names the missing topic. The member need not rejoin once the topic exists.
+/// The status `MISSING_SOURCE_TOPICS` names the topic. Once the topic exists, the member gets tasks without rejoining.
 pub fn a_missing_source_topic_is_a_status_until_it_exists(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topic = names.topic("t");
     let mut member = Member::new(cluster, names, "m", &topology_reading(std::slice::from_ref(&topic)))?;
@@ -58,7 +58,7 @@ fn internal(name: &str, policy: &str) -> TopicInfo {
     TopicInfo::new(name, 0, -1, &[("cleanup.policy", policy)])
 }
 
-/// A repartition topic has as many partitions as its upstream source topics. A changelog has one per task.
+/// A repartition topic has as many partitions as its largest upstream topic. A changelog has one partition per task.
 pub fn internal_topics_are_created_with_derived_partition_counts(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 3), (names.topic("u"), 5)])?;
     let repartition = names.topic("by-name-repartition");
@@ -89,7 +89,7 @@ pub fn internal_topics_are_created_with_derived_partition_counts(cluster: &dyn C
     Ok(())
 }
 
-/// Topics that are joined must have the same number of partitions; the status names both with their counts.
+/// If co-partitioned topics have different partition counts, the heartbeat status names both topics and both counts.
 pub fn copartitioned_topics_of_different_size_are_a_status(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let (left, right) = (names.topic("left"), names.topic("right"));
     create(cluster, &[(left.clone(), 2), (right.clone(), 4)])?;
@@ -133,8 +133,8 @@ pub fn another_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) ->
     Ok(())
 }
 
-/// A topology upgrade reads the offsets, deletes the group and writes the offsets back. This is rejected while the
-/// group has members.
+/// To change a group's topology, an admin client reads the committed offsets, deletes the group and commits the offsets
+/// again. The coordinator rejects the deletion and the commit while the group has members.
 pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
     cluster: &dyn Cluster,
     names: &TestNames,
@@ -171,7 +171,7 @@ pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
     Ok(())
 }
 
-/// Topic lists are compared in order, so a permutation is a different topology.
+/// The coordinator compares topic lists in order. The same topics in another order count as a different topology.
 pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topics = [names.topic("t"), names.topic("u")];
     create(cluster, &topics.clone().map(|t| (t, 1)))?;
@@ -188,7 +188,7 @@ pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster,
     Ok(())
 }
 
-/// A shutdown request of one member is reported to all members, and none of them loses tasks.
+/// When one member requests an application shutdown, all members receive that status. No member loses its tasks.
 pub fn a_shutdown_request_reaches_every_member(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = topology_reading(&[names.topic("t")]);
@@ -206,7 +206,7 @@ pub fn a_shutdown_request_reaches_every_member(cluster: &dyn Cluster, names: &Te
     Ok(())
 }
 
-/// A join request must be complete. A missing field is a caller error.
+/// A join fails fatally if it has no topology, no rebalance timeout or no source topics, or if it claims to own tasks.
 pub fn a_join_without_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let mut member = Member::new(cluster, names, "m", &topology_reading(&[names.topic("t")]))?;
@@ -226,7 +226,7 @@ pub fn a_join_without_topology_is_rejected(cluster: &dyn Cluster, names: &TestNa
     Ok(())
 }
 
-/// An unknown member must drop its tasks and rejoin.
+/// A heartbeat from an unknown member fails with `UNKNOWN_MEMBER_ID` (25). The member must drop its tasks and rejoin.
 pub fn a_heartbeat_of_an_unknown_member_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let topology = topology_reading(&[names.topic("t")]);

@@ -1,6 +1,7 @@
 //! Tests the client methods that report offsets, topic IDs, leader epochs and rejected records.
 //!
-//! These trait methods have default bodies, so a client that omitted one would silently disable the runtime's checks.
+//! These trait methods have default implementations. A client that did not override one would still compile, and would
+//! silently disable the runtime check that depends on the method.
 use std::{sync::Arc, time::Instant};
 
 use millstream::cluster::{
@@ -39,7 +40,8 @@ pub fn a_consumer_knows_the_bounds_and_the_id_of_its_log(cluster: &dyn Cluster, 
     Ok(())
 }
 
-/// The old position exists in the new topic, so only the topic ID reveals the change.
+/// A topic is deleted and recreated while a consumer reads it. The consumer's old offset also exists in the new topic,
+/// so only the topic ID reveals the change. The consumer must fail instead of continuing at that offset.
 pub fn a_recreated_topic_is_not_continued_at_the_old_position(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
     create(cluster, &[(names.topic("t"), 1)])?;
@@ -86,7 +88,7 @@ pub fn a_position_is_validated_by_its_leader_epoch(cluster: &dyn Cluster, names:
     Ok(())
 }
 
-/// A partition that keeps failing is reported with its last error.
+/// If fetches from a partition keep failing, the consumer reports the partition and its last error to `ReadFailures`.
 pub fn an_unreadable_partition_is_reported(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let (partition, failures) = (names.partition("t", 0), ReadFailures::default());
     create(cluster, &[(names.topic("t"), 1)])?;
@@ -103,7 +105,8 @@ pub fn an_unreadable_partition_is_reported(cluster: &dyn Cluster, names: &TestNa
     Ok(())
 }
 
-/// A record above the topic's `max.message.bytes` is rejected immediately, or returned by `take_refused`.
+/// A record exceeds the topic's `max.message.bytes`. Either sending fails with `ErrorClass::Refused`, or `take_refused`
+/// identifies the record afterwards.
 pub fn a_record_that_the_broker_rejects_is_named(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
     let topic = TopicInfo::new(&names.topic("t"), 1, -1, &[("max.message.bytes", "200")]);
@@ -136,10 +139,10 @@ pub fn a_record_is_measured_before_it_is_sent(cluster: &dyn Cluster, names: &Tes
     Ok(())
 }
 
-/// After a commit without retries the producer may begin another transaction.
+/// After a commit that needed no retry, `is_settled` returns true: the producer may begin another transaction.
 pub fn a_clean_commit_leaves_the_producer_settled(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
-    // A loaded broker can cause a retry, after which the producer must be replaced.
+    // A busy broker can cause a retry. The producer is then not reusable, so each attempt creates a new producer.
     Ok(eventually("a clean commit", || {
         let mut producer = transactional(cluster, &names.transactional_id("a"), LIMIT)?;
         producer.begin_transaction()?;
@@ -151,7 +154,7 @@ pub fn a_clean_commit_leaves_the_producer_settled(cluster: &dyn Cluster, names: 
     })?)
 }
 
-/// Fetches until the consumer reports that its position is invalid. It must not deliver a record first.
+/// Fetches until the consumer reports an invalid position or an unknown topic. Panics if a record is delivered first.
 fn fetch_until_error(consumer: &mut dyn Consumer, partition: &TopicPartition) -> Result<ClusterError> {
     eventually("a fetch error", || {
         let _transient = consumer.serve();

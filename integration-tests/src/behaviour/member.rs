@@ -1,4 +1,5 @@
-//! A streams group member that a scenario drives one heartbeat at a time, acknowledging each assignment.
+//! A streams group member for the behaviour tests. The test sends each heartbeat explicitly, so it controls when the
+//! member acknowledges an assignment.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -90,7 +91,7 @@ impl Member {
         self.beat_with(owned)
     }
 
-    /// Sends a heartbeat that acknowledges nothing.
+    /// Sends a heartbeat without the list of owned tasks, so that it does not acknowledge an assignment.
     pub(super) fn beat_silently(&mut self) -> Result<HeartbeatResponse> {
         self.beat_with(None)
     }
@@ -149,7 +150,7 @@ fn sorted(mut lists: TaskLists) -> TaskLists {
     lists
 }
 
-/// Sends heartbeats for each member in turn until `done`. Returns the last response of each.
+/// Sends a heartbeat for each member in turn, until `done` returns true. Returns each member's last response.
 pub(super) fn beat_until(
     members: &mut [&mut Member],
     what: &str,
@@ -171,7 +172,7 @@ pub(super) fn beat_until(
     }
 }
 
-/// Joins and heartbeats until the member has acknowledged `count` active tasks.
+/// Creates a member, joins the group, and sends heartbeats until the member has acknowledged `count` active tasks.
 pub(super) fn joined(
     cluster: &dyn Cluster,
     names: &TestNames,
@@ -185,7 +186,7 @@ pub(super) fn joined(
     Ok(member)
 }
 
-/// Heartbeats until each member has acknowledged the given number of active tasks.
+/// Sends heartbeats until `members[i]` has acknowledged `counts[i]` active tasks, for every `i`.
 pub(super) fn settle(members: &mut [&mut Member], counts: &[usize]) -> Result<()> {
     beat_until(members, "tasks to be spread", |members, _| {
         let owns = |(m, count): (&&mut Member, &usize)| m.owned.active.len() == *count && !m.unacknowledged;

@@ -1,5 +1,5 @@
-//! The contract of `millstream::cluster`, with one scenario per function. The scenarios run against the in-memory
-//! cluster and against Kafka; any difference is a bug in the in-memory cluster.
+//! Contract tests for the client traits of `millstream::cluster`. Each test function is called a *scenario*. The
+//! scenarios run against the in-memory cluster and against Kafka. Any difference is a bug in the in-memory cluster.
 //!
 //! A scenario uses only the cluster traits. It takes its topic, group and transactional names from [`TestNames`], so
 //! that all scenarios can run concurrently on one cluster.
@@ -20,10 +20,10 @@ use millstream::cluster::{Cluster, TopicPartition};
 /// The result of a scenario. Cluster errors are returned, and failed assertions panic.
 pub type Outcome = Result<(), Box<dyn std::error::Error>>;
 
-/// One scenario.
+/// The signature of a test function.
 pub type Scenario = fn(&dyn Cluster, &TestNames) -> Outcome;
 
-/// The resource names of one scenario run, and the timeouts of its cluster.
+/// Generates the topic names, group ID and transactional IDs of one scenario run. Also holds the session timeout.
 #[derive(Clone, Debug)]
 pub struct TestNames {
     prefix: String,
@@ -31,7 +31,8 @@ pub struct TestNames {
 }
 
 impl TestNames {
-    /// `prefix` must be unique on the cluster. `session_timeout` is the cluster's session timeout for streams groups.
+    /// Creates names that start with `prefix`, which must be unique on the cluster. `session_timeout` is the cluster's
+    /// session timeout for streams groups.
     pub fn new(prefix: impl Into<String>, session_timeout: Duration) -> Self {
         TestNames {
             prefix: prefix.into(),
@@ -39,22 +40,22 @@ impl TestNames {
         }
     }
 
-    /// A topic of this scenario.
+    /// Returns the full name of the scenario's topic `name`.
     pub fn topic(&self, name: &str) -> String {
         format!("{}-{name}", self.prefix)
     }
 
-    /// A partition of a topic of this scenario.
+    /// Returns a partition of the scenario's topic `name`.
     pub fn partition(&self, name: &str, partition: i32) -> TopicPartition {
         TopicPartition::new(self.topic(name), partition)
     }
 
-    /// The group of this scenario.
+    /// Returns the scenario's group ID.
     pub fn group(&self) -> String {
         format!("{}-group", self.prefix)
     }
 
-    /// A transactional id of this scenario.
+    /// Returns the full transactional ID of the scenario's producer `name`.
     pub fn transactional_id(&self, name: &str) -> String {
         format!("{}-{name}", self.prefix)
     }
@@ -72,7 +73,8 @@ macro_rules! scenarios {
     };
 }
 
-/// Scenarios for clients that retry over a network. The in-process consumer returns every failure to its caller.
+/// Scenarios that apply only to the Kafka clients, which retry failed fetches internally. The in-memory consumer does
+/// not retry: it returns every failure to its caller.
 pub const OVER_A_NETWORK: &[(&str, Scenario)] = &[(
     "an_unreadable_partition_is_reported",
     logs::an_unreadable_partition_is_reported,

@@ -27,6 +27,7 @@ fn commit(client: &mut dyn GroupClient, identity: &GroupIdentity, offsets: &[Off
     request_with_retries(client, &request).map(|_| ())
 }
 
+/// Fetches the stable committed offsets, as a sorted list of `(partition, offset, metadata)`.
 fn committed(
     client: &mut dyn GroupClient,
     identity: Option<&GroupIdentity>,
@@ -54,7 +55,7 @@ fn commit_transaction(producer: &mut dyn Producer, offsets: &[OffsetToCommit], i
     finish("commit", || producer.poll_commit(offsets, identity))
 }
 
-/// Members and non-members can fetch committed offsets with their metadata. Other partitions have no offset.
+/// Members and non-members can fetch committed offsets and metadata. A partition without a commit has no offset.
 pub fn offsets_are_committed_with_their_metadata(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let (p0, p1) = (names.partition("t", 0), names.partition("t", 1));
@@ -95,7 +96,7 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
         [(0, 5, "five".to_owned())]
     );
 
-    // Offsets alone are a transaction too.
+    // A transaction may contain only offsets and no records.
     producer.begin_transaction()?;
     commit_transaction(&mut *producer, &[offset(&source, 6, "six")], &identity)?;
     assert_eq!(
@@ -103,7 +104,7 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
         [(0, 6, "six".to_owned())]
     );
 
-    // A rejected and then aborted commit leaves the offset unchanged.
+    // The coordinator rejects a commit with a wrong epoch. A new producer aborts it, and the offset is unchanged.
     producer.begin_transaction()?;
     send(&mut *producer, &out, "k", "w")?;
     let wrong = GroupIdentity {
@@ -120,8 +121,8 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
     Ok(())
 }
 
-/// A stable offset fetch returns the last committed offset or `Retry`, never an offset of an open transaction.
-/// Immediately after a commit it returns that offset.
+/// An offset fetch with `require_stable` returns the last committed offset or a `Retry` error. It never returns the
+/// offset of an open transaction. A fetch immediately after a commit returns the newly committed offset.
 pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let (source, out) = (names.partition("t", 0), names.partition("out", 0));
@@ -158,7 +159,7 @@ pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names
     Ok(())
 }
 
-/// A commit has no effect if its epoch is in the future or predates the task's assignment.
+/// A commit is rejected if its member epoch is newer than the current epoch, or older than the task's assignment.
 pub fn a_wrong_epoch_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let source = names.partition("t", 0);
@@ -216,7 +217,7 @@ fn assert_commit_rejected(
     Ok(())
 }
 
-/// A member that has not received the new epoch yet can commit offsets only for the tasks that it keeps.
+/// After a rebalance, a commit with the old member epoch is accepted only for the tasks that the member has kept.
 pub fn an_old_epoch_commits_what_was_kept(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = topology_reading(&[names.topic("t")]);

@@ -1,4 +1,5 @@
-//! Task movement: revocation precedes reassignment, and expired members lose their tasks.
+//! Tests how the coordinator of a streams group moves tasks. A task is revoked before it is reassigned, and a member
+//! whose session expires loses its tasks.
 use std::time::{Duration, Instant};
 
 use millstream::cluster::{Cluster, ClusterError, ErrorClass, TopologyDescription};
@@ -53,7 +54,7 @@ pub fn tasks_of_a_leaving_member_are_reassigned(cluster: &dyn Cluster, names: &T
     Ok(())
 }
 
-/// After the session timeout the tasks are reassigned, and the coordinator no longer knows the member.
+/// A member stops sending heartbeats. After the session timeout, the coordinator removes it and reassigns its tasks.
 pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = topology_reading(&[names.topic("t")]);
@@ -83,13 +84,14 @@ pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames)
     Ok(())
 }
 
-/// A wrong epoch is fenced. The same member can rejoin and receives its tasks again.
+/// A heartbeat with a wrong epoch fails with `FENCED_MEMBER_EPOCH` (110). The member rejoins and gets its tasks again.
 pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let topology = topology_reading(&[names.topic("t")]);
     let mut member = joined(cluster, names, "m", &topology, 2)?;
     let epoch = member.identity.member_epoch;
-    // The previous epoch is accepted only with the owned tasks, as evidence of a lost response.
+    // Even the previous epoch is rejected here. The coordinator accepts it as the result of a lost response only if the
+    // heartbeat lists the owned tasks, and these heartbeats do not.
     for wrong in [epoch + 1, epoch + 100, epoch - 1].into_iter().filter(|e| *e > 0) {
         member.identity.member_epoch = wrong;
         let outcome = member.beat();
@@ -129,8 +131,9 @@ pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cl
     Ok(())
 }
 
-/// A delayed heartbeat of an earlier incarnation consumes the new assignment. No later heartbeat, even a full one,
-/// repeats it: the member can learn it only by describing the group or by rejoining.
+/// The coordinator sends a new assignment only once. If it sends it in response to a delayed heartbeat on a member's
+/// old connection, the member misses it. No later response repeats it, even if the heartbeat lists the owned tasks. The
+/// member can learn the assignment only by describing the group or by rejoining.
 pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
     let topology = topology_reading(&[names.topic("t")]);
@@ -172,7 +175,8 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
     Ok(())
 }
 
-/// Sends heartbeats for `member` over another connection until a response assigns the given number of tasks.
+/// Simulates delayed heartbeats of `member`, by sending heartbeats with its identity over a second connection until a
+/// response assigns `count` tasks. Calls `meanwhile` after each heartbeat.
 fn late_beats(
     cluster: &dyn Cluster,
     names: &TestNames,

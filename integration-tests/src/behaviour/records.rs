@@ -45,7 +45,7 @@ pub fn records_arrive_in_order_with_their_offsets(cluster: &dyn Cluster, names: 
     Ok(())
 }
 
-/// The lookup returns the first offset whose timestamp is at least the target, or nothing if all records are older.
+/// `offsets_since` returns the first offset whose timestamp is at least the target, or `None` if all records are older.
 pub fn an_offset_is_found_by_its_time(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -75,6 +75,7 @@ pub fn timestamps_headers_nulls_and_empty_bytes_are_kept(cluster: &dyn Cluster, 
     headers.add("a", Some(b"1"));
     headers.add("b", None);
     headers.add("a", Some(b""));
+    // The key, the value, the timestamp, and whether the record has headers.
     type Case<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, i64, bool);
     let cases: [Case<'_>; 4] = [
         (None, None, 1, false),
@@ -136,7 +137,7 @@ pub fn a_record_without_timestamp_gets_the_time_of_sending(cluster: &dyn Cluster
     Ok(())
 }
 
-/// The end is reported for an empty partition, and again after new records.
+/// The consumer returns `Fetched::End` for an empty partition, and again each time it has read the new records.
 pub fn the_end_is_reported_again_after_more_records(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -167,8 +168,9 @@ fn drain_to(
     }
 }
 
-/// Once the consumer reports the end of a partition, its caller sleeps until it is woken. If the consumer reported
-/// every former end offset within a backlog, the caller would sleep at each of them and never catch up.
+/// A backlog builds up in small pieces, so the partition has many successive end offsets. The consumer must not report
+/// each of these outdated end offsets. Its caller sleeps after a reported end until it is woken, so it would sleep
+/// after every piece and never catch up.
 pub fn a_backlog_is_not_split_at_former_end_offsets(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     const PIECES: usize = 20;
     create(cluster, &[(names.topic("t"), 2)])?;
@@ -178,11 +180,11 @@ pub fn a_backlog_is_not_split_at_former_end_offsets(cluster: &dyn Cluster, names
     consumer.assign(&other, StartOffset::Earliest)?;
     drain(&mut *consumer, &partition)?;
     let mut producer = producer(cluster)?;
-    // On a loaded machine, records may arrive after the poll in some rounds, but not in all.
+    // On a busy machine, the records of one attempt may arrive late and in many batches. One good attempt suffices.
     let mut fewest = PIECES;
     for round in 1..=5 {
         for _ in 0..PIECES {
-            // The fetch response with the other partition's record also reports the end of this one.
+            // The fetch response that delivers the record of `other` also reports the current end of `partition`.
             for to in [&partition, &other] {
                 send(&mut *producer, to, "k", "v")?;
                 flush(&mut *producer)?;
@@ -204,7 +206,7 @@ pub fn a_backlog_is_not_split_at_former_end_offsets(cluster: &dyn Cluster, names
         let (rest, at) = drain_to(&mut *consumer, &partition, end)?;
         assert_eq!((read, rest.len(), at), (PIECES, 0, end));
         fewest = fewest.min(batches);
-        // Responses to earlier fetch requests arrive as separate batches.
+        // Up to three batches are allowed, because responses to earlier fetch requests arrive as separate batches.
         if fewest <= 3 {
             return Ok(());
         }
@@ -255,7 +257,7 @@ fn fetch_error(
     })
 }
 
-/// The consumer does not reset the offset automatically; the caller decides.
+/// A fetch from an out-of-range offset fails with `ErrorClass::Corrupted`. The consumer does not reset the offset.
 pub fn an_offset_that_does_not_exist_is_corrupted(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -280,7 +282,7 @@ pub fn deleted_records_are_gone(cluster: &dyn Cluster, names: &TestNames) -> Out
     Ok(())
 }
 
-/// Writing to a topic that does not exist is an error that names it.
+/// Looking up the partition count of a missing topic fails with an error that names the topic, and does not create it.
 pub fn a_missing_topic_is_named(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let mut producer = producer(cluster)?;
     let missing = names.topic("missing");

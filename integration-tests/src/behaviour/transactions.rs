@@ -23,7 +23,7 @@ fn abort(producer: &mut dyn Producer) -> Result<()> {
     finish("abort", || producer.poll_abort())
 }
 
-/// The commit marker takes an offset, which the reported end offset includes.
+/// Committed records are visible. Each commit marker occupies one offset, and the reported end offset includes it.
 pub fn committed_records_are_visible_and_the_end_is_behind_the_marker(
     cluster: &dyn Cluster,
     names: &TestNames,
@@ -75,7 +75,8 @@ pub fn aborted_records_are_invisible(cluster: &dyn Cluster, names: &TestNames) -
     Ok(())
 }
 
-/// Records after the first record of an open transaction stay invisible until it ends, regardless of their producer.
+/// A `read_committed` consumer stops at the first record of an open transaction until the transaction ends. Later
+/// records are invisible too, even those of other producers.
 pub fn an_open_transaction_holds_readers_back(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -104,7 +105,8 @@ pub fn an_open_transaction_holds_readers_back(cluster: &dyn Cluster, names: &Tes
     Ok(())
 }
 
-/// A second producer with the same transactional ID aborts the open transaction and permanently fences the first.
+/// Initializing a second producer with the same transactional ID aborts the open transaction of the first producer, and
+/// fences that producer permanently.
 pub fn a_second_producer_fences_the_first(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
@@ -174,7 +176,8 @@ pub fn an_empty_transaction_commits(cluster: &dyn Cluster, names: &TestNames) ->
     Ok(())
 }
 
-/// Of two interleaved transactions, one commits and one aborts. Then the roles are swapped.
+/// Two producers interleave their records. One commits and the other aborts, and then they swap roles. Only the
+/// committed records are visible.
 pub fn interleaved_transactions_are_isolated(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);

@@ -18,17 +18,18 @@ use millstream_integration_tests::kafka::KAFKA_VERSION;
 
 use options::Options;
 
-/// An injected bug, the scenario that must detect it, and the first variant and number of faults to run.
+/// A mutation test: an injected bug (`mutant`), and the ID of the chaos scenario that must detect it. The scenario
+/// injects `count` faults, beginning with its fault variant number `first`.
 #[cfg(feature = "mutants")]
 struct Mutation {
     mutant: &'static str,
     scenario: &'static str,
     first: u64,
     count: u64,
-    /// The recovery bound, which can be short because the scenario is expected to fail.
+    /// The time within which the application must recover from a fault. It can be short, because failure is expected.
     within: Duration,
     librdkafka: bool,
-    /// The maximum number of runs. At least one must detect the bug.
+    /// The maximum number of runs. At least one run must detect the bug.
     attempts: u32,
 }
 
@@ -45,27 +46,28 @@ const fn mutation(mutant: &'static str, scenario: &'static str, first: u64, coun
     }
 }
 
-/// The mutations, ordered by scenario so that the control run (without a bug) of each set of faults is needed once.
+/// The mutation tests, ordered by scenario. Tests with the same faults share one control run without a bug.
 #[cfg(feature = "mutants")]
 const MUTATIONS: [Mutation; 15] = [
     mutation("OffsetTooHigh", "R01", 0, 3),
     mutation("OffsetTooLow", "R01", 0, 3),
-    // The process dies after sending the offsets, and after the response.
+    // Variants 4 and 5 kill the process after it has sent the offsets, and after it has received the commit response.
     mutation("StateBeforeTransaction", "R02", 4, 2),
-    // Depends on timing: later changelog records may overwrite those that the wrong checkpoint skips.
+    // Detection depends on timing. The wrong checkpoint skips changelog records, but later records may overwrite them.
     Mutation {
         attempts: 5,
         ..mutation("MarkTooHigh", "R02", 4, 2)
     },
     mutation("NoCommitOnRevoke", "R03", 0, 1),
     mutation("NoLastCommit", "R05", 0, 1),
-    // The second process takes over the transactional ID. The first still recovers, but only after the commit timeout.
+    // A second process fences the first one. With this bug the first process still recovers, but only after the commit
+    // timeout, so the test needs a shorter time limit.
     Mutation {
         within: Duration::from_secs(8),
         ..mutation("FencedIsRetried", "R10", 1, 1)
     },
     mutation("UnknownIsCommitted", "R21", 1, 1),
-    // The native client gets a new epoch for each transaction (KIP-890), which makes this bug harmless.
+    // This test needs librdkafka. The native client gets a new epoch per transaction (KIP-890), which hides the bug.
     Mutation {
         librdkafka: true,
         ..mutation("ReuseProducer", "R22", 0, 1)
@@ -73,7 +75,7 @@ const MUTATIONS: [Mutation; 15] = [
     mutation("StateBeforeCommit", "R33", 0, 2),
     mutation("NoSeekBack", "R33", 0, 2),
     mutation("RestoredTooHigh", "R34", 0, 1),
-    // The last aborted records are not overwritten before they are restored.
+    // In variant 1, no committed record overwrites the last aborted changelog records before the store is restored.
     mutation("RestoreUncommitted", "R35", 1, 1),
     mutation("LaterWritesCommitted", "R45", 0, 2),
     mutation("HeldOutputForgotten", "R45", 0, 2),
@@ -209,7 +211,7 @@ fn facts(options: &Options, outcomes: &[Outcome], begin: Instant) -> RunFacts {
     }
 }
 
-/// Checks that each injected bug fails its scenario, and that the same faults pass without it.
+/// Checks that each injected bug makes its scenario fail, and that the scenario passes without the bug.
 #[cfg(feature = "mutants")]
 fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
     let begin = Instant::now();
@@ -276,7 +278,7 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
     Ok(all)
 }
 
-/// Runs the scenarios in order, redistributing the remaining time before each.
+/// Runs the scenarios in order. Before each scenario, the fault counts are scaled to fit the time that remains.
 fn run_all(
     world: &mut World,
     scenarios: &[Scenario],

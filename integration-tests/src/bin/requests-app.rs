@@ -1,4 +1,4 @@
-//! An application that replies to requests, or a caller that repeats its requests until each has a reply.
+//! A request-reply test application. With `--call`, it runs as the client, which retries until it has each reply.
 #![expect(clippy::print_stdout, reason = "the test reads the replies of a caller")]
 use clap::Parser;
 use futures::{StreamExt, stream};
@@ -72,8 +72,8 @@ async fn main() -> Result<(), BoxError> {
     .await
 }
 
-/// Sends a request until it has an outcome. Some timeouts are shorter than the commit interval, so retries also arrive
-/// while an earlier attempt is in flight.
+/// Sends request `n`, and retries while it was not sent or its outcome is unknown. Some timeouts are shorter than the
+/// commit interval, so some retries arrive while the application is still processing an earlier attempt.
 async fn call(client: &Requester<i64, i64, String>, n: i64) -> Result<String, RequestError> {
     let mut timeout = millis(if n % 2 == 0 { 20 } else { 1_000 });
     loop {

@@ -21,7 +21,7 @@ use millstream_integration_tests::simulation::{
 
 use options::Options;
 
-/// A batch of at least this many seeds must contain every kind of event.
+/// A batch of at least this many seeds fails unless every kind of event occurred and every invariant was checked.
 const FULL_COVERAGE_SEEDS: u64 = 1_000;
 
 fn main() -> ExitCode {
@@ -45,7 +45,7 @@ fn main() -> ExitCode {
             .without_time()
             .init();
     }
-    // A debug build has the injected bugs of operators, but not those of the runtime.
+    // The bugs for mutation tests of operators exist in any debug build. Those of the runtime need a cargo feature.
     let has_mutants = match options.operators || options.combinations {
         true => millstream::dsl::engine::mutants::AVAILABLE,
         false => cfg!(feature = "mutants"),

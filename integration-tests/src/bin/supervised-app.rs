@@ -1,4 +1,4 @@
-//! Counts records per key, with the command line and service setup of the examples that `deploy/` runs.
+//! Counts records per key, to test the files in `deploy/`. It has the same options and service setup as the examples.
 use std::time::Duration;
 
 use clap::Parser;

@@ -1,5 +1,5 @@
-//! Counts payments per card after a warm start. The history is generated, and both its load and its processing are slow
-//! enough to be interrupted.
+//! Counts payments per card after a *warm start*: it first processes generated historical payments from before the
+//! cut-over time, and then the live topic. Loading and processing are slowed down, so that a test can interrupt them.
 use std::path::PathBuf;
 
 use clap::Parser;
@@ -22,7 +22,8 @@ struct Arguments {
     rows: Option<i64>,
 }
 
-/// Payment `n` has the value `n`, and happens `n` minutes after the cut-over.
+/// Generates the historical payments. Payment `n` has the value `n` and occurs `-n` minutes before the cut-over. `n` is
+/// negative and counts up to -1.
 struct Payments {
     cut_over: i64,
     next: i64,

@@ -2,8 +2,8 @@
 //!
 //! After all brokers were killed, Kafka 4.3.1 has been seen to load a partition of `__consumer_offsets` twice
 //! concurrently and fail ("Failed to load metadata from __consumer_offsets-1 ... Group r11-11 is not a streams group").
-//! It then returns NOT_COORDINATOR for the groups of that partition, and no other broker takes over. After a restart,
-//! the next leader loads the same log successfully.
+//! The broker then returns NOT_COORDINATOR for the groups of that partition, and no other broker takes over. After the
+//! broker is restarted, the partition's next leader loads the same log successfully.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};

@@ -1,4 +1,4 @@
-//! Checks each committed result while faults are injected. A result that was once visible must remain valid.
+//! Checks the committed output while faults are injected. The counts of each key must be 1, 2, 3 and so on.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,13 +18,13 @@ use crate::applications::OUTPUT;
 use crate::fold::decode_i64;
 use crate::history::{Event, Record, Recorder};
 
-/// One bug often invalidates all later results, so further violations are dropped.
+/// The maximum number of wrong counts to report. One bug often makes all later counts wrong.
 const VIOLATIONS_KEPT: usize = 20;
 
 /// The results read so far.
 #[derive(Debug)]
 pub(super) struct Seen {
-    /// The last result of each key. Results are 1, 2, 3 ..., so this is also their count.
+    /// The number of results read for each key, by key index. In a correct run, this equals the key's latest count.
     pub(super) results: Vec<u64>,
     /// Descriptions of the violations.
     pub(super) violations: Vec<String>,
@@ -58,7 +58,7 @@ impl Seen {
         self.results.iter().zip(wanted).all(|(seen, wanted)| seen >= wanted)
     }
 
-    /// Describes the keys with the most missing results.
+    /// Describes the first six keys that have fewer results than `wanted`.
     pub(super) fn missing(&self, wanted: &[u64]) -> String {
         let lacking = self.results.iter().zip(wanted).enumerate();
         let lacking: Vec<String> = lacking
@@ -73,7 +73,7 @@ impl Seen {
     }
 }
 
-/// A running output checker.
+/// A background thread that reads the output topic with `read_committed` and checks each result.
 pub(super) struct OutputChecker {
     seen: Arc<Mutex<Seen>>,
     stop: Arc<AtomicBool>,
@@ -114,8 +114,7 @@ impl OutputChecker {
         lock(&self.seen)
     }
 
-    /// Waits until each key has the wanted number of results. Returns `false` on timeout, and stops waiting after a
-    /// violation.
+    /// Waits until key `i` has `wanted[i]` results, for every key. Returns `false` on timeout or after a violation.
     pub(super) fn wait_for(&self, wanted: &[u64], limit: Duration) -> bool {
         let deadline = std::time::Instant::now() + limit;
         loop {
@@ -140,7 +139,7 @@ impl OutputChecker {
     fn end(&mut self) {
         self.stop.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
-            // A panic of the thread shows up as missing results.
+            // A panic of the thread can be ignored here, because the caller then finds that results are missing.
             let _ = thread.join();
         }
     }

@@ -1,4 +1,4 @@
-//! Produces a continuous input with per-key sequence numbers, and never abandons a record.
+//! The *feeder* continuously produces the input of a chaos test. The values of each key are 0, 1, 2 and so on.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,13 +14,13 @@ use super::Attempt;
 
 /// The number of keys in the input.
 pub(super) const KEYS: usize = 48;
-/// Records per round, each with a different key.
+/// The number of records that the feeder sends between two pauses. Each of them has a different key.
 const PER_TURN: usize = 16;
 const BETWEEN_TURNS: Duration = Duration::from_millis(40);
-/// The delivery timeout. It outlasts any fault, because an expired record would leave a gap in its key's sequence.
+/// The delivery timeout. It is longer than any fault, because an expired record would leave a gap in its key's values.
 const DELIVERY_LIMIT_MS: &str = "600000";
 const FLUSH_LIMIT: Duration = Duration::from_secs(60);
-/// A transactional feeder aborts one round in this many.
+/// A transactional feeder aborts every third transaction.
 const ABORT_EVERY: u64 = 3;
 
 /// Returns the key with this index.
@@ -61,7 +61,7 @@ impl ProducerContext for Deliveries {
     }
 }
 
-/// A running feeder.
+/// The handle of the background thread that produces the input.
 pub(super) struct Feeder {
     counts: Arc<Counts>,
     stop: Arc<AtomicBool>,
@@ -69,7 +69,7 @@ pub(super) struct Feeder {
 }
 
 impl Feeder {
-    /// Starts the feeder. With a transactional ID it writes in transactions and aborts every third.
+    /// Starts the feeder. With a transactional ID, it writes in transactions and aborts some of them.
     pub(super) fn start(bootstrap: &str, topic: &str, transactional_id: Option<&str>) -> Attempt<Self> {
         let counts = Arc::new(Counts::default());
         let stop = Arc::new(AtomicBool::new(false));
@@ -155,7 +155,7 @@ fn feed(
     Ok(())
 }
 
-/// Writes one transaction. Aborted transactions carry values that would invalidate every count if they were read.
+/// Writes one transaction. The values of an aborted transaction are not numbers, so reading one would corrupt a count.
 fn in_transaction(
     producer: &BaseProducer<Deliveries>,
     topic: &str,

@@ -24,17 +24,17 @@ pub use world::World;
 
 /// The time allowed for lag to return to zero after a fault has been cleared.
 ///
-/// With the harness's settings, these delays can add up: 9 s for the broker session to expire and leaders to move, 6 s
-/// for an abandoned transaction to be aborted (concurrent with the 3 s member session), 5 s to reassign tasks, and 5 s
-/// to restore and resume. That is 25 s on an idle machine. Brokers, applications and checkers share two cores, and JVM
-/// start-up and log recovery load them at exactly that time, so the bound is twice that plus 10 s.
+/// With the harness's settings, recovery can take 25 s on an idle machine. The broker session expires and leaders move
+/// (9 s). An abandoned transaction is aborted (6 s, which includes the 3 s member session). Tasks are reassigned (5 s),
+/// and then restored and resumed (5 s). Brokers, applications and checkers share two cores, which JVM start-up and log
+/// recovery keep busy at exactly that time. The bound is therefore twice 25 s, plus 10 s.
 pub const RECOVERY_BOUND: Duration = Duration::from_secs(60);
 
 /// The estimated duration of a scenario's setup and teardown.
 const SECONDS_AROUND: f64 = 15.0;
 
-/// The result of a harness operation. An error means that the fault was not injected or that the harness failed,
-/// unless it is an `ApplicationFailure`.
+/// The result of a harness operation. An `ApplicationFailure` error means that the application under test misbehaved.
+/// Any other error means that the harness failed, for example because it could not inject the fault.
 pub type Attempt<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// An error that ends a scenario and is caused by the application, not by the harness.
@@ -62,7 +62,7 @@ pub struct Execution<'w> {
     pub world: &'w mut World,
     /// The number of faults to inject.
     pub count: u64,
-    /// The index of the first injection. A scenario cycles through the variants of its fault.
+    /// The index of the first injection. The index selects a *variant* of the fault, such as a kill or a clean stop.
     pub first: u64,
     /// The results so far.
     pub outcome: Outcome,
@@ -98,7 +98,7 @@ impl Scenario {
         outcome
     }
 
-    /// Returns the number of injections for a fraction of the full run, at least one.
+    /// Returns the number of injections when only the fraction `share` of a full run is executed. The minimum is one.
     pub fn count_at(&self, share: f64) -> u64 {
         let scaled = (self.full_count as f64 * share).round();
         (scaled as u64).clamp(1, self.full_count)
@@ -110,7 +110,7 @@ impl Scenario {
     }
 }
 
-/// Returns the fraction of a full run that fits into `time`. Every scenario keeps at least one injection.
+/// Returns the largest fraction of each scenario's `full_count` that fits into `time`, with at least one fault each.
 pub fn share_that_fits(scenarios: &[Scenario], time: Duration) -> f64 {
     let total = |share: f64| -> f64 {
         scenarios

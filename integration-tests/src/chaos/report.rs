@@ -20,18 +20,18 @@ pub struct Outcome {
     pub injected: u64,
     /// The number of injections in a full run.
     pub full_count: u64,
-    /// Elements compared with the reference fold.
+    /// The number of results that were compared with the expected results.
     pub compared: u64,
     /// Descriptions of the violations. Empty if the scenario passed.
     pub violations: Vec<String>,
-    /// The number of harness errors at the start of `violations`, and so the index of the first other violation.
+    /// The number of harness errors at the start of `violations`. This is the index of the first other violation.
     #[serde(skip)]
     leading_harness_errors: usize,
-    /// Milliseconds from clearing each fault until all previously acknowledged input had committed output.
+    /// For each fault, the milliseconds from its end until all input sent by then had produced committed output.
     pub recovery_ms: Vec<u64>,
-    /// Counts of events that must occur at least once. Zero is a violation.
+    /// How often each *required event* occurred, such as "killed inside a transaction". A count of zero fails the run.
     pub sometimes: BTreeMap<&'static str, u64>,
-    /// The events of `sometimes` that the current injection has looked for.
+    /// The required events that could have occurred during the current injection.
     #[serde(skip)]
     pub(super) checked: Vec<&'static str>,
     /// The number of injections of each fault variant.
@@ -58,7 +58,7 @@ impl Outcome {
         self.violations.push(sentence.into());
     }
 
-    /// Fails the scenario with an error of the harness, which does not count as the detection of a bug.
+    /// Fails the scenario because the harness itself failed. A mutation test does not count this as a detected bug.
     pub(super) fn harness_error(&mut self, sentence: impl Into<String>) {
         if self.leading_harness_errors == self.violations.len() {
             self.leading_harness_errors += 1;
@@ -76,13 +76,12 @@ impl Outcome {
         }
     }
 
-    /// Returns the first violation that is not a harness error. Only such a violation counts as detecting an injected
-    /// bug.
+    /// Returns the first violation that is not a harness error. A mutation test needs one to count a bug as detected.
     pub fn detection(&self) -> Option<&String> {
         self.violations.get(self.leading_harness_errors)
     }
 
-    /// Counts an event that must occur at least once in the scenario.
+    /// Declares `what` as an event that must occur at least once in the scenario, and counts it if it `happened`.
     pub(super) fn sometimes(&mut self, what: &'static str, happened: bool) {
         *self.sometimes.entry(what).or_default() += u64::from(happened);
         self.checked.push(what);
@@ -218,7 +217,7 @@ pub fn document(facts: &RunFacts, outcomes: &[Outcome]) -> String {
 const BEGIN: &str = "<!-- chaos:begin -->";
 const END: &str = "<!-- chaos:end -->";
 
-/// Replaces the text between the markers of a file.
+/// Replaces the text between `<!-- chaos:begin -->` and `<!-- chaos:end -->` in a file.
 ///
 /// # Errors
 /// When the file cannot be read or written, or has no markers.

@@ -17,21 +17,21 @@ use crate::history::{About, Event, History, Recorder, check};
 use crate::kafka::Access;
 
 pub(super) const PARTITIONS: i32 = 3;
-/// The history file in the scene's directory. `simulate --history FILE` checks it again.
+/// The file that records the events of the run, in the scene's directory. `simulate --history FILE` can check it later.
 const HISTORY: &str = "history.jsonl";
 const START_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// The interval at which broker logs are checked while waiting for results.
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The limit on restarts during one wait. More would not fix a broker whose coordinator keeps failing.
+/// The maximum number of broker restarts during one wait. If a coordinator keeps failing, more restarts do not help.
 const MAX_BROKER_RESTARTS: u32 = 3;
 const BROKER_RESTARTED: &str = "a broker that had given up a group it coordinates was restarted";
-/// The maximum number of extra injections for faults that have missed the code path that they test.
+/// The maximum number of extra injections. A fault is injected again if it missed the code path that it should test.
 const MAX_REPEATS: u64 = 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const TRANSACTION_TIMEOUT_MS: u64 = 6_000;
-/// These scenarios never use the chain of operators. They count the records of the repartition topic, write records that
-/// are not sequence numbers, or rely on a single changelog.
+/// These scenarios ignore `--operators` and only count. The additional operators would break them, because they inspect
+/// the repartition topic, write records that are not sequence numbers, or expect a single changelog.
 const COUNT_ONLY: [&str; 4] = ["R05", "R06", "R35", "R38"];
 
 /// The configuration of a scene.
@@ -58,7 +58,7 @@ impl Default for SceneOptions {
     }
 }
 
-/// An application under faults.
+/// The running application, with its input feeder and output checker.
 pub struct Scene {
     /// `application.id`; topics are named after it.
     pub(super) id: String,
@@ -116,9 +116,9 @@ impl Execution<'_> {
         Ok(scene)
     }
 
-    /// Injects the scenario's number of faults, waiting for recovery after each. `inject` receives the injection index,
-    /// which selects the variant, and returns once the fault is cleared. A variant whose required event has not
-    /// occurred by then is repeated.
+    /// Injects `self.count` faults, and waits for recovery after each. `inject` receives the round number, which
+    /// selects the variant of the fault, and returns once the fault has ended. If an event that `Outcome::sometimes`
+    /// requires has still not occurred at the end, the last round that could have caused it is repeated.
     #[expect(clippy::print_stdout, reason = "reports the progress of a long scenario")]
     pub(super) fn rounds(
         &mut self,
@@ -126,7 +126,7 @@ impl Execution<'_> {
         mut inject: impl FnMut(&mut Self, &mut Scene, u64) -> Attempt,
     ) -> Attempt {
         let mut last_progress = Instant::now();
-        // The last injection in which each required event was possible.
+        // For each required event, the last round in which it could have occurred.
         let mut variants = BTreeMap::new();
         for done in 0..self.count + MAX_REPEATS {
             let missed = || self.outcome.missed().find_map(|event| variants.get(event).copied());
@@ -153,7 +153,8 @@ impl Execution<'_> {
         Ok(())
     }
 
-    /// Waits until lag is zero and every instance is running. Returns `false` after a violation.
+    /// Waits for the results of all input sent so far, and checks that no instance exited. Returns `false` if either
+    /// check fails, or if the scenario has any other violation.
     pub(super) fn recovers(&mut self, scene: &mut Scene) -> Attempt<bool> {
         let wanted = scene.sent();
         if let Some(after) = self.results(scene, &wanted)? {
@@ -176,8 +177,8 @@ impl Execution<'_> {
         Ok(self.outcome.violations.is_empty())
     }
 
-    /// Waits for the results of each key and returns the elapsed time, or `None` if the recovery bound was exceeded.
-    /// Restarting a broker with a failed coordinator resets the clock.
+    /// Waits until each key has the `wanted` number of results. Returns the elapsed time, or `None` after a timeout or
+    /// a violation. If a broker's group coordinator has failed, the broker is restarted and the timeout starts again.
     fn results(&mut self, scene: &Scene, wanted: &[u64]) -> Attempt<Option<Duration>> {
         let bound = self.world.recovery_bound;
         let (mut since, mut restarts) = (Instant::now(), 0);
@@ -205,9 +206,9 @@ impl Execution<'_> {
         Ok(restarts > 0)
     }
 
-    /// Drains the input and compares the final state with the reference fold.
+    /// Stops the input, waits for its results, and compares the final output and state with the expected counts.
     pub(super) fn close(&mut self, mut scene: Scene) -> Attempt {
-        // Give every key a record after the last fault, so that its row in the store is read once more.
+        // Let the feeder send every key once more after the last fault, so that a wrong row in the store is noticed.
         std::thread::sleep(Duration::from_millis(500));
         let feeder = scene.feeder.take().ok_or("the scene has no feeder any more")?;
         let sent = feeder.finish()?;
@@ -229,7 +230,7 @@ impl Execution<'_> {
         let compared = verify(&self.world.observer, &expectation, &mut self.outcome)?;
         self.outcome.compared += compared;
         scene.stop_all(&mut self.outcome)?;
-        // Cross-check the history file with the checkers that simulations use.
+        // Also run the simulator's checkers on the recorded events, as an independent check.
         let history = Arc::try_unwrap(scene.history).map_err(|_| "the history is still being written")?;
         history.finish()?;
         let report = check(&History::read(&scene.root.join(HISTORY))?);

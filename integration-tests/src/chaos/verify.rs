@@ -1,5 +1,5 @@
-//! The checks at the end of a chaos scenario: input, results, changelog, offsets and open transactions. The *fold* is
-//! the expected counts, computed from the input topic alone.
+//! The checks at the end of a chaos scenario: input, results, changelog, offsets and open transactions. `fold` holds
+//! the expected counts of each key, which are computed from the input topic alone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) struct Expectation<'a> {
     pub(super) history: &'a Recorder,
 }
 
-/// The time allowed for the last commit and its markers. Commits happen ten times a second, and markers follow shortly.
+/// The time allowed for the last commit and its transaction markers. The application commits ten times a second.
 const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Returns the number of results compared, and adds violations to the outcome.
@@ -60,7 +60,7 @@ pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &
     Ok(compared)
 }
 
-/// The input topic name that all histories use.
+/// The name of the input topic in the history file, which the history checker expects whatever the real name is.
 const INPUT: &str = "in";
 
 fn record_found<'a>(history: &Recorder, topic: &str, records: impl Iterator<Item = &'a ObservedRecord>) -> Attempt {
@@ -77,7 +77,7 @@ fn record_end_state(history: &Recorder, committed: &[Option<(i64, String)>], end
             topic: INPUT.to_owned(),
             partition,
             end: *end,
-            // The topic was read completely, and only stable records are readable.
+            // A `read_committed` consumer has read the whole topic, so the last stable offset is the end offset.
             stable: *end,
             committed: committed.as_ref().map(|(offset, _)| *offset),
             left: None,
@@ -86,7 +86,7 @@ fn record_end_state(history: &Recorder, committed: &[Option<(i64, String)>], end
     Ok(())
 }
 
-/// Excludes the invalid records that scenarios inject.
+/// Returns true for the feeder's records, and false for the malformed records that some scenarios inject.
 fn is_valid(record: &ObservedRecord) -> bool {
     key_index(record.key_text()).is_some() && record.value_text().parse::<u64>().is_ok()
 }
@@ -111,7 +111,7 @@ fn internal(observer: &Observer, id: &str, suffix: &str) -> Attempt<Vec<String>>
         .collect())
 }
 
-/// Checks that the last changelog value of each key equals the fold's.
+/// Checks that the last changelog value of each key equals the key's expected final count.
 fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcome) -> Attempt {
     let topics = internal(observer, id, "-counts-changelog")?;
     if topics.is_empty() {
@@ -143,7 +143,7 @@ fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcom
 fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt {
     let id = expected.application_id;
     let mut topics = internal(observer, id, "-repartition")?;
-    // An ordered repartition topic receives time markers even without input, so its end offset never stops moving.
+    // Skip ordered repartition topics. They receive time markers even without input, so their end offsets keep moving.
     topics.retain(|topic| !topic.starts_with(&format!("{id}-ordered-")));
     topics.push(format!("{id}-in"));
     for topic in topics {

@@ -34,7 +34,7 @@ pub struct World {
     pub(super) environment: Vec<(String, String)>,
     /// Arguments of every application process.
     pub(super) arguments: Vec<String>,
-    /// Whether scenarios use the chain of operators if they can.
+    /// Whether the application runs with `--operators`, in the scenarios that support it.
     pub(super) operators: bool,
     /// The time allowed for the application to recover from a fault.
     pub(super) recovery_bound: Duration,
@@ -55,9 +55,9 @@ impl World {
         let mut config = ServerConfig::new(BROKERS)
             .heap_mib(256)
             .streams_session_timeout(SESSION_TIMEOUT)
-            // Classic group members choose their own session timeout.
+            // Members of a classic group choose their own session timeout, so allow a short one.
             .property("group.min.session.timeout.ms", 1_000)
-            // One scenario waits for compaction.
+            // Run the log cleaner often, because one scenario waits for compaction.
             .property("log.cleaner.backoff.ms", 1_000);
         let route = |pair: &[u16]| Route {
             broker: pair[0],
@@ -135,7 +135,7 @@ impl World {
         self.recovery_bound = bound;
     }
 
-    /// Returns a unique scene name.
+    /// Returns a unique application ID for the next run of the scenario, such as `r01-3`.
     pub(super) fn next_scene(&mut self, scenario: &str) -> String {
         self.scenes += 1;
         format!("{}-{}", scenario.to_lowercase(), self.scenes)
@@ -146,7 +146,7 @@ impl World {
         self.dir.as_ref().map_or(Path::new("/nowhere"), |d| d.path())
     }
 
-    /// Stops the brokers and keeps state and logs for debugging.
+    /// Stops the brokers, and keeps state and logs for debugging. Returns the applications' directory.
     pub fn keep(&mut self) -> Option<PathBuf> {
         self.server.keep_logs();
         self.dir.take().map(TempDir::keep)
@@ -205,9 +205,10 @@ impl World {
 
     /// Kills a broker with SIGKILL and waits until the controller has noticed, which triggers leader elections.
     ///
-    /// A broker that returns earlier remains leader with unreplicated writes. A Kafka 4.3.1 transaction coordinator
-    /// acts on them: it commits the offsets of a transaction, the controller then moves leadership, and the new
-    /// coordinator, which never saw the commit, aborts the records. Clients cannot detect this (docs/guarantees.md).
+    /// Without the wait, the broker could restart first, and remain the leader with writes that were never replicated.
+    /// In Kafka 4.3.1, a transaction coordinator then acts on such a write and commits the offsets of a transaction.
+    /// The controller later moves the leadership. The new coordinator never saw the commit, and aborts the records of
+    /// that transaction. Clients cannot detect this (docs/guarantees.md).
     pub(super) fn kill_until_noticed(&mut self, broker: usize) -> Attempt {
         self.server.kill_broker(broker)?;
         let node = i32::try_from(broker + 1)?;

@@ -1,4 +1,4 @@
-//! Runs all checkers on a history.
+//! Checks all invariants on a *history*: the list of events that a simulation or chaos test has recorded.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ type Partitions<'a> = BTreeMap<(&'a str, i32), Vec<&'a Record>>;
 
 /// Checks every invariant for which the history has events.
 ///
-/// A history without comparable output is a violation, because it proves nothing.
+/// A history with no output to compare is reported as a violation, because such a run proves nothing.
 pub fn check(history: &History) -> Report {
     let mut report = Report::default();
     let found = partitions(history, |e| match e {

@@ -1,4 +1,4 @@
-//! Compares the committed output with the *reference fold*: the expected output, computed from the input alone.
+//! Compares the committed output of a test run with the expected output, which is computed from the input alone.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::fold::decode_i64;
 
 type PerKey = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
 
-/// Reports lost, duplicated and differing records.
+/// Reports lost, duplicated and differing records. `shape` holds the expected output and selects how it is compared.
 pub(super) fn output(shape: &Shape, output: &[&Record], report: &mut Report) {
     match shape {
         Shape::Partitions(expected) => partitions(expected, output, report),
@@ -103,7 +103,7 @@ type KeyValue = (Vec<u8>, Option<Vec<u8>>);
 
 fn partitions(expected: &BTreeMap<i32, Vec<KeyValue>>, output: &[&Record], report: &mut Report) {
     let mut found = BTreeMap::<i32, Vec<Vec<u8>>>::new();
-    // Key and value as one element; a missing value differs from an empty one.
+    // Encodes key and value as one byte string. A flag byte distinguishes a null value from an empty value.
     let element =
         |key: &[u8], value: Option<&[u8]>| [key, &[0, u8::from(value.is_some())], value.unwrap_or(&[])].concat();
     for record in output {
@@ -145,7 +145,7 @@ fn last(expected: &BTreeMap<Vec<u8>, Option<Vec<u8>>>, output: &[&Record], repor
     }
 }
 
-/// The expected values of a key, and the versions of the table row that they may be joined with.
+/// For one key of a stream-table join: `(the stream's values, the successive versions of the table's row)`.
 type Versions = (Vec<Vec<u8>>, Vec<Vec<u8>>);
 
 fn versions(expected: &BTreeMap<Vec<u8>, Versions>, ordered: bool, found: &PerKey, report: &mut Report) {

@@ -1,7 +1,7 @@
 //! End-state checks: offsets, open transactions, stores and changelogs.
 //!
-//! A store's *mark* is its checkpoint, the changelog offset to read next. The *fold* is the expected state, computed
-//! from the input alone.
+//! An `Event::Mark` reports a store's checkpoint, which is the next changelog offset to restore. The *fold* is the
+//! expected content of the stores, computed from the input alone.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use super::file::History;
 use super::report::{Invariant, Report};
 use crate::applications::{Application, Expected};
 
-/// Checks that committed offsets reach the end and, under exactly-once, never decrease, and that no transaction is
-/// open.
+/// Checks that no transaction is open at the end, and that the committed offsets have reached the end offsets. Under
+/// exactly-once, also checks that a committed offset never decreases.
 pub(super) fn offsets(history: &History, report: &mut Report) {
     let mut last: BTreeMap<(&str, i32), i64> = BTreeMap::new();
     for timed in &history.events {
@@ -92,9 +92,10 @@ struct Change<'a> {
     writer: Option<i64>,
 }
 
-/// Checks that each store equals its changelog up to its checkpoint, and that fully caught-up stores equal the fold.
+/// Checks that each store equals its changelog up to its checkpoint. A store that has caught up must equal the fold.
 pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report) {
     let mut rows: BTreeMap<(&str, Place<'_>), Rows> = BTreeMap::new();
+    // For each instance and store partition: `(checkpoint, end offset of the changelog)`.
     let mut marks: BTreeMap<(&str, Place<'_>), (i64, i64)> = BTreeMap::new();
     let mut changes = Changes::new();
     for timed in &history.events {
@@ -155,13 +156,14 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
             complete.entry(store).or_default().insert(partition, rows);
         }
     }
-    // A corrupt store that has not been reopened reports no rows, so it cannot be compared with the fold.
+    // A corrupt store that was not reopened reports no rows. Compare only stores for which all partitions reported.
     complete.retain(|store, found| changes.keys().all(|(s, p)| s != store || found.contains_key(p)));
     compare_with_fold(&complete, expected, history.about.application, report);
 }
 
-/// Returns whether the last write of `key` came from another producer than the last record. Under at-least-once, two
-/// instances may briefly own a task without reading each other's writes, so a row may be older than the changelog.
+/// Returns whether the last change of `key` and the last change of the whole changelog have different producers. Under
+/// at-least-once, two instances may briefly own the same task. Neither sees the other's writes, so the store's row for
+/// such a key may be older than the changelog's.
 fn another_wrote_last(below: &[Change<'_>], key: &[u8]) -> bool {
     let owner = below.last().and_then(|last| last.writer);
     let last = below.iter().rev().find(|change| change.key.0 == key);

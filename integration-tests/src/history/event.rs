@@ -1,4 +1,4 @@
-//! The lines of a history.
+//! The types of the lines in a *history*: a JSON Lines file that records the events of a simulation or chaos test.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,13 +7,13 @@ use crate::applications::Application;
 /// The first line of a history, which describes the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
-    /// The application, which determines the reference fold.
+    /// The application under test. It determines how the expected output is computed from the input.
     pub application: Application,
-    /// The origin of the history: a seed, or a chaos scenario with versions.
+    /// Where the history comes from, such as a simulation seed or a chaos scenario.
     pub source: String,
     /// Whether the guarantee is exactly-once rather than at-least-once.
     pub exactly_once: bool,
-    /// Whether topics gained partitions. A key may then be in several partitions, with no defined order between them.
+    /// Whether partitions were added during the run. A key may then be in several partitions, in no defined order.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partitions_added: bool,
     /// The milliseconds allowed from clearing all faults until all input is processed. `None` disables the check.
@@ -34,7 +34,7 @@ impl About {
     }
 }
 
-/// An event with its time on the writer's clock.
+/// An event, and the time at which it was recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timed {
     /// Milliseconds since the beginning of the run.
@@ -49,12 +49,11 @@ pub struct Timed {
 #[serde(tag = "event", rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Event {
-    /// The cluster has acknowledged a record of the input. The offset may be unknown (-1).
+    /// The cluster has acknowledged an input record. The offset is -1 if it is unknown.
     Produced(Record),
     /// A `read_committed` consumer saw the record during the faults.
     Seen(Record),
-    /// A `read_committed` consumer found the record at the end of the run. Covers all topics of the application in
-    /// full.
+    /// A `read_committed` consumer read the record at the end of the run, when it read the topics in full.
     Found(Record),
     /// The group has committed an offset.
     Committed {
@@ -89,12 +88,11 @@ pub enum Event {
         /// The group's committed offset, if the application reads the topic.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         committed: Option<i64>,
-        /// The number of committed records after the committed offset. If `None`, the committed offset must equal the
-        /// end.
+        /// The number of committed records after the offset `committed`. If `None`, `committed` must equal `end`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         left: Option<u64>,
     },
-    /// A row of a store of a process that has stopped.
+    /// A row that was found in a state store after its process had stopped.
     Row {
         /// The process.
         who: String,
@@ -107,7 +105,7 @@ pub enum Event {
         /// The serialized value, without the timestamp of a timestamped store.
         value: Bytes,
     },
-    /// The checkpointed changelog offset (next to read) of a store of a stopped process.
+    /// The checkpoint of a state store after its process had stopped.
     Mark {
         /// The process.
         who: String,
@@ -115,9 +113,9 @@ pub enum Event {
         store: String,
         /// Task's partition.
         partition: i32,
-        /// The offset.
+        /// The next changelog offset that the store would restore.
         offset: i64,
-        /// The end of the changelog: `read_committed` under exactly-once, otherwise `read_uncommitted`.
+        /// The changelog's last stable offset under exactly-once, and its high watermark under at-least-once.
         end: i64,
     },
     /// A changelog record. Under exactly-once, only committed records are included.

@@ -1,4 +1,4 @@
-//! Histories in memory and in files.
+//! Holds, reads and writes a *history*: the events of a simulation or chaos test, stored as one JSON object per line.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -97,7 +97,7 @@ impl History {
     }
 }
 
-/// Writes a history during the run. Can be shared between threads.
+/// Appends events to a history file while a test runs. It can be shared between threads.
 #[derive(Debug)]
 pub struct Recorder {
     path: PathBuf,

@@ -1,14 +1,18 @@
-//! Run histories and their checkers. Simulations and chaos tests record a history, and the checkers validate it
-//! afterwards, from memory or from a file, without any other input.
+//! A *history* is the list of events that a simulation or chaos test records. After the run, the *checkers* in this
+//! module verify invariants on the history, in memory or from a file. They need no other input.
 //!
 //! A history file holds one JSON object per line (`event.rs`). The first line names the application, which determines
 //! the *reference fold*: the expected output and state, computed from the input alone. The invariants are numbered:
 //!
-//! - I1 no acknowledged record is lost; I2 the committed output equals the reference fold of the input, and records
-//!   that a `read_committed` consumer has seen persist; I10 the output of a key is in input order;
-//! - I3 stores equal the fold; I4 a store equals its changelog up to its checkpoint;
-//! - I5 committed offsets never decrease, and finally equal the end offsets, including control records;
-//! - I6 no transaction stays open; I7 recovery stays within its bound; I8 no write of a fenced producer is committed.
+//! - I1: no acknowledged record is lost.
+//! - I2: the committed output equals the reference fold, and a record that was visible with `read_committed` stays.
+//! - I3: the stores equal the reference fold.
+//! - I4: a store equals its changelog up to its checkpoint.
+//! - I5: committed offsets never decrease, and finally equal the end offsets, including control records.
+//! - I6: no transaction stays open.
+//! - I7: recovery stays within its time limit.
+//! - I8: no write of a fenced producer is committed.
+//! - I10: the output of a key is in input order.
 //!
 //! ```
 //! use millstream_integration_tests::applications::Application;

@@ -1,4 +1,4 @@
-//! The results of the checkers.
+//! The result of checking the recorded events of a test run: how much was compared, and which invariants were violated.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,7 +8,7 @@ use std::fmt;
 pub enum Invariant {
     /// Nothing acknowledged is lost.
     NoLoss,
-    /// The output equals the fold, and visible records persist.
+    /// The committed output equals the fold, and a record that a `read_committed` consumer has seen never changes.
     NoDuplicates,
     /// Stores equal the fold.
     StateIsFold,
@@ -20,7 +20,7 @@ pub enum Invariant {
     NothingOpen,
     /// Recovery stays within its bound.
     Recovery,
-    /// Replaced producers commit nothing.
+    /// No record of a fenced producer is committed.
     Fencing,
     /// The output of a key is in input order.
     Order,
@@ -85,7 +85,8 @@ impl Report {
         *self.compared.entry(invariant).or_default() += elements as u64;
     }
 
-    /// Fixes the count of compared output records, so that later checks of the same invariants do not add to it.
+    /// Saves the number of output records compared so far. Later checks also count towards `NoDuplicates`, and must not
+    /// change this number. Reports a violation if the number is zero.
     pub(super) fn output_is_compared(&mut self) {
         self.outputs = self.compared.get(&Invariant::NoDuplicates).copied().unwrap_or(0);
         if self.outputs == 0 {
@@ -115,7 +116,7 @@ impl Report {
         self.outputs
     }
 
-    /// Returns the number of compared elements.
+    /// Returns the number of compared output records, if no invariant was violated.
     ///
     /// # Errors
     /// A summary of the first few violations, if there are any.

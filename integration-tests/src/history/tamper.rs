@@ -1,4 +1,4 @@
-//! Mutation tests for the checkers: a valid history with one injected error must fail.
+//! Tests the history checkers: injects one error into the recorded events of a correct run, which must then fail.
 
 use super::event::{Bytes, Event, Record, Timed};
 use super::file::History;
@@ -30,7 +30,7 @@ pub enum Tampering {
     SlowRecovery,
     /// The application never recovers.
     NoRecovery,
-    /// A replaced producer's record is committed.
+    /// A record of a fenced producer is committed.
     Zombie,
     /// A row of a store has another value.
     WrongRow,
@@ -38,7 +38,7 @@ pub enum Tampering {
     MissingRow,
     /// A store's checkpoint is beyond the end of its changelog.
     MarkTooHigh,
-    /// Nothing was written at all.
+    /// The history contains no records at all.
     NoOutput,
 }
 
@@ -146,7 +146,7 @@ impl Tampering {
         }
     }
 
-    /// Injects the error into this event if it is suitable.
+    /// Injects the error into this event and returns true, or returns false if the error does not apply to the event.
     fn tamper_with_event(self, timed: &mut Timed) -> bool {
         match (self, &mut timed.event) {
             (
@@ -214,7 +214,7 @@ fn swap(history: &mut History) -> bool {
     true
 }
 
-/// Raises the epoch of a result above that of the same producer's next result.
+/// Sets the producer epoch of one output record to the maximum, so that the producer's next record looks fenced.
 fn zombie(history: &mut History) -> bool {
     let written = |timed: &Timed| match &timed.event {
         Event::Found(Record {

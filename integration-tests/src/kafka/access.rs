@@ -8,16 +8,16 @@ use millstream::{
 use millstream_test_broker::{Context, Result};
 use tempfile::TempDir;
 
-/// The properties file, for programs that load their settings from one.
+/// The name of the file that holds the client properties, for programs that take `--properties FILE`.
 const SETTINGS: &str = "client.properties";
 
-/// A bootstrap address and client properties. Tests that start applications through it also run on secured clusters
-/// ([`Security`](super::Security)).
+/// A bootstrap address and client properties. A test that connects its applications with these settings runs unchanged
+/// on a cluster with TLS and SASL (see [`Security`](super::Security)).
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     bootstrap: String,
     properties: Vec<(String, String)>,
-    /// The files that the properties refer to.
+    /// The directory of the files that the properties refer to, such as the CA certificate.
     files: Option<Arc<TempDir>>,
 }
 

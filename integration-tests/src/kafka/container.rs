@@ -33,7 +33,7 @@ impl ContainerCluster {
             Some(first) => (first..).take(config.brokers).collect(),
             None => free_ports(config.brokers)?,
         };
-        // The port is unique on this machine, so the name is too.
+        // The first port is unique on this machine, so a network name that contains it is unique too.
         let network = format!("millstream-{}", ports.first().copied().unwrap_or_default());
         let mut brokers = Vec::with_capacity(ports.len());
         for (index, port) in ports.iter().enumerate() {
@@ -129,7 +129,7 @@ fn request(config: &ServerConfig, network: &str, index: usize, port: u16) -> Con
     ] {
         properties.insert(key.to_owned(), value);
     }
-    // The observer checks readiness later, because the first of three brokers is not ready until the second starts.
+    // The caller waits for readiness later, because the first of three brokers is not ready until the second starts.
     let mut request = GenericImage::new("apache/kafka".to_owned(), config.version.to_string())
         .with_mapped_port(port, port.tcp())
         .with_network(network)

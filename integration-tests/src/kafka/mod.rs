@@ -1,6 +1,6 @@
 //! A real Kafka cluster for tests, with or without a container runtime.
 //!
-//! [`KafkaServer::start`] takes the first of these that applies:
+//! [`KafkaServer::start`] uses the first of these that is available:
 //! 1. `MILLSTREAM_TEST_BOOTSTRAP`: a running cluster, in which tests may freely create and delete data;
 //! 2. containers (cargo feature `containers`); a container that does not start is an error;
 //! 3. JVM brokers on loopback, from the jars of Maven Central.
@@ -8,8 +8,8 @@
 //! With `MILLSTREAM_TEST_SECURED=1`, brokers that the harness starts have an authorizer and a second listener with TLS
 //! and password authentication, which [`KafkaServer::access`] uses.
 //!
-//! [`Observer`] creates topics, produces and consumes through the `rdkafka` crate, so that Millstream's clients are
-//! always checked by an independent one.
+//! [`Observer`] creates topics, produces and consumes through the `rdkafka` crate. Tests use it so that the work of
+//! Millstream's own clients is always verified by an independent client.
 mod access;
 #[cfg(feature = "containers")]
 mod container;

@@ -1,4 +1,4 @@
-//! An independent client that creates topics, produces records and inspects the cluster.
+//! The `Observer`: a Kafka client, independent of Millstream, that creates topics, produces and inspects the cluster.
 use std::time::{Duration, Instant};
 
 use rdkafka::admin::{
@@ -254,8 +254,8 @@ impl Observer {
         Ok(())
     }
 
-    /// Deletes the records before each partition's offset, as retention does. Fails unless the topic's `cleanup.policy`
-    /// includes `delete`.
+    /// Deletes the records of partition `i` below the offset `before[i]`, as retention does. Fails unless the topic's
+    /// `cleanup.policy` includes `delete`.
     pub fn delete_records(&self, topic: &str, before: &[i64]) -> Result<()> {
         let what = || format!("deleting records of {topic}");
         let mut list = TopicPartitionList::new();
@@ -326,7 +326,7 @@ impl Observer {
         config
             .set("enable.idempotence", "true")
             .set("partitioner", "murmur2_random")
-            // Leave the size limit to the broker.
+            // Raise the client's size limit above the broker's, so that the broker decides what is too large.
             .set("message.max.bytes", "2000000")
             .set("linger.ms", "5");
         if let Some(id) = transactional_id {

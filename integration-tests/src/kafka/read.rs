@@ -1,4 +1,4 @@
-//! Reads topics at either isolation level.
+//! The methods with which the test client `Observer` reads records, end offsets and committed offsets.
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -85,8 +85,8 @@ impl Observer {
         Ok(all)
     }
 
-    /// Calls `each` for every record without buffering, for large topics. Returns the offset after the last visible
-    /// record or control record of each partition.
+    /// Calls `each` for every record, without keeping the records in memory. Returns the consumer's final position in
+    /// each partition, which is the offset after the last visible record or transaction marker.
     pub fn visit(&self, topic: &str, view: View, mut each: impl FnMut(&BorrowedMessage<'_>)) -> Result<Vec<i64>> {
         let consumer = self.assigned(topic, view)?;
         let partitions = usize::try_from(self.partitions(topic)?).unwrap_or(0);
@@ -117,8 +117,8 @@ impl Observer {
         positions(&consumer, topic, partitions)
     }
 
-    /// Reads until `enough` accepts the records so far, in arrival order, or `limit` elapses. Returns the records in
-    /// both cases.
+    /// Reads committed records until `enough` returns true for the records read so far, or until `limit` elapses. In
+    /// both cases, returns the records in the order in which they arrived.
     pub fn read_until(
         &self,
         topic: &str,
@@ -176,7 +176,7 @@ impl Observer {
             .iter()
             .zip(&ends)
             .zip(0..)
-            // A partition whose records have all been deleted is empty rather than blocked.
+            // Start from the log start offset at least, so that a partition with only deleted records is not reported.
             .filter(|((seen, (first, end)), _)| *first.max(seen) < *end);
         Ok(held.map(|(_, partition)| partition).collect())
     }
@@ -192,7 +192,7 @@ impl Observer {
         let start = Instant::now();
         let response = loop {
             match consumer.committed_offsets(list.clone(), LIMIT) {
-                // Coordinator moves cause transient errors, even with a single broker on a slow machine.
+                // The group coordinator can be briefly unavailable, even with a single broker on a slow machine.
                 Err(error) if is_moving(&error) && start.elapsed() < LIMIT => thread::sleep(RETRY_BACKOFF),
                 response => break response.context(what)?,
             }

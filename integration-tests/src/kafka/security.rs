@@ -9,13 +9,13 @@ use tokio_rustls::TlsAcceptor;
 
 use super::Access;
 
-/// If set, applications connect to every cluster with TLS, a password and an authorizer. Observers and Kafka's own
-/// tools do not.
+/// If this environment variable is set, every test cluster has an authorizer, and applications connect with TLS and a
+/// password. The test's own clients and Kafka's command-line tools still connect without authentication.
 const SECURED_VARIABLE: &str = "MILLSTREAM_TEST_SECURED";
 
-/// A super user.
+/// The name of the super user.
 const ADMIN: &str = "admin";
-/// The password of the user, with characters that need escaping. `StorageTool` does not accept commas.
+/// The super user's password. It has characters that need escaping, but no comma, which Kafka's `StorageTool` rejects.
 const PASSWORD: &str = "a=b;c d'e";
 
 /// The kind of certificate that a broker presents.
@@ -33,8 +33,8 @@ pub enum Shown {
     OtherHost,
 }
 
-/// The certificate files and ports for [`Self::secure`]. The files live as long as this value or its
-/// [access](Self::access). It is cheap to clone.
+/// The certificate files and ports that [`Self::secure`] configures. The files are deleted when this value, its clones
+/// and the results of [`access`](Self::access) have all been dropped. Cloning is cheap.
 #[derive(Clone)]
 pub struct Security(Arc<Inner>);
 
@@ -57,8 +57,8 @@ impl Security {
         Self::of_listeners("SASL_SSL", ports.map(|port| (port, port)))
     }
 
-    /// Configures a proxy to [terminate](Self::acceptor) TLS for the brokers. `ports` has each broker's own port and
-    /// its proxy port.
+    /// Creates settings for brokers behind a proxy that [terminates](Self::acceptor) TLS, so the brokers use SASL
+    /// without TLS. `ports` yields `(broker port, proxy port)` for each broker.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -66,7 +66,7 @@ impl Security {
         Self::of_listeners("SASL_PLAINTEXT", ports)
     }
 
-    /// `ports` has each broker's listening port and advertised port.
+    /// Generates the certificates. `ports` yields `(listening port, advertised port)` for each broker.
     fn of_listeners(protocol: &'static str, ports: impl Iterator<Item = (u16, u16)>) -> Result<Self> {
         let dir = TempDir::with_prefix("millstream-certificates-")
             .context(|| "creating a directory for certificates".to_owned())?;
@@ -101,7 +101,7 @@ impl Security {
     /// # Errors
     /// When its settings cannot be written.
     pub fn access(&self, version: Version) -> Result<Access> {
-        // SCRAM credentials are stored in ZooKeeper and cannot be created before start-up.
+        // Versions with ZooKeeper store SCRAM credentials there, so the harness cannot create them before start-up.
         let mechanism = if version.has_zookeeper() {
             "PLAIN"
         } else {
@@ -189,7 +189,7 @@ impl Security {
         } else {
             "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
         };
-        // Kafka 2.8 cannot load a PEM file with an unencrypted key.
+        // Pass the certificate inline, because Kafka 2.8 cannot load a PEM file with an unencrypted key.
         let certificate = self.0.certificate.replace('\n', "\\n");
         let login = |module: &str, options: &str| {
             format!("org.apache.kafka.common.security.{module}LoginModule required{options};")
@@ -211,7 +211,7 @@ impl Security {
             ("listener.name.secure.scram-sha-256.sasl.jaas.config", &scram),
             ("listener.name.secure.scram-sha-512.sasl.jaas.config", &scram),
             ("authorizer.class.name", authorizer),
-            // Brokers, controllers and observers connect anonymously.
+            // Brokers, controllers and the test's own clients connect anonymously.
             ("super.users", &format!("User:ANONYMOUS;User:{ADMIN}")),
         ]
         .map(|(name, value)| (name.to_owned(), value.to_owned()))

@@ -29,7 +29,7 @@ enum Kind {
 }
 
 impl KafkaServer {
-    /// Returns the broker that concurrent tests share. It stops with its last user.
+    /// Returns a one-broker cluster that concurrent tests share. It stops when the last test drops its reference.
     ///
     /// Tests must use distinct topics, groups and transactional IDs.
     pub fn shared() -> Result<Arc<Self>> {
@@ -86,7 +86,7 @@ impl KafkaServer {
     }
 
     fn own_cluster(config: &ServerConfig) -> Result<Kind> {
-        // Containers have one listener for clients and see no local files, and old versions have no image.
+        // Use JVM brokers for extra listeners, which need local files, and for old versions, which have no image.
         #[cfg(feature = "containers")]
         if config.listeners.is_empty() && !config.version.has_zookeeper() {
             return super::container::ContainerCluster::start(config).map(Kind::Containers);
@@ -194,7 +194,7 @@ impl KafkaServer {
         }
     }
 
-    /// Stops the cluster and keeps its logs, for a test that fails without panicking.
+    /// Stops the cluster and keeps its logs. Call this if a test fails without a panic, which would keep them anyway.
     pub fn keep_logs(&mut self) {
         if let Kind::Jvm(cluster) = &mut self.kind {
             cluster.keep_logs();

@@ -1,4 +1,4 @@
-//! A proxied connection, with one task per direction. Both tasks end together.
+//! Relays one client connection to its broker and injects faults. Each direction has a task. Both end together.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use super::frame::{self, Frame, RequestHead};
 use super::rewrite::rewrite;
 use super::rules::{Action, ActiveRule, Side};
 
-/// The timeout for the response to a released request.
+/// How long to wait for the broker's response after a request that `Action::Hold` kept back is finally delivered.
 const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Link {
@@ -67,7 +67,7 @@ async fn delay(rule: Option<Arc<ActiveRule>>, bytes: usize) {
     }
 }
 
-/// A request that the proxy is holding.
+/// A request that `Action::Hold` keeps back until the test releases it, with the broker connection to deliver it on.
 struct Held {
     rule: Arc<ActiveRule>,
     request: Frame,
@@ -95,7 +95,7 @@ impl Link {
         W: AsyncWrite + Unpin + Send + 'static,
     {
         let (from_broker, to_broker) = upstream.into_split();
-        // Shared with the response task, because a held request still needs it after the client has disconnected.
+        // The response task shares the reader. After that task has ended, a held request's response is read from it.
         let from_broker = Arc::new(tokio::sync::Mutex::new(from_broker));
         tokio::spawn({
             let (link, from_broker) = (Arc::clone(&self), Arc::clone(&from_broker));
@@ -141,7 +141,7 @@ impl Link {
         })
     }
 
-    /// Waits while a `Wall` blocks this direction.
+    /// Waits while a `Wall` (a simulated network partition) blocks this client in this direction.
     async fn pass_walls(&self, side: Side, client_id: &str) {
         let mut walls = self.shared.walls.subscribe();
         let mut counted = Vec::new();

@@ -1,10 +1,10 @@
-//! Kafka protocol frames: a length prefix and a header, of which only the first fields are parsed.
+//! Reads and writes Kafka protocol *frames*: length-prefixed requests and responses. Only headers are parsed.
 
 use std::io;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// API keys that scenarios name.
+/// The Kafka API keys that tests use in proxy rules.
 pub mod api {
     /// Produce.
     pub const PRODUCE: i16 = 0;
@@ -51,7 +51,7 @@ pub(super) async fn read(from: &mut (impl AsyncReadExt + Unpin)) -> io::Result<F
     Ok(frame)
 }
 
-/// Writes a frame, or only its first bytes, counting the four-byte length prefix.
+/// Writes a frame with its four-byte length prefix. `at_most` truncates the output, and includes the prefix.
 pub(super) async fn write(
     to: &mut (impl AsyncWriteExt + Unpin),
     frame: &[u8],
@@ -65,7 +65,7 @@ pub(super) async fn write(
     to.flush().await
 }
 
-/// The parsed start of a request.
+/// The fields of a request that proxy rules can match on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RequestHead {
     pub(super) api_key: i16,
@@ -81,10 +81,10 @@ impl RequestHead {
         let api_key = i16_at(frame, 0)?;
         let version = i16_at(frame, 2)?;
         let correlation = correlation_at(frame, 4)?;
-        // A length of -1 means null.
+        // The client ID has the length -1 if it is null.
         let length = usize::try_from(i16_at(frame, 8)?).unwrap_or(0);
         let client_id = String::from_utf8_lossy(frame.get(10..10 + length)?).into_owned();
-        // The flag is the last field; flexible versions end with an empty list of tagged fields.
+        // The last field of `EndTxn` is the commit flag. From version 3, one byte of empty tagged fields follows it.
         let flag = frame.len().checked_sub(if version >= 3 { 2 } else { 1 });
         let commits = (api_key == api::END_TXN).then(|| flag.and_then(|at| frame.get(at)) == Some(&1));
         Some(Self {

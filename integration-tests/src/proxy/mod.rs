@@ -1,9 +1,9 @@
 //! A proxy between applications and brokers that parses enough of the Kafka protocol to inject targeted faults.
 //!
 //! Each broker advertises a proxy port (`ServerConfig::second_listener`), so all application traffic passes through the
-//! proxy without address rewriting. The proxy terminates TLS in order to parse frames. A [`Rule`] matches frames by
-//! API, client and broker, and drops, cuts, delays, holds or rewrites them. A [`Wall`] blocks whole connections. Use
-//! [`Armed::matched`] to confirm that a fault was injected.
+//! proxy without address rewriting. The proxy terminates TLS, so that it can parse each request and response (*frame*).
+//! A [`Rule`] matches frames by API, client and broker, and drops, cuts, delays, holds or rewrites them. A [`Wall`]
+//! simulates a network partition. Use [`Armed::matched`] to confirm that a fault was injected.
 
 mod connection;
 mod frame;
@@ -60,8 +60,8 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Listens on the port of every route. Brokers are indexed from 0 in route order and need not be running yet. `tls`
-    /// terminates client TLS.
+    /// Listens on the port of every route. A broker's index is the position of its route, and the broker need not be
+    /// running yet. If `tls` is set, the proxy accepts TLS from clients and talks plaintext to the brokers.
     ///
     /// # Errors
     /// When a port is taken.
@@ -105,8 +105,7 @@ impl Proxy {
         self.routes.iter().map(one).collect::<Vec<_>>().join(",")
     }
 
-    /// Arms a rule until the returned value is dropped. Rules are tried in the order of arming, and the first match
-    /// applies.
+    /// Activates a rule until the returned value is dropped. If several rules match a frame, the oldest one applies.
     pub fn arm(&self, rule: Rule) -> Armed {
         let active = Arc::new(ActiveRule::new(rule));
         let mut rules = self.shared.rules.lock().unwrap_or_else(PoisonError::into_inner);
@@ -135,7 +134,7 @@ impl Proxy {
     }
 }
 
-/// An active [`Wall`], removed on drop.
+/// The guard of an active [`Wall`]. Dropping it ends the network partition.
 pub struct Standing {
     id: u64,
     shared: Arc<Shared>,

@@ -33,7 +33,7 @@ pub(super) fn rewrite(api_key: i16, version: i16, response: &[u8], code: i16) ->
             let partitions = r.responses.iter_mut().flat_map(|t| &mut t.partitions);
             partitions.for_each(|p| {
                 p.error_code = code;
-                // Brokers send empty records. librdkafka cannot parse null and would discard the response.
+                // Like a broker, send empty records. With null records, librdkafka would discard the whole response.
                 p.records = Some(Bytes::new());
             });
         }),
@@ -69,14 +69,14 @@ pub(super) fn rewrite(api_key: i16, version: i16, response: &[u8], code: i16) ->
             partitions.for_each(|p| p.error_code = code);
         }),
         api::STREAMS_GROUP_HEARTBEAT => patched(response, 9, code),
-        // A compact array length of 2 means that one group is described.
+        // Byte 9 is the number of groups plus one. Only a response for exactly one group is supported.
         api::STREAMS_GROUP_DESCRIBE if response.get(9) == Some(&2) => patched(response, 10, code),
         _ => Err(NotRewritten::UnknownApi),
     }
 }
 
-/// Patches a response that the codec does not support. Its error code follows, directly or closely, the correlation ID,
-/// empty tagged fields and throttle time.
+/// Overwrites the error code at byte `at`, for APIs that the `kafka-protocol` crate cannot decode. Their responses
+/// start with nine bytes: the correlation ID (4), empty tagged fields (1) and the throttle time (4).
 fn patched(response: &[u8], at: usize, code: i16) -> Result<Vec<u8>, NotRewritten> {
     let mut rewritten = response.to_vec();
     match rewritten.get_mut(at..at + 2) {

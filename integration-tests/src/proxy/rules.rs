@@ -1,4 +1,4 @@
-//! Rules that select frames and the faults to apply to them.
+//! Rules that tell the test proxy which Kafka requests and responses (*frames*) to disturb, and how.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,9 +12,9 @@ use super::frame::RequestHead;
 /// Whether a rule applies to the request or the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// The request, which the broker then applies late or never.
+    /// The fault affects the request, so the broker applies it late or never.
     Request,
-    /// The response, after the broker has applied the request.
+    /// The fault affects the response, so the broker has already applied the request.
     Response,
 }
 
@@ -25,14 +25,14 @@ pub enum Action {
     Drop,
     /// Drops the frame and closes the connection.
     Cut,
-    /// Forwards only the first bytes, then closes the connection.
+    /// Forwards only this many bytes of the frame, then closes the connection.
     CutAfter(usize),
     /// Delays the frame and all frames after it.
     Delay(Duration),
     /// Simulates a slow link, with a delay that varies per frame and grows with its size.
     Slow(Line),
-    /// Closes the client's connection and holds the request until [`Armed::release`], then delivers it over the old
-    /// broker connection. Applies only to requests.
+    /// Closes the client's connection and keeps the request back. On [`Armed::release`], the request is delivered over
+    /// the original connection to the broker. Applies only to requests.
     Hold,
     /// Replaces every error code with this one. Applies only to responses.
     Rewrite(i16),
@@ -48,7 +48,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Returns the delay of the `n`-th frame. Latencies are evenly distributed and deterministic.
+    /// Returns the delay of the `n`-th frame. Multiples of the golden ratio spread latencies evenly and repeatably.
     fn delay(self, n: u64, bytes: usize) -> Duration {
         const GOLDEN_RATIO: f64 = 0.618_033_988_749_895;
         let part = (n as f64 * GOLDEN_RATIO).fract();
@@ -87,7 +87,7 @@ impl Rule {
         }
     }
 
-    /// Matches every frame on this side while the rule is armed.
+    /// Matches every frame of every API on this side, for as long as the rule is active.
     pub fn every(side: Side, action: Action) -> Self {
         Self {
             api_key: None,
@@ -110,7 +110,7 @@ impl Rule {
         self
     }
 
-    /// Matches only traffic of this zero-based broker.
+    /// Matches only the traffic of the broker with this zero-based index.
     #[must_use]
     pub fn broker(mut self, broker: usize) -> Self {
         self.broker = Some(broker);
@@ -148,7 +148,7 @@ impl Rule {
     }
 }
 
-/// A rule with its counts.
+/// A rule in use. `candidates` counts the frames that passed its filter, and `matched` those that got the fault.
 pub(super) struct ActiveRule {
     rule: Rule,
     candidates: AtomicU64,
@@ -181,7 +181,7 @@ impl ActiveRule {
         })
     }
 
-    /// Uncounts a matched frame to which the fault could not be applied.
+    /// Decrements `matched`, for a frame to which the fault could not be applied after all.
     pub(super) fn undo_match(&self) {
         self.matched.fetch_sub(1, Ordering::Relaxed);
     }
@@ -200,7 +200,7 @@ impl ActiveRule {
     }
 }
 
-/// An armed rule. Dropping it disarms the rule and releases any held request.
+/// The guard of an active rule. Dropping it removes the rule and releases any request that the rule holds back.
 pub struct Armed {
     active: Arc<ActiveRule>,
     shared: Arc<Shared>,
@@ -216,14 +216,14 @@ impl Armed {
         self.active.matched.load(Ordering::Relaxed)
     }
 
-    /// Waits until the rule has affected this many frames.
+    /// Waits until the rule has affected this many frames. Returns `false` on timeout.
     pub fn wait_matched(&self, frames: u64, limit: Duration) -> bool {
         wait(limit, || self.matched() >= frames)
     }
 
     /// Delivers a held request to the broker.
     pub fn release(&self) {
-        // The permit is stored if the holder is not waiting yet.
+        // If the connection's task is not waiting yet, `notify_one` stores a permit, so the release is not lost.
         self.active.released.notify_one();
     }
 

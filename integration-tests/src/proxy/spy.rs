@@ -16,8 +16,9 @@ impl Spy {
         *self.seen.entry(head.api_key).or_default() += 1;
     }
 
-    /// Records a response delivered to the client. AddPartitionsToTxn opens a transaction; in versions without that
-    /// request, the first records or offsets do. EndTxn or a new epoch closes it.
+    /// Tracks open transactions from the responses that reach a client. `AddPartitionsToTxn` opens a transaction. With
+    /// KIP-890 (`Produce` v12, `TxnOffsetCommit` v5), those requests open it implicitly. `EndTxn` and `InitProducerId`
+    /// close it.
     pub(super) fn record_response(&mut self, head: &RequestHead) {
         let opens = match head.api_key {
             api::ADD_PARTITIONS_TO_TXN => true,
@@ -44,7 +45,7 @@ impl Spy {
         self.open.iter().any(|c| c.starts_with(client))
     }
 
-    /// Returns the ID for a new `Wall` (a network partition). IDs are never reused, so its count starts at zero.
+    /// Returns an unused ID for a new `Wall` (a network partition), and starts counting the frames that it blocks.
     pub(super) fn add_wall(&mut self) -> u64 {
         let id = self.held_back.len() as u64;
         self.held_back.insert(id, 0);

@@ -1,4 +1,4 @@
-//! Runs a range of seeds in parallel and totals the results.
+//! Runs one simulation for each seed in a range, in parallel, and adds up the results.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -32,11 +32,11 @@ pub struct Tally {
     pub runs: u64,
     /// Simulations of each scenario.
     pub scenarios: BTreeMap<String, u64>,
-    /// Elements of output compared with the reference folds.
+    /// The number of output results that were compared with the expected results.
     pub compared: u64,
     /// Elements compared for each invariant.
     pub checked: BTreeMap<Invariant, u64>,
-    /// Steps and messages.
+    /// The total number of simulator steps, including delivered messages.
     pub steps: u64,
     /// Simulated time, in milliseconds.
     pub virtual_ms: u64,
@@ -44,13 +44,13 @@ pub struct Tally {
     pub recoveries_ms: Vec<u64>,
     /// How often each kind of event happened.
     pub happened: BTreeMap<&'static str, u64>,
-    /// The pairs of operators in the random combinations that passed.
+    /// The pairs of operators that were covered by the randomly generated topologies that passed.
     pub pairs: Pairs,
-    /// The failed seeds, with their scenario and violation.
+    /// For each failed seed, `(scenario name, description of the violation)`.
     pub failures: BTreeMap<u64, (String, String)>,
 }
 
-/// Simulates one seed and checks its history. Returns the counts of compared elements.
+/// Simulates one seed, adds its statistics to `tally`, and checks its recorded events. Returns the checkers' report.
 ///
 /// # Errors
 /// A description of the violation.
@@ -94,7 +94,7 @@ impl Tally {
     /// Returns the invariants for which nothing was compared.
     pub fn never_checked(&self) -> Vec<Invariant> {
         if self.is_lifecycle() || self.is_operators() || self.is_combinations() {
-            // These suites have their own models, whose checks are counted as events.
+            // These suites do not use the `Invariant` checkers. They compare with their own models instead.
             return Vec::new();
         }
         let checked = |i: &&Invariant| self.checked.get(*i).is_some_and(|n| *n > 0);
@@ -123,7 +123,8 @@ impl Tally {
         self.scenarios.contains_key(LIFECYCLE)
     }
 
-    /// Adds a simulation that checks its own results. `checked` names the event that counts the compared results.
+    /// Adds a simulation that has checked its own results, and returns whether it passed. `checked` is the name of the
+    /// event whose count is the number of compared results, or empty if there is no such event.
     fn add_checked(&mut self, seed: u64, name: &str, checked: &str, run: Result<Result<Run, Failure>, String>) -> bool {
         *self.scenarios.entry(name.to_owned()).or_default() += 1;
         match run.and_then(|run| run.map_err(|failure| failure.to_string())) {
@@ -207,8 +208,8 @@ fn merge_counts<K: Ord>(into: &mut BTreeMap<K, u64>, from: BTreeMap<K, u64>) {
     }
 }
 
-/// Runs the seeds. `progress` periodically receives the numbers of finished and failed seeds, and `failure` immediately
-/// receives each failed seed with its violation.
+/// Runs the seeds. Every five seconds, `progress` is called with the numbers of finished and failed seeds. When a seed
+/// fails, `failure` is called immediately with the seed and its violation.
 pub fn run_batch(batch: &Batch, progress: impl Fn(u64, u64) + Sync, failure: impl Fn(u64, &str) + Sync) -> Tally {
     let next = AtomicU64::new(batch.seeds.start);
     let (done, failed) = (AtomicU64::new(0), AtomicU64::new(0));

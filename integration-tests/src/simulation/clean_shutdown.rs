@@ -1,11 +1,11 @@
-//! Checks that a clean shutdown commits all processed records, so that the next owner repeats none.
+//! Checks that a clean shutdown commits all processed records, so that a task's next owner does not repeat them.
 
 use millstream::testing::{Observation, Run};
 
 use super::Scenario;
 use crate::applications::Application;
 
-/// Checks that every input record was processed once, if the only faults were clean shutdowns.
+/// Checks that every input record was processed exactly once. Skips runs with any fault other than a clean shutdown.
 ///
 /// # Errors
 /// Reports the expected and actual numbers of processed records.
@@ -20,7 +20,7 @@ pub(super) fn nothing_was_repeated(scenario: &Scenario, run: &Run) -> Result<(),
         }
     }
     let count = |what| run.happened().get(what).copied().unwrap_or(0);
-    // Records of a repartition topic also count as processed, but those of a global table do not.
+    // A repartitioned record counts as processed twice. Global table records are not counted, so skip that application.
     let of_each = match scenario.about.application {
         Application::RekeyedCount => 2,
         Application::GlobalTableJoin => return Ok(()),

@@ -1,6 +1,6 @@
-//! The event coverage that a batch of seeds must reach.
+//! The events that a large batch of simulations must cover.
 
-/// The events that a large batch must contain, because a fault that was never injected has not been tested.
+/// The names of the simulator events that must each occur in a large batch. A fault that never occurred was not tested.
 pub const MUST_HAPPEN: [&str; 58] = [
     "EndTxn arrives late",
     "InitProducerId arrives late",

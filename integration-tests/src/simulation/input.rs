@@ -1,5 +1,5 @@
-//! Generates the input of a simulation. It has few keys, so that each gets many updates, and unique values, so that
-//! each record can be identified.
+//! Generates the input of a simulation. There are few keys, so that each key is updated many times. The values are
+//! unique, so that each record can be identified.
 
 use crate::applications::Application;
 
@@ -21,13 +21,12 @@ pub(super) fn of(application: Application, topic: &str, records: u64) -> Vec<Inp
         .collect()
 }
 
-/// Hashes a record's number, so that consecutive records, and simultaneous ones of different topics, get different
-/// keys.
+/// Hashes the record number `n`, so that keys differ between consecutive records and between topics.
 fn scattered(n: u64, topic: &str) -> u64 {
     (n + topic.len() as u64).wrapping_mul(2_654_435_761) >> 7
 }
 
-/// Returns how far record `n` is out of order: up to half a minute, in milliseconds.
+/// Returns the milliseconds by which the timestamp of record `n` is moved back, to put it out of order. At most 30 s.
 fn late(application: Application, n: u64) -> i64 {
     match application {
         Application::WindowedCount | Application::SessionCount if n.is_multiple_of(5) => {

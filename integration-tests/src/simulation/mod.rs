@@ -1,5 +1,5 @@
-//! The simulation suites. Each seed selects an application and its settings. The observations of the simulated cluster
-//! form a [history](crate::history), which passes through the same checkers as one from real Kafka.
+//! The simulation suites. Each seed selects an application and its settings. The simulated cluster records a list of
+//! events, the [history](crate::history). The same checkers verify it and the history of a run on real Kafka.
 
 mod batch;
 mod clean_shutdown;

@@ -1,4 +1,4 @@
-//! Mutation tests of the simulator: some seed must detect each injected bug.
+//! Mutation tests of the simulator. A *mutant* is a bug that is injected on purpose, and some seed must detect it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,11 +14,11 @@ use super::{Scenario, Tally, history, run_seed, scenario};
 use crate::applications::{self, Application, Number};
 use crate::history::{Event, History, Tampering, check};
 
-/// Returns a narrower set of faults for a bug whose trigger is rare or masked when all faults are enabled.
+/// Returns the only faults to enable for `mutant`, if enabling all faults would hide the bug or rarely trigger it.
 fn revealing_faults(mutant: Mutant) -> Option<Faults> {
     let none = Faults::none();
     Some(match mutant {
-        // Any other fault masks this bug, because uncommitted work is repeated after it anyway.
+        // The bug skips the commit at shutdown, so work is repeated. Other faults repeat work too, which would hide it.
         Mutant::NoLastCommit => Faults { restarts: true, ..none },
         // This bug needs records that have been fetched but not processed.
         Mutant::LastBatchDropped => Faults {
@@ -74,7 +74,7 @@ fn detect(mutant: Mutant, seeds: &Range<u64>) -> Option<(u64, String)> {
         }
         let mut mutated = scenario_with_bug(seed, mutant).ok()?;
         if let Some(faults) = revealing_faults(mutant) {
-            // Under at-least-once, some of these faults have the same effect as the bug.
+            // Skip at-least-once runs, in which these faults can have the same effect as the bug.
             if !mutated.about.exactly_once {
                 return None;
             }
@@ -128,7 +128,7 @@ pub fn detects_all(seeds: &Range<u64>) -> bool {
     all
 }
 
-/// Returns whether the checkers detect the tampering in the first history to which it applies.
+/// Injects an error into the first suitable history (the recorded events of a run). Returns whether it is detected.
 fn detects_tampering(tampering: Tampering, seeds: &Range<u64>) -> bool {
     let tampered = seeds.clone().find_map(|seed| {
         let mut history = valid_history(seed)?;
@@ -143,7 +143,8 @@ fn is_reported(tampering: Tampering, history: &History) -> bool {
     report.violations().iter().any(|v| v.invariant == tampering.violates())
 }
 
-/// Returns whether an injected duplicate is detected, and is missed if the history is deduplicated first.
+/// Shows that the checkers must not deduplicate. Returns true if they detect an injected duplicate record, but miss it
+/// when the history is deduplicated first.
 fn deduplication_hides_a_duplicate(seeds: &Range<u64>) -> bool {
     let Some(mut history) = seeds.clone().find_map(valid_history) else {
         return false;
@@ -162,7 +163,7 @@ fn deduplication_hides_a_duplicate(seeds: &Range<u64>) -> bool {
 
 fn valid_history(seed: u64) -> Option<History> {
     let scenario = scenario(seed).ok()?;
-    // This application produces every kind of event that the checkers inspect.
+    // Use exactly-once runs of `Count`, because they produce every kind of event that the checkers inspect.
     if !scenario.about.exactly_once || scenario.about.application != Application::Count {
         return None;
     }

@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use millstream::dsl::engine::mutants;
 
-/// Runs the seed with this number, and returns its violation.
+/// A function that simulates the given seed. It returns a description of the violation, or `None` if the run passed.
 pub(super) type RunSeed<'a> = &'a dyn Fn(u64) -> Option<String>;
 
-/// Returns the first seed that fails only with the injected bug, and the violation.
+/// Returns the first seed that fails with the injected bug and passes without it, together with the violation.
 fn detect(mutant: &'static str, mut seeds: Range<u64>, run: RunSeed<'_>) -> Option<(u64, String)> {
     seeds.find_map(|n| {
         mutants::inject(Some(mutant));
@@ -18,7 +18,7 @@ fn detect(mutant: &'static str, mut seeds: Range<u64>, run: RunSeed<'_>) -> Opti
     })
 }
 
-/// Prints a line for each mutant. Returns whether all were detected.
+/// Searches `seeds` for each mutant, and prints one line for each. Returns whether all mutants were detected.
 pub(super) fn detects_all(mutants: &[&'static str], seeds: &Range<u64>, run: RunSeed<'_>) -> bool {
     let mut all = true;
     for &mutant in mutants {
@@ -27,8 +27,8 @@ pub(super) fn detects_all(mutants: &[&'static str], seeds: &Range<u64>, run: Run
     all
 }
 
-/// Times a search through `seeds` for the first one that detects `mutant`, and prints the result as a row of the table.
-/// Returns whether there is such a seed.
+/// Runs `search`, which returns the first seed that detects `mutant` and the violation. Prints a table row with the
+/// number of seeds tried and the time taken. Returns whether a seed was found.
 #[expect(clippy::print_stdout, reason = "the table is the output of a command")]
 pub(super) fn search_and_print(
     mutant: &str,

@@ -1,4 +1,4 @@
-//! Converts the observations of a simulation to a history.
+//! Converts the simulator's observations to a `History`, the list of events on which the invariants are checked.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use millstream::testing::{Observation, Observed, SeenRecord};
 
 use crate::history::{About, Bytes, Event, History, Record, Writer};
 
-/// Returns the history of a simulation.
+/// Returns the history of a simulation. `happened` holds the simulator's event counts, which are appended at the end.
 pub fn history(about: &About, observed: &[Observed], happened: &BTreeMap<&'static str, u64>) -> History {
     let mut history = History::new(about.clone());
     for Observed { at_ms, what } in observed {

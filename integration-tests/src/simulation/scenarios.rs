@@ -22,11 +22,11 @@ pub struct Scenario {
     pub settings: String,
     /// The configured simulator.
     pub simulator: Simulator,
-    /// The first line of the run's history.
+    /// The description of the run, which is the first line of its history file.
     pub about: About,
 }
 
-/// A small random number generator for settings. The simulator has its own.
+/// A random number generator for choosing settings. It is independent of the generator that the simulator uses.
 pub(super) struct Draw(Lcg);
 
 impl Draw {
@@ -50,10 +50,10 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 /// The leader of a classic group detects new partitions at this interval.
 const METADATA_MAX_AGE: Duration = Duration::from_secs(5);
 
-/// Short enough for purges to happen during the faults.
+/// The interval for purging repartition topics. It is short, so that purges happen while faults are injected.
 const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Seeds from this one on use classic groups. Their other settings repeat those of the seeds from 0 on.
+/// The first seed that uses a classic group. Seed `CLASSIC_SEEDS + n` otherwise has the same settings as seed `n`.
 pub const CLASSIC_SEEDS: u64 = 1 << 40;
 
 /// Returns the scenario of a seed.
@@ -83,8 +83,8 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
     let commit_ms = pick(&mut draw, &[20, 100, 100, 500, 3_000]);
     let records = 50 + draw.below(200);
     let cache_bytes = match application {
-        // Only this application has a record cache. A join of two cached tables may keep a row that both sides deleted
-        // between two commits, as in Kafka Streams.
+        // Only this application has a record cache. With caches, a table-table join could keep a result whose rows were
+        // deleted on both sides between two commits, as in Kafka Streams.
         Application::CachedCount => 10 << 20,
         _ => 0,
     };
@@ -154,17 +154,17 @@ pub(super) fn guarantee(exactly_once: bool) -> ProcessingGuarantee {
     }
 }
 
-/// Three seeds in eleven commit when idle. This draws no random number, so the other seeds are unaffected.
+/// Returns true for three seeds in eleven. It uses no random number, which would change the settings of every seed.
 pub(super) fn commits_when_idle(seed: u64) -> bool {
     seed % CLASSIC_SEEDS % 11 >= 8
 }
 
-/// Three seeds in ten also get administrative changes. This draws no random number, so the other seeds are unaffected.
+/// Returns true for three seeds in ten, which get `with_admin_changes`. It uses no random number, for the same reason.
 fn has_admin_changes(seed: u64) -> bool {
     matches!(seed % CLASSIC_SEEDS % 10, 5 | 7 | 9)
 }
 
-/// Applies the settings of a classic group. Streams groups take these settings from the cluster.
+/// Applies the group settings if `protocol` is classic. A streams group takes these settings from the cluster instead.
 pub(super) fn in_group(config: StreamsConfig, protocol: GroupProtocol, standbys: usize) -> StreamsConfig {
     match protocol {
         GroupProtocol::Classic => config
@@ -176,8 +176,8 @@ pub(super) fn in_group(config: StreamsConfig, protocol: GroupProtocol, standbys:
     }
 }
 
-/// Returns the faults that create no zombies. Under at-least-once, as in Kafka Streams, a zombie may write older counts
-/// after newer ones. Without zombies, every record is counted at least once.
+/// Returns the faults that cannot create a zombie instance. Under at-least-once, as in Kafka Streams, a zombie may
+/// overwrite a count with an older one. Only without zombies is every record counted at least once.
 fn faults_without_zombies() -> Faults {
     Faults {
         restarts: true,

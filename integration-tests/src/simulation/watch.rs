@@ -16,8 +16,8 @@ pub(super) fn watched(simulator: Simulator, application: Application, exactly_on
             simulator.watch(OUTPUT, || counts_increase(|by| by == 1))
         }
         Application::CachedCount => simulator.watch(OUTPUT, || counts_increase(|by| by >= 1)),
-        // Repetitions are valid here: a table row can return to an earlier value, every merged session counts zero, and
-        // null has no unique number.
+        // These applications may repeat an output value. A table row can return to an earlier value, every merged
+        // session is emitted with the count 0, and every null input becomes the text `null`.
         Application::TableJoin | Application::SessionCount | Application::Numbers => simulator,
         Application::VersionedJoin => simulator.watch(OUTPUT, no_duplicates).watch(OUTPUT, || no_future_row),
         _ => simulator.watch(OUTPUT, no_duplicates),
@@ -49,7 +49,7 @@ fn no_duplicates() -> impl FnMut(&SeenRecord) -> Result<(), String> {
     }
 }
 
-/// Checks that no record is joined with a later version of the row. The number in each value is its timestamp.
+/// Checks that no record is joined with a table row from its future. The number in each value grows with its timestamp.
 fn no_future_row(record: &SeenRecord) -> Result<(), String> {
     let joined = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
     let number = |text: &str| {

@@ -1,4 +1,4 @@
-//! Drives `java/Client.java`, a client that shares no code with the adapters.
+//! Drives `java/Client.java`, a message queue client that shares no code with the connectors under test.
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -50,8 +50,8 @@ impl QueueClient {
         self.call(&format!("create\t{queue}\t{partitions}\n")).map(drop)
     }
 
-    /// Sends messages and waits until the server has them. The system's Java class lists the values of `format`; an
-    /// empty one selects the default.
+    /// Sends messages and waits until the server has received them. The valid values of `format` are listed in the Java
+    /// client class of the queue system, such as `PulsarClient.java`. An empty `format` selects the default.
     pub fn send(&mut self, queue: &str, format: &str, messages: &[QueueMessage]) -> Result<()> {
         let encode = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or("-".into(), |bytes| BASE64_STANDARD.encode(bytes));
         let mut request = format!("send\t{queue}\t{format}\t{}\n", messages.len());
@@ -81,6 +81,7 @@ impl QueueClient {
         Ok(self.call(&format!("receive\t{queue}\n"))?.iter().map(parse).collect())
     }
 
+    /// Sends a request to the Java process, and returns the response lines that precede the final line `ok`.
     fn call(&mut self, request: &str) -> Result<Vec<String>> {
         let what = || "talking to the Java client".to_owned();
         self.input.write_all(request.as_bytes()).context(what)?;

@@ -1,4 +1,5 @@
-//! ActiveMQ Classic, ElasticMQ (for Amazon SQS) and Pulsar on loopback, each with its official Java client.
+//! Runs the message queue servers ActiveMQ Classic, ElasticMQ (a substitute for Amazon SQS) and Pulsar on the loopback
+//! interface. Each server comes with its official Java client.
 mod client;
 mod systems;
 
@@ -21,13 +22,15 @@ const START_LIMIT: Duration = Duration::from_secs(240);
 pub struct QueueServer {
     server: Option<Server>,
     system: QueueSystem,
-    /// The ports for plain connections, for TLS, for the Java client or ElasticMQ itself, and for unconverted AMQP.
+    /// Four ports. 0: plaintext connections. 1: TLS. 2: the Java client, or the ElasticMQ server behind the relay on
+    /// the first two ports. 3: AMQP without conversion to JMS (ActiveMQ only).
     ports: Vec<u16>,
     dir: TempDir,
 }
 
 impl QueueServer {
-    /// Starts the server and waits until it is ready. The first call downloads it. The certificate and its EC key are PEM.
+    /// Starts the server and waits until it is ready. The first call downloads the server. `certificate` and `key` are
+    /// the server's TLS certificate and elliptic-curve private key, in PEM format.
     pub fn start(system: QueueSystem, certificate: &str, key: &str) -> Result<Self> {
         let what = || format!("preparing the directory of {}", system.name());
         let dir = TempDir::with_prefix("millstream-queues-").context(what)?;

@@ -1,4 +1,4 @@
-//! The artifacts, files and arguments of each system.
+//! The Maven artifacts, generated files and Java arguments of each message queue server that the tests run.
 use std::path::PathBuf;
 
 use crate::error::Result;

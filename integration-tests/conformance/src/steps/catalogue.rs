@@ -1,4 +1,5 @@
-//! Maps each store to its serdes. Stores hold only bytes, so the serdes come from the steps of the case.
+//! Maps each state store to its serdes, so that the runner can decode the store's rows. A store holds only bytes, so
+//! the serdes are taken from the topology step (the DSL call in the test case) that creates the store.
 use std::collections::{HashMap, VecDeque};
 
 use millstream_dsl::engine::Topology;
@@ -27,18 +28,19 @@ impl StoreSerdes {
     }
 }
 
-/// The stores of a topology by name.
+/// The serdes of each store of a topology, by store name.
 #[derive(Debug, Default)]
 pub(crate) struct Catalogue {
     named: HashMap<String, StoreSerdes>,
-    /// Serdes of stores with generated names, by name prefix and in step order.
+    /// The serdes of stores whose names are not generated yet. They are keyed by name prefix, and in step order.
     generated: HashMap<String, VecDeque<StoreSerdes>>,
     /// The string serdes, for stores that no step has described.
     text: StoreSerdes,
 }
 
 impl Catalogue {
-    /// Registers the store that a step creates. `prefix` is the start of its generated name.
+    /// Registers the serdes of the store that `step` creates. If the step does not name the store, the DSL will
+    /// generate a name that starts with `prefix`.
     pub(crate) fn note(&mut self, step: Args<'_>, prefix: &str, serdes: StoreSerdes) {
         match step.part("store").and_then(|s| s.text("name")) {
             Some(name) => self.note_named(name, serdes),
@@ -50,7 +52,8 @@ impl Catalogue {
         self.named.insert(name.to_owned(), serdes);
     }
 
-    /// Resolves the generated names against the topology. Their numbers increase in step order.
+    /// Matches the serdes in `generated` with the store names of the built topology. A generated name ends in a
+    /// counter, so sorting the names by that counter gives the order of the steps.
     pub(crate) fn resolve(&mut self, topology: &Topology) {
         let mut names: Vec<&str> = topology.all_stores().map(|s| &*s.spec.name).collect();
         names.sort_by_key(|name| name.rsplit('-').next().and_then(|n| n.parse::<u64>().ok()));
@@ -65,7 +68,7 @@ impl Catalogue {
         }
     }
 
-    /// Returns the serdes of a store. The default is the string serde, as in the cases.
+    /// Returns the serdes of a store, or the string serdes if none were registered.
     pub(crate) fn serdes(&self, store: &str) -> &StoreSerdes {
         self.named.get(store).unwrap_or(&self.text)
     }

@@ -1,4 +1,4 @@
-//! Steps on several grouped streams.
+//! Applies the `cogroup` steps of a test case, and the `windowedBy` and `aggregate` steps that follow them.
 
 use millstream_dsl::grouped::{
     CogroupedKStream, KGroupedStream, SessionWindowedCogroupedKStream, TimeWindowedCogroupedKStream,
@@ -17,7 +17,7 @@ const KNOWN: [&str; 4] = ["store", "name", "init", "merger"];
 
 type Made<T> = Result<T, BuildFailure>;
 
-/// Applies `cogroup` to the first stream.
+/// Applies the first `cogroup` step, which turns a `KGroupedStream` into a `CogroupedKStream`.
 pub(crate) fn start<K: Key, V: Value>(grouped: &KGroupedStream<K, V>, a: Args<'_>) -> Made<Outcome> {
     a.only_step(&["agg"])?;
     Ok(Outcome::one(grouped.try_cogroup(aggregator(a)?)))

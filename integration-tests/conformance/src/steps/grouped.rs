@@ -1,4 +1,4 @@
-//! Steps on grouped and windowed streams.
+//! Applies the steps (DSL calls) of a test case whose input is a grouped stream, a windowed stream or a grouped table.
 
 use millstream_dsl::{
     grouped::{KGroupedStream, KGroupedTable, SessionWindowedKStream, TimeWindowedKStream},
@@ -21,7 +21,7 @@ pub(crate) const AGGREGATE: &str = "KSTREAM-AGGREGATE-";
 pub(crate) const REDUCE: &str = "KSTREAM-REDUCE-";
 const KNOWN: [&str; 6] = ["store", "name", "agg", "init", "emit", "merger"];
 
-/// Converts a dynamic value, mapping null to `None`.
+/// Converts a `Dyn` to `T`. Returns `None` for null, and an error for a value of another type.
 pub(crate) fn some<T: Like>(value: Dyn) -> Result<Option<T>, FunctionFailed> {
     if value.is_null() {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! Joins of two streams in a window.
+//! Applies the windowed stream-stream joins of a test case.
 use millstream_dsl::{options::StreamJoined, stream::KStream, window::JoinWindows};
 
 use super::{
@@ -38,7 +38,7 @@ fn windows(w: Args<'_>) -> Result<JoinWindows, BuildFailure> {
     if let Some(grace) = w.long("grace_ms") {
         windows = windows.grace(millis(grace));
     }
-    // A negative length moves the other end of the window beyond the record.
+    // A negative `before_ms` makes the window start after the record. A negative `after_ms` makes it end before.
     windows = match w.long("before_ms") {
         None => windows,
         Some(before @ 0..) => windows.before(millis(before)),

@@ -1,4 +1,4 @@
-//! Cases of the processor topology API: case format, section 5.
+//! Builds the topology of a test case that uses the Processor API instead of the DSL (`README.md`, section 5).
 use millstream_dsl::{
     engine::BoxError,
     engine::Record,
@@ -22,7 +22,7 @@ use crate::{
 use millstream_dsl::engine::Topology;
 use serde_json::Value as Json;
 
-/// A stock processor that fills a global or read-only store.
+/// The processor that writes the records of a source topic to a global or read-only store.
 pub(crate) struct Filler {
     store: String,
     kind: FillerKind,
@@ -76,7 +76,7 @@ fn topic_serdes<V: Like>(case: &Json, topic: &str) -> Result<(LikeSerde<Dyn>, Li
     Ok((LikeSerde::new(kind("key")?), LikeSerde::new(kind("value")?)))
 }
 
-/// Builds the topology of a case of the processor topology API.
+/// Builds the topology of a test case with `TopologyBuilder`, and registers the serdes of its stores in `catalogue`.
 pub(crate) fn build(case: &Json, catalogue: &mut Catalogue) -> Result<Topology, BuildFailure> {
     let mut builder = TopologyBuilder::new();
     for step in case["topology"].as_array().into_iter().flatten() {
@@ -98,7 +98,7 @@ fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut 
             Some(topic_fn) => {
                 let expr = Expr::parse(topic_fn)?;
                 let choose = move |k: &Dyn, v: &Nullable| {
-                    // Null is not a topic name.
+                    // A null result becomes an empty, invalid topic name, instead of the text `null`.
                     let topic = expr.apply(k, &v.to_dyn()).ok().filter(|topic| !topic.is_null());
                     topic.map_or_else(String::new, |topic| topic.text())
                 };

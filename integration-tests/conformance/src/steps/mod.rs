@@ -49,7 +49,7 @@ impl From<String> for BuildFailure {
     }
 }
 
-/// The type-erased DSL handle that a step produces.
+/// The type-erased result of a step, such as a `KStream`, `KTable` or `KGroupedStream`.
 pub(crate) trait Handle: Any {
     /// Applies a step whose input is this handle.
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure>;
@@ -68,7 +68,7 @@ pub(crate) type Object = std::rc::Rc<dyn Handle>;
 pub(crate) enum Outcome {
     Nothing,
     One(Object),
-    /// Branches, with their ids.
+    /// The branches of a `split` step, each with the ID by which later steps refer to it.
     Several(Vec<(String, Object)>),
 }
 
@@ -78,7 +78,7 @@ impl Outcome {
     }
 }
 
-/// A topology under construction.
+/// The state of a topology that is being built. `objects` holds the result of each earlier step, by step ID.
 pub(crate) struct Maker<'a> {
     pub(crate) case: &'a Json,
     pub(crate) builder: StreamsBuilder,
@@ -208,12 +208,12 @@ pub(crate) fn named(a: Args<'_>) -> Named {
     a.text("name").map_or_else(Named::generated, Named::new)
 }
 
-/// Returns a serde of a step. The default is the string serde.
+/// Returns the serde that the step names in `field`. The default is the string serde.
 pub(crate) fn serde<T: Like>(a: Args<'_>, field: &str) -> Result<LikeSerde<T>, String> {
     SerdeKind::parse(a.text_or(field, "string")).map(LikeSerde::new)
 }
 
-/// Returns the serde of a topic, unless the step overrides it.
+/// Returns the key or value serde (`part`) that the step names, or else the serde that the case declares for `topic`.
 pub(crate) fn serde_of<T: Like>(case: &Json, a: Args<'_>, topic: &str, part: &str) -> Result<LikeSerde<T>, String> {
     let name = a
         .text(&format!("{part}_serde"))

@@ -1,4 +1,4 @@
-//! Converts the arguments of a step to store, grouping and suppression options.
+//! Converts the arguments of a step (one DSL call in a test case) to `Materialized`, `Grouped` or `Suppressed`.
 use millstream_dsl::options::{BufferConfig, Eager, Grouped, Materialized, Strict, Suppressed};
 
 use super::{BuildFailure, Maker, StoreSerdes, serde, stores::millis, types::Key};
@@ -28,7 +28,8 @@ impl Maker<'_> {
         self.materialized(a, prefix, a.serde_names().0, "long")
     }
 
-    /// Returns the store options of a step, with the serdes named `key` and `value`.
+    /// Returns the store options of a step, and registers the store in the catalogue. `key` and `value` are serde
+    /// names. `prefix` is the start of the generated store name.
     pub(crate) fn materialized<K: Like, V: Like>(
         &mut self,
         a: Args<'_>,
@@ -71,7 +72,7 @@ impl Maker<'_> {
             if let Some(logging) = st.flag("logging") {
                 made = made.logging(logging);
             }
-            // Cases specify topic configs only together with `logging`.
+            // A test case sets `topic_config` only if it also sets `logging`.
             if st.flag("logging") == Some(true) {
                 for (name, value) in st.get("topic_config").and_then(|c| c.as_object()).into_iter().flatten() {
                     made = made.topic_config(name.clone(), value.as_str().unwrap_or_default());
@@ -101,6 +102,7 @@ pub(crate) fn grouped<K: Like, V: Like>(a: Args<'_>) -> Result<Grouped<K, V>, Bu
 /// Returns the suppression options of a step.
 pub(crate) fn suppressed<K: Key>(a: Args<'_>) -> Result<Suppressed<K>, BuildFailure> {
     a.only_step(&["mode", "wait_ms", "max_records", "max_bytes", "full", "logging", "name"])?;
+    // `Err` is not an error here. `Ok` holds a `Strict` buffer and `Err` an `Eager` buffer, which are different types.
     let strict = match a.text_or("full", "unbounded") {
         "unbounded" => Ok(BufferConfig::unbounded()),
         "shut-down" => Ok(bounded(a, BufferConfig::unbounded())),

@@ -1,4 +1,4 @@
-//! Steps that start a topology: topics and stores.
+//! Applies the steps (DSL calls) of a test case that have no input step: those that read a topic or add a store.
 use millstream_dsl::{
     engine::OffsetReset,
     stream::{Consumed, ExtractInput, Named, TimestampExtractor},
@@ -37,7 +37,7 @@ fn extractor<V: Like>(name: &str) -> Result<TimestampExtractor<Dyn, V>, String> 
 }
 
 impl Maker<'_> {
-    /// Applies a step that has no input (`from`).
+    /// Applies a step that has no `from` field, and therefore no input.
     pub(crate) fn start(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         match a.text_or("op", "") {
             "stream" => {
@@ -64,7 +64,6 @@ impl Maker<'_> {
         }
     }
 
-    /// Applies an `addGlobalStore` step.
     fn add_global_store(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         let store = store(a)?.logging(false);
         let serdes = StoreSerdes::of(a)?;
@@ -75,7 +74,7 @@ impl Maker<'_> {
     }
 }
 
-/// Returns the `Consumed` options of a step. Their name becomes the name of the source node.
+/// Returns the `Consumed` options of a step. If `with_name` is set, the step's name becomes the source node's name.
 pub(crate) fn consumed<V: Like>(case: &Json, a: Args<'_>, with_name: bool) -> Result<Consumed<Dyn, V>, BuildFailure> {
     let topics = a.list("topics");
     let first = a.text("topic").or_else(|| topics.first().copied()).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! The stock processors: predefined processors that cases refer to by name. They accept keys and values of any type.
+//! The *stock processors*: predefined processors that test cases refer to by name (`README.md`, section 4). They accept
+//! keys and values of any type.
 use std::{marker::PhantomData, sync::Arc};
 
 use millstream_dsl::{
@@ -57,7 +58,7 @@ const KNOWN: [&str; 29] = [
     "last-and-flush",
 ];
 
-/// One stock processor of one task.
+/// An instance of a stock processor in one task. `step` is its JSON definition, and `ticks` counts its punctuations.
 pub(crate) struct Stock<K, V> {
     step: Arc<Json>,
     key: Option<Arc<Expr>>,
@@ -66,7 +67,7 @@ pub(crate) struct Stock<K, V> {
     of: PhantomData<fn(K, V)>,
 }
 
-/// The record as dynamic values.
+/// An input record whose key and value have been converted to `Dyn`.
 struct DynRecord<'a> {
     key: Dyn,
     value: Dyn,
@@ -232,7 +233,7 @@ impl<K: Like, V: Like> Stock<K, V> {
             .try_for_each(|(key, value)| r.forward(ctx, key, value, r.timestamp))
     }
 
-    /// Returns the headers to store: those of the record, plus one if the step specifies it.
+    /// Returns the headers to write to the store: the record's headers, plus the step's `header` if it has one.
     fn kept_headers(&self, r: &DynRecord<'_>) -> Headers {
         let headers = r.headers.clone();
         if let Some(name) = self.args().text("header") {

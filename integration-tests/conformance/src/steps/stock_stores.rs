@@ -1,4 +1,4 @@
-//! Store access for the predefined processors of `stock.rs`, where a row also has a timestamp, a window or headers.
+//! Reads and writes timestamped, window, session and header stores for the predefined processors in `stock.rs`.
 use millstream_dsl::{
     engine::BoxError,
     store::{
@@ -30,7 +30,8 @@ fn headers_text(headers: &Headers) -> String {
     format!("{{{}}}", parts.join(","))
 }
 
-/// Returns the text that `lookup` appends: the stored value, with timestamp and headers if the store has them.
+/// Returns the text that the `lookup` processor appends to a record's value. This is the stored value for `key`, with
+/// its timestamp and headers if the store keeps them.
 pub(super) fn stored(ctx: &Context<'_>, store: &str, key: &Dyn) -> Result<String, BoxError> {
     let shown = |text: Option<String>| text.unwrap_or_else(|| "null".to_owned());
     if let Ok(store) = ctx.store::<TimestampedKeyValueStoreWithHeaders<Dyn, Dyn>>(store) {
@@ -50,7 +51,7 @@ pub(super) fn stored(ctx: &Context<'_>, store: &str, key: &Dyn) -> Result<String
     Ok(store.get(key)?.unwrap_or(Dyn::Null).text())
 }
 
-/// Implements `store-put-timestamped`: writes or deletes the row.
+/// Implements the `store-put-timestamped` processor, which writes or deletes the row.
 pub(super) fn put_timestamped(ctx: &Context<'_>, store: &str, row: &StoreRow<'_>) -> Done {
     if let Ok(store) = ctx.store::<TimestampedKeyValueStoreWithHeaders<Dyn, Dyn>>(store) {
         match row.value {
@@ -67,7 +68,7 @@ pub(super) fn put_timestamped(ctx: &Context<'_>, store: &str, row: &StoreRow<'_>
     Ok(())
 }
 
-/// `window-put`: writes the row and formats the windows of its key that start in the range.
+/// Implements the `window-put` processor. Writes the row, then formats the key's windows that start in `from..=to`.
 pub(super) fn put_window(
     ctx: &Context<'_>,
     store: &str,
@@ -107,7 +108,7 @@ pub(super) fn put_window(
     rows.collect()
 }
 
-/// `session-put`: writes the row and formats all sessions of its key.
+/// Implements the `session-put` processor. Writes the row, then formats all sessions of its key.
 pub(super) fn put_session(
     ctx: &Context<'_>,
     store: &str,

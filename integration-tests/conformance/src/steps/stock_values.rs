@@ -1,4 +1,4 @@
-//! The fixed-key processors that cases refer to by name, for `processValues` steps.
+//! The predefined fixed-key processors that the `processValues` steps of test cases refer to by name.
 use std::sync::Arc;
 
 use millstream_dsl::{
@@ -27,7 +27,7 @@ const KNOWN: [&str; 9] = [
     "fail-if",
 ];
 
-/// A per-task instance of a stock value processor.
+/// An instance of a predefined fixed-key processor in one task. `step` is its JSON definition in the test case.
 pub(crate) struct StockValues {
     step: Arc<Json>,
 }

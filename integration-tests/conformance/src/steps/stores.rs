@@ -1,4 +1,4 @@
-//! Stores that cases add for processors.
+//! Builds the state stores that a test case declares for its custom processors.
 use std::time::Duration;
 
 use millstream_dsl::store::Store;

@@ -1,4 +1,4 @@
-//! Steps on streams.
+//! Applies the steps (DSL calls) of a test case whose input is a `KStream`.
 use std::sync::Arc;
 
 use millstream_dsl::{
@@ -190,7 +190,7 @@ fn to<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, maker: &Maker<'_>) 
         let produced = Produced::options().with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?);
         let choose = move |record: &Outgoing<'_, K, V>| {
             let topic = expr.apply(&record.key.to_dyn(), &record.value.to_dyn())?;
-            // Null is not a topic name.
+            // A null result becomes the empty string, which is an invalid topic name, instead of the text `null`.
             Ok::<_, BoxError>(if topic.is_null() { String::new() } else { topic.text() })
         };
         stream.try_to_dynamic_with(choose, produced.named(named(a)));

@@ -1,4 +1,4 @@
-//! Steps on tables, and joins of streams with tables.
+//! Applies the steps (DSL calls) of a test case that create or transform a table, or join a stream with a table.
 
 use millstream_dsl::{
     options::{Joined, TableJoined},
@@ -49,7 +49,7 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
                 };
                 let key = Expr::parse(key)?;
                 let f = move |k: &K, v: &Option<V>| key.apply(&k.to_dyn(), &v.to_dyn());
-                // As in Kafka Streams, the step's name goes to `to_stream`, so this name is generated.
+                // As in Kafka Streams, only `to_stream` uses the step's name. This name is generated.
                 Ok(Outcome::one(stream.try_select_key_with(f, Named::generated())))
             }
             "groupBy" => {

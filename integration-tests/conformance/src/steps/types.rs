@@ -1,4 +1,5 @@
-//! Traits for the steps whose availability depends on the key or value type.
+//! Traits for the DSL calls that exist only for some key or value types. For example, `until_window_closes` needs a
+//! windowed key. Generic code applies such a step of a test case through these traits.
 use millstream_dsl::{
     grouped::{CogroupedKStream, KGroupedStream, SessionWindowedKStream, TimeWindowedKStream},
     options::{BufferConfig, Materialized, Strict, Suppressed},
@@ -15,7 +16,7 @@ use crate::{
     value::{Dyn, FunctionFailed},
 };
 
-/// A key type.
+/// A key type of a stream or table: `Dyn` or `Windowed<Dyn>`.
 pub(crate) trait Key: Like {
     /// Applies `windowedBy` to a grouped stream with this key type.
     fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<Outcome, BuildFailure>;
@@ -34,7 +35,7 @@ impl Key for Dyn {
     }
     fn until_window_closes(_: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure> {
         Err(BuildFailure::Rejected {
-            // The type system rejects this topology; a DSL test verifies that.
+            // With the typed DSL this topology does not compile, which a test of the DSL verifies.
             category: "invalid-topology",
             message: "windows close only for windowed keys".into(),
         })
@@ -53,7 +54,7 @@ impl Key for Windowed<Dyn> {
     }
 }
 
-/// A value type.
+/// A value type of a stream or table: `Dyn`, `i64`, or an `Option` of either.
 pub(crate) trait Value: Like {
     /// The value type of a table built from the stream.
     type Row: Row;

@@ -12,7 +12,7 @@ pub(crate) enum WindowKind {
     Session(SessionWindows),
 }
 
-/// Applies any kind of window to a grouped stream.
+/// Parses the windows of a `windowedBy` step, and calls `windowed_by` with them on a grouped or cogrouped stream.
 macro_rules! apply_windows {
     ($grouped:expr, $args:expr) => {
         match super::windows::parse($args)? {

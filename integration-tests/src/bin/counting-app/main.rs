@@ -1,9 +1,9 @@
 //! The application under test in the fault scenarios. It counts records per key and reports events as JSON lines on
 //! standard output.
 //!
-//! With `--sequenced`, each value is the zero-based sequence number of the record within its key, and records pass
-//! through a repartition topic. A lost, duplicated or reordered record then permanently invalidates the count of its
-//! key. The values `!error`, `!panic` and `!hang` make user code fail in that way.
+//! With `--sequenced`, the values of each key must be 0, 1, 2 and so on, and records pass through a repartition topic.
+//! If a record is lost, duplicated or reordered, the count of its key becomes negative and stays negative. The values
+//! `!error`, `!panic` and `!hang` make the user function return an error, panic or hang.
 
 mod operators;
 
@@ -90,7 +90,7 @@ struct Args {
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-/// Returns the next count. After an out-of-order record the count stays negative.
+/// Returns `count + 1` if `value` is the expected sequence number `count`. Otherwise returns a negative count.
 fn in_sequence(value: &str, count: i64) -> i64 {
     if value.parse() == Ok(count) {
         count + 1
@@ -173,7 +173,7 @@ fn handlers(args: &Args) -> Handlers {
     handlers
 }
 
-/// Returns the restore batch size. It comes from the environment, so that it can differ for one start of an instance.
+/// Returns the restore batch size. It is an environment variable, so that a scenario can change it for one restart.
 fn restore_batch() -> usize {
     let set = std::env::var("COUNTING_RESTORE_BATCH");
     set.ok().and_then(|n| n.parse().ok()).unwrap_or(1_000)
@@ -184,7 +184,7 @@ async fn start(builder: KafkaStreamsBuilder, args: &Args) -> Result<KafkaStreams
     Ok(builder.start(topology(args)?).await?)
 }
 
-/// Starts the application, with the injected client bug that the environment names, if any.
+/// Starts the application. If `MILLSTREAM_MUTANT` is set, the Kafka clients are wrapped to inject that bug.
 #[cfg(feature = "mutants")]
 async fn start(builder: KafkaStreamsBuilder, args: &Args) -> Result<KafkaStreams, Failure> {
     if std::env::var_os("MILLSTREAM_MUTANT").is_none() {
@@ -283,7 +283,7 @@ async fn main() {
     let result = run(&args, begin).await;
     let error = result.as_ref().err().map(ToString::to_string);
     print_event(&AppEvent::Ended { error });
-    // Standard output must be read before the pipe closes with the process.
+    // Give the parent process time to read the last event before the pipe closes.
     tokio::time::sleep(Duration::from_millis(50)).await;
     std::process::exit(i32::from(result.is_err()));
 }

@@ -1,11 +1,12 @@
-//! A chain of stateful operators that forwards each key's sequence numbers unchanged, as long as their state is right.
+//! A chain of stateful operators for the chaos tests. The input values of each key are the numbers 0, 1, 2 and so on.
 //!
-//! An operator with wrong state loses, repeats or replaces a number, which invalidates the count downstream.
+//! An operator with correct state forwards each number unchanged. An operator with wrong state loses, repeats or
+//! replaces a number, which the counting operator downstream detects.
 use millstream::prelude::*;
 
 type Numbers = KStream<String, i64>;
 
-/// A sequence number that no record has. An operator emits it when it finds its state wrong.
+/// A sequence number that no record has. An operator emits it when it detects that its own state is wrong.
 const WRONG: i64 = -1;
 
 pub(crate) fn chain(values: &KStream<String, String>) -> KStream<String, String> {
@@ -26,8 +27,8 @@ fn checked(number: i64, expected: i64) -> i64 {
     if number == expected { number } else { WRONG }
 }
 
-/// Sends each number together with its predecessor, which usually belongs to an earlier transaction. Deduplication must
-/// drop the repeat.
+/// Emits the previous number again before each number, and then removes the duplicates. The previous number was usually
+/// first seen in an earlier transaction, so this tests the committed state of the deduplication.
 fn deduplicate(numbers: &Numbers) -> Numbers {
     let repeated = numbers.flat_map_values(|number| [(number - 1).max(0), *number]);
     repeated.deduplicate_with(|key, number| format!("{key} {number}"), days(1), "once")
@@ -40,7 +41,7 @@ fn rolling(numbers: &Numbers) -> Numbers {
     numbers.group_by_key().rolling(features, check)
 }
 
-/// The timer of each record must fire once, before the key's next record.
+/// Each record sets a timer, which must fire exactly once before the key's next record. `fired` counts the timers.
 fn event_time_timers(numbers: &Numbers) -> Numbers {
     numbers.process_keyed("fired", |fired: &mut i64, event, out| match event {
         KeyedEvent::Record(number) => {
@@ -51,7 +52,7 @@ fn event_time_timers(numbers: &Numbers) -> Numbers {
     })
 }
 
-/// The records of a key are at least 120 ms apart, so each finds the state of its predecessor expired.
+/// The state has a TTL of 50 ms, and the records of a key are at least 120 ms apart. Each must therefore find no state.
 fn ttl(numbers: &Numbers) -> Numbers {
     let expiring = Keyed::<String, i64>::named("expiring").ttl(millis(50));
     numbers.process_keyed(expiring, |unexpired: &mut i64, event, out| {
@@ -62,7 +63,7 @@ fn ttl(numbers: &Numbers) -> Numbers {
     })
 }
 
-/// Calls complete out of order, and many are pending at each commit.
+/// Every eighth call is slow, so calls complete out of order and many calls are pending at each commit.
 fn async_calls(numbers: &Numbers) -> Numbers {
     let echo = |call: Call<String, i64>| async move {
         tokio::time::sleep(millis(if call.value % 8 == 0 { 200 } else { 1 })).await;
@@ -71,7 +72,7 @@ fn async_calls(numbers: &Numbers) -> Numbers {
     numbers.map_values_async(echo, Async::named("echo").concurrency(256).timeout(minutes(10)))
 }
 
-/// Each timer releases one held number, so a lost timer shows as a missing result.
+/// Buffers each number and sets a timer that emits the oldest buffered number. A lost timer causes a missing result.
 fn wall_clock_timers(numbers: &Numbers) -> Numbers {
     let queues = Keyed::<String, Vec<i64>>::named("held").value_serde(json());
     numbers.process_keyed(queues, |held: &mut Vec<i64>, event, out| match event {

@@ -1,6 +1,6 @@
 //! The options of the `chaos` program.
 //!
-//! `cargo xtask chaos` includes this file, so that it can print help and reject a mistake before it builds the program.
+//! `cargo xtask chaos` includes this file, so that it can print help and reject bad options before it builds anything.
 use std::path::PathBuf;
 
 #[derive(Clone, clap::Parser)]

@@ -1,6 +1,7 @@
-//! An exactly-once application with eight ordered topologies over card payments.
+//! An exactly-once test application that runs eight topologies over card payments, in event-time order.
 //!
-//! The upgrade tests also compile it against release 3e764761, so it uses only the API of that release and not this crate's library.
+//! The upgrade tests also compile this program against release 3e764761. It may therefore use only the API of that
+//! release, and must not use this crate's library.
 mod topologies;
 
 use std::{path::PathBuf, time::Instant};
@@ -44,7 +45,7 @@ struct Args {
     classic: bool,
 }
 
-/// Prints an `AppEvent`.
+/// Prints an event as one line of JSON, in the format of the test harness's `AppEvent`.
 #[expect(clippy::print_stdout, reason = "standard output is the protocol of this program")]
 fn print(event: &serde_json::Value) {
     println!("{event}");

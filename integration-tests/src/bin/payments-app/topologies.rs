@@ -1,4 +1,5 @@
-//! The topologies. `tests/kafka/extended/ordered_topologies/queries.sql` has the same queries under the same names.
+//! The topologies of `payments-app`. Each has an equivalent SQL query with the same name in
+//! `tests/kafka/extended/ordered_topologies/queries.sql`.
 use std::{path::PathBuf, time::Duration};
 
 use millstream::prelude::*;
@@ -23,12 +24,12 @@ struct Summary {
 millstream::json_serde!(Payment, Summary);
 
 type Payments = KStream<String, Payment>;
-/// The columns of a value are separated by `|`.
+/// A stream of result rows. Each value is a list of columns separated by `|`.
 type Rows = KStream<String, String>;
 
 pub(crate) fn all(input: &str, output: &str, grace: Duration, outage_file: PathBuf) -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
-    // The default of one second is too short for the test's producer on a busy machine.
+    // The default `max_delay` of one second is too short for the test's producer on a busy machine.
     builder.event_time(EventTime::ordered().max_delay(seconds(4)));
     let recent = Materialized::named("logins").ttl(minutes(10));
     let logins = builder.table_with::<String, String>(format!("{input}-logins"), recent);
@@ -54,7 +55,7 @@ fn country(merchant: &str) -> String {
     merchant.chars().take(2).collect()
 }
 
-/// Emits the start of each window, and the count, sum and maximum of its values, when it closes.
+/// When a window closes, emits a row with the window's start and the count, sum and maximum of its values.
 fn summarize(values: &KGroupedStream<String, i64>, windows: TimeWindows, name: &str) -> Rows {
     let add = |_: &String, value: &i64, so_far: Summary| Summary {
         count: so_far.count + 1,
@@ -69,7 +70,7 @@ fn summarize(values: &KGroupedStream<String, i64>, windows: TimeWindows, name: &
     })
 }
 
-/// Flags a card that makes three small payments in one window.
+/// Flags a card that makes at least three small payments in one window.
 fn alerts(payments: &Payments) -> Rows {
     payments
         .map_values(|payment| payment.cents)
@@ -83,7 +84,7 @@ fn alerts(payments: &Payments) -> Rows {
         .map_values(i64::to_string)
 }
 
-/// Each payment looks up how many cards are logged in from its country.
+/// Joins each payment with the number of cards that are logged in from the merchant's country.
 fn online(payments: &Payments, logins: &KTable<String, String>) -> Rows {
     let counts = logins.group_by(|_, country| (country.clone(), 1_i64)).count();
     let by_country = payments.select_key(|_, payment| country(&payment.merchant));
@@ -92,7 +93,7 @@ fn online(payments: &Payments, logins: &KTable<String, String>) -> Rows {
     })
 }
 
-/// Rolls up each merchant's revenue per minute to each country's hours.
+/// Sums the revenue per merchant and minute, and then summarizes these sums per country and hour.
 fn hourly(payments: &Payments) -> Rows {
     let per_minute = payments
         .map(|_, payment| (payment.merchant.clone(), payment.cents))
@@ -121,7 +122,7 @@ fn timeouts(payments: &Payments) -> Rows {
     summarize(&by_country.group_by_key(), TimeWindows::of(minutes(5)), "timeouts")
 }
 
-/// Sums, per merchant, the payments without a confirmation within two minutes. Confirmed ones count with amount 0.
+/// Sums, per merchant, the payments that are not confirmed within two minutes. A confirmed payment counts as 0 cents.
 fn unconfirmed(payments: &Payments, confirmations: &KStream<String, String>, grace: Duration) -> Rows {
     let outstanding = |payment: &Payment, confirmation: Option<&String>| Payment {
         cents: confirmation.map_or(payment.cents, |_| 0),
@@ -149,7 +150,7 @@ fn sessions(payments: &Payments) -> Rows {
         })
 }
 
-/// Gives each payment its merchant's recent count and revenue.
+/// Adds two rolling features to each payment: its merchant's payment count in five minutes, and revenue in one hour.
 fn features(payments: &Payments) -> Rows {
     let mut features = Rolling::<Payment>::named("features");
     let [count] = features.count("count", [minutes(5)]);
@@ -160,7 +161,7 @@ fn features(payments: &Payments) -> Rows {
     })
 }
 
-/// Scores each payment once through a slow service, and summarizes the scores of each card.
+/// Deduplicates the payments, scores each with a slow async call, and summarizes the scores of each card.
 fn scores(payments: &Payments, outage_file: PathBuf) -> Rows {
     let score = move |call: Call<String, Payment>| {
         let outage_file = outage_file.clone();

@@ -1,4 +1,4 @@
-//! Faults in the application processes.
+//! Chaos scenarios that kill, freeze, stop and duplicate application instances.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,7 +72,7 @@ fn hard_kill(s: &mut Execution<'_>) -> Attempt {
         Ok(())
     })?;
     s.close(scene)?;
-    // With only a few kills, the share that hits a transaction is a matter of chance.
+    // At least 30 % of the kills must hit an open transaction. With fewer than 20 kills, that is left to chance.
     if s.count >= 20 && open * 10 < s.outcome.injected * 3 {
         let sentence = format!("only {open} kills hit an open transaction: the row proves little");
         s.outcome.harness_error(sentence);
@@ -152,8 +152,8 @@ fn task_losses(log: &std::path::Path) -> usize {
         .count()
 }
 
-/// A commit interval that is longer than the delay before shutdown, so that only the final commit can cover the last
-/// records, and shorter than the transaction timeout.
+/// This interval is longer than the pause before each shutdown, so only the final commit can cover the last records. It
+/// must also be shorter than the transaction timeout.
 const LONG_COMMIT_INTERVAL_MS: &str = "4000";
 
 fn graceful_shutdown(s: &mut Execution<'_>) -> Attempt {
@@ -161,7 +161,7 @@ fn graceful_shutdown(s: &mut Execution<'_>) -> Attempt {
         arguments: vec!["--commit-interval-ms".to_owned(), LONG_COMMIT_INTERVAL_MS.to_owned()],
         ..SceneOptions::default()
     })?;
-    // With a single instance, tasks return to their previous local state.
+    // Run only one instance, so that after each restart all tasks find their previous local state.
     stop(&mut scene, 1)?;
     stop(&mut scene, 0)?;
     let mut begin = committed(s, &scene)?;
@@ -189,7 +189,7 @@ fn graceful_shutdown(s: &mut Execution<'_>) -> Attempt {
             committed_records = records_between(s, &begin, &end)?;
             Ok(committed_records == processed)
         })?;
-        // Records of aborted transactions are processed more than once.
+        // After a rollback, records are processed more than once, so the counts may differ legitimately.
         if committed_records != processed && mentions(&log, ROLLBACK_MESSAGE) == undone {
             let sentence = format!("{processed} records processed at a clean shutdown, {committed_records} committed");
             s.outcome.violation(sentence);
@@ -297,7 +297,8 @@ fn duplicate_identity(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-/// Returns once a transaction has written all its records, while its offset commit is still delayed.
+/// Delays the client's next transactional offset commit, and returns during that delay. The transaction has written
+/// all its records by then.
 fn between_records_and_offsets(s: &Execution<'_>, client: &str) -> Attempt {
     let delay = Action::Delay(Duration::from_secs(1));
     let first = super::used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;

@@ -1,4 +1,4 @@
-//! Broker faults, by the broker's role for the application.
+//! Chaos scenarios that stop or freeze a broker: a partition leader, a coordinator, or all brokers.
 
 use std::time::{Duration, Instant};
 
@@ -54,7 +54,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
 const DOWNTIME: Duration = Duration::from_secs(5);
 const TOPIC_ROLES: [&str; 4] = ["in", "-repartition", "-changelog", "out"];
 
-/// Stops a broker for a while. Returns once it has restarted and is in sync.
+/// Kills (if `hard`) or gracefully stops a broker, restarts it after `away`, and waits until all replicas are in sync.
 fn bounce(world: &mut World, broker: usize, hard: bool, away: Duration) -> Attempt {
     let gone = Instant::now();
     if hard {
@@ -82,7 +82,7 @@ fn bounces(
 
 fn leader_stops(s: &mut Execution<'_>) -> Attempt {
     bounces(s, |s, scene, round| {
-        // Each role gets both a hard and a graceful bounce.
+        // Each topic is used in two consecutive rounds: its leader is killed once and stopped gracefully once.
         let role = TOPIC_ROLES[(round / 2) as usize % TOPIC_ROLES.len()];
         let topic = scene.topic(s.world, role)?;
         let partition = s.world.random(3) as i32;
@@ -101,7 +101,7 @@ fn group_coordinator_stops(s: &mut Execution<'_>) -> Attempt {
     bounces(s, |s, scene, _| s.world.group_coordinator(&scene.id))
 }
 
-/// Freezes the broker of each role in turn. The last round picks an arbitrary broker, which also covers the controller.
+/// Freezes each coordinator and leader in turn. Every seventh round freezes a random broker, maybe the controller.
 fn broker_freezes(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);

@@ -1,4 +1,4 @@
-//! Restoration from unusual changelogs, and a deleted changelog.
+//! A chaos scenario that restores state from a changelog topic that is compacted, truncated, deleted or has aborts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -21,9 +21,9 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
 }];
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// The time allowed for an instance to fail. It first rechecks a changelog that appears too short for 10 s.
+/// The time allowed for an instance to fail. If a changelog seems too short, the instance first rechecks it for 10 s.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
-/// An active instance commits, and a throttled restoration advances, within this time.
+/// The time within which a running instance must commit, or a delayed restoration must fetch more records.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(5);
 
 fn odd_changelogs(s: &mut Execution<'_>) -> Attempt {
@@ -44,7 +44,7 @@ fn odd_changelogs(s: &mut Execution<'_>) -> Attempt {
     s.close(scene)
 }
 
-/// Kills both instances, so that the first one gets every task when it restarts without state.
+/// Kills both instances and deletes the state of instance 0. If it restarts first, it must restore every task.
 fn kill_both_and_lose_state(scene: &mut Scene) -> Attempt {
     scene.kill(1)?;
     lose_state(scene)
@@ -69,8 +69,8 @@ fn control_record_last(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("control record last");
     scene.wait_for_results(1)?;
     let topic = scene.topic(s.world, "-changelog")?;
-    // A producer that sends EndTxn has written all its records. Dropping the request aborts them after
-    // `transaction_timeout`. This applies to both instances, because one may have no stateful task.
+    // Drop the `EndTxn` requests. All records of the transaction are written by then, and the coordinator aborts them
+    // after `transaction_timeout`. The rule covers both instances, because one of them may have no stateful task.
     let commits = || Rule::new(api::END_TXN, Side::Request, Action::Drop).commits(true);
     let of = |index| commits().client(&scene.client(index)).times(u64::MAX);
     let no_commits = [0, 1].map(|index| s.world.proxy.arm(of(index)));
@@ -116,12 +116,12 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     ];
     let not_yet = [rolled.as_slice(), &[("min.compaction.lag.ms", "3600000")]].concat();
     s.world.observer.configure_topic(&topic, &not_yet)?;
-    // The log cleaner compacts only inactive segments.
+    // The log cleaner compacts only inactive segments, so wait until new segments have been rolled.
     let then = s.world.observer.end_offsets(&topic)?;
     let grown = await_growth(s, &topic, &then)?;
     await_growth(s, &topic, &grown)?;
     kill_both_and_lose_state(scene)?;
-    // Delay each batch, or the whole changelog would be read before compaction.
+    // Delay each fetch response. Otherwise the whole changelog would be restored before compaction starts.
     let pause = Action::Delay(Duration::from_millis(200));
     let slowly = Rule::new(api::FETCH, Side::Response, pause).client(&restore_client(scene));
     let slowly = s.world.proxy.arm(slowly.times(u64::MAX));
@@ -142,7 +142,7 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     );
     drop(slowly);
     scene.wait_until_running(0)?;
-    // Restore the usual setup.
+    // Restart instance 0 without the small fetch size, and start instance 1 again.
     stop(scene, 0)?;
     restart(scene, 0)?;
     restart(scene, 1)?;
@@ -150,7 +150,7 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     Ok(s.world.observer.configure_topic(&topic, &compacted)?)
 }
 
-/// Enables the log cleaner and waits for it to remove records from a partition that is idle during restoration.
+/// Applies `settings`, which allow compaction. Waits until a partition has fewer records but the same end offset.
 fn await_cleaning(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -> Attempt {
     let (ends, before) = (s.world.observer.watermarks(topic)?, records_of_each(s, topic)?);
     s.world.observer.configure_topic(topic, settings)?;
@@ -179,7 +179,8 @@ fn restore_client(scene: &Scene) -> String {
     format!("{}restore-consumer", scene.client(0))
 }
 
-/// Deletes the changelog records at the local checkpoint, as retention would. Every key has been rewritten since.
+/// Deletes the changelog's start, past the stopped instance's checkpoint, as retention would. No state is lost, because
+/// every key is written again after the deleted range.
 fn cut_off(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("truncated by retention");
     let topic = scene.topic(s.world, "-changelog")?;
@@ -200,7 +201,7 @@ fn cut_off(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     Ok(s.world.observer.configure_topic(&topic, &compacted)?)
 }
 
-/// Deletes the records before these offsets. A new cleanup policy takes a moment to reach the brokers.
+/// Deletes the records before these offsets. Retries, because a new cleanup policy takes a moment to reach the brokers.
 fn cut(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
     let mut refused = None;
     let done = wait_until(LIMIT, || {
@@ -217,7 +218,7 @@ fn cut(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
     Ok(())
 }
 
-/// Waits until every partition has grown by 200 offsets, several rounds of all keys. Returns the end offsets.
+/// Waits until every partition is over 200 offsets beyond `then`, which updates every key. Returns the end offsets.
 fn await_growth(s: &Execution<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64>> {
     let mut now = Vec::new();
     let grown = wait_until(LIMIT, || {
@@ -244,7 +245,7 @@ fn out_of_range(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     restart(scene, 1)
 }
 
-/// Instances with and without local state must report the deleted changelog. It is then restored from a backup.
+/// Deletes the changelog. Each instance must fail and name it, with or without local state. Then restores a backup.
 fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("deleted");
     let topic = scene.topic(s.world, "-changelog")?;
@@ -275,8 +276,8 @@ fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     restart(scene, 1)
 }
 
-/// Refills the empty topic that the application has recreated. Writes the last value of each key repeatedly until the
-/// topic is at least as long as the old one.
+/// Writes the backup `copy` to the empty changelog that the application has recreated. Then repeats the last value of
+/// each key until each partition reaches its old end offset, which is in `ends`.
 fn restore_from_backup(s: &Execution<'_>, topic: &str, copy: &[ObservedRecord], ends: &[(i64, i64)]) -> Attempt {
     if s.world.observer.partitions(topic)? == 0 {
         let partitions = i32::try_from(ends.len())?;

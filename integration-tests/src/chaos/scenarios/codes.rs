@@ -1,4 +1,4 @@
-//! Error codes in broker responses.
+//! A chaos scenario in which the proxy writes error codes into broker responses.
 
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{MATCH_LIMIT, await_match};
@@ -106,7 +106,7 @@ const CODES: [(i16, &[(i16, Class)]); 11] = [
         ],
     ),
     (
-        // Sent periodically to verify the assignment. A failed request is repeated later.
+        // The application sends this request periodically to verify its assignment, and repeats it after a failure.
         api::STREAMS_GROUP_DESCRIBE,
         &[
             (14, Recovers),
@@ -135,10 +135,10 @@ fn pairs() -> impl Iterator<Item = (i16, i16, Class)> {
 fn error_codes(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     scene.wait_for_results(1)?;
-    // With `transaction.version` 2 some requests are not needed.
+    // Skip the APIs that the application has not used. With `transaction.version` 2, it does not need all of them.
     let proxy = &s.world.proxy;
     let all: Vec<_> = pairs().filter(|(api_key, ..)| proxy.seen(*api_key) > 0).collect();
-    // Start partial runs at a random position in the list.
+    // A short run cannot cover all pairs, so start at a random position in the list.
     let first = s.world.random(all.len() as u64);
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(50, 400);

@@ -1,4 +1,4 @@
-//! Repeated crashes at named steps of the commit protocol.
+//! A chaos scenario that crashes an instance at a *failpoint*: a named step of a commit, restoration or rebalance.
 
 use std::time::Duration;
 
@@ -18,14 +18,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trigger {
     Load,
-    /// It restores after losing its state.
+    /// The instance restores its stores after its state directory was deleted.
     Restore,
     /// Another instance joins and takes tasks over.
     Revoke,
     Stop,
 }
 
-/// Each crash point, the maximum number of hits before the crash, and how to reach it.
+/// Each entry is `(failpoint, n, trigger)`. The process crashes the k-th time it gets there, for a random k in `1..=n`.
 const POINTS: [(&str, u64, Trigger); 12] = [
     ("process.record", 500, Trigger::Load),
     ("commit.caches_flushed", 10, Trigger::Load),

@@ -1,4 +1,4 @@
-//! Lost, stale, corrupt or partly restored state. Disk faults are in `failing_disk`, changelog faults in `changelog`.
+//! Chaos scenarios with lost, stale, corrupt or partly restored local state. See also `failing_disk` and `changelog`.
 
 use std::fs;
 use std::io::{Read, Seek, SeekFrom, Write};
@@ -99,7 +99,7 @@ fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
         let kind = KINDS[round as usize % KINDS.len()];
         let mut files = files_of(&scene.state_dir(0), kind)?;
         if files.is_empty() {
-            // Memtable flushes are rare, so fall back to the write-ahead log.
+            // There may be no SST file yet, because memtable flushes are rare. Corrupt the write-ahead log instead.
             files = files_of(&scene.state_dir(0), ".log")?;
         }
         let at = s.world.random(files.len() as u64) as usize;
@@ -167,7 +167,7 @@ fn commits_again(s: &Execution<'_>, scene: &Scene, index: usize) -> Attempt {
 fn restore_interrupted(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
-        // Write more batches than are restored before the crash.
+        // Wait until the changelog is longer than the few batches that are restored before the crash.
         scene.wait_for_results(20)?;
         scene.kill(0)?;
         fs::remove_dir_all(scene.state_dir(0))?;
@@ -191,11 +191,11 @@ fn restore_interrupted(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-/// Crashes an instance after it has restored `batch` batches. They have at most ten records each, so most of the
-/// changelog stays unread.
+/// Crashes instance 0 after it has restored `batch` batches. A batch has at most ten records, so most of the changelog
+/// is still unread at the crash.
 fn dies_restoring(s: &mut Execution<'_>, scene: &mut Scene, batch: u64) -> Attempt {
     s.outcome.variant("dies after a batch");
-    // The remaining instance gets every task.
+    // Kill the other instance, so that instance 0 is assigned every task.
     scene.kill(1)?;
     let small = ("COUNTING_RESTORE_BATCH", "10");
     let point = format!("restore.batch:{batch}");
@@ -235,6 +235,7 @@ pub(super) fn files_of(dir: &Path, text: &str) -> Attempt<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// Truncates the file if `how` is 0, flips a bit if it is 1, and deletes the file if it is 2.
 fn corrupt_file(file: &Path, how: usize, random: u64) -> Attempt {
     let length = fs::metadata(file)?.len();
     if how == 2 || length == 0 {

@@ -1,4 +1,4 @@
-//! I/O errors and a full disk.
+//! A chaos scenario in which the disk of the state directory is full or fails `fsync`.
 
 use std::fs;
 use std::io::Write;
@@ -45,7 +45,7 @@ fn failing_disk(s: &mut Execution<'_>) -> Attempt {
     Ok(())
 }
 
-/// Returns whether the instance has terminated, in which case it must have reported an error. Otherwise kills it.
+/// Returns true if instance 0 has exited, and checks that it reported an error. Otherwise kills it and returns false.
 fn check_exit_or_kill(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     let mut process = scene.take(0)?;
     if !process.has_ended() {
@@ -69,8 +69,8 @@ fn fsync_fails(s: &mut Execution<'_>, scene: &mut Scene, early: bool) -> Attempt
     check_exit_or_kill(s, scene)
 }
 
-/// Returns a command that makes `fsync` fail from the `nth` call on. The tracer detaches into the background, so the
-/// process ID is the application's.
+/// Returns an `strace` command that makes the `nth` and all later `fsync` calls fail. With `-D`, `strace` moves to the
+/// background, so the process that the harness started is the application itself.
 fn strace(nth: u64, report: &Path) -> Vec<String> {
     let inject = format!("inject=fsync,fdatasync:error=EIO:when={nth}+");
     let report = report.display().to_string();
@@ -97,7 +97,7 @@ fn full(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     let log = scene.log(0);
     let before = disk_full_errors(&log);
     disk.fill()?;
-    // The running instance may not notice, because it has preallocated space. A restart needs new files immediately.
+    // The running instance may not notice, because RocksDB preallocates space. A restarted instance needs new files.
     disk.stay_full(FAULT_DURATION / 2)?;
     if !scene.process(0)?.has_ended() {
         scene.kill(0)?;
@@ -178,7 +178,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Fails harmlessly after `unmount`.
+        // If `unmount` has already run, this command fails, which is harmless.
         let _ = Command::new("umount").arg("-l").arg(&self.at).output();
     }
 }

@@ -1,7 +1,7 @@
-//! Local state written by another version.
+//! A chaos scenario in which an instance finds local state that another version of Millstream has written.
 //!
-//! The scenario simulates other versions by rewriting the metadata stored with the rows, one instance at a time. State
-//! in another format must be restored instead of read, and an unknown store kind is an error.
+//! It simulates this by rewriting a store's metadata in RocksDB. If the metadata names another format or none, the
+//! instance must restore the store from its changelog. If it names an unknown kind of store, the instance must fail.
 //! `state/tests/on_disk/formats.rs` tests that the current format stays readable byte for byte.
 
 use std::path::{Path, PathBuf};
@@ -60,7 +60,7 @@ fn replaced(s: &mut Execution<'_>, scene: &mut Scene, found: StoredFormat) -> At
     Ok(())
 }
 
-/// The instance must reject the state. It gets every task, because the other instance is down.
+/// Gives the store an unknown kind, so the instance must fail. The other instance is stopped so that it takes no task.
 fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attempt {
     s.outcome.variant("unknown kind");
     stop_with_long_timeout(scene, 1 - index)?;
@@ -77,7 +77,7 @@ fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attem
         s.outcome
             .violation(format!("ended without naming the store of an unknown kind: {error:?}"));
     }
-    // Simulate a rollback to the version that supports this kind.
+    // Put the original metadata back, so that the instances can start again.
     for (task, before) in written {
         let database = open(&task)?;
         let marks = database.cf_handle(MARKS).ok_or("no marks")?;
@@ -87,7 +87,7 @@ fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attem
     restart(scene, 1 - index)
 }
 
-/// Rewrites the metadata of a stopped instance. Returns each database with its previous metadata.
+/// Rewrites the store metadata of a stopped instance. Returns the path and previous metadata of each changed database.
 fn rewrite_all(scene: &Scene, index: usize, found: StoredFormat) -> Attempt<Vec<(PathBuf, Vec<u8>)>> {
     let mut written = Vec::new();
     for task in task_dirs(scene, index)? {
@@ -107,7 +107,7 @@ fn open(task: &Path) -> Attempt<DB> {
     Ok(DB::open_cf(&options, task, families)?)
 }
 
-/// Returns the previous metadata, or `None` if the task has no such store.
+/// Rewrites the metadata of the store `counts` in one task. Returns the old metadata, or `None` if there is none.
 fn rewrite(task: &Path, found: StoredFormat) -> Attempt<Option<Vec<u8>>> {
     let database = open(task)?;
     let marks = database.cf_handle(MARKS).ok_or("no marks")?;

@@ -1,4 +1,4 @@
-//! An instance under an enforced memory limit.
+//! A chaos scenario that runs an instance under a memory limit that the kernel enforces.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
 const BUDGET: usize = 64 << 20;
 /// The allowance for code, threads and client buffers.
 const OVERHEAD: u64 = 256 << 20;
-/// Limits on resident and allocated memory that are too low for start-up.
+/// A cgroup limit that is too low for the process to start. The next constant is the same for `RLIMIT_DATA`.
 const TOO_LITTLE: u64 = 4 << 20;
 const TOO_LITTLE_ALLOCATED: u64 = 12 << 20;
 const UNDER_LOAD: Duration = Duration::from_secs(6);
@@ -80,8 +80,8 @@ fn end(scene: &mut Scene) -> Attempt {
 enum Limiter {
     /// Limits resident memory, including the page cache. The kernel kills a process that exceeds it.
     Group(ControlGroup),
-    /// Limits allocated memory, including stacks, so that allocations fail. This is the fallback, because control
-    /// groups need root and version 2 does not allow them everywhere.
+    /// Limits allocated memory, including stacks, with `RLIMIT_DATA`, so that allocations fail. This is the fallback,
+    /// because creating a cgroup needs root, and cgroup v2 does not allow it everywhere.
     Allocations,
 }
 
@@ -110,11 +110,11 @@ impl Limiter {
         }
     }
 
-    /// Returns a wrapper command that applies the limit and keeps the process ID.
+    /// Returns a shell command that applies the limit and then runs the application with `exec`, under the same PID.
     fn runner(&self, bytes: u64) -> Attempt<Vec<String>> {
         let limit = match self {
             Self::Group(group) => group.join_with(bytes)?,
-            // In KiB. A C thread reserves a stack as large as the main thread's limit, but uses little of it.
+            // `ulimit` takes KiB. Each C thread reserves the full stack limit and uses little of it, so lower that too.
             Self::Allocations => format!("ulimit -s 1024 && ulimit -d {}", bytes >> 10),
         };
         let script = format!("{limit} && exec \"$0\" \"$@\"");

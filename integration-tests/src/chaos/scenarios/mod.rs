@@ -51,7 +51,7 @@ const NO_OFFSETS: &str = "no offsets were sent into a transaction";
 /// The time allowed for tasks to roll back to their committed state.
 const ROLLBACK_TIME: Duration = Duration::from_millis(300);
 
-/// Waits until a proxy rule has matched a frame.
+/// Waits until a proxy rule has matched a request or response. Fails with the message `otherwise` on timeout.
 fn await_match(armed: &Armed, otherwise: &str) -> Attempt {
     if armed.wait_matched(1, MATCH_LIMIT) {
         Ok(())
@@ -60,7 +60,7 @@ fn await_match(armed: &Armed, otherwise: &str) -> Attempt {
     }
 }
 
-/// Injects an error that makes the client abort its transaction. Returns once its next producer is ready.
+/// Makes an instance abort its transaction, by failing its offset commit. Returns once it has a new producer.
 fn abort_once(s: &mut Execution<'_>, scene: &Scene, index: usize) -> Attempt {
     let (client, unknown_member) = (scene.client(index), Action::Rewrite(25));
     let renewed = Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
@@ -73,7 +73,7 @@ fn abort_once(s: &mut Execution<'_>, scene: &Scene, index: usize) -> Attempt {
     Ok(())
 }
 
-/// Waits for both instances to fail, the second after it takes over the task. Returns their errors.
+/// Waits until both instances have failed, and returns their errors. One may fail only after it takes over a task.
 fn both_fail(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
     let mut errors = Vec::new();
     for index in 0..2 {
@@ -90,7 +90,7 @@ fn both_fail(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
     Ok(errors)
 }
 
-/// Filters `apis` to those that the applications have used. `transaction.version` 2 makes some unnecessary.
+/// Returns the `apis` that the proxy has seen in use. With `transaction.version` 2, clients do not need all of them.
 fn used_apis(s: &Execution<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
     let seen = apis.iter().copied().filter(|api| s.world.proxy.seen(*api) > 0);
     let seen: Vec<i16> = seen.collect();

@@ -1,4 +1,4 @@
-//! Faults between applications and brokers.
+//! Chaos scenarios in which the proxy between the application and the brokers drops, delays or cuts traffic.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ const ABANDON_LIMIT: Duration = Duration::from_secs(60);
 
 /// Longer than the transaction timeout.
 const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
-/// Longer than an instance waits for a commit response, so that it has to determine the outcome.
+/// Longer than an instance waits for a commit response. It must then find out whether the commit succeeded.
 const BEYOND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
 
 fn end_lost(s: &mut Execution<'_>) -> Attempt {
@@ -96,7 +96,7 @@ fn end_lost(s: &mut Execution<'_>) -> Attempt {
                 Ok(())
             }
             _ => {
-                // An abort bumps the epoch, and the coordinator aborts the open transaction of the old epoch.
+                // The client aborts with `InitProducerId`: a new epoch makes the coordinator abort the old transaction.
                 s.outcome.variant("abort response lost");
                 let rule = Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Cut).client(&client);
                 let abort = s.world.proxy.arm(rule);
@@ -140,7 +140,7 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
             }
             drop(lost);
         }
-        // If brokers add offsets to the transaction implicitly, TxnOffsetCommit is the first request for them.
+        // With `transaction.version` 2 there is no `AddOffsetsToTxn`, and `TxnOffsetCommit` is the first request.
         let first = used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
         let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
         let offsets = s.world.proxy.arm(offsets);
@@ -149,8 +149,8 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
         let reply = held
             .late_response(MATCH_LIMIT)
             .ok_or("the late commit got no response")?;
-        // The response has a correlation ID, a throttle time and an error code. In flexible versions, which are longer,
-        // an empty list of tagged fields follows the ID.
+        // The response has a correlation ID (4 bytes), a throttle time (4) and the error code (2). Flexible versions
+        // have one more byte after the correlation ID, for an empty list of tagged fields.
         let code = if reply.len() > 10 {
             reply.get(9..11)
         } else {
@@ -162,8 +162,8 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-/// Delays or drops a commit response. The commit has reached the coordinator, so its repartitioned records arrive and
-/// are counted while the instance still waits.
+/// Delays or drops the response to a commit that has succeeded. The committed records of the repartition topic become
+/// visible, so the instance already counts them while it still waits for the response.
 fn work_during_a_commit(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         instances: 1,

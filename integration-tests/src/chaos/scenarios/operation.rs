@@ -1,4 +1,4 @@
-//! Faults in long-running applications: slow functions, added partitions, deleted records and revoked ACLs.
+//! Chaos scenarios for operational events: slow user functions, added partitions, purged records and revoked ACLs.
 
 use super::super::scene::{PARTITIONS, Scene};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
@@ -57,7 +57,7 @@ fn slow_functions(s: &mut Execution<'_>) -> Attempt {
 
 fn partitions_added(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
-        // The leader of a classic group refreshes its metadata at the same interval.
+        // The leader of a classic group notices new partitions only after `--metadata-max-age-ms`.
         arguments: ["--skip-failed", "--metadata-max-age-ms", "500"]
             .map(str::to_owned)
             .into(),
@@ -69,7 +69,8 @@ fn partitions_added(s: &mut Execution<'_>) -> Attempt {
         let input = scene.topic(s.world, "in")?;
         partitions += 1;
         s.world.observer.add_partitions(&input, partitions)?;
-        // In later rounds the repartition topic is already declared with its actual partition count.
+        // Only the first round stops the instances. After their restart they declare the repartition topic with its
+        // actual partition count, so more input partitions cause no conflict.
         if partitions == PARTITIONS + 1 {
             for error in both_fail(s, scene)? {
                 if !error.contains("partitions") {
@@ -79,7 +80,7 @@ fn partitions_added(s: &mut Execution<'_>) -> Attempt {
             }
             (0..2).try_for_each(|index| restart(scene, index))?;
         }
-        // This record produces no result, so only the committed offsets show that it was read.
+        // Write to the new partition. The application skips this record, so only its committed offset proves the read.
         let record = NewRecord::new("new", "!error").to_partition(partitions - 1);
         Ok(s.world.observer.produce(&input, &[record])?)
     })
@@ -101,7 +102,7 @@ fn purged(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-/// The API, authorization error code and resource name of each ACL.
+/// For each ACL: the API key that needs it, the error code if it is missing, and the resource that it protects.
 const ACLS: [(i16, i16, &str); 3] = [
     (api::STREAMS_GROUP_HEARTBEAT, 30, "the group"),
     (api::PRODUCE, 29, "topics"),

@@ -1,4 +1,4 @@
-//! User code that fails, panics or never returns, and records that cannot be read.
+//! Chaos scenarios with user code that fails, panics or hangs, and with aborted or malformed input records.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ fn user_code(s: &mut Execution<'_>) -> Attempt {
         let poison = NewRecord::new(format!("poison-{round}"), value);
         s.world.observer.produce(&scene.topic(s.world, "in")?, &[poison])?;
         if value == "!hang" {
-            // Any instance that gets the task hangs. Both are replaced by a version that rejects the record.
+            // Any instance that gets the task hangs. Restart both with `--patched`, which rejects the record instead.
             std::thread::sleep(Duration::from_secs(2));
             for index in 0..2 {
                 scene.kill(index)?;
@@ -130,7 +130,7 @@ fn hostile_records(s: &mut Execution<'_>) -> Attempt {
         ..SceneOptions::default()
     })?;
     let letters = format!("{}-letters", scene.id);
-    // A dead letter keeps the timestamp of its record.
+    // A dead letter keeps its record's timestamp, so the topic must accept timestamps far in the future.
     let any_time = [("message.timestamp.after.max.ms", "9223372036854775807")];
     s.world.observer.create_topic_with(&letters, 1, &any_time)?;
     s.rounds(&mut scene, |s, scene, round| {
@@ -166,7 +166,7 @@ fn hostile_records(s: &mut Execution<'_>) -> Attempt {
         }
         Ok(())
     })?;
-    // The observer's producer does not report records that the broker rejected, so check that all have arrived.
+    // The harness's producer does not report records that the broker rejected, so check that all have arrived.
     let input = s.world.observer.read_committed(&scene.topic(s.world, "in")?)?;
     let arrived = input.iter().filter(|r| !r.key_text().starts_with('k')).count();
     if arrived != sent {
@@ -191,8 +191,8 @@ fn hostile_records(s: &mut Execution<'_>) -> Attempt {
 /// Invalid timestamps. Kafka encodes a missing timestamp as -1.
 const INVALID_TIMESTAMPS: [i64; 3] = [-1, -2, i64::MIN / 4];
 
-/// Sends valid keys and values with invalid timestamps. As in Kafka Streams, the timestamp extractor rather than an
-/// error handler decides whether they stop the application (`FailOnInvalidTimestamp`, `LogAndSkipOnInvalidTimestamp`).
+/// Sends valid keys and values with invalid timestamps. As in Kafka Streams, the timestamp extractor decides whether
+/// the application stops (`FailOnInvalidTimestamp`) or skips them. The error handlers are not consulted.
 fn invalid_times(s: &mut Execution<'_>, scene: &mut Scene, input: &str) -> Attempt {
     restart_with(scene, &["--skip-failed"])?;
     let key = "timeless";
@@ -245,8 +245,8 @@ fn as_large_as_possible() -> NewRecord {
     of_size(LARGEST_BATCH - 128)
 }
 
-/// Checks that the broker rejects a larger record, which proves that the largest possible size was tested. The
-/// rejection is in a delivery report, which the observer does not read.
+/// Checks that the broker rejects a record just above `LARGEST_BATCH`, which proves that this is the real limit. The
+/// harness's producer ignores delivery reports, so this counts the records in the topic instead.
 fn too_large(s: &mut Execution<'_>, input: &str) -> Attempt {
     let hostile = |s: &Execution<'_>| -> Attempt<usize> {
         let all = s.world.observer.read_committed(input)?;
