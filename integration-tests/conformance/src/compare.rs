@@ -32,12 +32,13 @@ pub(crate) fn compare(case: &Json, result: &Json) -> Vec<(&'static str, String)>
 fn difference(section: &str, want: &Json, got: &Json, case: &Json) -> Option<String> {
     match section {
         "error" => {
-            let bare = |e: &Json| (!e.is_null()).then(|| (e["phase"].clone(), e["at"].clone(), e["category"].clone()));
-            (bare(want) != bare(got)).then(|| format!("expected {} but got {}", short(want), short(got)))
+            let summary =
+                |e: &Json| (!e.is_null()).then(|| (e["phase"].clone(), e["at"].clone(), e["category"].clone()));
+            (summary(want) != summary(got)).then(|| format!("expected {} but got {}", excerpt(want), excerpt(got)))
         }
-        "outputs" => records(list(want), list(got)),
+        "outputs" => records_difference(list(want), list(got)),
         "internal" => internal(want, got, case),
-        _ => values("", want, got),
+        _ => values_difference("", want, got),
     }
 }
 
@@ -64,7 +65,7 @@ fn internal(want: &Json, got: &Json, case: &Json) -> Option<String> {
             w.sort_by_key(order);
             g.sort_by_key(order);
         }
-        records(w, g).map(|text| format!("{topic}: {text}"))
+        records_difference(w, g).map(|text| format!("{topic}: {text}"))
     })
 }
 
@@ -78,20 +79,20 @@ fn is_suppress_changelog(topic: &str, case: &Json) -> bool {
         })
 }
 
-fn records(want: Vec<&Json>, got: Vec<&Json>) -> Option<String> {
+fn records_difference(want: Vec<&Json>, got: Vec<&Json>) -> Option<String> {
     for i in 0..want.len().max(got.len()) {
         match (want.get(i), got.get(i)) {
-            (Some(w), Some(g)) if same_record(w, g) => {}
-            (Some(w), Some(g)) => return Some(format!("record {i}: expected {} but got {}", short(w), short(g))),
-            (Some(w), None) => return Some(format!("record {i} is missing: {}", short(w))),
-            (None, Some(g)) => return Some(format!("record {i} is too much: {}", short(g))),
+            (Some(w), Some(g)) if is_same_record(w, g) => {}
+            (Some(w), Some(g)) => return Some(format!("record {i}: expected {} but got {}", excerpt(w), excerpt(g))),
+            (Some(w), None) => return Some(format!("record {i} is missing: {}", excerpt(w))),
+            (None, Some(g)) => return Some(format!("record {i} is too much: {}", excerpt(g))),
             (None, None) => {}
         }
     }
     None
 }
 
-fn same_record(want: &Json, got: &Json) -> bool {
+fn is_same_record(want: &Json, got: &Json) -> bool {
     let (w, g) = (list(&want["headers"]), list(&got["headers"]));
     ["at", "topic", "ts", "key64", "value64"]
         .iter()
@@ -102,7 +103,7 @@ fn same_record(want: &Json, got: &Json) -> bool {
             .all(|(w, g)| w[0] == g[0] && (w[1] == "*" || w[1] == g[1]))
 }
 
-fn empty(json: &Json) -> bool {
+fn is_empty_json(json: &Json) -> bool {
     match json {
         Json::Null => true,
         Json::Array(items) => items.is_empty(),
@@ -112,32 +113,32 @@ fn empty(json: &Json) -> bool {
 }
 
 /// Describes the first difference between two JSON values at the path `at`. Numbers are compared numerically.
-fn values(at: &str, want: &Json, got: &Json) -> Option<String> {
+fn values_difference(at: &str, want: &Json, got: &Json) -> Option<String> {
     match (want, got) {
-        _ if at.is_empty() && empty(want) && empty(got) => None,
+        _ if at.is_empty() && is_empty_json(want) && is_empty_json(got) => None,
         (Json::Object(w), Json::Object(g)) => {
-            let missing = w
-                .iter()
-                .find_map(|(name, value)| values(&format!("{at}/{name}"), value, g.get(name).unwrap_or(&Json::Null)));
+            let missing = w.iter().find_map(|(name, value)| {
+                values_difference(&format!("{at}/{name}"), value, g.get(name).unwrap_or(&Json::Null))
+            });
             missing.or_else(|| {
                 g.iter()
                     .find(|(name, _)| !w.contains_key(*name))
-                    .map(|(name, v)| format!("{at}/{name} is too much: {}", short(v)))
+                    .map(|(name, v)| format!("{at}/{name} is too much: {}", excerpt(v)))
             })
         }
         (Json::Array(w), Json::Array(g)) => (0..w.len().max(g.len())).find_map(|i| match (w.get(i), g.get(i)) {
-            (Some(w), Some(g)) => values(&format!("{at}/{i}"), w, g),
-            (Some(w), None) => Some(format!("{at}/{i} is missing: {}", short(w))),
-            (None, Some(g)) => Some(format!("{at}/{i} is too much: {}", short(g))),
+            (Some(w), Some(g)) => values_difference(&format!("{at}/{i}"), w, g),
+            (Some(w), None) => Some(format!("{at}/{i} is missing: {}", excerpt(w))),
+            (None, Some(g)) => Some(format!("{at}/{i} is too much: {}", excerpt(g))),
             (None, None) => None,
         }),
         (Json::Number(w), Json::Number(g)) if w.as_f64() == g.as_f64() && w.as_i64() == g.as_i64() => None,
         _ if want == got => None,
-        _ => Some(format!("{at}: expected {} but got {}", short(want), short(got))),
+        _ => Some(format!("{at}: expected {} but got {}", excerpt(want), excerpt(got))),
     }
 }
 
-fn short(json: &Json) -> String {
+fn excerpt(json: &Json) -> String {
     let text = json.to_string();
     match text.char_indices().nth(400) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -5,13 +5,13 @@ use crate::value::{Dyn, FunctionFailed};
 
 /// The value passed between the steps of an expression.
 #[derive(Clone, Debug, PartialEq)]
-enum Current {
+enum StepResult {
     Value(Dyn),
     Bool(bool),
     List(Vec<Dyn>),
 }
 
-impl Current {
+impl StepResult {
     fn value(&self) -> Result<&Dyn, FunctionFailed> {
         match self {
             Self::Value(v) => Ok(v),
@@ -81,8 +81,8 @@ impl Expr {
         Ok(Self { steps })
     }
 
-    fn run(&self, key: &Dyn, value: &Dyn) -> Result<Current, FunctionFailed> {
-        let mut current = Current::Value(value.clone());
+    fn run(&self, key: &Dyn, value: &Dyn) -> Result<StepResult, FunctionFailed> {
+        let mut current = StepResult::Value(value.clone());
         for step in &self.steps {
             current = step.apply(current, key, value)?;
         }
@@ -94,13 +94,13 @@ impl Expr {
     }
 
     pub(crate) fn test(&self, key: &Dyn, value: &Dyn) -> Result<bool, FunctionFailed> {
-        Ok(self.run(key, value)? == Current::Bool(true))
+        Ok(self.run(key, value)? == StepResult::Bool(true))
     }
 
     pub(crate) fn list(&self, key: &Dyn, value: &Dyn) -> Result<Vec<Dyn>, FunctionFailed> {
         match self.run(key, value)? {
-            Current::List(list) => Ok(list),
-            Current::Value(_) | Current::Bool(_) => Err(FunctionFailed("not a list".into())),
+            StepResult::List(list) => Ok(list),
+            StepResult::Value(_) | StepResult::Bool(_) => Err(FunctionFailed("not a list".into())),
         }
     }
 }
@@ -172,33 +172,33 @@ fn parse_step(text: &str) -> Result<Step, String> {
 }
 
 impl Step {
-    fn apply(&self, current: Current, key: &Dyn, value: &Dyn) -> Result<Current, FunctionFailed> {
-        let on_number = |cur: &Dyn, test: &dyn Fn(i64) -> bool| -> Result<Current, FunctionFailed> {
-            Ok(Current::Bool(!cur.is_null() && test(cur.number()?)))
+    fn apply(&self, current: StepResult, key: &Dyn, value: &Dyn) -> Result<StepResult, FunctionFailed> {
+        let on_number = |cur: &Dyn, test: &dyn Fn(i64) -> bool| -> Result<StepResult, FunctionFailed> {
+            Ok(StepResult::Bool(!cur.is_null() && test(cur.number()?)))
         };
-        let on_text = |cur: &Dyn, test: &dyn Fn(&str) -> bool| Current::Bool(!cur.is_null() && test(&cur.text()));
+        let on_text = |cur: &Dyn, test: &dyn Fn(&str) -> bool| StepResult::Bool(!cur.is_null() && test(&cur.text()));
         Ok(match self {
-            Self::Key => Current::Value(key.clone()),
-            Self::Value => Current::Value(value.clone()),
-            Self::Pair => Current::Value(Dyn::Text(format!("{}={}", key.text(), value.text()))),
-            Self::Const(constant) => Current::Value(constant.clone()),
-            Self::Bool(b) => Current::Bool(*b),
-            Self::IsNull => Current::Bool(current.value()?.is_null()),
-            Self::NotNull => Current::Bool(!current.value()?.is_null()),
-            Self::Eq(x) => Current::Bool(current.value()?.text() == *x),
-            Self::Ne(x) => Current::Bool(current.value()?.text() != *x),
+            Self::Key => StepResult::Value(key.clone()),
+            Self::Value => StepResult::Value(value.clone()),
+            Self::Pair => StepResult::Value(Dyn::Text(format!("{}={}", key.text(), value.text()))),
+            Self::Const(constant) => StepResult::Value(constant.clone()),
+            Self::Bool(b) => StepResult::Bool(*b),
+            Self::IsNull => StepResult::Bool(current.value()?.is_null()),
+            Self::NotNull => StepResult::Bool(!current.value()?.is_null()),
+            Self::Eq(x) => StepResult::Bool(current.value()?.text() == *x),
+            Self::Ne(x) => StepResult::Bool(current.value()?.text() != *x),
             Self::Contains(x) => on_text(current.value()?, &|s| s.contains(x.as_str())),
             Self::Starts(x) => on_text(current.value()?, &|s| s.starts_with(x.as_str())),
             Self::Gt(n) => on_number(current.value()?, &|v| v > *n)?,
             Self::Lt(n) => on_number(current.value()?, &|v| v < *n)?,
             Self::Even => on_number(current.value()?, &|v| v % 2 == 0)?,
-            Self::Text => Current::Value(Dyn::Text(current.value()?.text())),
+            Self::Text => StepResult::Value(Dyn::Text(current.value()?.text())),
             Self::IfNull(x) => match current {
-                Current::Value(Dyn::Null) => Current::Value(Dyn::of_text(x)),
+                StepResult::Value(Dyn::Null) => StepResult::Value(Dyn::of_text(x)),
                 other => other,
             },
-            Self::Words => Current::List(words(current.value()?)),
-            Self::Repeat(n) => Current::List(vec![current.value()?.clone(); *n]),
+            Self::Words => StepResult::List(words(current.value()?)),
+            Self::Repeat(n) => StepResult::List(vec![current.value()?.clone(); *n]),
             Self::FailIf(x) => {
                 if current.value()?.text() == *x {
                     return Err(FunctionFailed(format!("fail-if:{x}")));
@@ -206,8 +206,8 @@ impl Step {
                 current
             }
             Self::OnValue(step) => match current.value()? {
-                Dyn::Null => Current::Value(Dyn::Null),
-                cur => Current::Value(step.apply(cur)?),
+                Dyn::Null => StepResult::Value(Dyn::Null),
+                cur => StepResult::Value(step.apply(cur)?),
             },
         })
     }

@@ -44,14 +44,14 @@ fn main() -> ExitCode {
     };
     let lines = cases.len() != 1 || paths.iter().any(|p| p.extension().is_some_and(|e| e == "jsonl"));
     let (mut passed, mut failed, mut deviating) = (0, 0, 0);
-    let known = quirks::deviating();
+    let deviating_cases = quirks::deviating();
     for case in &cases {
         let result = run::run(&case.json);
         if print {
             print_result(&case.name, result, lines);
             continue;
         }
-        let is_listed = known.contains(&case.name.as_str());
+        let is_listed = deviating_cases.contains(&case.name.as_str());
         let corrected = quirks::corrected(&case.json, &corrections).filter(|_| is_listed);
         let differences = match result {
             Ok(result) => compare::compare(corrected.as_ref().unwrap_or(&case.json), &result),

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// A store whose name contains one of these strings belongs to a join or a suppression buffer. Results omit it.
-const HIDDEN: [&str; 14] = [
+const HIDDEN_STORES: [&str; 14] = [
     "JOINTHIS",
     "JOINOTHER",
     "OUTERTHIS",
@@ -34,7 +34,7 @@ const HIDDEN: [&str; 14] = [
 
 type Rows = Result<Vec<Json>, String>;
 
-fn failed(error: StateError) -> String {
+fn store_error(error: StateError) -> String {
     format!("store failed: {error}")
 }
 
@@ -60,7 +60,7 @@ struct View<'a> {
 impl View<'_> {
     fn key_value(&self, rows: impl Iterator<Item = millstream_state::Result<millstream_state::Row>>) -> Rows {
         rows.map(|r| {
-            let r = r.map_err(failed)?;
+            let r = r.map_err(store_error)?;
             let cells = vec![
                 decoded(&self.serdes.key, &r.key)?,
                 decoded(&self.serdes.value, &r.value)?,
@@ -72,7 +72,7 @@ impl View<'_> {
 
     fn windows(&self, rows: impl Iterator<Item = millstream_state::Result<WindowRow>>, one_key: bool) -> Rows {
         rows.map(|r| {
-            let r = r.map_err(failed)?;
+            let r = r.map_err(store_error)?;
             let value = decoded(&self.serdes.value, &r.value)?;
             let end = json!(r.start.saturating_add(self.window_size_ms));
             let cells = if one_key {
@@ -87,7 +87,7 @@ impl View<'_> {
 
     fn sessions(&self, rows: impl Iterator<Item = millstream_state::Result<SessionRow>>) -> Rows {
         rows.map(|r| {
-            let r = r.map_err(failed)?;
+            let r = r.map_err(store_error)?;
             let (key, value) = (
                 decoded(&self.serdes.key, &r.key)?,
                 decoded(&self.serdes.value, &r.value)?,
@@ -132,12 +132,12 @@ fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> View<'a> 
     }
 }
 
-/// Returns the contents of the key-value, window and session stores, except those that `HIDDEN` excludes.
+/// Returns the contents of the key-value, window and session stores, except those that `HIDDEN_STORES` excludes.
 pub(crate) fn stores(driver: &TopologyTestDriver, topology: &Topology, catalogue: &Catalogue) -> Result<Json, String> {
     let mut out = Map::new();
     for definition in topology.all_stores() {
         let name = &*definition.spec.name;
-        if HIDDEN.iter().any(|part| name.contains(part)) {
+        if HIDDEN_STORES.iter().any(|part| name.contains(part)) {
             continue;
         }
         let view = view(catalogue, name, &definition.spec.kind);
@@ -249,7 +249,7 @@ pub(crate) fn read(driver: &TopologyTestDriver, catalogue: &Catalogue, args: Arg
             match op {
                 "fetch-one" => {
                     let mut value = Vec::new();
-                    let found = store.get(query.key()?, from, &mut value).map_err(failed)?;
+                    let found = store.get(query.key()?, from, &mut value).map_err(store_error)?;
                     return view.found(&value, found);
                 }
                 "fetch" => view.windows(store.fetch(query.key()?, from, to, false), true)?,
@@ -275,7 +275,7 @@ pub(crate) fn read(driver: &TopologyTestDriver, catalogue: &Catalogue, args: Arg
                     let mut value = Vec::new();
                     let found = store
                         .get(query.key()?, query.from, query.to, &mut value)
-                        .map_err(failed)?;
+                        .map_err(store_error)?;
                     return if found {
                         decoded(&view.serdes.value, &value)
                     } else {
@@ -297,10 +297,10 @@ fn read_key_value(store: &Rc<KeyValueStore>, view: &View<'_>, op: &str, query: &
     let rows = match op {
         "get" => {
             let mut value = Vec::new();
-            let found = store.get(query.key()?, &mut value).map_err(failed)?;
+            let found = store.get(query.key()?, &mut value).map_err(store_error)?;
             return view.found(&value, found);
         }
-        "count" => return Ok(json!(store.approximate_count().map_err(failed)?)),
+        "count" => return Ok(json!(store.approximate_count().map_err(store_error)?)),
         "all" => store.range(None, None, false),
         "reverse-all" => store.range(None, None, true),
         "range" => store.range(lo, hi, false),
@@ -323,13 +323,15 @@ fn read_versioned(state: &TaskState, name: &str, view: &View<'_>, op: &str, quer
                 None => store.get(key),
             };
             // Unlike Millstream, Kafka Streams does not report `valid_to` for a single-version lookup.
-            let alone = found.map_err(failed)?.map(|row| VersionedRow { valid_to: None, ..row });
+            let alone = found
+                .map_err(store_error)?
+                .map(|row| VersionedRow { valid_to: None, ..row });
             alone.map_or(Ok(Json::Null), |row| view.version(&row))
         }
         "history" => {
             let from = query.args.long_or("from_ms", i64::MIN);
             let ascending = query.args.flag("ascending").unwrap_or(false);
-            let rows = store.history(key, from, query.to, ascending).map_err(failed)?;
+            let rows = store.history(key, from, query.to, ascending).map_err(store_error)?;
             Ok(Json::Array(
                 rows.iter().map(|r| view.version(r)).collect::<Result<_, _>>()?,
             ))

@@ -42,7 +42,7 @@ impl Recorder {
     }
 
     /// Records the branch names of a split.
-    pub(crate) fn note_branches(&self, split: &str, names: Json) {
+    pub(crate) fn record_branches(&self, split: &str, names: Json) {
         let mut branches = self.branches.lock().unwrap_or_else(PoisonError::into_inner);
         branches.insert(split.to_owned(), names);
     }

@@ -88,9 +88,9 @@ impl SerdeKind {
             Self::Text => Ok(Dyn::Text(String::from_utf8_lossy(bytes).into_owned())),
             Self::Picky if bytes == b"poison" => Err(CodecError::Bytes("poison")),
             Self::Picky => Self::Text.decode(bytes),
-            Self::Long => fixed(bytes).map(|b| Dyn::Long(i64::from_be_bytes(b))),
-            Self::Int => fixed(bytes).map(|b| Dyn::Int(i32::from_be_bytes(b))),
-            Self::Double => fixed(bytes).map(|b| Dyn::Double(f64::from_be_bytes(b))),
+            Self::Long => to_byte_array(bytes).map(|b| Dyn::Long(i64::from_be_bytes(b))),
+            Self::Int => to_byte_array(bytes).map(|b| Dyn::Int(i32::from_be_bytes(b))),
+            Self::Double => to_byte_array(bytes).map(|b| Dyn::Double(f64::from_be_bytes(b))),
             Self::Bytes => Ok(Dyn::Bytes(bytes.to_vec())),
             Self::TimeWindowed(inner, size) => {
                 let (key, start) = split_time(bytes)?;
@@ -114,7 +114,7 @@ impl SerdeKind {
     }
 }
 
-fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], CodecError> {
+fn to_byte_array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], CodecError> {
     bytes.try_into().map_err(|_| CodecError::Bytes("wrong number of bytes"))
 }
 

@@ -21,8 +21,8 @@ pub(crate) fn subtopologies(topology: &Topology, application_id: &str) -> Json {
     let mut out = Map::new();
     for part in topology.subtopologies() {
         // The results recorded from Kafka Streams omit topic patterns, and sub-topologies that read only patterns.
-        let known: Vec<TopicRef> = part.sources.iter().filter(|t| !t.is_pattern()).cloned().collect();
-        if known.is_empty() {
+        let named_sources: Vec<TopicRef> = part.sources.iter().filter(|t| !t.is_pattern()).cloned().collect();
+        if named_sources.is_empty() {
             continue;
         }
         let names = |topics: &[TopicRef]| {
@@ -55,7 +55,7 @@ pub(crate) fn subtopologies(topology: &Topology, application_id: &str) -> Json {
         out.insert(
             part.id.to_string(),
             json!({
-                "sources": names(&known), "sinks": names(&part.sinks),
+                "sources": names(&named_sources), "sinks": names(&part.sinks),
                 "repartition": repartition, "changelogs": changelogs,
             }),
         );

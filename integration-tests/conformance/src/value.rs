@@ -69,19 +69,19 @@ impl Dyn {
 
     /// Parses the key or value of an event, according to the serde of its topic.
     pub(crate) fn from_json(json: &Json, serde: &str) -> Result<Self, String> {
-        let wrong = || format!("{json} is no {serde}");
+        let type_error = || format!("{json} is no {serde}");
         if json.is_null() {
             return Ok(Self::Null);
         }
         match serde {
-            "long" => json.as_i64().map(Self::Long).ok_or_else(wrong),
+            "long" => json.as_i64().map(Self::Long).ok_or_else(type_error),
             "int" => json
                 .as_i64()
                 .and_then(|n| i32::try_from(n).ok())
                 .map(Self::Int)
-                .ok_or_else(wrong),
-            "double" => json.as_f64().map(Self::Double).ok_or_else(wrong),
-            "bytes" => unbase64(json.as_str().ok_or_else(wrong)?).map(Self::Bytes),
+                .ok_or_else(type_error),
+            "double" => json.as_f64().map(Self::Double).ok_or_else(type_error),
+            "bytes" => unbase64(json.as_str().ok_or_else(type_error)?).map(Self::Bytes),
             _ => Ok(Self::Text(
                 json.as_str().map_or_else(|| json.to_string(), str::to_owned),
             )),

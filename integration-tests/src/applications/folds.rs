@@ -86,7 +86,7 @@ pub fn fold(application: Application, exactly_once: bool, inputs: &Inputs<'_>) -
                 BTreeMap::new(),
             )
         }
-        Application::SuppressedCount => (suppressed(inputs), BTreeMap::new()),
+        Application::SuppressedCount => (suppressed_counts(inputs), BTreeMap::new()),
         Application::SessionCount => (sessions(inputs), BTreeMap::new()),
         Application::Numbers => (numbers(inputs), BTreeMap::new()),
         Application::StreamTableJoin => stream_table(inputs, true),
@@ -163,7 +163,7 @@ fn counts(of: BTreeMap<Key, i64>, exactly_once: bool, only_last: bool) -> (Shape
 }
 
 /// A window's count is emitted once, when a later record of its partition reaches the window's end.
-fn suppressed(inputs: &Inputs<'_>) -> Shape {
+fn suppressed_counts(inputs: &Inputs<'_>) -> Shape {
     let mut results = BTreeMap::new();
     for records in inputs.get("in").into_iter().flat_map(BTreeMap::values) {
         let (mut counts, mut now) = (BTreeMap::<(i64, Key), i64>::new(), i64::MIN);
@@ -196,14 +196,15 @@ fn sessions(inputs: &Inputs<'_>) -> Shape {
             results.entry(session).or_default().push(count.to_be_bytes().to_vec());
         };
         let of_key = open.entry(key.clone()).or_default();
-        let near = |(start, end, _): &(i64, i64, i64)| *start <= at + SESSION_GAP_MS && *end >= at - SESSION_GAP_MS;
-        let (touched, others): (Vec<_>, Vec<_>) = of_key.drain(..).partition(near);
+        let is_within_gap =
+            |(start, end, _): &(i64, i64, i64)| *start <= at + SESSION_GAP_MS && *end >= at - SESSION_GAP_MS;
+        let (merged_sessions, others): (Vec<_>, Vec<_>) = of_key.drain(..).partition(is_within_gap);
         let (mut start, mut end, mut count) = (at, at, 1);
-        for (from, to, counted) in &touched {
+        for (from, to, counted) in &merged_sessions {
             (start, end, count) = (start.min(*from), end.max(*to), count + counted);
         }
         if (start, end) != (at, at) {
-            touched.iter().for_each(|(from, to, _)| emit(*from, *to, 0));
+            merged_sessions.iter().for_each(|(from, to, _)| emit(*from, *to, 0));
         }
         emit(start, end, count);
         *of_key = others;

@@ -158,7 +158,7 @@ pub(super) fn consumer_waking(
 
 /// An owned copy of a consumed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct ConsumedRecord {
     pub(super) offset: i64,
     pub(super) timestamp: i64,
     pub(super) key: Option<Vec<u8>>,
@@ -166,13 +166,13 @@ pub(super) struct Seen {
     pub(super) headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-impl Seen {
+impl ConsumedRecord {
     pub(super) fn text(&self) -> String {
         String::from_utf8_lossy(self.value.as_deref().unwrap_or_default()).into_owned()
     }
 }
 
-fn copy(batch: &dyn RecordBatch, into: &mut Vec<Seen>) {
+fn copy_records(batch: &dyn RecordBatch, into: &mut Vec<ConsumedRecord>) {
     for index in 0..batch.len() {
         let record = batch.get(index);
         let mut headers = Vec::new();
@@ -181,7 +181,7 @@ fn copy(batch: &dyn RecordBatch, into: &mut Vec<Seen>) {
             source.read_into(&decoded);
             decoded.for_each(|key, value| headers.push((key.to_owned(), value.map(<[u8]>::to_vec))));
         }
-        into.push(Seen {
+        into.push(ConsumedRecord {
             offset: record.offset,
             timestamp: record.timestamp,
             key: record.key.map(<[u8]>::to_vec),
@@ -192,13 +192,13 @@ fn copy(batch: &dyn RecordBatch, into: &mut Vec<Seen>) {
 }
 
 /// Reads an assigned partition to its end. Returns the records and the end offset.
-pub(super) fn drain(consumer: &mut dyn Consumer, partition: &TopicPartition) -> Result<(Vec<Seen>, i64)> {
+pub(super) fn drain(consumer: &mut dyn Consumer, partition: &TopicPartition) -> Result<(Vec<ConsumedRecord>, i64)> {
     let mut seen = Vec::new();
     let end = eventually("the end of a partition", || {
         consumer.serve()?;
         loop {
             match consumer.fetch(partition, 1_000)? {
-                Fetched::Records(batch) => copy(&*batch, &mut seen),
+                Fetched::Records(batch) => copy_records(&*batch, &mut seen),
                 Fetched::End { position } => return Ok(Some(position)),
                 Fetched::Nothing => return Ok(None),
             }
@@ -212,14 +212,14 @@ pub(super) fn read_all(
     cluster: &dyn Cluster,
     isolation: Isolation,
     partition: &TopicPartition,
-) -> Result<(Vec<Seen>, i64)> {
+) -> Result<(Vec<ConsumedRecord>, i64)> {
     let mut consumer = consumer(cluster, isolation)?;
     consumer.assign(partition, StartOffset::Earliest)?;
     drain(&mut *consumer, partition)
 }
 
-pub(super) fn texts(seen: &[Seen]) -> Vec<String> {
-    seen.iter().map(Seen::text).collect()
+pub(super) fn texts(seen: &[ConsumedRecord]) -> Vec<String> {
+    seen.iter().map(ConsumedRecord::text).collect()
 }
 
 /// Returns the log start offset, last stable offset and high watermark.
@@ -239,7 +239,7 @@ pub(super) fn ends(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<
 
 /// Waits until the partition's last stable offset and high watermark both equal `end`. A test must wait for this after
 /// a commit or abort, because the brokers write the transaction markers after the `EndTxn` response.
-pub(super) fn settled(cluster: &dyn Cluster, partition: &TopicPartition, end: i64) -> Result<()> {
+pub(super) fn wait_for_end(cluster: &dyn Cluster, partition: &TopicPartition, end: i64) -> Result<()> {
     eventually(
         &format!("{}-{} to end at {end}", partition.topic, partition.partition),
         || {

@@ -122,14 +122,14 @@ pub fn another_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) ->
         "b",
         &topology_reading(&[names.topic("t"), names.topic("u")]),
     )?;
-    let refused = |second: &mut Member| {
+    let assert_join_fails = |second: &mut Member| {
         second.identity.member_epoch = 0;
         let outcome = second.join();
         assert_rejected(&outcome, ErrorClass::Fatal, 42);
     };
-    refused(&mut second);
+    assert_join_fails(&mut second);
     first.leave()?;
-    refused(&mut second);
+    assert_join_fails(&mut second);
     Ok(())
 }
 
@@ -146,13 +146,13 @@ pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
     groups.delete(&group, LIMIT)?;
     let old = topology_reading(&topics[..1]);
     let mut first = joined(cluster, names, "a", &old, 1)?;
-    let seen = groups.describe(&group, LIMIT)?.ok_or("there is a group")?;
-    assert_eq!((seen.members, seen.topology.as_ref()), (1, Some(&old)));
+    let description = groups.describe(&group, LIMIT)?.ok_or("there is a group")?;
+    assert_eq!((description.members, description.topology.as_ref()), (1, Some(&old)));
     let at = |topic: &String| OffsetToCommit::new(TopicPartition::new(topic.as_str(), 0), 0, "kept");
     let offsets: Vec<OffsetToCommit> = topics.iter().map(at).collect();
-    let refused = [groups.delete(&group, LIMIT), groups.commit(&group, &offsets, LIMIT)];
+    let rejections = [groups.delete(&group, LIMIT), groups.commit(&group, &offsets, LIMIT)];
     let migrated = |r: &Result<(), ClusterError>| matches!(r, Err(e) if e.class == ErrorClass::Migrated);
-    assert!(refused.iter().all(migrated), "{refused:?}");
+    assert!(rejections.iter().all(migrated), "{rejections:?}");
     first.leave()?;
     groups.commit(&group, &offsets, LIMIT)?;
     let mut kept = groups.committed(&group, LIMIT)?;

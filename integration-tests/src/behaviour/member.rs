@@ -92,17 +92,20 @@ impl Member {
     }
 
     /// Sends a heartbeat without the list of owned tasks, so that it does not acknowledge an assignment.
-    pub(super) fn beat_silently(&mut self) -> Result<HeartbeatResponse> {
+    pub(super) fn beat_without_acknowledging(&mut self) -> Result<HeartbeatResponse> {
         self.beat_with(None)
     }
 
     pub(super) fn beat_with(&mut self, owned: Option<TaskLists>) -> Result<HeartbeatResponse> {
-        let request = HeartbeatRequest { owned, ..self.plain() };
+        let request = HeartbeatRequest {
+            owned,
+            ..self.heartbeat_without_changes()
+        };
         self.heartbeat(request)
     }
 
     /// Returns the coordinator's description of this member.
-    pub(super) fn described(&mut self) -> Result<Option<MemberDescription>> {
+    pub(super) fn describe_member(&mut self) -> Result<Option<MemberDescription>> {
         let member_id = self.identity.member_id.clone();
         match request_with_retries(&mut *self.client, &GroupRequest::DescribeMember { member_id })? {
             GroupResponse::Member(description) => Ok(description),
@@ -111,7 +114,7 @@ impl Member {
     }
 
     /// Returns a heartbeat that reports no changes.
-    fn plain(&self) -> HeartbeatRequest {
+    fn heartbeat_without_changes(&self) -> HeartbeatRequest {
         HeartbeatRequest {
             member_id: self.identity.member_id.clone(),
             member_epoch: self.identity.member_epoch,
@@ -124,14 +127,14 @@ impl Member {
     pub(super) fn request_shutdown(&mut self) -> Result<HeartbeatResponse> {
         let request = HeartbeatRequest {
             shutdown_application: true,
-            ..self.plain()
+            ..self.heartbeat_without_changes()
         };
         self.heartbeat(request)
     }
 
     pub(super) fn leave(&mut self) -> Result<HeartbeatResponse> {
         self.identity.member_epoch = -1;
-        self.beat_silently()
+        self.beat_without_acknowledging()
     }
 }
 

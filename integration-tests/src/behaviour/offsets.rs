@@ -107,11 +107,11 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
     // The coordinator rejects a commit with a wrong epoch. A new producer aborts it, and the offset is unchanged.
     producer.begin_transaction()?;
     send(&mut *producer, &out, "k", "w")?;
-    let wrong = GroupIdentity {
+    let wrong_identity = GroupIdentity {
         member_epoch: identity.member_epoch + 1,
         ..identity.clone()
     };
-    assert!(commit_transaction(&mut *producer, &[offset(&source, 7, "seven")], &wrong).is_err());
+    assert!(commit_transaction(&mut *producer, &[offset(&source, 7, "seven")], &wrong_identity).is_err());
     drop(producer);
     transactional(cluster, &names.transactional_id("p"), LIMIT)?;
     assert_eq!(
@@ -166,11 +166,11 @@ pub fn a_wrong_epoch_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -
     let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
     for epoch in [identity.member_epoch + 1, 0, identity.member_epoch - 1] {
-        let wrong = GroupIdentity {
+        let wrong_identity = GroupIdentity {
             member_epoch: epoch,
             ..identity.clone()
         };
-        assert_commit_rejected(cluster, names, &mut member, &wrong)?;
+        assert_commit_rejected(cluster, names, &mut member, &wrong_identity)?;
     }
     assert_eq!(committed(&mut *member.client, Some(&identity), &[source])?, []);
     Ok(())
@@ -209,10 +209,10 @@ fn assert_commit_rejected(
     let mut producer = transactional(cluster, &names.transactional_id("refused"), LIMIT)?;
     producer.begin_transaction()?;
     send(&mut *producer, &names.partition("out", 0), "k", "v")?;
-    let inside = commit_transaction(&mut *producer, &[offset(&source, 9, "")], identity);
+    let transactional_commit = commit_transaction(&mut *producer, &[offset(&source, 9, "")], identity);
     assert!(
-        matches!(&inside, Err(e) if e.class == ErrorClass::Migrated),
-        "{inside:?}"
+        matches!(&transactional_commit, Err(e) if e.class == ErrorClass::Migrated),
+        "{transactional_commit:?}"
     );
     Ok(())
 }

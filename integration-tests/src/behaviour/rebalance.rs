@@ -20,13 +20,13 @@ pub fn a_second_member_gets_half_the_tasks_after_their_revocation(cluster: &dyn 
     // The first member receives its reduced assignment but does not acknowledge it.
     let start = Instant::now();
     while first.owned.active.len() == 4 && start.elapsed() < LIMIT {
-        first.beat_silently()?;
+        first.beat_without_acknowledging()?;
         second.beat()?;
         std::thread::sleep(Duration::from_millis(20));
     }
     assert_eq!(first.owned.active.len(), 2, "the first keeps half");
     for _ in 0..5 {
-        first.beat_silently()?;
+        first.beat_without_acknowledging()?;
         second.beat()?;
         assert!(second.owned.active.is_empty(), "nothing has been revoked yet");
     }
@@ -92,8 +92,8 @@ pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn C
     let epoch = member.identity.member_epoch;
     // Even the previous epoch is rejected here. The coordinator accepts it as the result of a lost response only if the
     // heartbeat lists the owned tasks, and these heartbeats do not.
-    for wrong in [epoch + 1, epoch + 100, epoch - 1].into_iter().filter(|e| *e > 0) {
-        member.identity.member_epoch = wrong;
+    for wrong_epoch in [epoch + 1, epoch + 100, epoch - 1].into_iter().filter(|e| *e > 0) {
+        member.identity.member_epoch = wrong_epoch;
         let outcome = member.beat();
         assert_rejected(&outcome, ErrorClass::Migrated, 110);
     }
@@ -115,15 +115,19 @@ pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cl
     let mut other = Member::new(cluster, names, "b", &topology)?;
     other.join()?;
     let start = Instant::now();
-    let refused = loop {
-        if let Err(error) = unresponsive.beat_silently() {
+    let rejection = loop {
+        if let Err(error) = unresponsive.beat_without_acknowledging() {
             break error;
         }
         other.beat()?;
         assert!(start.elapsed() < LIMIT, "the member was never removed");
         std::thread::sleep(Duration::from_millis(50));
     };
-    assert_eq!((refused.class, refused.code), (ErrorClass::Migrated, 25), "{refused}");
+    assert_eq!(
+        (rejection.class, rejection.code),
+        (ErrorClass::Migrated, 25),
+        "{rejection}"
+    );
     assert!(start.elapsed() > Duration::from_millis(1_500), "not before the timeout");
     beat_until(&mut [&mut other], "the tasks", |members, _| {
         members.iter().all(|m| m.owned.active.len() == 2)
@@ -139,21 +143,21 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
     let topology = topology_reading(&[names.topic("t")]);
     let mut member = joined(cluster, names, "a", &topology, 4)?;
     let epoch = member.identity.member_epoch;
-    let believed = |member: &mut Member| -> Result<_, ClusterError> {
-        let seen = member.described()?.unwrap_or_default();
+    let describe = |member: &mut Member| -> Result<_, ClusterError> {
+        let seen = member.describe_member()?.unwrap_or_default();
         Ok((seen.member_epoch, seen.assigned.active))
     };
-    assert_eq!(believed(&mut member)?, (epoch, tasks(0..4)));
+    assert_eq!(describe(&mut member)?, (epoch, tasks(0..4)));
 
     // First, the member misses a revocation.
     let mut other = Member::new(cluster, names, "b", &topology)?;
-    assert_eq!(other.described()?, None, "not a member yet");
+    assert_eq!(other.describe_member()?, None, "not a member yet");
     other.join()?;
-    let mut late = late_beats(cluster, names, &topology, &member, 2, &mut || other.beat().map(|_| ()))?;
+    let mut late = delayed_beats(cluster, names, &topology, &member, 2, &mut || other.beat().map(|_| ()))?;
     for owned in [None, Some(member.owned.clone())] {
         assert_eq!(member.beat_with(owned)?.assigned, None);
     }
-    assert_eq!(believed(&mut member)?, (epoch, late.owned.active.clone()));
+    assert_eq!(describe(&mut member)?, (epoch, late.owned.active.clone()));
     member.join()?;
     assert_eq!(
         member.owned.active, late.owned.active,
@@ -163,13 +167,13 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
 
     // Then it misses an assignment of more tasks.
     other.leave()?;
-    late = late_beats(cluster, names, &topology, &member, 4, &mut || Ok(()))?;
+    late = delayed_beats(cluster, names, &topology, &member, 4, &mut || Ok(()))?;
     let response = member.beat_with(Some(member.owned.clone()))?;
     assert_eq!(
         (response.member_epoch, response.assigned),
         (late.identity.member_epoch, None)
     );
-    assert_eq!(believed(&mut member)?, (late.identity.member_epoch, tasks(0..4)));
+    assert_eq!(describe(&mut member)?, (late.identity.member_epoch, tasks(0..4)));
     member.join()?;
     settle(&mut [&mut member], &[4])?;
     Ok(())
@@ -177,7 +181,7 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
 
 /// Simulates delayed heartbeats of `member`, by sending heartbeats with its identity over a second connection until a
 /// response assigns `count` tasks. Calls `meanwhile` after each heartbeat.
-fn late_beats(
+fn delayed_beats(
     cluster: &dyn Cluster,
     names: &TestNames,
     topology: &TopologyDescription,
@@ -189,7 +193,7 @@ fn late_beats(
     late.identity = member.identity.clone();
     let start = Instant::now();
     while late.owned.active.len() != count {
-        late.beat_silently()?;
+        late.beat_without_acknowledging()?;
         meanwhile()?;
         assert!(start.elapsed() < LIMIT, "the group never assigned {count} tasks");
         std::thread::sleep(Duration::from_millis(20));

@@ -29,10 +29,10 @@ pub fn records_arrive_in_order_with_their_offsets(cluster: &dyn Cluster, names: 
         send(&mut *producer, to, &format!("k{i}"), &format!("v{i}"))?;
     }
     flush(&mut *producer)?;
-    for (partition, mine) in [(&first, 0), (&second, 1)] {
+    for (partition, partition_number) in [(&first, 0), (&second, 1)] {
         let (seen, end) = read_all(cluster, READ, partition)?;
         let expected: Vec<String> = (0..1_000)
-            .filter(|i| i32::from(i % 4 == 3) == mine)
+            .filter(|i| i32::from(i % 4 == 3) == partition_number)
             .map(|i| format!("v{i}"))
             .collect();
         assert_eq!(texts(&seen), expected);
@@ -181,7 +181,7 @@ pub fn a_backlog_is_not_split_at_former_end_offsets(cluster: &dyn Cluster, names
     drain(&mut *consumer, &partition)?;
     let mut producer = producer(cluster)?;
     // On a busy machine, the records of one attempt may arrive late and in many batches. One good attempt suffices.
-    let mut fewest = PIECES;
+    let mut fewest_batches = PIECES;
     for round in 1..=5 {
         for _ in 0..PIECES {
             // The fetch response that delivers the record of `other` also reports the current end of `partition`.
@@ -205,13 +205,13 @@ pub fn a_backlog_is_not_split_at_former_end_offsets(cluster: &dyn Cluster, names
         let end = (PIECES * round) as i64;
         let (rest, at) = drain_to(&mut *consumer, &partition, end)?;
         assert_eq!((read, rest.len(), at), (PIECES, 0, end));
-        fewest = fewest.min(batches);
+        fewest_batches = fewest_batches.min(batches);
         // Up to three batches are allowed, because responses to earlier fetch requests arrive as separate batches.
-        if fewest <= 3 {
+        if fewest_batches <= 3 {
             return Ok(());
         }
     }
-    Err(format!("{PIECES} records that had piled up came in {fewest} batches").into())
+    Err(format!("{PIECES} records that had piled up came in {fewest_batches} batches").into())
 }
 
 /// Seeking in either direction discards prefetched records.

@@ -6,8 +6,8 @@ use millstream::cluster::{Cluster, ErrorClass, GroupIdentity, Isolation, Produce
 use super::{
     Outcome, TestNames,
     clients::{
-        LIMIT, consumer, create, drain, ends, eventually, finish, flush, produce, read_all, send, settled, texts,
-        transactional,
+        LIMIT, consumer, create, drain, ends, eventually, finish, flush, produce, read_all, send, texts, transactional,
+        wait_for_end,
     },
 };
 
@@ -36,7 +36,7 @@ pub fn committed_records_are_visible_and_the_end_is_behind_the_marker(
         send(&mut *producer, &partition, "k", &format!("a{round}"))?;
         send(&mut *producer, &partition, "k", &format!("b{round}"))?;
         commit(&mut *producer)?;
-        settled(cluster, &partition, 3 * (round + 1))?;
+        wait_for_end(cluster, &partition, 3 * (round + 1))?;
     }
     let (seen, end) = read_all(cluster, COMMITTED, &partition)?;
     assert_eq!(texts(&seen), ["a0", "b0", "a1", "b1"]);
@@ -66,7 +66,7 @@ pub fn aborted_records_are_invisible(cluster: &dyn Cluster, names: &TestNames) -
         } else {
             abort(&mut *producer)?;
         }
-        settled(cluster, &partition, 2 * (at as i64 + 1))?;
+        wait_for_end(cluster, &partition, 2 * (at as i64 + 1))?;
     }
     let (seen, end) = read_all(cluster, COMMITTED, &partition)?;
     assert_eq!((texts(&seen), end), (vec!["kept1".to_owned(), "kept2".to_owned()], 10));
@@ -96,7 +96,7 @@ pub fn an_open_transaction_holds_readers_back(cluster: &dyn Cluster, names: &Tes
     assert_eq!((seen.len(), end), (3, 3));
 
     commit(&mut *producer)?;
-    settled(cluster, &partition, 4)?;
+    wait_for_end(cluster, &partition, 4)?;
     let mut rest = Vec::new();
     while rest.len() < 2 {
         rest.extend(drain(&mut *reader, &partition)?.0);
@@ -117,7 +117,7 @@ pub fn a_second_producer_fences_the_first(cluster: &dyn Cluster, names: &TestNam
     flush(&mut *first)?;
 
     let mut second = transactional(cluster, &id, LIMIT)?;
-    settled(cluster, &partition, 2)?;
+    wait_for_end(cluster, &partition, 2)?;
     second.begin_transaction()?;
     send(&mut *second, &partition, "k", "heir")?;
     let late = send(&mut *first, &partition, "k", "late").and_then(|()| commit(&mut *first));
@@ -129,7 +129,7 @@ pub fn a_second_producer_fences_the_first(cluster: &dyn Cluster, names: &TestNam
         "{error}"
     );
     commit(&mut *second)?;
-    settled(cluster, &partition, 4)?;
+    wait_for_end(cluster, &partition, 4)?;
     let (seen, _) = read_all(cluster, COMMITTED, &partition)?;
     assert_eq!(texts(&seen), ["heir"]);
     Ok(())
@@ -144,7 +144,7 @@ pub fn a_forgotten_transaction_is_aborted(cluster: &dyn Cluster, names: &TestNam
     send(&mut *producer, &partition, "k", "forgotten")?;
     flush(&mut *producer)?;
     assert_eq!(ends(cluster, &partition)?.1, 0, "open");
-    settled(cluster, &partition, 2)?;
+    wait_for_end(cluster, &partition, 2)?;
     let (seen, end) = read_all(cluster, COMMITTED, &partition)?;
     assert_eq!((seen.len(), end), (0, 2));
     assert!(
@@ -199,7 +199,7 @@ pub fn interleaved_transactions_are_isolated(cluster: &dyn Cluster, names: &Test
         };
         commit(&mut **kept)?;
         abort(&mut **lost)?;
-        settled(cluster, &partition, 8 * (round as i64 + 1))?;
+        wait_for_end(cluster, &partition, 8 * (round as i64 + 1))?;
     }
     let (seen, end) = read_all(cluster, COMMITTED, &partition)?;
     assert_eq!(

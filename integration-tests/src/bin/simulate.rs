@@ -116,7 +116,7 @@ fn run(options: &Options) -> bool {
         }
         Some(file) if !options.trace => check_history_file(file),
         _ if options.trace && options.from >= lifecycle::FIRST_SEED => {
-            let (text, passed) = traced(options.from);
+            let (text, passed) = trace_text(options.from);
             println!("{text}");
             passed
         }
@@ -195,7 +195,7 @@ fn trace(seed: u64, file: Option<&Path>) -> bool {
 }
 
 /// Returns the trace of a seed, and whether the simulation passed.
-fn traced(seed: u64) -> (String, bool) {
+fn trace_text(seed: u64) -> (String, bool) {
     if let Some(suite) = Suite::of(seed) {
         return match suite.run(seed, true) {
             Ok((run, _)) => (run.trace().unwrap_or_default().to_owned(), true),
@@ -225,7 +225,7 @@ fn traced(seed: u64) -> (String, bool) {
 /// Checks that each seed produces the same trace twice. Without that, a failure could not be reproduced.
 fn is_deterministic(from: u64, seeds: u64) -> bool {
     for seed in from..from + seeds {
-        let [first, second] = [(); 2].map(|()| traced(seed).0);
+        let [first, second] = [(); 2].map(|()| trace_text(seed).0);
         if first != second || first.is_empty() {
             let at = first.lines().zip(second.lines()).position(|(a, b)| a != b);
             println!("FAILED: seed {seed} is not deterministic: line {at:?}");
@@ -310,19 +310,18 @@ fn verdict(options: &Options, tally: &Tally) -> bool {
         println!("FAILED: only {} results were compared", tally.compared);
         return false;
     }
-    let mut never = tally.never_happened();
+    let mut gaps = tally.never_happened();
     let applications = Application::ALL.map(Application::name).into_iter();
-    never.extend(applications.filter(|name| draws_applications && !tally.scenarios.contains_key(*name)));
-    if !never.is_empty() {
-        println!("never happened: {}", never.join(", "));
+    gaps.extend(applications.filter(|name| draws_applications && !tally.scenarios.contains_key(*name)));
+    if !gaps.is_empty() {
+        println!("never happened: {}", gaps.join(", "));
     }
     let unchecked = tally.never_checked();
     if !unchecked.is_empty() {
         let list: Vec<String> = unchecked.iter().map(ToString::to_string).collect();
         println!("never checked: {}", list.join(", "));
     }
-    if options.seeds >= FULL_COVERAGE_SEEDS && tally.failures.is_empty() && !(never.is_empty() && unchecked.is_empty())
-    {
+    if options.seeds >= FULL_COVERAGE_SEEDS && tally.failures.is_empty() && !(gaps.is_empty() && unchecked.is_empty()) {
         println!(
             "FAILED: a batch of {} seeds must cover every event and invariant",
             options.seeds

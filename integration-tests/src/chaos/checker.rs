@@ -23,14 +23,14 @@ const VIOLATIONS_KEPT: usize = 20;
 
 /// The results read so far.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct ResultsRead {
     /// The number of results read for each key, by key index. In a correct run, this equals the key's latest count.
     pub(super) results: Vec<u64>,
     /// Descriptions of the violations.
     pub(super) violations: Vec<String>,
 }
 
-impl Seen {
+impl ResultsRead {
     fn new() -> Self {
         Self {
             results: vec![0; KEYS],
@@ -60,22 +60,22 @@ impl Seen {
 
     /// Describes the first six keys that have fewer results than `wanted`.
     pub(super) fn missing(&self, wanted: &[u64]) -> String {
-        let lacking = self.results.iter().zip(wanted).enumerate();
-        let lacking: Vec<String> = lacking
+        let incomplete_keys = self.results.iter().zip(wanted).enumerate();
+        let incomplete_keys: Vec<String> = incomplete_keys
             .filter(|(_, (seen, wanted))| seen < wanted)
             .map(|(i, (seen, wanted))| format!("{} {seen}/{wanted}", key(i)))
             .collect();
         format!(
             "{} of {KEYS} keys: {}",
-            lacking.len(),
-            lacking.iter().take(6).cloned().collect::<Vec<_>>().join(", ")
+            incomplete_keys.len(),
+            incomplete_keys.iter().take(6).cloned().collect::<Vec<_>>().join(", ")
         )
     }
 }
 
 /// A background thread that reads the output topic with `read_committed` and checks each result.
 pub(super) struct OutputChecker {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<ResultsRead>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -97,7 +97,7 @@ impl OutputChecker {
             list.add_partition_offset(topic, partition, Offset::Offset(0))?;
         }
         consumer.assign(&list)?;
-        let seen = Arc::new(Mutex::new(Seen::new()));
+        let seen = Arc::new(Mutex::new(ResultsRead::new()));
         let stop = Arc::new(AtomicBool::new(false));
         let thread = thread::spawn({
             let (seen, stop) = (Arc::clone(&seen), Arc::clone(&stop));
@@ -110,7 +110,7 @@ impl OutputChecker {
         })
     }
 
-    pub(super) fn seen(&self) -> MutexGuard<'_, Seen> {
+    pub(super) fn seen(&self) -> MutexGuard<'_, ResultsRead> {
         lock(&self.seen)
     }
 
@@ -151,11 +151,11 @@ impl Drop for OutputChecker {
     }
 }
 
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+fn lock(seen: &Mutex<ResultsRead>) -> MutexGuard<'_, ResultsRead> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn watch(consumer: &BaseConsumer, seen: &Mutex<Seen>, stop: &AtomicBool, history: &Recorder) {
+fn watch(consumer: &BaseConsumer, seen: &Mutex<ResultsRead>, stop: &AtomicBool, history: &Recorder) {
     while !stop.load(Ordering::Acquire) {
         match consumer.poll(Duration::from_millis(50)) {
             Some(Ok(message)) => {
@@ -189,8 +189,8 @@ fn watch(consumer: &BaseConsumer, seen: &Mutex<Seen>, stop: &AtomicBool, history
 mod tests {
     use super::*;
 
-    fn seen(results: &[(&str, i64)]) -> Seen {
-        let mut seen = Seen::new();
+    fn seen(results: &[(&str, i64)]) -> ResultsRead {
+        let mut seen = ResultsRead::new();
         for (name, value) in results {
             seen.result(name, Some(&value.to_be_bytes()));
         }

@@ -15,8 +15,8 @@ use super::Attempt;
 /// The number of keys in the input.
 pub(super) const KEYS: usize = 48;
 /// The number of records that the feeder sends between two pauses. Each of them has a different key.
-const PER_TURN: usize = 16;
-const BETWEEN_TURNS: Duration = Duration::from_millis(40);
+const RECORDS_PER_TURN: usize = 16;
+const PAUSE_BETWEEN_TURNS: Duration = Duration::from_millis(40);
 /// The delivery timeout. It is longer than any fault, because an expired record would leave a gap in its key's values.
 const DELIVERY_LIMIT_MS: &str = "600000";
 const FLUSH_LIMIT: Duration = Duration::from_secs(60);
@@ -47,11 +47,11 @@ impl Default for Counts {
     }
 }
 
-struct Deliveries(Arc<Counts>);
+struct FailureCounter(Arc<Counts>);
 
-impl ClientContext for Deliveries {}
+impl ClientContext for FailureCounter {}
 
-impl ProducerContext for Deliveries {
+impl ProducerContext for FailureCounter {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
@@ -85,7 +85,7 @@ impl Feeder {
             Some(id) => config.set("transactional.id", id),
             None => config.set("message.timeout.ms", DELIVERY_LIMIT_MS),
         };
-        let producer: BaseProducer<Deliveries> = config.create_with_context(Deliveries(Arc::clone(&counts)))?;
+        let producer: BaseProducer<FailureCounter> = config.create_with_context(FailureCounter(Arc::clone(&counts)))?;
         let transactional = transactional_id.is_some();
         if transactional {
             producer.init_transactions(FLUSH_LIMIT)?;
@@ -126,7 +126,7 @@ impl Drop for Feeder {
 }
 
 fn feed(
-    producer: &BaseProducer<Deliveries>,
+    producer: &BaseProducer<FailureCounter>,
     topic: &str,
     transactional: bool,
     counts: &Counts,
@@ -137,7 +137,7 @@ fn feed(
         if stop.load(Ordering::Acquire) {
             break;
         }
-        let keys = (0..PER_TURN).map(|i| (next + i) % KEYS);
+        let keys = (0..RECORDS_PER_TURN).map(|i| (next + i) % KEYS);
         if transactional {
             in_transaction(producer, topic, keys, turn % ABORT_EVERY == 0, counts)?;
         } else {
@@ -147,9 +147,9 @@ fn feed(
                 count.fetch_add(1, Ordering::AcqRel);
             }
         }
-        next = (next + PER_TURN) % KEYS;
+        next = (next + RECORDS_PER_TURN) % KEYS;
         producer.poll(Duration::ZERO);
-        thread::sleep(BETWEEN_TURNS);
+        thread::sleep(PAUSE_BETWEEN_TURNS);
     }
     producer.flush(FLUSH_LIMIT)?;
     Ok(())
@@ -157,7 +157,7 @@ fn feed(
 
 /// Writes one transaction. The values of an aborted transaction are not numbers, so reading one would corrupt a count.
 fn in_transaction(
-    producer: &BaseProducer<Deliveries>,
+    producer: &BaseProducer<FailureCounter>,
     topic: &str,
     keys: impl Iterator<Item = usize> + Clone,
     abort: bool,
@@ -185,7 +185,7 @@ fn in_transaction(
     Ok(())
 }
 
-fn send(producer: &BaseProducer<Deliveries>, topic: &str, index: usize, value: &str) -> Attempt {
+fn send(producer: &BaseProducer<FailureCounter>, topic: &str, index: usize, value: &str) -> Attempt {
     let key = key(index);
     let mut record = BaseRecord::<str, str>::to(topic).key(&key).payload(value);
     loop {

@@ -31,7 +31,7 @@ pub use world::World;
 pub const RECOVERY_BOUND: Duration = Duration::from_secs(60);
 
 /// The estimated duration of a scenario's setup and teardown.
-const SECONDS_AROUND: f64 = 15.0;
+const SETUP_AND_TEARDOWN_SECONDS: f64 = 15.0;
 
 /// The result of a harness operation. An `ApplicationFailure` error means that the application under test misbehaved.
 /// Any other error means that the harness failed, for example because it could not inject the fault.
@@ -106,7 +106,7 @@ impl Scenario {
 
     /// Estimates the duration of `count` injections.
     pub fn estimate(&self, count: u64) -> Duration {
-        Duration::from_secs_f64(SECONDS_AROUND + self.seconds_each * count as f64)
+        Duration::from_secs_f64(SETUP_AND_TEARDOWN_SECONDS + self.seconds_each * count as f64)
     }
 }
 

@@ -88,7 +88,7 @@ impl Outcome {
     }
 
     /// Returns the required events that have not occurred.
-    pub(super) fn missed(&self) -> impl Iterator<Item = &'static str> {
+    pub(super) fn missed_events(&self) -> impl Iterator<Item = &'static str> {
         self.sometimes.iter().filter(|(_, n)| **n == 0).map(|(what, _)| *what)
     }
 
@@ -97,11 +97,11 @@ impl Outcome {
         *self.variants.entry(what).or_default() += 1;
     }
 
-    pub(super) fn used(&mut self, memory_bytes: u64) {
+    pub(super) fn record_memory_usage(&mut self, memory_bytes: u64) {
         self.peak_memory_bytes = self.peak_memory_bytes.max(memory_bytes);
     }
 
-    pub(super) fn recovered(&mut self, after: Duration) {
+    pub(super) fn record_recovery(&mut self, after: Duration) {
         self.recovery_ms
             .push(u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
     }
@@ -114,7 +114,7 @@ impl Outcome {
         if self.compared == 0 {
             self.harness_error("nothing was compared");
         }
-        for what in self.missed().collect::<Vec<_>>() {
+        for what in self.missed_events().collect::<Vec<_>>() {
             self.harness_error(format!("never happened: {what}"));
         }
         self.recovery_ms.sort_unstable();
@@ -127,14 +127,14 @@ impl Outcome {
     }
 
     /// Formats events, variants, measurements and memory for the last column of the table.
-    fn seen(&self) -> String {
+    fn observations(&self) -> String {
         let counted = self.sometimes.iter().chain(&self.variants);
-        let mut seen: Vec<String> = counted.map(|(what, n)| format!("{what}: {n}")).collect();
-        seen.extend(self.notes.iter().cloned());
+        let mut observations: Vec<String> = counted.map(|(what, n)| format!("{what}: {n}")).collect();
+        observations.extend(self.notes.iter().cloned());
         if self.peak_memory_bytes > 0 {
-            seen.push(format!("peak memory {} MiB", self.peak_memory_bytes >> 20));
+            observations.push(format!("peak memory {} MiB", self.peak_memory_bytes >> 20));
         }
-        seen.join("; ")
+        observations.join("; ")
     }
 
     /// Formats a one-line summary for progress output.
@@ -173,7 +173,7 @@ pub fn table(outcomes: &[Outcome]) -> String {
             o.full_count,
             o.compared,
             o.violations.len(),
-            o.seen()
+            o.observations()
         );
     }
     text
@@ -223,12 +223,12 @@ const END: &str = "<!-- chaos:end -->";
 /// When the file cannot be read or written, or has no markers.
 pub fn write_between(file: &Path, text: &str) -> Attempt {
     let old = std::fs::read_to_string(file).map_err(|error| format!("reading {}: {error}", file.display()))?;
-    let new = between(&old, text).ok_or_else(|| format!("{} lacks the markers {BEGIN} and {END}", file.display()))?;
+    let new = splice(&old, text).ok_or_else(|| format!("{} lacks the markers {BEGIN} and {END}", file.display()))?;
     std::fs::write(file, new).map_err(|error| format!("writing {}: {error}", file.display()))?;
     Ok(())
 }
 
-fn between(old: &str, text: &str) -> Option<String> {
+fn splice(old: &str, text: &str) -> Option<String> {
     let (before, rest) = old.split_once(BEGIN)?;
     let (_, after) = rest.split_once(END)?;
     Some(format!("{before}{BEGIN}\n\n{}\n\n{END}{after}", text.trim_end()))
@@ -243,7 +243,7 @@ mod tests {
         outcome.injected = 2;
         outcome.compared = 30;
         outcome.variant("a variant");
-        outcome.used(3 << 20);
+        outcome.record_memory_usage(3 << 20);
         outcome.violations = violations.iter().map(|v| (*v).to_owned()).collect();
         outcome
     }
@@ -251,10 +251,10 @@ mod tests {
     #[test]
     fn only_the_text_between_the_markers_is_replaced() {
         let old = format!("a\n{BEGIN}\nold\n{END}\nz\n");
-        let new = between(&old, "new\n").unwrap();
+        let new = splice(&old, "new\n").unwrap();
         assert_eq!(new, format!("a\n{BEGIN}\n\nnew\n\n{END}\nz\n"));
-        assert_eq!(between(&new, "new\n").unwrap(), new);
-        assert_eq!(between("no marks", "new"), None);
+        assert_eq!(splice(&new, "new\n").unwrap(), new);
+        assert_eq!(splice("no marks", "new"), None);
     }
 
     #[test]

@@ -129,8 +129,12 @@ impl Execution<'_> {
         // For each required event, the last round in which it could have occurred.
         let mut variants = BTreeMap::new();
         for done in 0..self.count + MAX_REPEATS {
-            let missed = || self.outcome.missed().find_map(|event| variants.get(event).copied());
-            let Some(round) = (done < self.count).then_some(self.first + done).or_else(missed) else {
+            let missed_events = || {
+                self.outcome
+                    .missed_events()
+                    .find_map(|event| variants.get(event).copied())
+            };
+            let Some(round) = (done < self.count).then_some(self.first + done).or_else(missed_events) else {
                 break;
             };
             if last_progress.elapsed() >= PROGRESS_INTERVAL {
@@ -158,7 +162,7 @@ impl Execution<'_> {
     pub(super) fn recovers(&mut self, scene: &mut Scene) -> Attempt<bool> {
         let wanted = scene.sent();
         if let Some(after) = self.results(scene, &wanted)? {
-            self.outcome.recovered(after);
+            self.outcome.record_recovery(after);
             scene.history.add(Event::Recovered)?;
         } else if scene.checker.seen().violations.is_empty() {
             let missing = scene.checker.seen().missing(&wanted);
@@ -425,7 +429,7 @@ impl Scene {
     fn stop_all(&mut self, outcome: &mut Outcome) -> Attempt {
         for (index, process) in self.instances.iter_mut().enumerate() {
             let Some(process) = process.take() else { continue };
-            outcome.used(process.peak_memory_bytes().unwrap_or_default());
+            outcome.record_memory_usage(process.peak_memory_bytes().unwrap_or_default());
             if !process.stop(STOP_LIMIT)? {
                 outcome.violation(format!("instance {index} did not stop in order within {STOP_LIMIT:?}"));
             }

@@ -31,10 +31,12 @@ pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &
     let id = expected.application_id;
     let input = observer.read_committed(&format!("{id}-in"))?;
     let fold = running_counts(input.iter().filter(|r| is_valid(r)).map(ObservedRecord::key_text));
-    let fed: u64 = expected.sent.iter().sum();
-    let folded = fold.values().map(Vec::len).sum::<usize>() as u64;
-    if folded != fed {
-        outcome.violation(format!("the input has {folded} records, the feeder sent {fed}"));
+    let sent_total: u64 = expected.sent.iter().sum();
+    let expected_total = fold.values().map(Vec::len).sum::<usize>() as u64;
+    if expected_total != sent_total {
+        outcome.violation(format!(
+            "the input has {expected_total} records, the feeder sent {sent_total}"
+        ));
     }
     let output = observer.read_committed(&format!("{id}-out"))?;
     record_found(expected.history, INPUT, input.iter().filter(|r| is_valid(r)))?;
@@ -49,9 +51,9 @@ pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &
         }
     };
     let total: u64 = expected.seen.iter().sum();
-    if total != folded {
+    if total != expected_total {
         outcome.violation(format!(
-            "the witness saw {total} results during the run, {folded} are right"
+            "the witness saw {total} results during the run, {expected_total} are right"
         ));
     }
     changelogs(observer, id, &fold, outcome)?;
@@ -123,14 +125,14 @@ fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcom
             let value = record.value.as_deref().and_then(decode_i64);
             last.insert(record.key_text().to_owned(), value);
         }
-        let wrong = fold
+        let differing_keys = fold
             .iter()
             .filter(|(key, all)| last.get(*key) != Some(&all.last().copied()));
-        let wrong: Vec<&String> = wrong.map(|(key, _)| key).collect();
-        if !wrong.is_empty() || last.len() != fold.len() {
+        let differing_keys: Vec<&String> = differing_keys.map(|(key, _)| key).collect();
+        if !differing_keys.is_empty() || last.len() != fold.len() {
             outcome.violation(format!(
-                "{topic} differs from the fold in {} keys ({wrong:?} ...), has {} of {}",
-                wrong.len(),
+                "{topic} differs from the fold in {} keys ({differing_keys:?} ...), has {} of {}",
+                differing_keys.len(),
                 last.len(),
                 fold.len()
             ));
@@ -190,11 +192,11 @@ fn open_transactions(observer: &Observer, expected: &Expectation<'_>, outcome: &
     let limit = expected.transaction_timeout + SETTLE_LIMIT;
     for topic in topics {
         let mut open = Vec::new();
-        let over = wait_until(limit, || {
+        let all_closed = wait_until(limit, || {
             open = observer.open_transactions(&topic)?;
             Ok(open.is_empty())
         })?;
-        if !over {
+        if !all_closed {
             outcome.violation(format!("{topic}: hanging transactions in partitions {open:?}"));
         }
     }

@@ -18,7 +18,7 @@ const COORDINATOR_PARTITIONS: i32 = 4;
 /// The timeout for a leader election.
 const LEADER_LIMIT: Duration = Duration::from_secs(30);
 /// The timeout for a controller election followed by the session expiry of a dead broker.
-const NOTICED_LIMIT: Duration = Duration::from_secs(60);
+const BROKER_EXPIRY_LIMIT: Duration = Duration::from_secs(60);
 const IN_SYNC_LIMIT: Duration = Duration::from_secs(60);
 
 /// The environment that all scenarios share.
@@ -212,12 +212,12 @@ impl World {
     pub(super) fn kill_until_noticed(&mut self, broker: usize) -> Attempt {
         self.server.kill_broker(broker)?;
         let node = i32::try_from(broker + 1)?;
-        if wait_until(NOTICED_LIMIT, || {
+        if wait_until(BROKER_EXPIRY_LIMIT, || {
             Ok(self.observer.live_brokers().is_ok_and(|alive| !alive.contains(&node)))
         })? {
             Ok(())
         } else {
-            Err(format!("the controller does not miss broker {node} after {NOTICED_LIMIT:?}").into())
+            Err(format!("the controller does not miss broker {node} after {BROKER_EXPIRY_LIMIT:?}").into())
         }
     }
 

@@ -45,7 +45,7 @@ pub fn check(history: &History) -> Report {
         expected.shape = expected.shape.in_any_order();
     }
     compare::output(&expected.shape, &output, &mut report);
-    report.output_is_compared();
+    report.finish_output_comparison();
     nothing_acknowledged_is_lost(&produced, &found, &mut report);
     visible_records_persist(&seen, &found, &mut report);
     replaced_producers_commit_nothing(&found, &mut report);
@@ -93,8 +93,8 @@ fn visible_records_persist(seen: &Partitions<'_>, found: &Partitions<'_>, report
         let mut last = -1;
         for record in seen {
             report.compared(Invariant::NoDuplicates, 1);
-            let there = found.get(&record.offset).is_some_and(|f| same_key_and_value(f, record));
-            if record.offset <= last || !there {
+            let is_unchanged = found.get(&record.offset).is_some_and(|f| same_key_and_value(f, record));
+            if record.offset <= last || !is_unchanged {
                 let what = format!(
                     "the record that was visible at {topic}-{partition}@{} has changed",
                     record.offset

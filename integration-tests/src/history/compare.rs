@@ -19,7 +19,7 @@ pub(super) fn output(shape: &Shape, output: &[&Record], report: &mut Report) {
                 sequence(&name(key), expected, values(&found, key), report);
                 report.compared(Invariant::Order, expected.len());
             }
-            no_other_keys(&found, |key| expected.contains_key(key), report);
+            report_unexpected_keys(&found, |key| expected.contains_key(key), report);
         }
         Shape::Sets(expected) => {
             let found = per_key(output);
@@ -29,7 +29,7 @@ pub(super) fn output(shape: &Shape, output: &[&Record], report: &mut Report) {
                 found.sort();
                 sequence(&name(key), &expected, &found, report);
             }
-            no_other_keys(&found, |key| expected.contains_key(key), report);
+            report_unexpected_keys(&found, |key| expected.contains_key(key), report);
         }
         Shape::Last(expected) => last(expected, output, report),
         Shape::Versioned { sequences, ordered } => versions(sequences, *ordered, &per_key(output), report),
@@ -47,7 +47,7 @@ pub(super) fn output(shape: &Shape, output: &[&Record], report: &mut Report) {
                 report.compared(Invariant::NoLoss, 1);
                 report.compared(Invariant::NoDuplicates, 1);
             }
-            no_other_keys(&found, |key| expected.contains_key(key), report);
+            report_unexpected_keys(&found, |key| expected.contains_key(key), report);
         }
     }
 }
@@ -56,7 +56,7 @@ fn name(key: &[u8]) -> String {
     Bytes::from(key).text()
 }
 
-fn shown(value: &[u8]) -> String {
+fn format_value(value: &[u8]) -> String {
     decode_i64(value).map_or_else(|| name(value), |count| count.to_string())
 }
 
@@ -74,7 +74,7 @@ fn values<'a>(found: &'a PerKey, key: &[u8]) -> &'a [Vec<u8>] {
     found.get(key).map_or(&[], Vec::as_slice)
 }
 
-fn no_other_keys(found: &PerKey, known: impl Fn(&[u8]) -> bool, report: &mut Report) {
+fn report_unexpected_keys(found: &PerKey, known: impl Fn(&[u8]) -> bool, report: &mut Report) {
     for key in found.keys().filter(|key| !known(key)) {
         let what = format!("{} is in the output, but must not be", name(key));
         report.violated(Invariant::NoDuplicates, what);
@@ -87,7 +87,7 @@ fn sequence(place: &str, expected: &[Vec<u8>], found: &[Vec<u8>], report: &mut R
     report.compared(Invariant::NoDuplicates, expected.len().min(found.len()));
     let differs = expected.iter().zip(found).position(|(e, f)| e != f);
     let at = differs.map_or(String::new(), |at| {
-        let [e, f] = [expected, found].map(|side| side.get(at).map_or(String::new(), |v| shown(v)));
+        let [e, f] = [expected, found].map(|side| side.get(at).map_or(String::new(), |v| format_value(v)));
         format!(", element {at} is {f} instead of {e}")
     });
     let counts = format!("{place}: {} results instead of {}{at}", found.len(), expected.len());
@@ -134,7 +134,7 @@ fn last(expected: &BTreeMap<Vec<u8>, Option<Vec<u8>>>, output: &[&Record], repor
         report.compared(Invariant::NoLoss, 1);
         report.compared(Invariant::NoDuplicates, 1);
         if found != *expected {
-            let [e, f] = [expected, &found].map(|v| v.as_deref().map_or("nothing".to_owned(), shown));
+            let [e, f] = [expected, &found].map(|v| v.as_deref().map_or("nothing".to_owned(), format_value));
             let what = format!("{}: the last result is {f} instead of {e}", name(key));
             report.violated(Invariant::NoDuplicates, what);
         }
@@ -161,14 +161,18 @@ fn versions(expected: &BTreeMap<Vec<u8>, Versions>, ordered: bool, found: &PerKe
                 Some(by) => from += if ordered { by } else { 0 },
                 None => report.violated(
                     Invariant::Order,
-                    format!("{}: {} is joined with a row of the past", name(key), shown(value)),
+                    format!(
+                        "{}: {} is joined with a row of the past",
+                        name(key),
+                        format_value(value)
+                    ),
                 ),
             }
             report.compared(Invariant::Order, 1);
         }
         sequence(&name(key), elements, &firsts, report);
     }
-    no_other_keys(found, |key| expected.contains_key(key), report);
+    report_unexpected_keys(found, |key| expected.contains_key(key), report);
 }
 
 fn contains(expected: &BTreeMap<Vec<u8>, Vec<Vec<u8>>>, ordered: bool, found: &PerKey, report: &mut Report) {
@@ -181,12 +185,12 @@ fn contains(expected: &BTreeMap<Vec<u8>, Vec<Vec<u8>>>, ordered: bool, found: &P
         let mut before = None;
         for value in expected {
             let Some(at) = firsts.get(&value[..]).copied() else {
-                let what = format!("{}: {} is not in the output", name(key), shown(value));
+                let what = format!("{}: {} is not in the output", name(key), format_value(value));
                 report.violated(Invariant::NoLoss, what);
                 continue;
             };
             if ordered && before.is_some_and(|before| at < before) {
-                let what = format!("{}: {} comes too early", name(key), shown(value));
+                let what = format!("{}: {} comes too early", name(key), format_value(value));
                 report.violated(Invariant::Order, what);
             }
             before = Some(at);
@@ -195,5 +199,5 @@ fn contains(expected: &BTreeMap<Vec<u8>, Vec<Vec<u8>>>, ordered: bool, found: &P
         report.compared(Invariant::NoDuplicates, found.len());
         report.compared(Invariant::Order, if ordered { expected.len() } else { 0 });
     }
-    no_other_keys(found, |key| expected.contains_key(key), report);
+    report_unexpected_keys(found, |key| expected.contains_key(key), report);
 }

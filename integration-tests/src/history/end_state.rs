@@ -81,8 +81,8 @@ pub(super) fn recovery(history: &History, report: &mut Report) {
 }
 
 type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
-type Place<'a> = (&'a str, i32);
-type Changes<'a> = BTreeMap<Place<'a>, Vec<Change<'a>>>;
+type StorePartition<'a> = (&'a str, i32);
+type Changes<'a> = BTreeMap<StorePartition<'a>, Vec<Change<'a>>>;
 
 #[derive(Clone, Copy)]
 struct Change<'a> {
@@ -94,9 +94,9 @@ struct Change<'a> {
 
 /// Checks that each store equals its changelog up to its checkpoint. A store that has caught up must equal the fold.
 pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report) {
-    let mut rows: BTreeMap<(&str, Place<'_>), Rows> = BTreeMap::new();
+    let mut rows: BTreeMap<(&str, StorePartition<'_>), Rows> = BTreeMap::new();
     // For each instance and store partition: `(checkpoint, end offset of the changelog)`.
-    let mut marks: BTreeMap<(&str, Place<'_>), (i64, i64)> = BTreeMap::new();
+    let mut checkpoints: BTreeMap<(&str, StorePartition<'_>), (i64, i64)> = BTreeMap::new();
     let mut changes = Changes::new();
     for timed in &history.events {
         match &timed.event {
@@ -117,7 +117,7 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
                 partition,
                 offset,
                 end,
-            } => drop(marks.insert((who, (store, *partition)), (*offset, *end))),
+            } => drop(checkpoints.insert((who, (store, *partition)), (*offset, *end))),
             Event::Change {
                 store,
                 partition,
@@ -136,23 +136,23 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
     }
     let mut complete: BTreeMap<&str, BTreeMap<i32, &Rows>> = BTreeMap::new();
     let nothing = Rows::new();
-    for ((who, place), (mark, end)) in &marks {
+    for ((who, place), (checkpoint, end)) in &checkpoints {
         let (store, partition) = *place;
         let rows = rows.get(&(*who, *place)).unwrap_or(&nothing);
         let of = format!("store {store}-{partition} of {who}");
-        if mark > end {
-            let what = format!("{of} has the checkpoint {mark}, but its changelog ends at {end}");
+        if checkpoint > end {
+            let what = format!("{of} has the checkpoint {checkpoint}, but its changelog ends at {end}");
             report.violated(Invariant::ChangelogIsStore, what);
         }
         let changes = changes.get(place).map_or(&[][..], Vec::as_slice);
-        let below: Vec<Change<'_>> = changes.iter().filter(|c| c.offset < *mark).copied().collect();
+        let below: Vec<Change<'_>> = changes.iter().filter(|c| c.offset < *checkpoint).copied().collect();
         let replayed = replay(&below);
         report.compared(Invariant::ChangelogIsStore, rows.len().max(replayed.len()));
-        let overtaken = |key: &[u8]| !history.about.exactly_once && another_wrote_last(&below, key);
-        if let Some(what) = difference(rows, &replayed, overtaken) {
-            report.violated(Invariant::ChangelogIsStore, format!("{of} below {mark}: {what}"));
+        let may_be_stale = |key: &[u8]| !history.about.exactly_once && last_written_by_another_producer(&below, key);
+        if let Some(what) = difference(rows, &replayed, may_be_stale) {
+            report.violated(Invariant::ChangelogIsStore, format!("{of} below {checkpoint}: {what}"));
         }
-        if changes.iter().all(|c| c.offset < *mark) {
+        if changes.iter().all(|c| c.offset < *checkpoint) {
             complete.entry(store).or_default().insert(partition, rows);
         }
     }
@@ -164,7 +164,7 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
 /// Returns whether the last change of `key` and the last change of the whole changelog have different producers. Under
 /// at-least-once, two instances may briefly own the same task. Neither sees the other's writes, so the store's row for
 /// such a key may be older than the changelog's.
-fn another_wrote_last(below: &[Change<'_>], key: &[u8]) -> bool {
+fn last_written_by_another_producer(below: &[Change<'_>], key: &[u8]) -> bool {
     let owner = below.last().and_then(|last| last.writer);
     let last = below.iter().rev().find(|change| change.key.0 == key);
     last.is_some_and(|last| last.writer != owner)

@@ -71,14 +71,14 @@ impl History {
         let mut history = None;
         for (number, line) in (1..).zip(file.lines()) {
             let line = line.map_err(failed)?;
-            let misread = |source| HistoryError::Line {
+            let parse_error = |source| HistoryError::Line {
                 path: path.to_owned(),
                 line: number,
                 source,
             };
             match &mut history {
-                None => history = Some(Self::new(serde_json::from_str(&line).map_err(misread)?)),
-                Some(Self { events, .. }) => events.push(serde_json::from_str(&line).map_err(misread)?),
+                None => history = Some(Self::new(serde_json::from_str(&line).map_err(parse_error)?)),
+                Some(Self { events, .. }) => events.push(serde_json::from_str(&line).map_err(parse_error)?),
             }
         }
         history.ok_or_else(|| HistoryError::Empty(path.to_owned()))

@@ -87,7 +87,7 @@ impl Report {
 
     /// Saves the number of output records compared so far. Later checks also count towards `NoDuplicates`, and must not
     /// change this number. Reports a violation if the number is zero.
-    pub(super) fn output_is_compared(&mut self) {
+    pub(super) fn finish_output_comparison(&mut self) {
         self.outputs = self.compared.get(&Invariant::NoDuplicates).copied().unwrap_or(0);
         if self.outputs == 0 {
             self.violated(Invariant::NoDuplicates, "nothing was compared");

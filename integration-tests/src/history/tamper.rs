@@ -81,15 +81,15 @@ impl Tampering {
     /// Injects the error. Returns `false` if the history has no suitable event.
     pub fn spoil(self, history: &mut History) -> bool {
         match self {
-            Self::Duplicate => output(history, |events, at| {
+            Self::Duplicate => edit_first_output(history, |events, at| {
                 let mut again = events[at].clone();
                 if let Event::Found(record) = &mut again.event {
                     record.offset += 1_000_000;
                 }
                 events.push(again);
             }),
-            Self::Loss => output(history, |events, at| drop(events.remove(at))),
-            Self::WrongValue => output(history, |events, at| {
+            Self::Loss => edit_first_output(history, |events, at| drop(events.remove(at))),
+            Self::WrongValue => edit_first_output(history, |events, at| {
                 if let Event::Found(record) = &mut events[at].event {
                     record.value = Some(Bytes(b"wrong".to_vec()));
                 }
@@ -141,7 +141,7 @@ impl Tampering {
                     events.push(back);
                 },
             ),
-            Self::Zombie => zombie(history),
+            Self::Zombie => inject_zombie_record(history),
             _ => found,
         }
     }
@@ -181,7 +181,7 @@ fn remove(history: &mut History, which: impl Fn(&Event) -> bool) -> bool {
 }
 
 /// Applies `spoil` to the first output record.
-fn output(history: &mut History, spoil: impl FnOnce(&mut Events, usize)) -> bool {
+fn edit_first_output(history: &mut History, spoil: impl FnOnce(&mut Events, usize)) -> bool {
     any(
         history,
         |event| matches!(event, Event::Found(record) if record.topic == OUTPUT),
@@ -215,7 +215,7 @@ fn swap(history: &mut History) -> bool {
 }
 
 /// Sets the producer epoch of one output record to the maximum, so that the producer's next record looks fenced.
-fn zombie(history: &mut History) -> bool {
+fn inject_zombie_record(history: &mut History) -> bool {
     let written = |timed: &Timed| match &timed.event {
         Event::Found(Record {
             topic,

@@ -137,13 +137,13 @@ fn request(config: &ServerConfig, network: &str, index: usize, port: u16) -> Con
         .with_env_var("CLUSTER_ID", "bWlsbHN0cmVhbS10ZXN0IQ")
         .with_env_var("KAFKA_HEAP_OPTS", format!("-Xmx{}m", config.heap_mib));
     for (key, value) in properties {
-        request = request.with_env_var(variable(&key), value);
+        request = request.with_env_var(environment_variable(&key), value);
     }
     request
 }
 
 /// Returns the image's environment variable for a broker property.
-fn variable(property: &str) -> String {
+fn environment_variable(property: &str) -> String {
     format!(
         "KAFKA_{}",
         property
@@ -161,9 +161,9 @@ mod tests {
     #[test]
     fn properties_map_to_image_environment_variables() {
         assert_eq!(
-            variable("group.streams.session.timeout.ms"),
+            environment_variable("group.streams.session.timeout.ms"),
             "KAFKA_GROUP_STREAMS_SESSION_TIMEOUT_MS"
         );
-        assert_eq!(variable("a_b-c.d"), "KAFKA_A__B___C_D");
+        assert_eq!(environment_variable("a_b-c.d"), "KAFKA_A__B___C_D");
     }
 }

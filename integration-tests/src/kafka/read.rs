@@ -88,7 +88,7 @@ impl Observer {
     /// Calls `each` for every record, without keeping the records in memory. Returns the consumer's final position in
     /// each partition, which is the offset after the last visible record or transaction marker.
     pub fn visit(&self, topic: &str, view: View, mut each: impl FnMut(&BorrowedMessage<'_>)) -> Result<Vec<i64>> {
-        let consumer = self.assigned(topic, view)?;
+        let consumer = self.assigned_consumer(topic, view)?;
         let partitions = usize::try_from(self.partitions(topic)?).unwrap_or(0);
         let mut ended = vec![false; partitions];
         let mut last_progress = Instant::now();
@@ -125,7 +125,7 @@ impl Observer {
         limit: Duration,
         mut enough: impl FnMut(&[ObservedRecord]) -> bool,
     ) -> Result<Vec<ObservedRecord>> {
-        let consumer = self.assigned(topic, View::Committed)?;
+        let consumer = self.assigned_consumer(topic, View::Committed)?;
         let start = Instant::now();
         let mut all = Vec::new();
         while start.elapsed() < limit && !enough(&all) {
@@ -136,7 +136,7 @@ impl Observer {
         Ok(all)
     }
 
-    fn assigned(&self, topic: &str, view: View) -> Result<BaseConsumer> {
+    fn assigned_consumer(&self, topic: &str, view: View) -> Result<BaseConsumer> {
         let partitions = self.partitions(topic)?;
         if partitions == 0 {
             return Err(HarnessError::Unsupported(format!("there is no topic {topic}")));
@@ -193,7 +193,9 @@ impl Observer {
         let response = loop {
             match consumer.committed_offsets(list.clone(), LIMIT) {
                 // The group coordinator can be briefly unavailable, even with a single broker on a slow machine.
-                Err(error) if is_moving(&error) && start.elapsed() < LIMIT => thread::sleep(RETRY_BACKOFF),
+                Err(error) if is_coordinator_unavailable(&error) && start.elapsed() < LIMIT => {
+                    thread::sleep(RETRY_BACKOFF)
+                }
                 response => break response.context(what)?,
             }
         };
@@ -206,7 +208,7 @@ impl Observer {
 }
 
 /// Returns whether the error means that the group coordinator is moving.
-fn is_moving(error: &KafkaError) -> bool {
+fn is_coordinator_unavailable(error: &KafkaError) -> bool {
     matches!(
         error.rdkafka_error_code(),
         Some(

@@ -220,11 +220,11 @@ impl Security {
 }
 
 fn authority(name: &str) -> Result<CertifiedIssuer<'static, KeyPair>> {
-    let mut wanted = CertificateParams::new(Vec::new()).map_err(certificate_error)?;
-    wanted.distinguished_name.push(DnType::CommonName, name);
-    wanted.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let mut parameters = CertificateParams::new(Vec::new()).map_err(certificate_error)?;
+    parameters.distinguished_name.push(DnType::CommonName, name);
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().map_err(certificate_error)?;
-    CertifiedIssuer::self_signed(wanted, key).map_err(certificate_error)
+    CertifiedIssuer::self_signed(parameters, key).map_err(certificate_error)
 }
 
 /// Generates a key and a certificate in PEM format.
@@ -235,18 +235,18 @@ fn certificate(signed_by: &CertifiedIssuer<'static, KeyPair>, shown: Shown) -> R
         "localhost"
     };
     let key = KeyPair::generate().map_err(certificate_error)?;
-    let mut wanted = CertificateParams::new([host.to_owned()]).map_err(certificate_error)?;
-    wanted.distinguished_name.push(DnType::CommonName, host);
+    let mut parameters = CertificateParams::new([host.to_owned()]).map_err(certificate_error)?;
+    parameters.distinguished_name.push(DnType::CommonName, host);
     if shown == Shown::Expired {
-        wanted.not_before = date_time_ymd(2020, 1, 1);
-        wanted.not_after = date_time_ymd(2021, 1, 1);
+        parameters.not_before = date_time_ymd(2020, 1, 1);
+        parameters.not_after = date_time_ymd(2021, 1, 1);
     }
-    let made = match shown {
-        Shown::SelfSigned => wanted.self_signed(&key),
-        Shown::Foreign => wanted.signed_by(&key, &*authority("Untrusted CA")?),
-        _ => wanted.signed_by(&key, signed_by),
+    let signed = match shown {
+        Shown::SelfSigned => parameters.self_signed(&key),
+        Shown::Foreign => parameters.signed_by(&key, &*authority("Untrusted CA")?),
+        _ => parameters.signed_by(&key, signed_by),
     };
-    Ok(key.serialize_pem() + &made.map_err(certificate_error)?.pem())
+    Ok(key.serialize_pem() + &signed.map_err(certificate_error)?.pem())
 }
 
 fn certificate_error(error: impl std::fmt::Display) -> HarnessError {

@@ -68,13 +68,13 @@ async fn delay(rule: Option<Arc<ActiveRule>>, bytes: usize) {
 }
 
 /// A request that `Action::Hold` keeps back until the test releases it, with the broker connection to deliver it on.
-struct Held {
+struct HeldRequest {
     rule: Arc<ActiveRule>,
     request: Frame,
     to_broker: OwnedWriteHalf,
 }
 
-impl Held {
+impl HeldRequest {
     async fn deliver_late(mut self, from_broker: &tokio::sync::Mutex<OwnedReadHalf>) {
         self.rule.released.notified().await;
         if frame::write(&mut self.to_broker, &self.request, None).await.is_err() {
@@ -142,22 +142,22 @@ impl Link {
     }
 
     /// Waits while a `Wall` (a simulated network partition) blocks this client in this direction.
-    async fn pass_walls(&self, side: Side, client_id: &str) {
+    async fn wait_while_blocked(&self, side: Side, client_id: &str) {
         let mut walls = self.shared.walls.subscribe();
         let mut counted = Vec::new();
         loop {
-            let standing: Vec<u64> = walls
+            let blocking_walls: Vec<u64> = walls
                 .borrow_and_update()
                 .iter()
                 .filter(|(_, wall)| wall.blocks(side, self.broker, client_id))
                 .map(|(id, _)| *id)
                 .collect();
-            if standing.is_empty() {
+            if blocking_walls.is_empty() {
                 return;
             }
-            let new = standing.iter().copied().filter(|id| !counted.contains(id));
+            let new = blocking_walls.iter().copied().filter(|id| !counted.contains(id));
             self.shared.spy(|spy| spy.hold_back(new));
-            counted = standing;
+            counted = blocking_walls;
             if walls.changed().await.is_err() {
                 return;
             }
@@ -165,18 +165,18 @@ impl Link {
     }
 
     /// Forwards requests until the client disconnects, a rule cuts the connection, or a request is held.
-    async fn requests(&self, mut from: impl AsyncRead + Unpin, mut to: OwnedWriteHalf) -> Option<Held> {
+    async fn requests(&self, mut from: impl AsyncRead + Unpin, mut to: OwnedWriteHalf) -> Option<HeldRequest> {
         loop {
             let request = frame::read(&mut from).await.ok()?;
             let head = RequestHead::parse(&request)?;
-            self.pass_walls(Side::Request, &head.client_id).await;
+            self.wait_while_blocked(Side::Request, &head.client_id).await;
             self.shared.spy(|spy| spy.request(&head));
             let (action, rule) = self.matching_rule(Side::Request, &head).unzip();
             match action {
                 Some(Action::Drop) => continue,
                 Some(Action::Cut) => return None,
                 Some(Action::Hold) => {
-                    return rule.map(|rule| Held {
+                    return rule.map(|rule| HeldRequest {
                         rule,
                         request,
                         to_broker: to,
@@ -200,7 +200,7 @@ impl Link {
             let mut response = frame::read(from).await.ok()?;
             let head = frame::correlation_at(&response, 0).and_then(|c| self.pending().remove(&c));
             if let Some(head) = head {
-                self.pass_walls(Side::Response, &head.client_id).await;
+                self.wait_while_blocked(Side::Response, &head.client_id).await;
                 let (action, rule) = self.matching_rule(Side::Response, &head).unzip();
                 match action {
                     Some(Action::Drop) => continue,

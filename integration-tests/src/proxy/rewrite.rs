@@ -22,14 +22,14 @@ pub(super) enum NotRewritten {
 /// Sets every error code in the response to `code`.
 pub(super) fn rewrite(api_key: i16, version: i16, response: &[u8], code: i16) -> Result<Vec<u8>, NotRewritten> {
     match api_key {
-        api::PRODUCE => change(response, version, |r: &mut ProduceResponse| {
+        api::PRODUCE => reencode(response, version, |r: &mut ProduceResponse| {
             let partitions = r.responses.iter_mut().flat_map(|t| &mut t.partition_responses);
             partitions.for_each(|p| {
                 p.error_code = code;
                 p.base_offset = -1;
             });
         }),
-        api::FETCH => change(response, version, |r: &mut FetchResponse| {
+        api::FETCH => reencode(response, version, |r: &mut FetchResponse| {
             let partitions = r.responses.iter_mut().flat_map(|t| &mut t.partitions);
             partitions.for_each(|p| {
                 p.error_code = code;
@@ -37,47 +37,47 @@ pub(super) fn rewrite(api_key: i16, version: i16, response: &[u8], code: i16) ->
                 p.records = Some(Bytes::new());
             });
         }),
-        api::LIST_OFFSETS => change(response, version, |r: &mut ListOffsetsResponse| {
+        api::LIST_OFFSETS => reencode(response, version, |r: &mut ListOffsetsResponse| {
             let partitions = r.topics.iter_mut().flat_map(|t| &mut t.partitions);
             partitions.for_each(|p| p.error_code = code);
         }),
-        api::OFFSET_FETCH => change(response, version, |r: &mut OffsetFetchResponse| {
+        api::OFFSET_FETCH => reencode(response, version, |r: &mut OffsetFetchResponse| {
             r.groups.iter_mut().for_each(|g| g.error_code = code);
             let partitions = r.groups.iter_mut().flat_map(|g| &mut g.topics);
             partitions
                 .flat_map(|t| &mut t.partitions)
                 .for_each(|p| p.error_code = code);
         }),
-        api::FIND_COORDINATOR => change(response, version, |r: &mut FindCoordinatorResponse| {
+        api::FIND_COORDINATOR => reencode(response, version, |r: &mut FindCoordinatorResponse| {
             // From version 4, each coordinator has its own error code.
             if version < 4 {
                 r.error_code = code;
             }
             r.coordinators.iter_mut().for_each(|c| c.error_code = code);
         }),
-        api::INIT_PRODUCER_ID => change(response, version, |r: &mut InitProducerIdResponse| r.error_code = code),
-        api::ADD_PARTITIONS_TO_TXN => change(response, version, |r: &mut AddPartitionsToTxnResponse| {
+        api::INIT_PRODUCER_ID => reencode(response, version, |r: &mut InitProducerIdResponse| r.error_code = code),
+        api::ADD_PARTITIONS_TO_TXN => reencode(response, version, |r: &mut AddPartitionsToTxnResponse| {
             let topics = r.results_by_topic_v3_and_below.iter_mut();
             topics
                 .flat_map(|t| &mut t.results_by_partition)
                 .for_each(|p| p.partition_error_code = code);
         }),
-        api::ADD_OFFSETS_TO_TXN => change(response, version, |r: &mut AddOffsetsToTxnResponse| r.error_code = code),
-        api::END_TXN => change(response, version, |r: &mut EndTxnResponse| r.error_code = code),
-        api::TXN_OFFSET_COMMIT => change(response, version, |r: &mut TxnOffsetCommitResponse| {
+        api::ADD_OFFSETS_TO_TXN => reencode(response, version, |r: &mut AddOffsetsToTxnResponse| r.error_code = code),
+        api::END_TXN => reencode(response, version, |r: &mut EndTxnResponse| r.error_code = code),
+        api::TXN_OFFSET_COMMIT => reencode(response, version, |r: &mut TxnOffsetCommitResponse| {
             let partitions = r.topics.iter_mut().flat_map(|t| &mut t.partitions);
             partitions.for_each(|p| p.error_code = code);
         }),
-        api::STREAMS_GROUP_HEARTBEAT => patched(response, 9, code),
+        api::STREAMS_GROUP_HEARTBEAT => overwrite_error_code(response, 9, code),
         // Byte 9 is the number of groups plus one. Only a response for exactly one group is supported.
-        api::STREAMS_GROUP_DESCRIBE if response.get(9) == Some(&2) => patched(response, 10, code),
+        api::STREAMS_GROUP_DESCRIBE if response.get(9) == Some(&2) => overwrite_error_code(response, 10, code),
         _ => Err(NotRewritten::UnknownApi),
     }
 }
 
 /// Overwrites the error code at byte `at`, for APIs that the `kafka-protocol` crate cannot decode. Their responses
 /// start with nine bytes: the correlation ID (4), empty tagged fields (1) and the throttle time (4).
-fn patched(response: &[u8], at: usize, code: i16) -> Result<Vec<u8>, NotRewritten> {
+fn overwrite_error_code(response: &[u8], at: usize, code: i16) -> Result<Vec<u8>, NotRewritten> {
     let mut rewritten = response.to_vec();
     match rewritten.get_mut(at..at + 2) {
         Some(field) => field.copy_from_slice(&code.to_be_bytes()),
@@ -86,7 +86,7 @@ fn patched(response: &[u8], at: usize, code: i16) -> Result<Vec<u8>, NotRewritte
     Ok(rewritten)
 }
 
-fn change<R>(response: &[u8], version: i16, edit: impl FnOnce(&mut R)) -> Result<Vec<u8>, NotRewritten>
+fn reencode<R>(response: &[u8], version: i16, edit: impl FnOnce(&mut R)) -> Result<Vec<u8>, NotRewritten>
 where
     R: Decodable + Encodable + HeaderVersion,
 {
@@ -113,17 +113,17 @@ mod tests {
     #[test]
     fn rewritten_response_keeps_its_correlation_id() {
         // Correlation id 7, throttle time 0, no error.
-        let fine = [0, 0, 0, 7, 0, 0, 0, 0, 0, 0];
-        let refused = rewrite(api::END_TXN, 1, &fine, 51).unwrap();
-        assert_eq!(refused, [0, 0, 0, 7, 0, 0, 0, 0, 0, 51]);
+        let success = [0, 0, 0, 7, 0, 0, 0, 0, 0, 0];
+        let failure = rewrite(api::END_TXN, 1, &success, 51).unwrap();
+        assert_eq!(failure, [0, 0, 0, 7, 0, 0, 0, 0, 0, 51]);
     }
 
     #[test]
     fn describe_response_is_rewritten_only_for_a_single_group() {
         // Correlation ID 7, no tags, throttle time 0, group count plus one, error code of the first group.
         let described = |groups: u8| [0, 0, 0, 7, 0, 0, 0, 0, 0, groups + 1, 0, 0];
-        let refused = rewrite(api::STREAMS_GROUP_DESCRIBE, 0, &described(1), 16).unwrap();
-        assert_eq!(refused, [0, 0, 0, 7, 0, 0, 0, 0, 0, 2, 0, 16]);
+        let failure = rewrite(api::STREAMS_GROUP_DESCRIBE, 0, &described(1), 16).unwrap();
+        assert_eq!(failure, [0, 0, 0, 7, 0, 0, 0, 0, 0, 2, 0, 16]);
         assert!(rewrite(api::STREAMS_GROUP_DESCRIBE, 0, &described(2), 16).is_err());
     }
 
@@ -131,16 +131,16 @@ mod tests {
     fn rewritten_fetch_has_empty_rather_than_null_records() {
         let partition = PartitionData::default().with_records(Some(Bytes::from_static(b"some")));
         let topic = FetchableTopicResponse::default().with_partitions(vec![partition]);
-        let mut fine = BytesMut::new();
-        ResponseHeader::default().encode(&mut fine, 1).unwrap();
+        let mut success = BytesMut::new();
+        ResponseHeader::default().encode(&mut success, 1).unwrap();
         FetchResponse::default()
             .with_responses(vec![topic])
-            .encode(&mut fine, 16)
+            .encode(&mut success, 16)
             .unwrap();
-        let mut refused = Bytes::from(rewrite(api::FETCH, 16, &fine, 29).unwrap());
-        ResponseHeader::decode(&mut refused, 1).unwrap();
-        let refused = FetchResponse::decode(&mut refused, 16).unwrap();
-        let partition = &refused.responses[0].partitions[0];
+        let mut failure = Bytes::from(rewrite(api::FETCH, 16, &success, 29).unwrap());
+        ResponseHeader::decode(&mut failure, 1).unwrap();
+        let failure = FetchResponse::decode(&mut failure, 16).unwrap();
+        let partition = &failure.responses[0].partitions[0];
         assert_eq!((partition.error_code, &partition.records), (29, &Some(Bytes::new())));
     }
 

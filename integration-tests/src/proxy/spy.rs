@@ -7,7 +7,7 @@ use super::frame::{RequestHead, api};
 #[derive(Debug, Default)]
 pub(super) struct Spy {
     seen: BTreeMap<i16, u64>,
-    open: BTreeSet<String>,
+    clients_in_transaction: BTreeSet<String>,
     held_back: BTreeMap<u64, u64>,
 }
 
@@ -28,10 +28,10 @@ impl Spy {
         };
         match head.api_key {
             api::END_TXN | api::INIT_PRODUCER_ID => {
-                self.open.remove(&head.client_id);
+                self.clients_in_transaction.remove(&head.client_id);
             }
             _ if opens => {
-                self.open.insert(head.client_id.clone());
+                self.clients_in_transaction.insert(head.client_id.clone());
             }
             _ => {}
         }
@@ -42,7 +42,7 @@ impl Spy {
     }
 
     pub(super) fn in_transaction(&self, client: &str) -> bool {
-        self.open.iter().any(|c| c.starts_with(client))
+        self.clients_in_transaction.iter().any(|c| c.starts_with(client))
     }
 
     /// Returns an unused ID for a new `Wall` (a network partition), and starts counting the frames that it blocks.

@@ -10,10 +10,10 @@ use crate::applications::Application;
 /// # Errors
 /// Reports the expected and actual numbers of processed records.
 pub(super) fn nothing_was_repeated(scenario: &Scenario, run: &Run) -> Result<(), String> {
-    let (mut fed, mut stops) = (0, 0);
+    let (mut produced, mut stops) = (0, 0);
     for observed in run.observed() {
         match &observed.what {
-            Observation::Produced(_) => fed += 1,
+            Observation::Produced(_) => produced += 1,
             Observation::Fault { what, .. } if what.starts_with("stopped in order") => stops += 1,
             Observation::Fault { .. } => return Ok(()),
             _ => {}
@@ -21,7 +21,7 @@ pub(super) fn nothing_was_repeated(scenario: &Scenario, run: &Run) -> Result<(),
     }
     let count = |what| run.happened().get(what).copied().unwrap_or(0);
     // A repartitioned record counts as processed twice. Global table records are not counted, so skip that application.
-    let of_each = match scenario.about.application {
+    let passes_per_record = match scenario.about.application {
         Application::RekeyedCount => 2,
         Application::GlobalTableJoin => return Ok(()),
         _ => 1,
@@ -36,10 +36,10 @@ pub(super) fn nothing_was_repeated(scenario: &Scenario, run: &Run) -> Result<(),
     ]
     .iter()
     .all(|what| count(what) == 0);
-    if stops > 0 && undisturbed && processed != fed * of_each {
+    if stops > 0 && undisturbed && processed != produced * passes_per_record {
         return Err(format!(
             "{processed} records were processed, but the input has {}: a clean shutdown did not commit",
-            fed * of_each
+            produced * passes_per_record
         ));
     }
     Ok(())

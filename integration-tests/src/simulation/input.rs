@@ -14,23 +14,24 @@ pub(super) type InputRecord = (String, Option<String>, i64);
 pub(super) fn of(application: Application, topic: &str, records: u64) -> Vec<InputRecord> {
     (0..records)
         .map(|n| {
-            let key = format!("k{}", scattered(n, topic) % KEYS);
-            let at_ms = BEGIN_MS + i64::try_from(n).unwrap_or_default() * RECORD_INTERVAL_MS - late(application, n);
+            let key = format!("k{}", hash_record_number(n, topic) % KEYS);
+            let at_ms =
+                BEGIN_MS + i64::try_from(n).unwrap_or_default() * RECORD_INTERVAL_MS - lateness_ms(application, n);
             (key, value(application, topic, n), at_ms)
         })
         .collect()
 }
 
 /// Hashes the record number `n`, so that keys differ between consecutive records and between topics.
-fn scattered(n: u64, topic: &str) -> u64 {
+fn hash_record_number(n: u64, topic: &str) -> u64 {
     (n + topic.len() as u64).wrapping_mul(2_654_435_761) >> 7
 }
 
 /// Returns the milliseconds by which the timestamp of record `n` is moved back, to put it out of order. At most 30 s.
-fn late(application: Application, n: u64) -> i64 {
+fn lateness_ms(application: Application, n: u64) -> i64 {
     match application {
         Application::WindowedCount | Application::SessionCount if n.is_multiple_of(5) => {
-            i64::try_from(scattered(n, "late") % 30_000).unwrap_or_default()
+            i64::try_from(hash_record_number(n, "late") % 30_000).unwrap_or_default()
         }
         _ => 0,
     }

@@ -121,14 +121,14 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
         // A global store that cannot be read or written stops the instance, and a supervisor restarts it.
         simulator = simulator.restart_after(|error| error.kind() == ErrorKind::State);
     }
-    let changing = has_admin_changes(seed) && (exactly_once || application.tolerates_zombies());
-    if changing {
+    let uses_admin_changes = has_admin_changes(seed) && (exactly_once || application.tolerates_zombies());
+    if uses_admin_changes {
         simulator = with_admin_changes(simulator, application);
     }
     let suffix = if exactly_once { "" } else { " at least once" };
     let name = format!("{}{suffix}", application.name());
     let mut about = About::new(application, format!("simulation of seed {seed}"), exactly_once);
-    about.partitions_added = changing && !application.growing_topics().is_empty();
+    about.partitions_added = uses_admin_changes && !application.growing_topics().is_empty();
     about.recovery_bound_ms = Some(simulator.recovery_bound_ms());
     Ok(Scenario {
         settings: format!(

@@ -40,7 +40,7 @@ impl QueueClient {
     pub(super) fn spawn(mut java: Command) -> Result<Self> {
         let child = java.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
         let mut child = child.context(|| "starting the Java client".to_owned())?;
-        let (input, output) = child.stdin.take().zip(child.stdout.take()).ok_or_else(ended)?;
+        let (input, output) = child.stdin.take().zip(child.stdout.take()).ok_or_else(exit_error)?;
         let output = BufReader::new(output);
         Ok(Self { child, input, output })
     }
@@ -92,11 +92,11 @@ impl QueueClient {
                 line => lines.push(line),
             }
         }
-        Err(ended())
+        Err(exit_error())
     }
 }
 
-fn ended() -> HarnessError {
+fn exit_error() -> HarnessError {
     HarnessError::Failed {
         what: "talking to the Java client".into(),
         source: "it has ended".into(),

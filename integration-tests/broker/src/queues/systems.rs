@@ -51,13 +51,13 @@ impl QueueSystem {
         match self {
             Self::ActiveMq => {
                 let names = ["activemq-broker", "activemq-amqp", "activemq-kahadb-store"];
-                let mut wanted = names.map(|name| ("org.apache.activemq", name, ACTIVEMQ)).to_vec();
-                wanted.push(("org.slf4j", "slf4j-simple", "2.0.17"));
-                libs(&format!("activemq-{ACTIVEMQ}"), &wanted)
+                let mut artifacts = names.map(|name| ("org.apache.activemq", name, ACTIVEMQ)).to_vec();
+                artifacts.push(("org.slf4j", "slf4j-simple", "2.0.17"));
+                libs(&format!("activemq-{ACTIVEMQ}"), &artifacts)
             }
             Self::ElasticMq => {
-                let wanted = [("org.elasticmq", "elasticmq-server_2.13", ELASTICMQ)];
-                libs(&format!("elasticmq-{ELASTICMQ}"), &wanted)
+                let artifacts = [("org.elasticmq", "elasticmq-server_2.13", ELASTICMQ)];
+                libs(&format!("elasticmq-{ELASTICMQ}"), &artifacts)
             }
             // Without the parent POM, Maven mixes versions of Log4j and Jackson.
             Self::Pulsar => once(&format!("pulsar-{PULSAR}"), |dir| {
@@ -97,7 +97,7 @@ impl QueueSystem {
             Self::Pulsar => vec![
                 java!("PulsarServer.java"),
                 java!("PulsarClient.java"),
-                ("standalone.conf", pulsar(ports)),
+                ("standalone.conf", pulsar_settings(ports)),
                 ("users", "app:$apr1$loopback$nYHcldJVMCzI1Nond/iN6.".into()),
             ],
         };
@@ -106,7 +106,7 @@ impl QueueSystem {
     }
 }
 
-fn pulsar(ports: &[u16]) -> String {
+fn pulsar_settings(ports: &[u16]) -> String {
     const AUTHENTICATION: &str = "org.apache.pulsar.broker.authentication.AuthenticationProvider";
     let settings = format!(
         "clusterName=standalone bindAddress=127.0.0.1 advertisedAddress=127.0.0.1 allowLoopback=true listeningInterface=lo

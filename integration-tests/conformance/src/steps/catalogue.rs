@@ -41,14 +41,14 @@ pub(crate) struct Catalogue {
 impl Catalogue {
     /// Registers the serdes of the store that `step` creates. If the step does not name the store, the DSL will
     /// generate a name that starts with `prefix`.
-    pub(crate) fn note(&mut self, step: Args<'_>, prefix: &str, serdes: StoreSerdes) {
+    pub(crate) fn register(&mut self, step: Args<'_>, prefix: &str, serdes: StoreSerdes) {
         match step.part("store").and_then(|s| s.text("name")) {
-            Some(name) => self.note_named(name, serdes),
+            Some(name) => self.register_named(name, serdes),
             None => self.generated.entry(prefix.to_owned()).or_default().push_back(serdes),
         }
     }
 
-    pub(crate) fn note_named(&mut self, name: &str, serdes: StoreSerdes) {
+    pub(crate) fn register_named(&mut self, name: &str, serdes: StoreSerdes) {
         self.named.insert(name.to_owned(), serdes);
     }
 

@@ -13,18 +13,18 @@ use super::{
 use crate::{arguments::Args, like::Nullable, value::Dyn};
 
 const AGGREGATE: &str = "COGROUPKSTREAM-AGGREGATE-";
-const KNOWN: [&str; 4] = ["store", "name", "init", "merger"];
+const KNOWN_FIELDS: [&str; 4] = ["store", "name", "init", "merger"];
 
-type Made<T> = Result<T, BuildFailure>;
+type BuildResult<T> = Result<T, BuildFailure>;
 
 /// Applies the first `cogroup` step, which turns a `KGroupedStream` into a `CogroupedKStream`.
-pub(crate) fn start<K: Key, V: Value>(grouped: &KGroupedStream<K, V>, a: Args<'_>) -> Made<Outcome> {
+pub(crate) fn start<K: Key, V: Value>(grouped: &KGroupedStream<K, V>, a: Args<'_>) -> BuildResult<Outcome> {
     a.only_step(&["agg"])?;
     Ok(Outcome::one(grouped.try_cogroup(aggregator(a)?)))
 }
 
 impl<K: Key> Handle for CogroupedKStream<K, Dyn> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Made<Outcome> {
+    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> BuildResult<Outcome> {
         match a.text_or("op", "") {
             "cogroup" => {
                 a.only_step(&["agg", "with"])?;
@@ -40,9 +40,9 @@ impl<K: Key> Handle for CogroupedKStream<K, Dyn> {
             }
             "windowedBy" => K::cogrouped_windowed_by(self, a),
             "aggregate" => {
-                a.only_step_with_serdes(&KNOWN)?;
-                let made = maker.store_of::<K, Dyn>(a, AGGREGATE)?;
-                Ok(Outcome::one(self.aggregate_with(initial(a)?, made)))
+                a.only_step_with_serdes(&KNOWN_FIELDS)?;
+                let store = maker.store_of::<K, Dyn>(a, AGGREGATE)?;
+                Ok(Outcome::one(self.aggregate_with(initial(a)?, store)))
             }
             _ => Err(unsupported(a)),
         }
@@ -50,23 +50,23 @@ impl<K: Key> Handle for CogroupedKStream<K, Dyn> {
 }
 
 impl Handle for TimeWindowedCogroupedKStream<Dyn, Dyn> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Made<Outcome> {
+    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> BuildResult<Outcome> {
         if a.text("op") != Some("aggregate") {
             return Err(unsupported(a));
         }
-        a.only_step_with_serdes(&KNOWN)?;
-        let made = maker.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
-        Ok(Outcome::one(self.aggregate_with(initial(a)?, made)))
+        a.only_step_with_serdes(&KNOWN_FIELDS)?;
+        let store = maker.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
+        Ok(Outcome::one(self.aggregate_with(initial(a)?, store)))
     }
 }
 
 impl Handle for SessionWindowedCogroupedKStream<Dyn, Dyn> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Made<Outcome> {
+    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> BuildResult<Outcome> {
         if a.text("op") != Some("aggregate") {
             return Err(unsupported(a));
         }
-        a.only_step_with_serdes(&KNOWN)?;
-        let made = maker.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
-        Ok(Outcome::one(self.try_aggregate_with(initial(a)?, merger(a)?, made)))
+        a.only_step_with_serdes(&KNOWN_FIELDS)?;
+        let store = maker.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
+        Ok(Outcome::one(self.try_aggregate_with(initial(a)?, merger(a)?, store)))
     }
 }

@@ -19,7 +19,7 @@ use crate::{
 
 pub(crate) const AGGREGATE: &str = "KSTREAM-AGGREGATE-";
 pub(crate) const REDUCE: &str = "KSTREAM-REDUCE-";
-const KNOWN: [&str; 6] = ["store", "name", "agg", "init", "emit", "merger"];
+const KNOWN_FIELDS: [&str; 6] = ["store", "name", "agg", "init", "emit", "merger"];
 
 /// Converts a `Dyn` to `T`. Returns `None` for null, and an error for a value of another type.
 pub(crate) fn some<T: Like>(value: Dyn) -> Result<Option<T>, FunctionFailed> {
@@ -31,7 +31,7 @@ pub(crate) fn some<T: Like>(value: Dyn) -> Result<Option<T>, FunctionFailed> {
         .ok_or_else(|| FunctionFailed("a value of another type".into()))
 }
 
-pub(super) type Folded = Result<Option<Dyn>, FunctionFailed>;
+pub(super) type FoldResult = Result<Option<Dyn>, FunctionFailed>;
 
 pub(super) fn initial(a: Args<'_>) -> Result<impl Fn() -> Dyn + Send + Sync + 'static, String> {
     let initial = initializer(a.text_or("init", "empty"))?;
@@ -40,12 +40,12 @@ pub(super) fn initial(a: Args<'_>) -> Result<impl Fn() -> Dyn + Send + Sync + 's
 
 pub(super) fn aggregator<K: Key, V: Value>(
     a: Args<'_>,
-) -> Result<impl Fn(&K, &V, Dyn) -> Folded + Send + Sync + 'static, String> {
+) -> Result<impl Fn(&K, &V, Dyn) -> FoldResult + Send + Sync + 'static, String> {
     let fold = Fold::parse(a.text_or("agg", "concat"))?;
     Ok(move |_: &K, v: &V, agg: Dyn| some::<Dyn>(fold.apply(&agg, &v.to_dyn())?))
 }
 
-pub(super) fn merger(a: Args<'_>) -> Result<impl Fn(&Dyn, Dyn, Dyn) -> Folded + Send + Sync + 'static, String> {
+pub(super) fn merger(a: Args<'_>) -> Result<impl Fn(&Dyn, Dyn, Dyn) -> FoldResult + Send + Sync + 'static, String> {
     let fold = Fold::parse(a.text_or("merger", "and"))?;
     Ok(move |_: &Dyn, one: Dyn, two: Dyn| some::<Dyn>(fold.apply(&one, &two)?))
 }
@@ -59,7 +59,7 @@ enum Step<K, V: Value> {
 
 impl<K: Key, V: Value> Step<K, V> {
     fn parse(a: Args<'_>, maker: &mut Maker<'_>) -> Result<Self, BuildFailure> {
-        a.only_step_with_serdes(&KNOWN)?;
+        a.only_step_with_serdes(&KNOWN_FIELDS)?;
         Ok(match a.text_or("op", "") {
             "count" => Self::Count(maker.count_store(a, AGGREGATE)?),
             "reduce" => Self::Reduce(maker.store_of(a, REDUCE)?, Fold::parse(a.need("agg")?)?),
@@ -75,9 +75,9 @@ impl<K: Key, V: Value> Handle for KGroupedStream<K, V> {
             "windowedBy" => K::windowed_by(self, a),
             "cogroup" => super::cogrouped::start(self, a),
             _ => Ok(match Step::<K, V>::parse(a, maker)? {
-                Step::Count(made) => Outcome::one(self.count_with(made)),
-                Step::Reduce(made, fold) => Outcome::one(V::reduce(self, fold, made)),
-                Step::Aggregate(made) => Outcome::one(self.try_aggregate_with(initial(a)?, aggregator(a)?, made)),
+                Step::Count(store) => Outcome::one(self.count_with(store)),
+                Step::Reduce(store, fold) => Outcome::one(V::reduce(self, fold, store)),
+                Step::Aggregate(store) => Outcome::one(self.try_aggregate_with(initial(a)?, aggregator(a)?, store)),
             }),
         }
     }
@@ -87,9 +87,9 @@ impl<V: Value> Handle for TimeWindowedKStream<Dyn, V> {
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
         let windowed = self.clone().emit(super::windows::strategy(a)?);
         Ok(match Step::<Dyn, V>::parse(a, maker)? {
-            Step::Count(made) => Outcome::one(windowed.count_with(made)),
-            Step::Reduce(made, fold) => Outcome::one(V::reduce_in_windows(&windowed, fold, made)),
-            Step::Aggregate(made) => Outcome::one(windowed.try_aggregate_with(initial(a)?, aggregator(a)?, made)),
+            Step::Count(store) => Outcome::one(windowed.count_with(store)),
+            Step::Reduce(store, fold) => Outcome::one(V::reduce_in_windows(&windowed, fold, store)),
+            Step::Aggregate(store) => Outcome::one(windowed.try_aggregate_with(initial(a)?, aggregator(a)?, store)),
         })
     }
 }
@@ -98,10 +98,10 @@ impl<V: Value> Handle for SessionWindowedKStream<Dyn, V> {
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
         let windowed = self.clone().emit(super::windows::strategy(a)?);
         Ok(match Step::<Dyn, V>::parse(a, maker)? {
-            Step::Count(made) => Outcome::one(windowed.count_with(made)),
-            Step::Reduce(made, fold) => Outcome::one(V::reduce_in_sessions(&windowed, fold, made)),
-            Step::Aggregate(made) => {
-                Outcome::one(windowed.try_aggregate_with(initial(a)?, aggregator(a)?, merger(a)?, made))
+            Step::Count(store) => Outcome::one(windowed.count_with(store)),
+            Step::Reduce(store, fold) => Outcome::one(V::reduce_in_sessions(&windowed, fold, store)),
+            Step::Aggregate(store) => {
+                Outcome::one(windowed.try_aggregate_with(initial(a)?, aggregator(a)?, merger(a)?, store))
             }
         })
     }
@@ -113,19 +113,19 @@ impl<K: Key, V: Value> Handle for KGroupedTable<K, V> {
         let fold = |field: &str| a.need(field).and_then(Fold::parse);
         match a.text_or("op", "") {
             "count" => {
-                let made = maker.count_store(a, "KTABLE-AGGREGATE-")?;
-                Ok(Outcome::one(self.count_with(made)))
+                let store = maker.count_store(a, "KTABLE-AGGREGATE-")?;
+                Ok(Outcome::one(self.count_with(store)))
             }
             "reduce" => {
-                let made = maker.store_of::<K, V>(a, "KTABLE-AGGREGATE-")?;
+                let store = maker.store_of::<K, V>(a, "KTABLE-AGGREGATE-")?;
                 let apply = |fold: Fold| move |agg: V, v: &V| some::<V>(fold.apply(&agg.to_dyn(), &v.to_dyn())?);
-                V::table(self.try_reduce_with(apply(fold("add")?), apply(fold("sub")?), made))
+                V::table(self.try_reduce_with(apply(fold("add")?), apply(fold("sub")?), store))
             }
             "aggregate" => {
-                let made = maker.store_of::<K, Dyn>(a, "KTABLE-AGGREGATE-")?;
+                let store = maker.store_of::<K, Dyn>(a, "KTABLE-AGGREGATE-")?;
                 let apply = |fold: Fold| move |_: &K, v: &V, agg: Dyn| some::<Dyn>(fold.apply(&agg, &v.to_dyn())?);
                 let (add, sub) = (apply(fold("add")?), apply(fold("sub")?));
-                Ok(Outcome::one(self.try_aggregate_with(initial(a)?, add, sub, made)))
+                Ok(Outcome::one(self.try_aggregate_with(initial(a)?, add, sub, store)))
             }
             _ => Err(unsupported(a)),
         }

@@ -23,24 +23,24 @@ use millstream_dsl::engine::Topology;
 use serde_json::Value as Json;
 
 /// The processor that writes the records of a source topic to a global or read-only store.
-pub(crate) struct Filler {
+pub(crate) struct StoreWriter {
     store: String,
-    kind: FillerKind,
+    kind: StoreWriterKind,
 }
 
 #[derive(Clone)]
-enum FillerKind {
+enum StoreWriterKind {
     Put,
     PutTimestamped(i64),
     FailIf(String),
 }
 
-impl Filler {
+impl StoreWriter {
     pub(crate) fn supplier(a: Args<'_>) -> Result<impl Fn() -> Self + Send + Sync + 'static, String> {
         let kind = match a.need("processor")? {
-            "store-put" => FillerKind::Put,
-            "store-put-timestamped" => FillerKind::PutTimestamped(a.long_or("delta", 0)),
-            "fail-if" => FillerKind::FailIf(a.need("text")?.to_owned()),
+            "store-put" => StoreWriterKind::Put,
+            "store-put-timestamped" => StoreWriterKind::PutTimestamped(a.long_or("delta", 0)),
+            "fail-if" => StoreWriterKind::FailIf(a.need("text")?.to_owned()),
             other => return Err(format!("the processor {other} on a global store")),
         };
         let named = a.text_or("store_name", "");
@@ -52,11 +52,11 @@ impl Filler {
     }
 }
 
-impl Processor<Dyn, Dyn, (), ()> for Filler {
+impl Processor<Dyn, Dyn, (), ()> for StoreWriter {
     fn process(&mut self, ctx: &ProcessorContext<'_, (), ()>, r: Record<'_, Dyn, Dyn>) -> Result<(), BoxError> {
         match &self.kind {
-            FillerKind::Put => Ok(ctx.store::<KeyValueStore<Dyn, Dyn>>(&self.store)?.put(r.key, r.value)?),
-            FillerKind::PutTimestamped(delta) => {
+            StoreWriterKind::Put => Ok(ctx.store::<KeyValueStore<Dyn, Dyn>>(&self.store)?.put(r.key, r.value)?),
+            StoreWriterKind::PutTimestamped(delta) => {
                 let store = ctx.store::<TimestampedKeyValueStore<Dyn, Dyn>>(&self.store)?;
                 if r.value.is_null() {
                     store.delete(r.key)?;
@@ -65,8 +65,8 @@ impl Processor<Dyn, Dyn, (), ()> for Filler {
                 }
                 Ok(())
             }
-            FillerKind::FailIf(text) if *text == r.value.text() => Err(FunctionFailed("fail-if".into()).into()),
-            FillerKind::FailIf(_) => Ok(()),
+            StoreWriterKind::FailIf(text) if *text == r.value.text() => Err(FunctionFailed("fail-if".into()).into()),
+            StoreWriterKind::FailIf(_) => Ok(()),
         }
     }
 }
@@ -88,7 +88,7 @@ pub(crate) fn build(case: &Json, catalogue: &mut Catalogue) -> Result<Topology, 
 fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut Catalogue) -> Result<(), BuildFailure> {
     if let Some(name) = a.part("store").and_then(|s| s.text("name")) {
         let serdes = StoreSerdes::of(a)?;
-        catalogue.note_named(name, serdes);
+        catalogue.register_named(name, serdes);
     }
     let parents = a.list("parents");
     match a.text_or("op", "") {
@@ -122,9 +122,15 @@ fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut 
             if a.text("op") == Some("addGlobalStore") {
                 let (key, value) = topic_serdes(case, topic)?;
                 let consumed = Consumed::topic(topic).with(key, value);
-                builder.add_global_store(store, source, consumed, name, Filler::supplier(a)?);
+                builder.add_global_store(store, source, consumed, name, StoreWriter::supplier(a)?);
             } else {
-                builder.add_read_only_store(store, source, consumed(case, a, false)?, name, Filler::supplier(a)?);
+                builder.add_read_only_store(
+                    store,
+                    source,
+                    consumed(case, a, false)?,
+                    name,
+                    StoreWriter::supplier(a)?,
+                );
             }
         }
         _ => return Err(unsupported(a)),

@@ -88,18 +88,18 @@ pub(crate) struct Maker<'a> {
 }
 
 /// The topology of a case, and the serdes of its stores.
-pub(crate) struct Built {
+pub(crate) struct BuiltTopology {
     pub(crate) topology: Topology,
     pub(crate) catalogue: Catalogue,
 }
 
 /// Builds the topology of a case.
-pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> Result<Built, BuildFailure> {
+pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> Result<BuiltTopology, BuildFailure> {
     let config = topology_config(Args(&case["config"]))?;
     if case["api"] == "topology" {
         let mut catalogue = Catalogue::default();
         let topology = low_level::build(case, &mut catalogue)?;
-        return Ok(Built { topology, catalogue });
+        return Ok(BuiltTopology { topology, catalogue });
     }
     let mut maker = Maker {
         case,
@@ -117,7 +117,7 @@ pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> Result<Built, Buil
     }
     let topology = maker.builder.build().map_err(|e| rejected(&e))?;
     maker.catalogue.resolve(&topology);
-    Ok(Built {
+    Ok(BuiltTopology {
         topology,
         catalogue: maker.catalogue,
     })
@@ -254,9 +254,9 @@ impl Maker<'_> {
     }
 
     /// Records the branch names of a split.
-    pub(crate) fn note_branches(&mut self, a: Args<'_>, mut names: Vec<String>) {
+    pub(crate) fn record_branches(&mut self, a: Args<'_>, mut names: Vec<String>) {
         names.sort();
-        self.recorder.note_branches(a.text_or("id", "split"), json!(names));
+        self.recorder.record_branches(a.text_or("id", "split"), json!(names));
     }
 }
 

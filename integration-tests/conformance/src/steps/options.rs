@@ -37,9 +37,9 @@ impl Maker<'_> {
         key: &str,
         value: &str,
     ) -> Result<Materialized<K, V>, BuildFailure> {
-        self.catalogue.note(a, prefix, StoreSerdes::parse(key, value)?);
+        self.catalogue.register(a, prefix, StoreSerdes::parse(key, value)?);
         let st = a.part("store");
-        let mut made = st
+        let mut store = st
             .and_then(|s| s.text("name"))
             .map_or_else(Materialized::new, Materialized::named);
         if let Some(st) = st {
@@ -55,41 +55,41 @@ impl Maker<'_> {
                 "max_entries",
             ])?;
             if let Some(history) = st.long("history_ms") {
-                made = made.versioned(millis(history));
+                store = store.versioned(millis(history));
             }
             if let Some(segment) = st.long("segment_ms") {
-                made = made.segments(millis(segment));
+                store = store.segments(millis(segment));
             }
             match st.text("kind") {
-                Some("in-memory") => made = made.in_memory(),
-                Some("lru") => made = made.lru(usize::try_from(st.long_or("max_entries", 10)).unwrap_or(0)),
+                Some("in-memory") => store = store.in_memory(),
+                Some("lru") => store = store.lru(usize::try_from(st.long_or("max_entries", 10)).unwrap_or(0)),
                 Some("persistent") | None => {}
                 Some(other) => return Err(format!("unknown store kind {other}").into()),
             }
             if let Some(caching) = st.flag("caching") {
-                made = made.caching(caching);
+                store = store.caching(caching);
             }
             if let Some(logging) = st.flag("logging") {
-                made = made.logging(logging);
+                store = store.logging(logging);
             }
             // A test case sets `topic_config` only if it also sets `logging`.
             if st.flag("logging") == Some(true) {
                 for (name, value) in st.get("topic_config").and_then(|c| c.as_object()).into_iter().flatten() {
-                    made = made.topic_config(name.clone(), value.as_str().unwrap_or_default());
+                    store = store.topic_config(name.clone(), value.as_str().unwrap_or_default());
                 }
             }
             if let Some(retention) = st.long("retention_ms") {
-                made = made.retention(millis(retention));
+                store = store.retention(millis(retention));
             }
         }
         if let Some(name) = a.text("name") {
-            made = made.operator(name);
+            store = store.operator(name);
         }
         if st.is_none() {
-            made = made.not_stored();
+            store = store.not_stored();
         }
         let serdes = (SerdeKind::parse(key)?, SerdeKind::parse(value)?);
-        Ok(made.with(LikeSerde::<K>::new(serdes.0), LikeSerde::<V>::new(serdes.1)))
+        Ok(store.with(LikeSerde::<K>::new(serdes.0), LikeSerde::<V>::new(serdes.1)))
     }
 }
 
@@ -105,24 +105,24 @@ pub(crate) fn suppressed<K: Key>(a: Args<'_>) -> Result<Suppressed<K>, BuildFail
     // `Err` is not an error here. `Ok` holds a `Strict` buffer and `Err` an `Eager` buffer, which are different types.
     let strict = match a.text_or("full", "unbounded") {
         "unbounded" => Ok(BufferConfig::unbounded()),
-        "shut-down" => Ok(bounded(a, BufferConfig::unbounded())),
-        "emit-early" => Err(bounded(a, BufferConfig::unbounded().emit_early_when_full())),
+        "shut-down" => Ok(with_size_limits(a, BufferConfig::unbounded())),
+        "emit-early" => Err(with_size_limits(a, BufferConfig::unbounded().emit_early_when_full())),
         other => return Err(format!("unknown rule for a full buffer: {other}").into()),
     };
     let logging = a.flag("logging").unwrap_or(true);
-    let made = match (a.need("mode")?, strict) {
+    let suppression = match (a.need("mode")?, strict) {
         ("until-window-closes", Ok(strict)) => K::until_window_closes(strict.logging(logging))?,
-        ("until-time-limit", Ok(strict)) => limited::<K, Strict>(a, strict.logging(logging)),
-        ("until-time-limit", Err(eager)) => limited::<K, Eager>(a, eager.logging(logging)),
+        ("until-time-limit", Ok(strict)) => time_limit_suppression::<K, Strict>(a, strict.logging(logging)),
+        ("until-time-limit", Err(eager)) => time_limit_suppression::<K, Eager>(a, eager.logging(logging)),
         (mode, _) => return Err(format!("no suppression {mode} with such a buffer").into()),
     };
     Ok(match a.text("name") {
-        Some(name) => made.named(name),
-        None => made,
+        Some(name) => suppression.named(name),
+        None => suppression,
     })
 }
 
-fn bounded<F>(a: Args<'_>, mut buffer: BufferConfig<F>) -> BufferConfig<F> {
+fn with_size_limits<F>(a: Args<'_>, mut buffer: BufferConfig<F>) -> BufferConfig<F> {
     let bound = |field: &str| a.long(field).and_then(|n| u64::try_from(n).ok());
     if let Some(records) = bound("max_records") {
         buffer = buffer.with_max_records(records);
@@ -133,6 +133,6 @@ fn bounded<F>(a: Args<'_>, mut buffer: BufferConfig<F>) -> BufferConfig<F> {
     buffer
 }
 
-fn limited<K: Key, F>(a: Args<'_>, buffer: BufferConfig<F>) -> Suppressed<K> {
+fn time_limit_suppression<K: Key, F>(a: Args<'_>, buffer: BufferConfig<F>) -> Suppressed<K> {
     Suppressed::until_time_limit(millis(a.long_or("wait_ms", 0)), buffer)
 }

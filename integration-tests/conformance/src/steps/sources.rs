@@ -7,7 +7,7 @@ use millstream_dsl::{
 use serde_json::Value as Json;
 
 use super::{
-    BuildFailure, Maker, Outcome, StoreSerdes, low_level::Filler, named, serde_of, stores::store, unsupported,
+    BuildFailure, Maker, Outcome, StoreSerdes, low_level::StoreWriter, named, serde_of, stores::store, unsupported,
 };
 use crate::{
     arguments::Args,
@@ -67,9 +67,10 @@ impl Maker<'_> {
     fn add_global_store(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         let store = store(a)?.logging(false);
         let serdes = StoreSerdes::of(a)?;
-        self.catalogue.note_named(store.name(), serdes);
+        self.catalogue.register_named(store.name(), serdes);
         let consumed = consumed(self.case, a, true)?;
-        self.builder.add_global_store(store, consumed, Filler::supplier(a)?);
+        self.builder
+            .add_global_store(store, consumed, StoreWriter::supplier(a)?);
         Ok(Outcome::Nothing)
     }
 }

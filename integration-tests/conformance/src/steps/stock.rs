@@ -12,7 +12,7 @@ use millstream_state::Headers;
 use serde_json::Value as Json;
 
 use super::{
-    stock_stores::{StoreRow, put_session, put_timestamped, put_window, stored},
+    stock_stores::{StoreRow, put_session, put_timestamped, put_window, stored_value_text},
     stores::millis,
 };
 use crate::{
@@ -26,7 +26,7 @@ pub(super) type Context<'c> = ProcessorContext<'c, Dyn, Nullable>;
 pub(super) type Done = Result<(), BoxError>;
 
 /// The supported processors. Others are rejected when the topology is built.
-const KNOWN: [&str; 29] = [
+const KNOWN_PROCESSORS: [&str; 29] = [
     "forward",
     "duplicate",
     "count",
@@ -95,7 +95,7 @@ impl DynRecord<'_> {
         self.with_value(ctx, &Dyn::Text(text))
     }
 
-    fn present(&self) -> Option<&Dyn> {
+    fn non_null_value(&self) -> Option<&Dyn> {
         (!self.value.is_null()).then_some(&self.value)
     }
 }
@@ -111,7 +111,7 @@ fn send(ctx: &Context<'_>, child: Option<&str>, (key, value): (&Dyn, &Dyn), time
     Ok(())
 }
 
-pub(crate) fn place(metadata: Option<RecordMetadata>) -> String {
+pub(crate) fn position(metadata: Option<RecordMetadata>) -> String {
     metadata.map_or_else(
         // Java prints this placeholder when there is no record context.
         || "null/-1/-1".to_owned(),
@@ -137,7 +137,7 @@ impl<K: Like, V: Like> Stock<K, V> {
     /// Returns a processor supplier, rejecting unknown processors.
     pub(crate) fn supplier(a: Args<'_>) -> Result<impl Fn() -> Self + Send + Sync + 'static, String> {
         let name = a.need("processor")?;
-        if !KNOWN.contains(&name) {
+        if !KNOWN_PROCESSORS.contains(&name) {
             return Err(format!("unknown processor: {name}"));
         }
         let key = a.text("key").map(Expr::parse).transpose()?.map(Arc::new);
@@ -197,15 +197,15 @@ impl<K: Like, V: Like> Stock<K, V> {
             "store-put-timestamped" => {
                 let row = StoreRow {
                     key: &r.key,
-                    value: r.present(),
+                    value: r.non_null_value(),
                     timestamp: r.timestamp + self.args().long_or("delta", 0),
-                    headers: &self.kept_headers(r),
+                    headers: &self.headers_to_store(r),
                 };
                 put_timestamped(ctx, self.store(), &row)
             }
             "lookup" => r.with_text(
                 ctx,
-                format!("{}+{}", r.value.text(), stored(ctx, self.store(), &r.key)?),
+                format!("{}+{}", r.value.text(), stored_value_text(ctx, self.store(), &r.key)?),
             ),
             "scan" => self.scan(ctx, r),
             "window-put" | "session-put" => self.windowed(ctx, r),
@@ -234,7 +234,7 @@ impl<K: Like, V: Like> Stock<K, V> {
     }
 
     /// Returns the headers to write to the store: the record's headers, plus the step's `header` if it has one.
-    fn kept_headers(&self, r: &DynRecord<'_>) -> Headers {
+    fn headers_to_store(&self, r: &DynRecord<'_>) -> Headers {
         let headers = r.headers.clone();
         if let Some(name) = self.args().text("header") {
             headers.add(name, self.args().text("header_value").map(str::as_bytes));
@@ -243,12 +243,12 @@ impl<K: Like, V: Like> Stock<K, V> {
     }
 
     fn windowed(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
-        let value = r.present();
+        let value = r.non_null_value();
         let row = StoreRow {
             key: &r.key,
             value,
             timestamp: r.timestamp + self.args().long_or("delta", 0),
-            headers: &self.kept_headers(r),
+            headers: &self.headers_to_store(r),
         };
         let parts = if self.kind() == "window-put" {
             let from = r.timestamp - self.args().long_or("back_ms", 0);
@@ -265,7 +265,7 @@ impl<K: Like, V: Like> Stock<K, V> {
     fn versioned(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
         let store = ctx.store::<VersionedKeyValueStore<Dyn, Dyn>>(self.store())?;
         let text = if self.kind() == "versioned-put" {
-            match store.put(&r.key, r.present(), r.timestamp)? {
+            match store.put(&r.key, r.non_null_value(), r.timestamp)? {
                 -1 => "undefined".to_owned(),
                 i64::MIN => "not-put".to_owned(),
                 end => end.to_string(),
@@ -323,37 +323,37 @@ impl<K: Like, V: Like> Processor<K, V, Dyn, Nullable> for Stock<K, V> {
     }
 
     fn process(&mut self, ctx: &Context<'_>, r: Record<'_, K, V>) -> Done {
-        let seen = DynRecord {
+        let input = DynRecord {
             key: r.key.to_dyn(),
             value: r.value.to_dyn(),
             timestamp: r.timestamp,
             headers: r.headers,
         };
         match self.kind() {
-            "forward" | "tick" => seen.forward_unchanged(ctx),
-            "duplicate" => (0..self.args().long_or("times", 2)).try_for_each(|_| seen.forward_unchanged(ctx)),
-            "route" => self.route(ctx, &seen),
-            "metadata" => seen.with_text(ctx, format!("{}/{}", place(ctx.record_metadata()), r.timestamp)),
-            "times" => seen.with_text(
+            "forward" | "tick" => input.forward_unchanged(ctx),
+            "duplicate" => (0..self.args().long_or("times", 2)).try_for_each(|_| input.forward_unchanged(ctx)),
+            "route" => self.route(ctx, &input),
+            "metadata" => input.with_text(ctx, format!("{}/{}", position(ctx.record_metadata()), r.timestamp)),
+            "times" => input.with_text(
                 ctx,
                 format!("stream={},wall={}", ctx.stream_time_ms(), ctx.wall_clock_ms()),
             ),
-            "shift-time" => seen.forward(
+            "shift-time" => input.forward(
                 ctx,
-                &seen.key,
-                &seen.value,
+                &input.key,
+                &input.value,
                 r.timestamp + self.args().long_or("delta", 0),
             ),
             "set-key" => match &self.key {
                 Some(expr) => {
-                    let key = expr.apply(&seen.key, &seen.value)?;
-                    seen.forward(ctx, &key, &seen.value, r.timestamp)
+                    let key = expr.apply(&input.key, &input.value)?;
+                    input.forward(ctx, &key, &input.value, r.timestamp)
                 }
                 None => Err(FunctionFailed("set-key without key".into()).into()),
             },
             "commit" => {
                 ctx.commit();
-                seen.forward_unchanged(ctx)
+                input.forward_unchanged(ctx)
             }
             "schedule-on-record" => {
                 if self.timer.is_none() {
@@ -362,14 +362,14 @@ impl<K: Like, V: Like> Processor<K, V, Dyn, Nullable> for Stock<K, V> {
                 Ok(())
             }
             "punctuate-where" => Ok(()),
-            "fail-if" if self.args().text("text") == Some(&seen.value.text()) => {
+            "fail-if" if self.args().text("text") == Some(&input.value.text()) => {
                 Err(FunctionFailed("fail-if".into()).into())
             }
-            "fail-if" => seen.forward_unchanged(ctx),
+            "fail-if" => input.forward_unchanged(ctx),
             "add-header" | "copy-then-add-header" | "remove-header" | "drop-headers" | "read-header" => {
-                self.headers(ctx, &seen)
+                self.headers(ctx, &input)
             }
-            _ => self.stateful(ctx, &seen),
+            _ => self.stateful(ctx, &input),
         }
     }
 
@@ -379,8 +379,12 @@ impl<K: Like, V: Like> Processor<K, V, Dyn, Nullable> for Stock<K, V> {
         self.ticks += 1;
         match self.kind() {
             "punctuate-where" => {
-                let place = place(ctx.record_metadata());
-                let text = format!("{place},stream={},wall={}", ctx.stream_time_ms(), ctx.wall_clock_ms());
+                let position = position(ctx.record_metadata());
+                let text = format!(
+                    "{position},stream={},wall={}",
+                    ctx.stream_time_ms(),
+                    ctx.wall_clock_ms()
+                );
                 send(ctx, None, (&Dyn::of_text("where"), &Dyn::Text(text)), time, &none)?;
             }
             "last-and-flush" => {

@@ -32,7 +32,7 @@ fn headers_text(headers: &Headers) -> String {
 
 /// Returns the text that the `lookup` processor appends to a record's value. This is the stored value for `key`, with
 /// its timestamp and headers if the store keeps them.
-pub(super) fn stored(ctx: &Context<'_>, store: &str, key: &Dyn) -> Result<String, BoxError> {
+pub(super) fn stored_value_text(ctx: &Context<'_>, store: &str, key: &Dyn) -> Result<String, BoxError> {
     let shown = |text: Option<String>| text.unwrap_or_else(|| "null".to_owned());
     if let Ok(store) = ctx.store::<TimestampedKeyValueStoreWithHeaders<Dyn, Dyn>>(store) {
         let row = store.get(key)?;

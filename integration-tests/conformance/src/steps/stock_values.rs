@@ -8,14 +8,14 @@ use millstream_dsl::{
 };
 use serde_json::Value as Json;
 
-use super::stock::{header_text, place};
+use super::stock::{header_text, position};
 use crate::{
     arguments::Args,
     like::{Like, Nullable, nullable},
     value::{Dyn, FunctionFailed},
 };
 
-const KNOWN: [&str; 9] = [
+const KNOWN_PROCESSORS: [&str; 9] = [
     "forward",
     "duplicate",
     "count",
@@ -28,15 +28,15 @@ const KNOWN: [&str; 9] = [
 ];
 
 /// An instance of a predefined fixed-key processor in one task. `step` is its JSON definition in the test case.
-pub(crate) struct StockValues {
+pub(crate) struct StockValueProcessor {
     step: Arc<Json>,
 }
 
-impl StockValues {
+impl StockValueProcessor {
     /// Returns a processor supplier, rejecting unknown processors.
     pub(crate) fn supplier(a: Args<'_>) -> Result<impl Fn() -> Self + Send + Sync + 'static, String> {
         let name = a.need("processor")?;
-        if !KNOWN.contains(&name) {
+        if !KNOWN_PROCESSORS.contains(&name) {
             return Err(format!("unknown fixed-key processor: {name}"));
         }
         let step = Arc::new(a.0.clone());
@@ -44,7 +44,7 @@ impl StockValues {
     }
 }
 
-impl<K: Like, V: Like> FixedKeyProcessor<K, V, Nullable> for StockValues {
+impl<K: Like, V: Like> FixedKeyProcessor<K, V, Nullable> for StockValueProcessor {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, K, Nullable>,
@@ -72,7 +72,7 @@ impl<K: Like, V: Like> FixedKeyProcessor<K, V, Nullable> for StockValues {
                 Ok(ctx.forward(same)?)
             }
             "read-header" => text(header_text(record.headers(), a.text_or("header", ""))),
-            "metadata" => text(format!("{}/{}", place(ctx.record_metadata()), record.timestamp())),
+            "metadata" => text(format!("{}/{}", position(ctx.record_metadata()), record.timestamp())),
             "shift-time" => Ok(ctx.forward(same.with_timestamp(record.timestamp() + a.long_or("delta", 0)))?),
             "lookup" => {
                 let key = record.key().to_dyn();

@@ -69,7 +69,7 @@ impl Maker<'_> {
         a.only(&["id", "op", "store", "key_serde", "value_serde"])?;
         let store = store(a)?;
         let serdes = StoreSerdes::of(a)?;
-        self.catalogue.note_named(store.name(), serdes);
+        self.catalogue.register_named(store.name(), serdes);
         self.builder.add_state_store(store);
         Ok(Outcome::Nothing)
     }

@@ -10,7 +10,7 @@ use millstream_dsl::{
 use super::{
     BuildFailure, Handle, Maker, Outcome, joins, named, options, serde, serde_of,
     stock::Stock,
-    stock_values::StockValues,
+    stock_values::StockValueProcessor,
     tables,
     types::{Key, Value},
     unsupported,
@@ -45,8 +45,8 @@ impl<K: Key, V: Value> Handle for KStream<K, V> {
             }
             "toTable" => {
                 a.only_step_with_serdes(&["name", "store"])?;
-                let made = maker.store_of(a, "KSTREAM-TOTABLE-")?;
-                Ok(Outcome::one(V::to_table(self, made)))
+                let store = maker.store_of(a, "KSTREAM-TOTABLE-")?;
+                Ok(Outcome::one(V::to_table(self, store)))
             }
             "join" | "leftJoin" | "outerJoin" => {
                 let other = maker.other_side(a)?;
@@ -136,7 +136,7 @@ fn split<K: Key, V: Value>(
 ) -> Result<Outcome, BuildFailure> {
     a.only_step(&["name", "branches", "default"])?;
     let mut branches = stream.split_with(named(a));
-    let mut made: Vec<(Option<String>, KStream<K, V>)> = Vec::new();
+    let mut branch_streams: Vec<(Option<String>, KStream<K, V>)> = Vec::new();
     for branch in a.get("branches").and_then(|b| b.as_array()).into_iter().flatten() {
         let branch = Args(branch);
         branch.only(&["id", "pred", "name"])?;
@@ -146,7 +146,7 @@ fn split<K: Key, V: Value>(
             Some(name) => branches.try_branch_with(test, name),
             None => branches.try_branch(test),
         };
-        made.push((branch.text("id").map(str::to_owned), stream));
+        branch_streams.push((branch.text("id").map(str::to_owned), stream));
     }
     if let Some(default) = a.part("default") {
         default.only(&["id", "name"])?;
@@ -154,11 +154,13 @@ fn split<K: Key, V: Value>(
             Some(name) => branches.default_branch_with(name),
             None => branches.default_branch(),
         };
-        made.push((default.text("id").map(str::to_owned), stream));
+        branch_streams.push((default.text("id").map(str::to_owned), stream));
     }
-    maker.note_branches(a, made.iter().map(|(_, s)| s.name().to_owned()).collect());
+    maker.record_branches(a, branch_streams.iter().map(|(_, s)| s.name().to_owned()).collect());
     let object = |(id, s): (Option<String>, KStream<K, V>)| Some((id?, std::rc::Rc::new(s) as super::Object));
-    Ok(Outcome::Several(made.into_iter().filter_map(object).collect()))
+    Ok(Outcome::Several(
+        branch_streams.into_iter().filter_map(object).collect(),
+    ))
 }
 
 fn merge<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, maker: &Maker<'_>) -> Result<Outcome, BuildFailure> {
@@ -210,6 +212,6 @@ fn process<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<Outc
     Ok(if a.text("op") == Some("process") {
         Outcome::one(stream.process_with(Stock::<K, V>::supplier(a)?, processing))
     } else {
-        Outcome::one(stream.process_values_with(StockValues::supplier(a)?, processing))
+        Outcome::one(stream.process_values_with(StockValueProcessor::supplier(a)?, processing))
     })
 }

@@ -24,22 +24,24 @@ use crate::{
 
 impl<K: Key, V: Row> Handle for KTable<K, V> {
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
-        let given = a.has("store") || a.has("name");
+        let has_options = a.has("store") || a.has("name");
         match a.text_or("op", "") {
             "filter" | "filterNot" => {
                 a.only_step_with_serdes(&["pred", "name", "store"])?;
                 let pred = Expr::parse(a.need("pred")?)?;
                 let wanted = a.text("op") == Some("filter");
                 let test = move |k: &K, v: &V| pred.test(&k.to_dyn(), &v.to_dyn()).map(|yes| yes == wanted);
-                let made = given.then(|| maker.store_of(a, "KTABLE-FILTER-")).transpose()?;
-                Ok(Outcome::one(self.try_filter_with(test, made)))
+                let store = has_options.then(|| maker.store_of(a, "KTABLE-FILTER-")).transpose()?;
+                Ok(Outcome::one(self.try_filter_with(test, store)))
             }
             "mapValues" => {
                 a.only_step_with_serdes(&["fn", "name", "store"])?;
                 let expr = Expr::parse(a.need("fn")?)?;
                 let f = move |k: &K, v: &V| some::<Dyn>(expr.apply(&k.to_dyn(), &v.to_dyn())?);
-                let made = given.then(|| maker.store_of(a, "KTABLE-MAPVALUES-")).transpose()?;
-                Ok(Outcome::one(self.try_map_values_with(f, made)))
+                let store = has_options
+                    .then(|| maker.store_of(a, "KTABLE-MAPVALUES-"))
+                    .transpose()?;
+                Ok(Outcome::one(self.try_map_values_with(f, store)))
             }
             "toStream" => {
                 a.only_step(&["key", "name"])?;
@@ -102,11 +104,11 @@ impl Maker<'_> {
             super::topic_serde(self.case, topic, "value"),
         );
         let consumed = super::sources::consumed(self.case, a, true)?;
-        let made = self.materialized::<Dyn, Dyn>(a, &format!("{topic}-"), key, value)?;
+        let store = self.materialized::<Dyn, Dyn>(a, &format!("{topic}-"), key, value)?;
         Ok(match (a.text("op") == Some("globalTable"), a.has("store")) {
-            (false, true) => Outcome::one(self.builder.table_with(consumed, made)),
+            (false, true) => Outcome::one(self.builder.table_with(consumed, store)),
             (false, false) => Outcome::one(self.builder.table(consumed)),
-            (true, true) => Outcome::one(self.builder.global_table_with(consumed, made)),
+            (true, true) => Outcome::one(self.builder.global_table_with(consumed, store)),
             (true, false) => Outcome::one(self.builder.global_table(consumed)),
         })
     }
@@ -191,12 +193,12 @@ fn join_on<K: Key, V: Row, O: Row>(
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let expr = Expr::parse(a.need("foreign_key")?)?;
     let joined = a.text("name").map_or_else(TableJoined::new, TableJoined::named);
-    let made = maker.store_of::<K, Dyn>(a, "KTABLE-FK-JOIN-OUTPUT-")?;
+    let store = maker.store_of::<K, Dyn>(a, "KTABLE-FK-JOIN-OUTPUT-")?;
     let extract = move |k: &K, v: &V| expr.apply(&k.to_dyn(), &v.to_dyn());
     let apply = move |l: Option<&V>, r: Option<&O>| some::<Dyn>(joiner.apply(&Dyn::Null, &or_null(l), &or_null(r))?);
     Ok(Outcome::one(match a.text_or("op", "") {
-        "join" => left.try_join_on_with(right, extract, move |l, r| apply(Some(l), Some(r)), joined, made),
-        _ => left.try_left_join_on_with(right, extract, move |l, r| apply(Some(l), r), joined, made),
+        "join" => left.try_join_on_with(right, extract, move |l, r| apply(Some(l), Some(r)), joined, store),
+        _ => left.try_left_join_on_with(right, extract, move |l, r| apply(Some(l), r), joined, store),
     }))
 }
 
@@ -209,14 +211,14 @@ fn join_tables<K: Key, V: Row, O: Row>(
 ) -> Result<Outcome, BuildFailure> {
     a.only_step_with_serdes(&["joiner", "name", "store"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
-    let given = a.has("store") || a.has("name");
-    let made = given
+    let has_options = a.has("store") || a.has("name");
+    let store = has_options
         .then(|| maker.store_of::<K, Dyn>(a, "KTABLE-MERGE-"))
         .transpose()?;
     let apply = move |l: Option<&V>, r: Option<&O>| some::<Dyn>(joiner.apply(&Dyn::Null, &or_null(l), &or_null(r))?);
     Ok(Outcome::one(match a.text_or("op", "") {
-        "join" => left.try_join_with(right, move |l, r| apply(Some(l), Some(r)), made),
-        "leftJoin" => left.try_left_join_with(right, move |l, r| apply(Some(l), r), made),
-        _ => left.try_outer_join_with(right, apply, made),
+        "join" => left.try_join_with(right, move |l, r| apply(Some(l), Some(r)), store),
+        "leftJoin" => left.try_left_join_with(right, move |l, r| apply(Some(l), r), store),
+        _ => left.try_outer_join_with(right, apply, store),
     }))
 }

@@ -64,17 +64,17 @@ pub(crate) trait Value: Like {
     fn reduce<K: Key>(
         grouped: &KGroupedStream<K, Self>,
         fold: Fold,
-        made: Materialized<K, Self::Row>,
+        store: Materialized<K, Self::Row>,
     ) -> KTable<K, Self::Row>;
     fn reduce_in_windows(
         windowed: &TimeWindowedKStream<Dyn, Self>,
         fold: Fold,
-        made: Materialized<Dyn, Self::Row>,
+        store: Materialized<Dyn, Self::Row>,
     ) -> KTable<Windowed<Dyn>, Self::Row>;
     fn reduce_in_sessions(
         windowed: &SessionWindowedKStream<Dyn, Self>,
         fold: Fold,
-        made: Materialized<Dyn, Self::Row>,
+        store: Materialized<Dyn, Self::Row>,
     ) -> KTable<Windowed<Dyn>, Self::Row>;
     /// Wraps a table with this value type as the outcome of a step.
     fn table<K: Key>(table: KTable<K, Self>) -> Result<Outcome, BuildFailure>;
@@ -100,14 +100,14 @@ macro_rules! rows {
             fn to_table<K: Key>(stream: &KStream<K, Self>, materialized: Materialized<K, Self>) -> KTable<K, Self> {
                 stream.to_table_with(materialized)
             }
-            fn reduce<K: Key>(grouped: &KGroupedStream<K, Self>, fold: Fold, made: Materialized<K, Self>) -> KTable<K, Self> {
-                grouped.try_reduce_with(move |agg: Self, v: &Self| reduced(&fold, &agg, v), made)
+            fn reduce<K: Key>(grouped: &KGroupedStream<K, Self>, fold: Fold, store: Materialized<K, Self>) -> KTable<K, Self> {
+                grouped.try_reduce_with(move |agg: Self, v: &Self| reduced(&fold, &agg, v), store)
             }
-            fn reduce_in_windows(windowed: &TimeWindowedKStream<Dyn, Self>, fold: Fold, made: Materialized<Dyn, Self>) -> KTable<Windowed<Dyn>, Self> {
-                windowed.try_reduce_with(move |agg: Self, v: &Self| reduced(&fold, &agg, v), made)
+            fn reduce_in_windows(windowed: &TimeWindowedKStream<Dyn, Self>, fold: Fold, store: Materialized<Dyn, Self>) -> KTable<Windowed<Dyn>, Self> {
+                windowed.try_reduce_with(move |agg: Self, v: &Self| reduced(&fold, &agg, v), store)
             }
-            fn reduce_in_sessions(windowed: &SessionWindowedKStream<Dyn, Self>, fold: Fold, made: Materialized<Dyn, Self>) -> KTable<Windowed<Dyn>, Self> {
-                windowed.try_reduce_with(move |agg: Self, v: &Self| reduced(&fold, &agg, v), made)
+            fn reduce_in_sessions(windowed: &SessionWindowedKStream<Dyn, Self>, fold: Fold, store: Materialized<Dyn, Self>) -> KTable<Windowed<Dyn>, Self> {
+                windowed.try_reduce_with(move |agg: Self, v: &Self| reduced(&fold, &agg, v), store)
             }
             fn table<K: Key>(table: KTable<K, Self>) -> Result<Outcome, BuildFailure> {
                 Ok(Outcome::one(table))
@@ -122,22 +122,22 @@ impl<T: Row> Value for Option<T> {
     fn to_table<K: Key>(stream: &KStream<K, Self>, materialized: Materialized<K, T>) -> KTable<K, T> {
         stream.to_table_opt_with(materialized)
     }
-    fn reduce<K: Key>(grouped: &KGroupedStream<K, Self>, fold: Fold, made: Materialized<K, T>) -> KTable<K, T> {
-        grouped.try_reduce_opt_with(move |agg: T, v: &T| reduced(&fold, &agg, v), made)
+    fn reduce<K: Key>(grouped: &KGroupedStream<K, Self>, fold: Fold, store: Materialized<K, T>) -> KTable<K, T> {
+        grouped.try_reduce_opt_with(move |agg: T, v: &T| reduced(&fold, &agg, v), store)
     }
     fn reduce_in_windows(
         windowed: &TimeWindowedKStream<Dyn, Self>,
         fold: Fold,
-        made: Materialized<Dyn, T>,
+        store: Materialized<Dyn, T>,
     ) -> KTable<Windowed<Dyn>, T> {
-        windowed.try_reduce_opt_with(move |agg: T, v: Option<&T>| reduced_opt(&fold, &agg, v), made)
+        windowed.try_reduce_opt_with(move |agg: T, v: Option<&T>| reduced_opt(&fold, &agg, v), store)
     }
     fn reduce_in_sessions(
         windowed: &SessionWindowedKStream<Dyn, Self>,
         fold: Fold,
-        made: Materialized<Dyn, T>,
+        store: Materialized<Dyn, T>,
     ) -> KTable<Windowed<Dyn>, T> {
-        windowed.try_reduce_opt_with(move |agg: T, v: Option<&T>| reduced_opt(&fold, &agg, v), made)
+        windowed.try_reduce_opt_with(move |agg: T, v: Option<&T>| reduced_opt(&fold, &agg, v), store)
     }
     fn table<K: Key>(_: KTable<K, Self>) -> Result<Outcome, BuildFailure> {
         Err(BuildFailure::Unsupported("a table of optional values".into()))

@@ -91,7 +91,7 @@ struct Args {
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Returns `count + 1` if `value` is the expected sequence number `count`. Otherwise returns a negative count.
-fn in_sequence(value: &str, count: i64) -> i64 {
+fn next_count(value: &str, count: i64) -> i64 {
     if value.parse() == Ok(count) {
         count + 1
     } else {
@@ -115,7 +115,7 @@ fn user_code(value: &str, patched: bool) -> Result<String, String> {
 fn topology(args: &Args) -> Result<Topology, Failure> {
     let builder = StreamsBuilder::new();
     if args.sequenced {
-        let (patched, takes) = (args.patched, Duration::from_millis(args.slow_ms));
+        let (patched, processing_time) = (args.patched, Duration::from_millis(args.slow_ms));
         let timestamps = if args.skip_timestamps {
             TimestampExtractor::LogAndSkip
         } else {
@@ -124,8 +124,8 @@ fn topology(args: &Args) -> Result<Topology, Failure> {
         let mut values = builder
             .stream::<String, String>(Consumed::topic(args.input.as_str()).timestamps(timestamps))
             .try_map_values(move |value| {
-                if !takes.is_zero() {
-                    std::thread::sleep(takes);
+                if !processing_time.is_zero() {
+                    std::thread::sleep(processing_time);
                 }
                 user_code(value, patched)
             })
@@ -138,7 +138,7 @@ fn topology(args: &Args) -> Result<Topology, Failure> {
             .group_by_key()
             .aggregate_with(
                 || 0_i64,
-                |_, value: &String, count| in_sequence(value, count),
+                |_, value: &String, count| next_count(value, count),
                 Materialized::named("counts"),
             )
             .to_stream()
@@ -198,8 +198,8 @@ async fn start(builder: KafkaStreamsBuilder, args: &Args) -> Result<KafkaStreams
         Client::Native
     };
     let cluster = millstream::cluster::kafka::KafkaCluster::connect_with(client, &args.bootstrap, &properties)?;
-    let mistaken = millstream::testing::Mistaken::new(cluster);
-    Ok(builder.start_on(mistaken, topology(args)?).await?)
+    let cluster_with_bug = millstream::testing::Mistaken::new(cluster);
+    Ok(builder.start_on(cluster_with_bug, topology(args)?).await?)
 }
 
 async fn run(args: &Args, begin: Instant) -> Result<(), Failure> {

@@ -7,10 +7,12 @@ use millstream::prelude::*;
 type Numbers = KStream<String, i64>;
 
 /// A sequence number that no record has. An operator emits it when it detects that its own state is wrong.
-const WRONG: i64 = -1;
+const INVALID: i64 = -1;
 
 pub(crate) fn chain(values: &KStream<String, String>) -> KStream<String, String> {
-    let numbers = values.map_values(|value| value.parse().unwrap_or(WRONG)).repartition();
+    let numbers = values
+        .map_values(|value| value.parse().unwrap_or(INVALID))
+        .repartition();
     let stages = [
         deduplicate,
         rolling,
@@ -23,8 +25,8 @@ pub(crate) fn chain(values: &KStream<String, String>) -> KStream<String, String>
     numbers.map_values(i64::to_string)
 }
 
-fn checked(number: i64, expected: i64) -> i64 {
-    if number == expected { number } else { WRONG }
+fn number_if_expected(number: i64, expected: i64) -> i64 {
+    if number == expected { number } else { INVALID }
 }
 
 /// Emits the previous number again before each number, and then removes the duplicates. The previous number was usually
@@ -37,7 +39,7 @@ fn deduplicate(numbers: &Numbers) -> Numbers {
 fn rolling(numbers: &Numbers) -> Numbers {
     let mut features = Rolling::<i64>::named("features");
     let [count] = features.count("count", [days(1)]);
-    let check = move |number: &i64, all: &Features| checked(*number, all[count] - 1);
+    let check = move |number: &i64, all: &Features| number_if_expected(*number, all[count] - 1);
     numbers.group_by_key().rolling(features, check)
 }
 
@@ -45,7 +47,7 @@ fn rolling(numbers: &Numbers) -> Numbers {
 fn event_time_timers(numbers: &Numbers) -> Numbers {
     numbers.process_keyed("fired", |fired: &mut i64, event, out| match event {
         KeyedEvent::Record(number) => {
-            out.emit(checked(*number, *fired));
+            out.emit(number_if_expected(*number, *fired));
             out.timer_in("next", millis(50));
         }
         KeyedEvent::Timer(_) => *fired += 1,
@@ -57,7 +59,7 @@ fn ttl(numbers: &Numbers) -> Numbers {
     let expiring = Keyed::<String, i64>::named("expiring").ttl(millis(50));
     numbers.process_keyed(expiring, |unexpired: &mut i64, event, out| {
         if let KeyedEvent::Record(number) = event {
-            out.emit(if *unexpired == 0 { *number } else { WRONG });
+            out.emit(if *unexpired == 0 { *number } else { INVALID });
             *unexpired += 1;
         }
     })
@@ -80,6 +82,6 @@ fn wall_clock_timers(numbers: &Numbers) -> Numbers {
             held.push(*number);
             out.set_timer(&number.to_string(), At::WallClock(out.wall_clock_ms() + 150));
         }
-        KeyedEvent::Timer(_) => out.emit(if held.is_empty() { WRONG } else { held.remove(0) }),
+        KeyedEvent::Timer(_) => out.emit(if held.is_empty() { INVALID } else { held.remove(0) }),
     })
 }

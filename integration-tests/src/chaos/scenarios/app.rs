@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::super::scene::Scene;
 use super::super::{ApplicationFailure, polling::wait_until};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
-use super::{NO_OFFSETS, await_match, mentions, restart, stop};
+use super::{NO_OFFSETS, await_match, count_lines, restart, stop};
 use crate::kafka::{ObservedRecord, Signal};
 use crate::proxy::{Action, Rule, Side, api};
 
@@ -45,7 +45,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "rebalance storm: an instance joins and leaves every few seconds; no threads or file descriptors leak",
         full_count: 100,
         seconds_each: 8.0,
-        run: storm,
+        run: rebalance_storm,
     },
     Scenario {
         id: "R10",
@@ -123,7 +123,7 @@ fn chain(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-const FROZEN: Duration = Duration::from_secs(10);
+const FREEZE_DURATION: Duration = Duration::from_secs(10);
 
 fn zombie(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, round| {
@@ -133,7 +133,7 @@ fn zombie(s: &mut Execution<'_>) -> Attempt {
         let before = task_losses(&log);
         let process = scene.process(index)?;
         process.signal(Signal::Pause)?;
-        std::thread::sleep(FROZEN);
+        std::thread::sleep(FREEZE_DURATION);
         process.signal(Signal::Resume)?;
         std::thread::sleep(Duration::from_secs(1));
         scene.wait_until_running(index)?;
@@ -170,7 +170,7 @@ fn graceful_shutdown(s: &mut Execution<'_>) -> Attempt {
         s.world.random_pause(500, 2_000);
         let before = committed(s, scene)?;
         let log = scene.log(0);
-        let undone = mentions(&log, ROLLBACK_MESSAGE);
+        let rollbacks_before = count_lines(&log, ROLLBACK_MESSAGE);
         let mut process = scene.take(0)?;
         process.signal(Signal::Terminate)?;
         if !process.wait_until_ended(Duration::from_secs(10)) {
@@ -190,7 +190,7 @@ fn graceful_shutdown(s: &mut Execution<'_>) -> Attempt {
             Ok(committed_records == processed)
         })?;
         // After a rollback, records are processed more than once, so the counts may differ legitimately.
-        if committed_records != processed && mentions(&log, ROLLBACK_MESSAGE) == undone {
+        if committed_records != processed && count_lines(&log, ROLLBACK_MESSAGE) == rollbacks_before {
             let sentence = format!("{processed} records processed at a clean shutdown, {committed_records} committed");
             s.outcome.violation(sentence);
         }
@@ -239,7 +239,7 @@ fn records_between(s: &Execution<'_>, begin: &Committed, end: &Committed) -> Att
     Ok(count)
 }
 
-fn storm(s: &mut Execution<'_>) -> Attempt {
+fn rebalance_storm(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     s.world.random_pause(1_000, 2_000);
     let before = resources(scene.process(0)?.pid())?;
@@ -288,7 +288,7 @@ fn duplicate_identity(s: &mut Execution<'_>) -> Attempt {
         let other_producer = s.world.observer.producer(Some(&id))?;
         if (round / 2) % 2 == 0 {
             s.outcome.variant("transactional id, in a commit");
-            between_records_and_offsets(s, &scene.client(1))?;
+            delay_offset_commit(s, &scene.client(1))?;
         } else {
             s.outcome.variant("transactional id");
         }
@@ -299,7 +299,7 @@ fn duplicate_identity(s: &mut Execution<'_>) -> Attempt {
 
 /// Delays the client's next transactional offset commit, and returns during that delay. The transaction has written
 /// all its records by then.
-fn between_records_and_offsets(s: &Execution<'_>, client: &str) -> Attempt {
+fn delay_offset_commit(s: &Execution<'_>, client: &str) -> Attempt {
     let delay = Action::Delay(Duration::from_secs(1));
     let first = super::used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
     let offsets = Rule::new(first[0], Side::Request, delay).client(client);

@@ -56,18 +56,18 @@ const TOPIC_ROLES: [&str; 4] = ["in", "-repartition", "-changelog", "out"];
 
 /// Kills (if `hard`) or gracefully stops a broker, restarts it after `away`, and waits until all replicas are in sync.
 fn bounce(world: &mut World, broker: usize, hard: bool, away: Duration) -> Attempt {
-    let gone = Instant::now();
+    let stopped_at = Instant::now();
     if hard {
         world.kill_until_noticed(broker)?;
     } else {
         world.server.stop_broker(broker)?;
     }
-    std::thread::sleep(away.saturating_sub(gone.elapsed()));
+    std::thread::sleep(away.saturating_sub(stopped_at.elapsed()));
     world.server.start_broker(broker)?;
     world.wait_in_sync()
 }
 
-fn bounces(
+fn run_bounce_scenario(
     s: &mut Execution<'_>,
     choose_broker: impl Fn(&mut Execution<'_>, &Scene, u64) -> Attempt<usize>,
 ) -> Attempt {
@@ -81,7 +81,7 @@ fn bounces(
 }
 
 fn leader_stops(s: &mut Execution<'_>) -> Attempt {
-    bounces(s, |s, scene, round| {
+    run_bounce_scenario(s, |s, scene, round| {
         // Each topic is used in two consecutive rounds: its leader is killed once and stopped gracefully once.
         let role = TOPIC_ROLES[(round / 2) as usize % TOPIC_ROLES.len()];
         let topic = scene.topic(s.world, role)?;
@@ -91,14 +91,14 @@ fn leader_stops(s: &mut Execution<'_>) -> Attempt {
 }
 
 fn transaction_coordinator_stops(s: &mut Execution<'_>) -> Attempt {
-    bounces(s, |s, scene, round| {
+    run_bounce_scenario(s, |s, scene, round| {
         let id = scene.transactional_id((round / 2) as usize % 2)?;
         s.world.transaction_coordinator(&id)
     })
 }
 
 fn group_coordinator_stops(s: &mut Execution<'_>) -> Attempt {
-    bounces(s, |s, scene, _| s.world.group_coordinator(&scene.id))
+    run_bounce_scenario(s, |s, scene, _| s.world.group_coordinator(&scene.id))
 }
 
 /// Freezes each coordinator and leader in turn. Every seventh round freezes a random broker, maybe the controller.

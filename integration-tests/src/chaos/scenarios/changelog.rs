@@ -17,26 +17,26 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
             truncated by retention, returns OFFSET_OUT_OF_RANGE, or was deleted",
     full_count: 60,
     seconds_each: 16.0,
-    run: odd_changelogs,
+    run: unusual_changelogs,
 }];
 
 const LIMIT: Duration = Duration::from_secs(30);
 /// The time allowed for an instance to fail. If a changelog seems too short, the instance first rechecks it for 10 s.
-const ENDS_WITHIN: Duration = Duration::from_secs(60);
+const EXIT_LIMIT: Duration = Duration::from_secs(60);
 /// The time within which a running instance must commit, or a delayed restoration must fetch more records.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(5);
 
-fn odd_changelogs(s: &mut Execution<'_>) -> Attempt {
+fn unusual_changelogs(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     // Ensure that there is state to restore, whichever variant runs first.
     scene.wait_for_results(1)?;
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(200, 800);
         match round % 6 {
-            0 => aborted_inside(s, scene),
+            0 => aborted_transactions(s, scene),
             1 => control_record_last(s, scene),
             2 => compacted(s, scene),
-            3 => cut_off(s, scene),
+            3 => truncated_by_retention(s, scene),
             4 => out_of_range(s, scene),
             _ => deleted(s, scene),
         }
@@ -56,7 +56,7 @@ fn lose_state(scene: &mut Scene) -> Attempt {
     Ok(fs::remove_dir_all(scene.state_dir(0))?)
 }
 
-fn aborted_inside(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+fn aborted_transactions(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("aborted transactions");
     abort_once(s, scene, 0)?;
     scene.wait_until_running(0)?;
@@ -85,21 +85,21 @@ fn control_record_last(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
         return Err(format!("{topic} does not end with control records within {LIMIT:?}").into());
     }
     s.outcome.sometimes("the log ended in a control record", true);
-    let rolled_back = last_of_each(s, &topic, View::Everything)? != last_of_each(s, &topic, View::Committed)?;
+    let rolled_back = last_offsets(s, &topic, View::Everything)? != last_offsets(s, &topic, View::Committed)?;
     s.outcome.sometimes("the last transaction was aborted", rolled_back);
     restart(scene, 0)?;
     restart(scene, 1)
 }
 
 /// Returns the offset of the last record of each partition.
-fn last_of_each(s: &Execution<'_>, topic: &str, view: View) -> Attempt<BTreeMap<i32, i64>> {
+fn last_offsets(s: &Execution<'_>, topic: &str, view: View) -> Attempt<BTreeMap<i32, i64>> {
     let all = s.world.observer.read_all(topic, view)?;
     Ok(all.iter().map(|r| (r.partition, r.offset)).collect())
 }
 
 /// Returns whether the topic has records and every non-empty partition ends with a control record.
 fn every_end_is_a_marker(s: &Execution<'_>, topic: &str) -> Attempt<bool> {
-    let last = last_of_each(s, topic, View::Everything)?;
+    let last = last_offsets(s, topic, View::Everything)?;
     let ends = s.world.observer.watermarks(topic)?;
     let marker = |partition: i32, end: i64| last.get(&partition).map_or(end == 0, |last| last + 1 < end);
     Ok(!last.is_empty() && (0..).zip(&ends).all(|(p, (_, end))| marker(p, *end)))
@@ -109,13 +109,13 @@ fn every_end_is_a_marker(s: &Execution<'_>, topic: &str) -> Attempt<bool> {
 fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("compacted");
     let topic = scene.topic(s.world, "-changelog")?;
-    let rolled = [
+    let compaction_settings = [
         ("cleanup.policy", "compact"),
         ("segment.ms", "1000"),
         ("min.cleanable.dirty.ratio", "0.01"),
     ];
-    let not_yet = [rolled.as_slice(), &[("min.compaction.lag.ms", "3600000")]].concat();
-    s.world.observer.configure_topic(&topic, &not_yet)?;
+    let compaction_postponed = [compaction_settings.as_slice(), &[("min.compaction.lag.ms", "3600000")]].concat();
+    s.world.observer.configure_topic(&topic, &compaction_postponed)?;
     // The log cleaner compacts only inactive segments, so wait until new segments have been rolled.
     let then = s.world.observer.end_offsets(&topic)?;
     let grown = await_growth(s, &topic, &then)?;
@@ -123,24 +123,24 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     kill_both_and_lose_state(scene)?;
     // Delay each fetch response. Otherwise the whole changelog would be restored before compaction starts.
     let pause = Action::Delay(Duration::from_millis(200));
-    let slowly = Rule::new(api::FETCH, Side::Response, pause).client(&restore_client(scene));
-    let slowly = s.world.proxy.arm(slowly.times(u64::MAX));
+    let slow_fetches = Rule::new(api::FETCH, Side::Response, pause).client(&restore_client(scene));
+    let slow_fetches = s.world.proxy.arm(slow_fetches.times(u64::MAX));
     scene.start_with(0, &["--property", "consumer.fetch.message.max.bytes=1024"])?;
-    if !slowly.wait_matched(2, LIMIT) {
+    if !slow_fetches.wait_matched(2, LIMIT) {
         return Err("nothing was restored".into());
     }
-    let held_back = s.world.proxy.wall(Wall {
+    let blocked_restore = s.world.proxy.wall(Wall {
         client: restore_client(scene),
         ..Wall::default()
     });
-    await_cleaning(s, &topic, &rolled)?;
-    let read = slowly.matched();
-    drop(held_back);
+    await_cleaning(s, &topic, &compaction_settings)?;
+    let read = slow_fetches.matched();
+    drop(blocked_restore);
     s.outcome.sometimes(
         "compaction ran during restoration",
-        slowly.wait_matched(read + 2, PROGRESS_LIMIT),
+        slow_fetches.wait_matched(read + 2, PROGRESS_LIMIT),
     );
-    drop(slowly);
+    drop(slow_fetches);
     scene.wait_until_running(0)?;
     // Restart instance 0 without the small fetch size, and start instance 1 again.
     stop(scene, 0)?;
@@ -152,10 +152,10 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
 
 /// Applies `settings`, which allow compaction. Waits until a partition has fewer records but the same end offset.
 fn await_cleaning(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -> Attempt {
-    let (ends, before) = (s.world.observer.watermarks(topic)?, records_of_each(s, topic)?);
+    let (ends, before) = (s.world.observer.watermarks(topic)?, record_counts(s, topic)?);
     s.world.observer.configure_topic(topic, settings)?;
     let cleaned = wait_until(LIMIT, || {
-        let (left, now) = (records_of_each(s, topic)?, s.world.observer.watermarks(topic)?);
+        let (left, now) = (record_counts(s, topic)?, s.world.observer.watermarks(topic)?);
         let fewer = |p: i32| left.get(&p) < before.get(&p);
         let mut partitions = (0..).zip(ends.iter().zip(&now));
         Ok(partitions.any(|(p, (then, now))| then.1 == now.1 && fewer(p)))
@@ -167,7 +167,7 @@ fn await_cleaning(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -> 
     }
 }
 
-fn records_of_each(s: &Execution<'_>, topic: &str) -> Attempt<BTreeMap<i32, usize>> {
+fn record_counts(s: &Execution<'_>, topic: &str) -> Attempt<BTreeMap<i32, usize>> {
     let mut counts = BTreeMap::new();
     for record in s.world.observer.read_all(topic, View::Everything)? {
         *counts.entry(record.partition).or_default() += 1;
@@ -181,7 +181,7 @@ fn restore_client(scene: &Scene) -> String {
 
 /// Deletes the changelog's start, past the stopped instance's checkpoint, as retention would. No state is lost, because
 /// every key is written again after the deleted range.
-fn cut_off(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+fn truncated_by_retention(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("truncated by retention");
     let topic = scene.topic(s.world, "-changelog")?;
     scene.kill(0)?;
@@ -195,14 +195,14 @@ fn cut_off(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     }
     let both = [("cleanup.policy", "compact,delete")];
     s.world.observer.configure_topic(&topic, &both)?;
-    cut(s, &topic, &grown)?;
+    delete_records_before(s, &topic, &grown)?;
     restart(scene, 0)?;
     let compacted = [("cleanup.policy", "compact")];
     Ok(s.world.observer.configure_topic(&topic, &compacted)?)
 }
 
 /// Deletes the records before these offsets. Retries, because a new cleanup policy takes a moment to reach the brokers.
-fn cut(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
+fn delete_records_before(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
     let mut refused = None;
     let done = wait_until(LIMIT, || {
         refused = s.world.observer.delete_records(topic, before).err();
@@ -259,7 +259,7 @@ fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     for index in 0..2 {
         scene.start(index, &[])?;
         let mut process = scene.take(index)?;
-        if !process.wait_until_ended(ENDS_WITHIN) {
+        if !process.wait_until_ended(EXIT_LIMIT) {
             return Err(
                 ApplicationFailure(format!("instance {index} keeps running although its changelog is gone")).into(),
             );

@@ -14,16 +14,16 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
 
 /// The expected reaction of the application to an error code.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Class {
+enum Reaction {
     /// It recovers by retrying, aborting or rejoining.
     Recovers,
     /// It terminates with an actionable error.
     Fails,
 }
-use Class::{Fails, Recovers};
+use Reaction::{Fails, Recovers};
 
 /// The codes with which the transaction coordinator can reject a request within a transaction.
-const TRANSACTION_COORDINATOR_CODES: &[(i16, Class)] = &[
+const TRANSACTION_COORDINATOR_CODES: &[(i16, Reaction)] = &[
     (14, Recovers), // COORDINATOR_LOAD_IN_PROGRESS
     (16, Recovers), // NOT_COORDINATOR
     (51, Recovers), // CONCURRENT_TRANSACTIONS
@@ -32,7 +32,7 @@ const TRANSACTION_COORDINATOR_CODES: &[(i16, Class)] = &[
     (90, Recovers), // PRODUCER_FENCED
 ];
 
-const CODES: [(i16, &[(i16, Class)]); 11] = [
+const CODES: [(i16, &[(i16, Reaction)]); 11] = [
     (
         api::PRODUCE,
         &[
@@ -119,17 +119,17 @@ const CODES: [(i16, &[(i16, Class)]); 11] = [
 ];
 
 /// Requests that an instance sends at or shortly after start-up, and rarely otherwise.
-const AT_START: [i16; 4] = [
+const START_UP_APIS: [i16; 4] = [
     api::INIT_PRODUCER_ID,
     api::OFFSET_FETCH,
     api::FIND_COORDINATOR,
     api::STREAMS_GROUP_DESCRIBE,
 ];
 
-fn pairs() -> impl Iterator<Item = (i16, i16, Class)> {
+fn pairs() -> impl Iterator<Item = (i16, i16, Reaction)> {
     CODES
         .iter()
-        .flat_map(|(api_key, codes)| codes.iter().map(|(code, class)| (*api_key, *code, *class)))
+        .flat_map(|(api_key, codes)| codes.iter().map(|(code, reaction)| (*api_key, *code, *reaction)))
 }
 
 fn error_codes(s: &mut Execution<'_>) -> Attempt {
@@ -142,15 +142,15 @@ fn error_codes(s: &mut Execution<'_>) -> Attempt {
     let first = s.world.random(all.len() as u64);
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(50, 400);
-        let (api_key, code, class) = all[((first + round) as usize) % all.len()];
+        let (api_key, code, reaction) = all[((first + round) as usize) % all.len()];
         let rule = Rule::new(api_key, Side::Response, Action::Rewrite(code)).client(&scene.client(0));
         let armed = s.world.proxy.arm(rule);
-        if AT_START.contains(&api_key) {
+        if START_UP_APIS.contains(&api_key) {
             scene.kill(0)?;
             scene.start(0, &[])?;
         }
         await_match(&armed, &format!("no response of API {api_key} was seen"))?;
-        if class == Fails {
+        if reaction == Fails {
             let mut process = scene.take(0)?;
             if !process.wait_until_ended(MATCH_LIMIT) {
                 let sentence = format!("code {code} of API {api_key} must stop the instance, and did not");

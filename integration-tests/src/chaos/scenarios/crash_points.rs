@@ -45,8 +45,8 @@ const DEATH_LIMIT: Duration = Duration::from_secs(30);
 fn crash_points(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(200, 800);
-        let (point, most, trigger) = POINTS[round as usize % POINTS.len()];
-        let crossing = 1 + s.world.random(most);
+        let (point, max_hits, trigger) = POINTS[round as usize % POINTS.len()];
+        let fatal_hit = 1 + s.world.random(max_hits);
         if trigger == Trigger::Restore {
             scene.wait_for_results(1)?;
             scene.kill(0)?;
@@ -54,7 +54,7 @@ fn crash_points(s: &mut Execution<'_>) -> Attempt {
         } else {
             scene.kill(0)?;
         }
-        scene.start(0, &[("MILLSTREAM_FAILPOINT", &format!("{point}:{crossing}"))])?;
+        scene.start(0, &[("MILLSTREAM_FAILPOINT", &format!("{point}:{fatal_hit}"))])?;
         match trigger {
             Trigger::Load | Trigger::Restore => {}
             Trigger::Revoke => {
@@ -67,7 +67,7 @@ fn crash_points(s: &mut Execution<'_>) -> Attempt {
             }
         }
         if !scene.process(0)?.wait_until_ended(DEATH_LIMIT) {
-            return Err(format!("the process did not reach {point}:{crossing} (built without failpoints?)").into());
+            return Err(format!("the process did not reach {point}:{fatal_hit} (built without failpoints?)").into());
         }
         s.outcome.sometimes(point, true);
         drop(scene.take(0)?);

@@ -17,14 +17,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "the state directory of one task or of the instance is deleted between two runs",
         full_count: 20,
         seconds_each: 6.0,
-        run: deleted,
+        run: state_deleted,
     },
     Scenario {
         id: "R29",
         fault: "the state directory is rolled back to an older copy",
         full_count: 30,
         seconds_each: 10.0,
-        run: rolled_back,
+        run: state_rolled_back,
     },
     Scenario {
         id: "R30",
@@ -38,7 +38,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "the write-ahead log, which also holds the checkpoints, is torn at a random byte",
         full_count: 30,
         seconds_each: 6.0,
-        run: torn,
+        run: torn_write_ahead_log,
     },
     Scenario {
         id: "R33",
@@ -57,7 +57,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-fn deleted(s: &mut Execution<'_>) -> Attempt {
+fn state_deleted(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_500);
         scene.kill(0)?;
@@ -70,7 +70,7 @@ fn deleted(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-fn rolled_back(s: &mut Execution<'_>) -> Attempt {
+fn state_rolled_back(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, _| {
         let old = scene.state_dir(0).with_extension("old");
         scene.kill(0)?;
@@ -84,19 +84,19 @@ fn rolled_back(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-const KINDS: [&str; 5] = [".sst", ".log", "MANIFEST", "CURRENT", "kafka-streams-process-metadata"];
+const FILE_KINDS: [&str; 5] = [".sst", ".log", "MANIFEST", "CURRENT", "kafka-streams-process-metadata"];
 
 fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         state_memory_bytes: 1 << 20,
         ..SceneOptions::default()
     };
-    let mut refused = 0;
+    let mut failed_starts = 0;
     let mut scene = s.scene(options)?;
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(500, 2_000);
         scene.kill(0)?;
-        let kind = KINDS[round as usize % KINDS.len()];
+        let kind = FILE_KINDS[round as usize % FILE_KINDS.len()];
         let mut files = files_of(&scene.state_dir(0), kind)?;
         if files.is_empty() {
             // There may be no SST file yet, because memtable flushes are rare. Corrupt the write-ahead log instead.
@@ -105,7 +105,7 @@ fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
         let at = s.world.random(files.len() as u64) as usize;
         let file = files.get(at).ok_or("there is no file to corrupt")?;
         let random = s.world.random(u64::from(u32::MAX));
-        corrupt_file(file, (round as usize / KINDS.len()) % 3, random)?;
+        corrupt_file(file, (round as usize / FILE_KINDS.len()) % 3, random)?;
         scene.start(0, &[])?;
         let process = scene.process(0)?;
         if process.wait_until_running(Duration::from_secs(20)).is_none() && process.has_ended() {
@@ -114,7 +114,7 @@ fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
             if process.error().is_none_or(|e| e.is_empty()) {
                 s.outcome.violation(format!("{kind} corrupted: ended without an error"));
             }
-            refused += 1;
+            failed_starts += 1;
             fs::remove_dir_all(scene.state_dir(0))?;
             return restart(scene, 0);
         }
@@ -122,11 +122,11 @@ fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
     })?;
     s.outcome
         .notes
-        .push(format!("failed with an error: {refused}, otherwise recovered"));
+        .push(format!("failed with an error: {failed_starts}, otherwise recovered"));
     s.close(scene)
 }
 
-fn torn(s: &mut Execution<'_>) -> Attempt {
+fn torn_write_ahead_log(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, _| {
         s.world.random_pause(500, 2_000);
         scene.kill(0)?;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use super::super::scene::Scene;
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::disk::copy_dir;
-use super::{mentions, restart};
+use super::{count_lines, restart};
 
 pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R32",
@@ -32,7 +32,7 @@ fn failing_disk(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(options, |s, scene, round| {
         scene.kill(0)?;
         let with_error = if round % 2 == 0 {
-            full(s, scene)?
+            disk_is_full(s, scene)?
         } else {
             fsync_fails(s, scene, (round / 2) % 2 == 0)?
         };
@@ -90,7 +90,7 @@ fn strace(nth: u64, report: &Path) -> Vec<String> {
     .to_vec()
 }
 
-fn full(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
+fn disk_is_full(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     s.outcome.variant("ENOSPC");
     let disk = SmallDisk::mount(&scene.state_dir(0))?;
     restart(scene, 0)?;
@@ -112,16 +112,16 @@ fn full(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     restart(scene, 0)?;
     scene.kill(0)?;
     let state_dir_path = scene.state_dir(0);
-    let aside = state_dir_path.with_extension("aside");
-    copy_dir(&state_dir_path, &aside)?;
+    let backup = state_dir_path.with_extension("aside");
+    copy_dir(&state_dir_path, &backup)?;
     disk.unmount()?;
     fs::remove_dir_all(&state_dir_path)?;
-    fs::rename(aside, state_dir_path)?;
+    fs::rename(backup, state_dir_path)?;
     Ok(ended)
 }
 
 fn disk_full_errors(log: &Path) -> usize {
-    mentions(log, "No space left")
+    count_lines(log, "No space left")
 }
 
 /// A small file system mounted over a directory.
@@ -132,14 +132,14 @@ struct SmallDisk {
 impl SmallDisk {
     /// Mounts the file system, keeping the directory's contents.
     fn mount(at: &Path) -> Attempt<Self> {
-        let aside = at.with_extension("aside");
-        copy_dir(at, &aside)?;
+        let backup = at.with_extension("aside");
+        copy_dir(at, &backup)?;
         run(Command::new("mount")
             .args(["-t", "tmpfs", "-o", TMPFS_OPTIONS, "tmpfs"])
             .arg(at))?;
         let disk = Self { at: at.to_owned() };
-        copy_dir(&aside, at)?;
-        fs::remove_dir_all(aside)?;
+        copy_dir(&backup, at)?;
+        fs::remove_dir_all(backup)?;
         Ok(disk)
     }
 
@@ -188,6 +188,6 @@ fn run(command: &mut Command) -> Attempt {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(format!("{command:?}: {said} (this scenario needs root)").into())
+    let stderr_text = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    Err(format!("{command:?}: {stderr_text} (this scenario needs root)").into())
 }

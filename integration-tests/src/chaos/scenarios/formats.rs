@@ -24,8 +24,8 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
 
 /// The current format version, as in `state/src/database/layout.rs`.
 const CURRENT_FORMAT: u32 = 1;
-const MARKS: &str = "millstream-marks";
-const LAYOUT: &[u8] = b"\0layout counts";
+const METADATA_FAMILY: &str = "millstream-marks";
+const LAYOUT_KEY: &[u8] = b"\0layout counts";
 
 /// The store metadata that another version would have written.
 #[derive(Clone, Copy)]
@@ -38,15 +38,15 @@ enum StoredFormat {
 
 fn other_versions(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, round| match round % 4 {
-        0 => replaced(s, scene, StoredFormat::Format(CURRENT_FORMAT + 1)),
+        0 => restart_with_format(s, scene, StoredFormat::Format(CURRENT_FORMAT + 1)),
         1 => unknown_kind(s, scene, (round / 4) as usize % 2),
-        2 => replaced(s, scene, StoredFormat::Format(CURRENT_FORMAT - 1)),
-        _ => replaced(s, scene, StoredFormat::Nothing),
+        2 => restart_with_format(s, scene, StoredFormat::Format(CURRENT_FORMAT - 1)),
+        _ => restart_with_format(s, scene, StoredFormat::Nothing),
     })
 }
 
 /// Restarts the instances one at a time, each with state from another version.
-fn replaced(s: &mut Execution<'_>, scene: &mut Scene, found: StoredFormat) -> Attempt {
+fn restart_with_format(s: &mut Execution<'_>, scene: &mut Scene, found: StoredFormat) -> Attempt {
     s.outcome.variant(match found {
         StoredFormat::Nothing => "no format",
         _ => "another format",
@@ -80,8 +80,8 @@ fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attem
     // Put the original metadata back, so that the instances can start again.
     for (task, before) in written {
         let database = open(&task)?;
-        let marks = database.cf_handle(MARKS).ok_or("no marks")?;
-        database.put_cf(marks, LAYOUT, before)?;
+        let marks = database.cf_handle(METADATA_FAMILY).ok_or("no marks")?;
+        database.put_cf(marks, LAYOUT_KEY, before)?;
     }
     restart(scene, index)?;
     restart(scene, 1 - index)
@@ -110,22 +110,22 @@ fn open(task: &Path) -> Attempt<DB> {
 /// Rewrites the metadata of the store `counts` in one task. Returns the old metadata, or `None` if there is none.
 fn rewrite(task: &Path, found: StoredFormat) -> Attempt<Option<Vec<u8>>> {
     let database = open(task)?;
-    let marks = database.cf_handle(MARKS).ok_or("no marks")?;
-    let Some(before) = database.get_cf(marks, LAYOUT)? else {
+    let marks = database.cf_handle(METADATA_FAMILY).ok_or("no marks")?;
+    let Some(before) = database.get_cf(marks, LAYOUT_KEY)? else {
         return Ok(None);
     };
     let text = String::from_utf8(before.clone())?;
-    let another = match found {
+    let new_layout = match found {
         StoredFormat::Nothing => {
-            database.delete_cf(marks, LAYOUT)?;
+            database.delete_cf(marks, LAYOUT_KEY)?;
             return Ok(Some(before));
         }
         StoredFormat::Format(number) => text.replace(&format!("format {CURRENT_FORMAT}"), &format!("format {number}")),
         StoredFormat::UnknownKind => format!("heap of {text}"),
     };
-    if another == text {
+    if new_layout == text {
         return Err(format!("the layout {text:?} has no format").into());
     }
-    database.put_cf(marks, LAYOUT, another)?;
+    database.put_cf(marks, LAYOUT_KEY, new_layout)?;
     Ok(Some(before))
 }

@@ -15,7 +15,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
             to less than the process needs",
     full_count: 20,
     seconds_each: 12.0,
-    run: limited,
+    run: memory_limited,
 }];
 
 /// The configured memory budget for stores.
@@ -23,12 +23,12 @@ const BUDGET: usize = 64 << 20;
 /// The allowance for code, threads and client buffers.
 const OVERHEAD: u64 = 256 << 20;
 /// A cgroup limit that is too low for the process to start. The next constant is the same for `RLIMIT_DATA`.
-const TOO_LITTLE: u64 = 4 << 20;
-const TOO_LITTLE_ALLOCATED: u64 = 12 << 20;
-const UNDER_LOAD: Duration = Duration::from_secs(6);
+const TOO_LOW_RESIDENT_LIMIT: u64 = 4 << 20;
+const TOO_LOW_DATA_LIMIT: u64 = 12 << 20;
+const LOAD_DURATION: Duration = Duration::from_secs(6);
 const DEATH_LIMIT: Duration = Duration::from_secs(30);
 
-fn limited(s: &mut Execution<'_>) -> Attempt {
+fn memory_limited(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         state_memory_bytes: BUDGET,
         ..SceneOptions::default()
@@ -42,7 +42,7 @@ fn limited(s: &mut Execution<'_>) -> Attempt {
             s.outcome.variant("enough");
             scene.start_under(0, &limiter.runner(BUDGET as u64 + OVERHEAD)?)?;
             scene.wait_until_running(0)?;
-            std::thread::sleep(UNDER_LOAD);
+            std::thread::sleep(LOAD_DURATION);
             if scene.process(0)?.has_ended() {
                 s.outcome.violation("died within its memory budget and 256 MiB");
             } else {
@@ -54,7 +54,7 @@ fn limited(s: &mut Execution<'_>) -> Attempt {
             let died = scene.process(0)?.wait_until_ended(DEATH_LIMIT);
             s.outcome.sometimes("ran out of memory", died);
         }
-        end(scene)?;
+        kill_if_running(scene)?;
         restart(scene, 0)
     })?;
     let note = format!(
@@ -67,7 +67,7 @@ fn limited(s: &mut Execution<'_>) -> Attempt {
 }
 
 /// Kills the instance if it is still running.
-fn end(scene: &mut Scene) -> Attempt {
+fn kill_if_running(scene: &mut Scene) -> Attempt {
     let mut process = scene.take(0)?;
     if process.has_ended() {
         Ok(())
@@ -105,8 +105,8 @@ impl Limiter {
 
     fn too_little(&self) -> u64 {
         match self {
-            Self::Group(_) => TOO_LITTLE,
-            Self::Allocations => TOO_LITTLE_ALLOCATED,
+            Self::Group(_) => TOO_LOW_RESIDENT_LIMIT,
+            Self::Allocations => TOO_LOW_DATA_LIMIT,
         }
     }
 

@@ -132,7 +132,7 @@ fn stop_with_long_timeout(scene: &mut Scene, index: usize) -> Attempt {
 }
 
 /// Counts the log lines that contain `words`.
-fn mentions(log: &Path, words: &str) -> usize {
+fn count_lines(log: &Path, words: &str) -> usize {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     text.lines().filter(|line| line.contains(words)).count()
 }

@@ -13,7 +13,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 request is lost until the coordinator aborts the transaction",
         full_count: 100,
         seconds_each: 8.0,
-        run: end_lost,
+        run: end_txn_lost,
     },
     Scenario {
         id: "R22",
@@ -44,7 +44,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
                 responses are delayed by 3 s",
         full_count: 60,
         seconds_each: 30.0,
-        run: slow,
+        run: slow_network,
     },
     Scenario {
         id: "R25",
@@ -71,7 +71,7 @@ const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// Longer than an instance waits for a commit response. It must then find out whether the commit succeeded.
 const BEYOND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
 
-fn end_lost(s: &mut Execution<'_>) -> Attempt {
+fn end_txn_lost(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(100, 1_000);
         let client = scene.client(round as usize % 2);
@@ -253,28 +253,28 @@ fn cut_inside_a_frame(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-const SLOW_FOR: Duration = Duration::from_secs(20);
-const SLOW: Line = Line {
+const SLOW_NETWORK_DURATION: Duration = Duration::from_secs(20);
+const SLOW_LINK: Line = Line {
     latency: Duration::from_millis(400),
     bytes_per_second: 64 << 10,
 };
-const SLOW_COMMIT: Duration = Duration::from_secs(3);
+const COMMIT_RESPONSE_DELAY: Duration = Duration::from_secs(3);
 /// More rebalances than this during the fault would mean that the group never stabilizes.
 const MAX_REBALANCES: usize = 3;
 
-fn slow(s: &mut Execution<'_>) -> Attempt {
+fn slow_network(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
         let client = scene.clients();
         let rules = if round % 2 == 0 {
             s.outcome.variant("all frames");
             vec![
-                Rule::every(Side::Request, Action::Slow(SLOW)),
-                Rule::every(Side::Response, Action::Slow(SLOW)),
+                Rule::every(Side::Request, Action::Slow(SLOW_LINK)),
+                Rule::every(Side::Response, Action::Slow(SLOW_LINK)),
             ]
         } else {
             s.outcome.variant("commit responses");
-            let commit = Rule::new(api::END_TXN, Side::Response, Action::Delay(SLOW_COMMIT));
+            let commit = Rule::new(api::END_TXN, Side::Response, Action::Delay(COMMIT_RESPONSE_DELAY));
             vec![commit.commits(true).times(u64::MAX)]
         };
         let before = scene.rebalances();
@@ -282,7 +282,7 @@ fn slow(s: &mut Execution<'_>) -> Attempt {
             .into_iter()
             .map(|r| s.world.proxy.arm(r.client(&client)))
             .collect();
-        std::thread::sleep(SLOW_FOR);
+        std::thread::sleep(SLOW_NETWORK_DURATION);
         if armed.iter().any(|armed| armed.matched() == 0) {
             return Err("nothing was slowed down".into());
         }

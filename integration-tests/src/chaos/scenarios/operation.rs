@@ -26,14 +26,14 @@ pub(super) const SCENARIOS: &[Scenario] = &[
         fault: "processed records of the repartition topic are deleted every half second; `kill -9` meanwhile",
         full_count: 30,
         seconds_each: 6.0,
-        run: purged,
+        run: repartition_purged,
     },
     Scenario {
         id: "R44",
         fault: "an ACL is revoked temporarily: READ on the group, WRITE on topics, WRITE on the transactional ID",
         full_count: 12,
         seconds_each: 14.0,
-        run: denied,
+        run: acl_revoked,
     },
 ];
 
@@ -86,7 +86,7 @@ fn partitions_added(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-fn purged(s: &mut Execution<'_>) -> Attempt {
+fn repartition_purged(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         arguments: vec!["--purge-interval-ms".to_owned(), "500".to_owned()],
         ..SceneOptions::default()
@@ -109,7 +109,7 @@ const ACLS: [(i16, i16, &str); 3] = [
     (api::INIT_PRODUCER_ID, 53, "the transactional id"),
 ];
 
-fn denied(s: &mut Execution<'_>) -> Attempt {
+fn acl_revoked(s: &mut Execution<'_>) -> Attempt {
     s.run_standard(SceneOptions::default(), |s, scene, round| {
         let apis = used_apis(s, &ACLS.map(|(api_key, ..)| api_key))?;
         let acls: Vec<_> = ACLS.iter().filter(|(api_key, ..)| apis.contains(api_key)).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::super::polling::wait_until;
 use super::super::scene::Scene;
 use super::super::{ApplicationFailure, Attempt, Execution, Scenario, SceneOptions};
-use super::{END_LIMIT, both_fail, kill_and_restart, mentions};
+use super::{END_LIMIT, both_fail, count_lines, kill_and_restart};
 use crate::kafka::NewRecord;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
@@ -140,7 +140,7 @@ fn hostile_records(s: &mut Execution<'_>) -> Attempt {
             0 => {
                 s.outcome.variant("skip");
                 restart_with(scene, &["--skip-failed"])?;
-                too_large(s, &input)?;
+                check_size_limit(s, &input)?;
                 records.push(as_large_as_possible());
             }
             1 => {
@@ -174,7 +174,7 @@ fn hostile_records(s: &mut Execution<'_>) -> Attempt {
             .violation(format!("{arrived} of {sent} hostile records are in the topic"));
     }
     let dropped = (0..2)
-        .map(|index| mentions(&scene.log(index), "record dropped"))
+        .map(|index| count_lines(&scene.log(index), "record dropped"))
         .sum::<usize>();
     s.outcome
         .notes
@@ -219,7 +219,7 @@ fn invalid_times(s: &mut Execution<'_>, scene: &mut Scene, input: &str) -> Attem
         }
     }
     let words = "record without a valid timestamp dropped";
-    let dropped = |scene: &Scene| (0..2).map(|index| mentions(&scene.log(index), words)).sum::<usize>();
+    let dropped = |scene: &Scene| (0..2).map(|index| count_lines(&scene.log(index), words)).sum::<usize>();
     let before = dropped(scene);
     restart_with(scene, &["--skip-failed", "--skip-timestamps"])?;
     if !wait_until(END_LIMIT, || Ok(dropped(scene) >= before + INVALID_TIMESTAMPS.len()))? {
@@ -232,7 +232,7 @@ fn invalid_times(s: &mut Execution<'_>, scene: &mut Scene, input: &str) -> Attem
 /// The default `message.max.bytes`, which includes the batch and record headers.
 const LARGEST_BATCH: usize = 1_048_588;
 
-fn of_size(bytes: usize) -> NewRecord {
+fn record_of_size(bytes: usize) -> NewRecord {
     NewRecord {
         partition: Some(0),
         key: Some(vec![0xff]),
@@ -242,18 +242,18 @@ fn of_size(bytes: usize) -> NewRecord {
 }
 
 fn as_large_as_possible() -> NewRecord {
-    of_size(LARGEST_BATCH - 128)
+    record_of_size(LARGEST_BATCH - 128)
 }
 
 /// Checks that the broker rejects a record just above `LARGEST_BATCH`, which proves that this is the real limit. The
 /// harness's producer ignores delivery reports, so this counts the records in the topic instead.
-fn too_large(s: &mut Execution<'_>, input: &str) -> Attempt {
+fn check_size_limit(s: &mut Execution<'_>, input: &str) -> Attempt {
     let hostile = |s: &Execution<'_>| -> Attempt<usize> {
         let all = s.world.observer.read_committed(input)?;
         Ok(all.iter().filter(|r| !r.key_text().starts_with('k')).count())
     };
     let before = hostile(s)?;
-    s.world.observer.produce(input, &[of_size(LARGEST_BATCH + 1)])?;
+    s.world.observer.produce(input, &[record_of_size(LARGEST_BATCH + 1)])?;
     if hostile(s)? != before {
         return Err("the broker took a record that is too large".into());
     }
