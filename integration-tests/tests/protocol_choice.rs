@@ -1,4 +1,4 @@
-//! Real Kafka: the group protocol of an application that has no setting for it.
+//! Tests on real Kafka which group protocol an application chooses if `group_protocol` is not set.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod extended {
@@ -6,7 +6,8 @@ mod extended {
     use millstream::prelude::*;
     use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
 
-    /// Starts two instances together, checks that both join a group of this kind, and closes them.
+    /// Starts two instances, checks that both join a group of the `expected` kind, and closes them. If `first` is set,
+    /// the first instance starts earlier and uses that protocol.
     async fn run(server: &KafkaServer, id: &str, first: Option<GroupProtocol>, expected: GroupKind) {
         let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let start = |index: usize, protocol: Option<GroupProtocol>| {

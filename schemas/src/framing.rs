@@ -1,7 +1,7 @@
 //! The wire format of schema IDs.
 //!
-//! The payload is prefixed with a zero byte and a four-byte schema ID. Alternatively, the record header
-//! `__key_schema_id` or `__value_schema_id` holds the byte 1 and a 16-byte GUID, which is the same in every registry.
+//! A record normally starts with the magic byte 0 and a four-byte schema ID. Alternatively, the record header
+//! `__key_schema_id` or `__value_schema_id` holds the magic byte 1 and a 16-byte GUID, which is registry-independent.
 use millstream::dsl::serde::SerdeError;
 
 const ID_MAGIC: u8 = 0;
@@ -30,7 +30,7 @@ impl SchemaId {
         }
     }
 
-    /// Splits the identifier from the bytes that follow it.
+    /// Parses the magic byte and the schema ID at the start of `bytes`. Returns the ID and the remaining bytes.
     pub(crate) fn split(bytes: &[u8]) -> Result<(Self, &[u8]), SerdeError> {
         let split = match bytes.split_first() {
             Some((&ID_MAGIC, rest)) => rest

@@ -1,4 +1,4 @@
-//! Reads records of every format as JSON, with the writer's schema alone.
+//! Reads Avro, Protobuf and JSON Schema records as JSON values, using only the writer's schema.
 use millstream::dsl::serde::{Serde, SerdeError};
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor, SerializeOptions};
 use serde_json::Value;
@@ -49,8 +49,8 @@ impl Format for AnyFormat {
             SchemaKind::Json => Reader::Json,
         })
     }
-    /// Returns everything after the schema ID, because only the schema shows whether the record has Protobuf message
-    /// indexes. If the result is empty, `read` looks for the indexes in the payload.
+    /// Returns all bytes that follow the schema ID in the header, because the format is not known yet. For Protobuf,
+    /// they are the message indexes. If there are no such bytes, `read` looks for the indexes in the payload.
     fn split_header<'a>(&self, rest: &'a [u8]) -> Result<&'a [u8], SerdeError> {
         Ok(rest)
     }
@@ -83,7 +83,7 @@ fn invalid(error: impl ToString) -> SerdeError {
 
 fn descriptor(written: &Schema, references: &[(String, Schema)]) -> Result<FileDescriptor, SerdeError> {
     const NAME: &str = "millstream/written.proto";
-    // The global pool has Google's well-known types, for which registries have no references.
+    // Start with the global pool. It has Google's well-known types, which registries do not list as references.
     let mut pool = DescriptorPool::global();
     let references = references.iter().map(|(name, schema)| (name.as_str(), schema));
     for (name, schema) in references.chain([(NAME, written)]) {

@@ -1,7 +1,7 @@
 //! The format-independent part of a serde: schema lookup, subjects and the placement of the schema ID.
 //!
-//! *State* here means the bytes in state stores and their changelogs. A serde writes them without a topic name, so they
-//! need a subject of their own.
+//! *State* here means the bytes in state stores and their changelogs. They are serialized without a topic name, so
+//! their subject cannot be derived from a topic. `resolve_state` chooses the subject.
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, RwLock};
 
@@ -11,8 +11,8 @@ use crate::framing::{SchemaId, header};
 use crate::registry::{Reference, Registered, RegistryError, Schema, SchemaRegistry, get, put};
 use crate::subject::{SubjectName, context_of, in_context_of, subject_of_content};
 
-/// Protobuf files that Confluent's registry has built in, so Java clients register no subject for them. Other
-/// registries may lack them, so they are still referenced if they have a subject or can be registered.
+/// Protobuf files that are built into Confluent's registry, so Java clients register no subject for them. Other
+/// registries may lack these files. They are therefore still referenced if they are registered or can be registered.
 pub(crate) const CONFLUENT_IMPORTS: [&str; 2] = ["confluent/meta.proto", "confluent/type/decimal.proto"];
 
 /// A schema-based encoding of one type. Implemented by `Avro`, `Protobuf` and `Json`.
@@ -24,7 +24,7 @@ pub trait Format: Send + Sync + 'static {
     /// Prepared state for deserializing data written with one schema.
     type Reader: Send + Sync + 'static;
 
-    /// The schema of the type. References have names only.
+    /// Returns the schema of the type. Its references are identified by name, and have no version yet.
     fn schema(&self) -> &Schema;
     /// The full name of the type in its schema.
     fn name(&self) -> &str;
@@ -37,7 +37,7 @@ pub trait Format: Send + Sync + 'static {
     /// # Errors
     /// Fails if the type cannot be serialized with that schema.
     fn writer(&self, other: Option<(&Schema, &[(String, Schema)])>) -> Result<Self::Writer, SerdeError>;
-    /// Prepares for reading.
+    /// Prepares to deserialize records that were written with the schema `written` and its `references`.
     ///
     /// # Errors
     /// Fails if the type cannot be read from records with this schema.
@@ -100,7 +100,7 @@ pub trait Format: Send + Sync + 'static {
     }
 }
 
-/// How the schema for serialization is obtained.
+/// How the serde obtains the schema ID: it registers its schema, looks its schema up, or uses the latest version.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
     Registered,
@@ -110,21 +110,20 @@ enum Source {
 
 /// A serde that tags each record with its schema ID. Created by [`SchemaRegistry`].
 ///
-/// State stores and changelogs have the same bytes. [`state_subject`](Self::state_subject) describes their subject.
+/// State stores and changelogs use the same format. [`state_subject`](Self::state_subject) describes their subject.
 pub struct SchemaSerde<F: Format> {
     registry: SchemaRegistry,
     pub(crate) format: F,
-    /// `None`, here and in `source`, selects the registry's setting.
+    /// The subject name strategy. If this or `source` is `None`, the setting of the `SchemaRegistry` applies.
     subject: Option<SubjectName>,
     state_subject: Option<String>,
     source: Option<Source>,
     in_header: bool,
-    /// The writers for each topic's values and keys.
+    /// The cached schema ID and writer of each topic. Entry 0 is for values, and entry 1 for keys.
     topics: [Targets<F::Writer>; 2],
     state: OnceLock<Arc<Target<F::Writer>>>,
-    /// The readers by schema ID, and by whether the bytes come from a topic, whose schema context may differ from that
-    /// of
-    /// state.
+    /// The cached readers, keyed by `(schema ID, whether the bytes come from a topic)`. The flag is needed because a
+    /// topic and the state may use different schema contexts, in which the same ID means different schemas.
     readers: Readers<F::Reader>,
     /// The subject of the first topic that the serde read.
     input_subject: OnceLock<String>,
@@ -135,6 +134,7 @@ type Readers<R> = RwLock<HashMap<(SchemaId, bool), Arc<R>>>;
 /// The resolved schema ID and writer of each topic.
 type Targets<W> = RwLock<HashMap<String, Arc<Target<W>>>>;
 
+/// Everything that is needed to serialize for one topic, or for state: the registered schema's IDs and the writer.
 struct Target<W> {
     number: SchemaId,
     guid: Option<SchemaId>,
@@ -167,8 +167,8 @@ impl<F: Format> SchemaSerde<F> {
 
     /// Names the subject for state stores and changelogs.
     ///
-    /// By default, the serde reuses a registration under the name of the type or under the subject of the topic that it
-    /// reads. Otherwise, a running application uses `APPLICATION-TYPE-state`.
+    /// By default, the serde first looks for its schema under the type's name, and under the subject of the topic that
+    /// it reads. If the schema is not registered there, a running application uses `APPLICATION-TYPE-state`.
     #[must_use]
     pub fn state_subject(mut self, subject: &str) -> Self {
         self.state_subject = Some(subject.to_owned());
@@ -190,8 +190,8 @@ impl<F: Format> SchemaSerde<F> {
         self
     }
 
-    /// Writes the schema identifier to a record header instead of a payload prefix, so that the payload is readable
-    /// without a registry. The registry must support such identifiers. Both forms are always readable.
+    /// Writes the schema's GUID to a record header instead of prefixing the payload with its ID. The payload is then
+    /// readable without a registry. The registry must support GUIDs. Deserialization always accepts both forms.
     #[must_use]
     pub fn id_in_header(mut self) -> Self {
         self.in_header = true;
@@ -208,7 +208,7 @@ impl<F: Format> SchemaSerde<F> {
         let found = if is_internal(at) {
             self.resolve(&subject, self.own_source(), false)?
         } else {
-            // As in Confluent's serializers, `auto.register.schemas=true` takes precedence.
+            // As in Confluent's serializers, `auto.register.schemas=true` takes precedence over `use.latest.version`.
             let latest = (settings.use_latest && settings.auto_register != Some(true)).then_some(Source::Latest);
             let mut found = self.resolve(
                 &subject,
@@ -222,8 +222,8 @@ impl<F: Format> SchemaSerde<F> {
     }
 
     fn subject_at(&self, at: &SerdeContext<'_>) -> String {
-        // Internal topics ignore the registry-wide strategy. Another subject may have another schema ID, and that ID is
-        // part of the key bytes by which stores find their rows.
+        // Internal topics ignore the registry-wide strategy. A different subject could give a different schema ID. That
+        // ID is part of each stored key, so the stores would no longer find their rows.
         let default = if is_internal(at) {
             &SubjectName::Topic
         } else {
@@ -249,8 +249,8 @@ impl<F: Format> SchemaSerde<F> {
         Ok(self.state.get_or_init(|| Arc::new(found)))
     }
 
-    /// Fails unless state uses the input's schema context. Input bytes end up in state, where their schema IDs must
-    /// identify the same schemas.
+    /// Fails if the input topic uses a schema context (a namespace of schema IDs) and the state does not use the same.
+    /// Input bytes can be copied into stores, where their schema IDs must still identify the same schemas.
     fn check_state_context(&self) -> Result<(), SerdeError> {
         match self.input_subject.get().and_then(|subject| context_of(subject)) {
             Some(context) if Some(context) != self.state_subject.as_deref().and_then(context_of) => {
@@ -279,8 +279,7 @@ impl<F: Format> SchemaSerde<F> {
         if source == Source::Latest && existing(self.registry.latest(name))?.is_some() {
             return self.resolve(name, source, false);
         }
-        // Earlier releases used the type's name as the subject. It is tried first, so that their keys keep their schema
-        // ID.
+        // Earlier releases used the type's name as the subject. Try it first, so that stored keys keep their schema ID.
         for subject in [name, &own].into_iter().chain(input.map(String::as_str)) {
             if let Some(registered) = existing(self.register_or_find(subject, Source::Found, false))? {
                 return Ok(self.target_of(&registered, writer));
@@ -295,7 +294,7 @@ impl<F: Format> SchemaSerde<F> {
         )))
     }
 
-    /// Looks up the schema in the registry. No error is attributed to the record.
+    /// Registers or looks up the schema. A registry failure is an `unavailable` error, so no handler skips the record.
     fn resolve(&self, subject: &str, source: Source, normalize: bool) -> Result<Target<F::Writer>, SerdeError> {
         if source != Source::Latest {
             let writer = self.format.writer(None)?;
@@ -318,7 +317,7 @@ impl<F: Format> SchemaSerde<F> {
         }
     }
 
-    /// Registers or finds the type's schema, after its references.
+    /// Registers or looks up the schemas that the type references, and then the type's own schema.
     fn register_or_find(&self, subject: &str, source: Source, normalize: bool) -> Result<Registered, RegistryError> {
         let mut references_so_far: Vec<Reference> = Vec::new();
         let with_versions = |schema: &Schema, references_so_far: &[Reference]| {
@@ -372,7 +371,7 @@ impl<F: Format> SchemaSerde<F> {
                 }
                 let subject = input.as_deref().or(self.state_subject.as_deref()).unwrap_or_default();
                 let schema = self.registry.by_id(id, subject)?;
-                // The schema exists, so a missing reference is the fault of the registry.
+                // The schema exists, so a missing reference is a fault of the registry, not of the record.
                 let references = self.registry.references(&schema, subject).map_err(unavailable)?;
                 let reader = self.format.reader(&schema, &references).map_err(|error| {
                     let name = self.format.name();
@@ -388,7 +387,7 @@ impl<F: Format> SchemaSerde<F> {
     }
 }
 
-/// Whether the topic is one of the application's own, whose key bytes are also those of its stores.
+/// Returns whether this is a repartition or foreign-key join topic. The key bytes of such topics are used in stores.
 pub(crate) fn is_internal(at: &SerdeContext<'_>) -> bool {
     let endings = [
         "-repartition",
@@ -439,7 +438,7 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
 
     fn serialize_at(&self, value: &F::Value, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         let target = self.target(at)?;
-        // The record may have inherited the schema ID header of its input record, which readers would trust.
+        // Remove any schema ID header inherited from the input record. Readers would prefer it to the payload's prefix.
         at.headers.remove(header(at.is_key));
         if target.in_header {
             let id = target.guid.ok_or_else(|| {

@@ -28,18 +28,18 @@ impl SubjectName {
     }
 }
 
-/// The context prefix of a subject, such as `:.eu:` of `:.eu:orders-value`.
+/// Returns the schema context prefix of a subject, if it has one. For `:.eu:orders-value`, that is `:.eu:`.
 pub(crate) fn context_of(subject: &str) -> Option<&str> {
     subject.get(..subject.strip_prefix(":.")?.find(':')? + 3)
 }
 
-/// The subject of a reference, which is in the context of its parent unless it names one.
+/// Prefixes a referenced `subject` with the schema context of `parent`, unless `subject` has its own context.
 pub(crate) fn in_context_of(parent: &str, subject: &str) -> String {
     let context = context_of(parent).filter(|_| context_of(subject).is_none());
     format!("{}{subject}", context.unwrap_or_default())
 }
 
-/// A subject that only ever holds this schema, so that unrelated applications cannot conflict in it.
+/// Returns a state subject that contains a hash of the schema, so that different schemas never conflict in it.
 pub(crate) fn subject_of_content(name: &str, schema: &str) -> String {
     format!("millstream-{:016x}-{name}-state", millstream::dsl::fnv::hash64(schema))
 }

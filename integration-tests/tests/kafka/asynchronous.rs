@@ -9,8 +9,8 @@ use crate::support::{TIMEOUT, exactly_once, unique, until};
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Builds a topology whose call for the value 0 takes three transaction timeouts. Calls for values from `hangs_from` on
-/// never return.
+/// Builds a topology with one async call per record. The call for the value 0 takes three times the transaction
+/// timeout. Calls for values of `hangs_from` or more never return.
 fn topology(input: &str, output: &str, hangs_from: u32) -> Topology {
     let call = move |call: Call<String, String>| async move {
         let number: u32 = call.value.parse()?;

@@ -1,4 +1,5 @@
-//! Back-fills on real Kafka: changelog retention, rejected timestamps, and the results of the `decisions` example.
+//! Tests back-fills (processing of old input) on real Kafka: changelog retention, timestamps that the broker rejects,
+//! and whether the `decisions` example gives the same results for a backlog as for live input.
 
 use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
@@ -123,7 +124,7 @@ fn history() -> History {
         Event::Payment(card, payment) => (PAYMENTS, card.clone(), value!(payment).to_string(), *time),
         Event::Chargeback(id, chargeback) => (CHARGEBACKS, id.to_string(), value!(chargeback).to_string(), *time),
     });
-    // Make the timestamps distinct, because the test driver has no partitions by which to order equal ones.
+    // Make the timestamps distinct. Equal timestamps are ordered by partition, but the test driver has no partitions.
     customers
         .chain(events)
         .zip(0..)

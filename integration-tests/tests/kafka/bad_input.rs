@@ -1,4 +1,4 @@
-//! Bad input that only a broker can reveal: missing or deleted topics, and unreadable records.
+//! Tests errors that need a real broker: missing, deleted or recreated topics, and unreadable or oversized records.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -71,7 +71,7 @@ fn deleted_topic(server: &KafkaServer, runtime: &Runtime) {
     assert!(error.to_string().contains("leaving"), "{error}");
 }
 
-/// The application continues, whether or not it notices the deletion before the topic is recreated.
+/// Recreates the source topic. The application must continue, whether or not it has noticed the deletion in between.
 fn recreated_topic(server: &KafkaServer, runtime: &Runtime) {
     let observer = server.observer().unwrap();
     observer.create_topics(&["returning", "returned"], 1).unwrap();
@@ -86,7 +86,7 @@ fn recreated_topic(server: &KafkaServer, runtime: &Runtime) {
     observer.delete_topic("returning").unwrap();
     std::thread::sleep(Duration::from_secs(2));
     observer.create_topic("returning", 1).unwrap();
-    // The new topic is shorter than the committed offset, so the reset policy applies.
+    // The committed offset is beyond the end of the new topic, so the offset reset policy applies.
     observer.produce("returning", &[number("d", 2)]).unwrap();
     until_written(&observer, "returned", &["a", "b", "c", "d"]);
     runtime.block_on(app.close(CloseOptions::default())).unwrap();

@@ -1,5 +1,5 @@
-//! Runs the behaviour suite in memory and on Kafka. With `MILLSTREAM_TEST_BOOTSTRAP`, set
-//! `MILLSTREAM_TEST_SESSION_TIMEOUT_MS` to that cluster's session timeout for streams groups (default 45000).
+//! Runs the behaviour suite on the in-memory cluster and on Kafka. If `MILLSTREAM_TEST_BOOTSTRAP` names an external
+//! cluster, set `MILLSTREAM_TEST_SESSION_TIMEOUT_MS` to its session timeout for streams groups (default 45000).
 
 use std::{sync::Arc, time::Duration};
 

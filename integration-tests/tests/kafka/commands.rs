@@ -87,6 +87,6 @@ fn application_is_inspected_repaired_and_reset() {
     let internal = server.observer().unwrap().topics().unwrap();
     assert!(!internal.iter().any(|topic| topic.starts_with(APP)), "{internal:?}");
     close(run());
-    // The word is now in the topic twice, and both records are parsed.
+    // The topic now has "seven" twice: the original and the replayed dead letter. After the reset, both are parsed.
     assert_eq!(sums(&cluster), BTreeMap::from([("A".into(), 17), ("B".into(), 3)]));
 }

@@ -153,7 +153,7 @@ fn a_version_with_reordered_subtopologies_counts_nothing_twice_in_a_classic_grou
     assert_eq!(rejected.unwrap_err().kind(), ErrorKind::TopologyChanged);
     until_it_works(&old);
 
-    // The new version takes over the static membership and the state directory of the old one.
+    // The new version reuses the static membership and the state directory of the old version.
     runtime
         .block_on(old.close(CloseOptions::default().remain_in_group()))
         .unwrap();

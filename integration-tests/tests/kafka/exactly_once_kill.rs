@@ -19,7 +19,7 @@ const KILLS: usize = 20;
 const KEYS: u64 = 500;
 const BETWEEN_KILLS: Duration = Duration::from_millis(1_500);
 
-/// Produces records until `stop` is set. Returns the number acknowledged.
+/// Produces records until `stop` is set. Returns the number of records that the broker has acknowledged.
 fn feed(observer: &Observer, stop: &AtomicBool) -> u64 {
     let mut sent = 0;
     while !stop.load(Ordering::Relaxed) {
@@ -79,7 +79,7 @@ impl Fleet {
         AppProcess::start(binary, &options, &self.root.join(format!("app-{index}.log"))).unwrap()
     }
 
-    /// Kills an instance and starts it again on the state it left behind.
+    /// Kills an instance, and restarts it with the same state directory.
     fn kill_and_restart(&mut self, index: usize) {
         if let Some(process) = self.instances[index].take() {
             process.kill().unwrap();

@@ -5,12 +5,13 @@ use millstream_examples::fraud::Kind;
 use millstream_examples::{decisions, fraud, recommendations, word_count};
 use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
 
-/// Runs the example in its own runtime. The harness stays outside: its runtime cannot be dropped inside another.
+/// Runs an example in a new tokio runtime. Create the `KafkaServer` outside of it: the test harness has its own
+/// runtime, and tokio forbids dropping one runtime inside another.
 fn wait<T>(example: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().unwrap().block_on(example)
 }
 
-/// Adds the connection arguments for the cluster.
+/// Returns the command-line `arguments`, followed by the arguments that connect to `server`.
 fn on(server: &KafkaServer, arguments: &[&[&str]]) -> Vec<String> {
     let own = arguments.concat().into_iter().map(str::to_owned);
     own.chain(server.access().arguments()).collect()
@@ -54,7 +55,7 @@ fn fraud_on(server: &KafkaServer, options: &[&str]) {
         "2000",
     ];
     let arguments = on(server, &[&input, options]);
-    // Fails unless all generated fraud is detected.
+    // `fraud::run` returns an error unless all generated fraud is detected.
     let summary = wait(fraud::run(&fraud::Arguments::parse_from(arguments))).unwrap();
     assert!(summary.of(Kind::Burst) > 0, "{summary}");
     let written = server.observer().unwrap().read_committed(fraud::ALERTS).unwrap();
@@ -89,7 +90,7 @@ mod extended {
         let config = ServerConfig::new(1).version(version.parse().unwrap());
         let classic = &["--group-protocol", "classic"][..];
         for guarantee in [&["--exactly-once"][..], &[]] {
-            // Each example needs its own cluster, because both write to the same topics.
+            // Each run needs its own cluster, because the runs under both guarantees write to the same topics.
             let server = KafkaServer::start_with(&config).unwrap();
             fraud_on(&server, &[classic, guarantee].concat());
         }

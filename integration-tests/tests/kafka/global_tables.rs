@@ -1,4 +1,4 @@
-//! A stream joined with a global table on real Kafka: rows before the start, updates, transactions, a restart, both guarantees.
+//! Tests a global table join on Kafka: initial rows, updates, transactions and restarts, under both guarantees.
 
 use std::path::Path;
 use std::time::Duration;

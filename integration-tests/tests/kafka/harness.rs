@@ -12,8 +12,8 @@ fn records(prefix: &str) -> Vec<NewRecord> {
         .collect()
 }
 
-/// Waits for `count` committed records, and returns those read so far on timeout. The wait is needed because brokers
-/// write markers shortly after they acknowledge a commit.
+/// Waits for `count` committed records. On timeout, returns the records read so far. The wait is needed because a
+/// broker acknowledges a commit shortly before it writes the transaction markers.
 fn committed(observer: &Observer, count: usize) -> Result<Vec<ObservedRecord>> {
     observer.read_until("harness", TIMEOUT, |all| all.len() >= count)
 }

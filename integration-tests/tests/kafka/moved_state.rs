@@ -1,4 +1,4 @@
-//! Rows move between the partitions of their changelogs on real Kafka when the key encoding changes.
+//! Checks on Kafka that stored rows move to their new changelog partitions when a deployment changes the key serde.
 
 use std::{collections::BTreeMap, sync::Arc};
 

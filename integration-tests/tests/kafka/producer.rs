@@ -175,7 +175,7 @@ impl<'a> Writer<'a> {
                 !matches!(error.class, ErrorClass::Fatal | ErrorClass::Migrated),
                 "{error}"
             );
-            // The next producer completes the previous producer's transaction.
+            // A new producer with the same transactional ID makes the broker commit or abort the previous transaction.
             self.producer = producer(self.cluster, Some(id));
             if error.class == ErrorClass::Unknown && self.observer.read_committed("t").unwrap().len() as u64 == to {
                 break;
@@ -185,7 +185,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Every broker is killed once and started again while records are written, so each partition's leader moves several times.
+/// Kills and restarts every broker once while records are written, so each partition's leader moves several times.
 fn records_stay_exact_while_brokers_are_killed(transactional_id: Option<&str>) {
     let config = ServerConfig::new(3).property("min.insync.replicas", 2);
     let mut server = KafkaServer::start_with(&config).unwrap();

@@ -38,12 +38,12 @@ fn standby_replica_is_promoted() {
     feed(2);
     until("every record is counted", || written("out") >= 3 * KEYS);
     until("the copies are complete", || {
-        // If a task has moved before, its new owner has restored the other instance's counts.
+        // If a task has moved earlier, its new owner has read part of the changelog by restoration, not as a standby.
         let read = [&first, &second].map(|app| app.metrics().standby_records + app.metrics().records_restored);
         read.iter().sum::<u64>() >= written("standbys-counts-changelog")
     });
     let before = second.metrics();
-    // Stop without leaving the group, which notices only after the session timeout.
+    // A zero timeout stops the instance without leaving the group. The group notices after the session timeout.
     runtime
         .block_on(first.close(CloseOptions::default().timeout(Duration::ZERO)))
         .ok();

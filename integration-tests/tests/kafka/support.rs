@@ -20,10 +20,11 @@ use millstream_integration_tests::{
     kafka::{Access, Observer},
 };
 
-/// The timeout of every wait. It must stay well below the five minutes after which clients refresh metadata anyway.
+/// The timeout of every wait. Keep it well below five minutes, after which clients refresh their metadata anyway.
+/// Otherwise a client that fails to request a refresh would pass.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Polls until there is a value. The interval grows, because some conditions read whole topics.
+/// Calls `poll` until it returns a value. The pause between calls grows, because some callers read whole topics.
 #[track_caller]
 pub(crate) fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();

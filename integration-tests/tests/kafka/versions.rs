@@ -12,7 +12,7 @@ use crate::support::{TIMEOUT, committed_counts, exactly_once, until};
 
 const KEYS: usize = 50;
 
-/// Counts by key. If `kept` is set, adds a windowed count with that retention.
+/// Counts records by key. If `kept` is set, adds a windowed count whose store has that retention.
 fn counting(kept: Option<Duration>) -> Topology {
     let builder = StreamsBuilder::new();
     let input = builder.stream::<String, String>("in");

@@ -27,8 +27,8 @@ fn survives(simulator: &Simulator, event: &str, at_least: u64) {
     assert!(happened >= at_least, "{event}: only {happened} times");
 }
 
-/// Regression test: a task kept restoring forever if its state could not be written, and a revocation was never
-/// acknowledged if its commit could not be applied.
+/// Regression test for two bugs. A task restored forever if its state could not be written. A revocation was never
+/// acknowledged if its commit could not be written to the local database.
 #[test]
 fn task_recovers_from_a_failed_write_during_restoration_or_revocation() {
     let faults = Faults {
@@ -39,8 +39,8 @@ fn task_recovers_from_a_failed_write_during_restoration_or_revocation() {
     survives(&counting().faults(faults), "abort", 20);
 }
 
-/// Regression test: after a heartbeat response from before a rejoin, the member owned no tasks while the coordinator
-/// had assigned it all of them.
+/// Regression test: a member rejoined, and then received the response to an earlier heartbeat. It then owned no tasks,
+/// although the coordinator had assigned all tasks to it.
 #[test]
 fn lost_heartbeat_responses_leave_no_task_unassigned() {
     let faults = Faults {
@@ -50,8 +50,8 @@ fn lost_heartbeat_responses_leave_no_task_unassigned() {
     survives(&counting().faults(faults), "answer of a heartbeat lost", 10);
 }
 
-/// A heartbeat that arrives after its sender has timed out may consume an assignment, which stalled seeds 3042133,
-/// 3044082, 3061553 and 3088206. The member therefore verifies its assignment with the coordinator.
+/// A heartbeat may reach the coordinator after the member has stopped waiting. The assignment in its response is then
+/// lost, which stalled the four seeds below. The member therefore verifies its assignment with the coordinator.
 #[test]
 fn response_to_a_timed_out_heartbeat_leaves_no_task_unassigned() {
     let faults = Faults {
@@ -67,8 +67,8 @@ fn response_to_a_timed_out_heartbeat_leaves_no_task_unassigned() {
     }
 }
 
-/// A task that is promoted from a standby replica must restore only the replica's lag. The mutant `CopyIsNotUsed`
-/// violates this.
+/// A task that is promoted from a standby replica must restore only the records that the replica has not read yet. The
+/// injected bug `CopyIsNotUsed` violates this.
 #[test]
 fn promoted_standby_restores_only_its_lag() {
     let faults = Faults {
@@ -80,7 +80,7 @@ fn promoted_standby_restores_only_its_lag() {
     };
     let simulator = counting().instances(3).standbys(1).faults(faults);
     survives(&simulator, "copy of a task's state taken over", 10);
-    // Regression seeds: records that a takeover restored beyond its target offset were counted as restored twice.
+    // Regression seeds: a promoted task read past its target offset, and those records counted as restored twice.
     for seed in [5_044_814, 5_061_971, 5_092_691] {
         a_seed_survives(seed);
     }
@@ -97,7 +97,7 @@ fn unreachable_cluster_fails_no_thread() {
 }
 
 /// Regression test: each thread numbered its restorations independently, so revoking a task could cancel the
-/// restoration of another thread's task, which then never finished. The mutant `SharedTickets` reproduces this.
+/// restoration of another thread's task, which then never finished. The injected bug `SharedTickets` reproduces this.
 #[test]
 fn a_restoration_is_cancelled_only_by_its_own_thread() {
     let config = StreamsConfig::new("app")
@@ -138,8 +138,8 @@ fn clean_shutdown_commits_all_processed_records() {
     assert!(stops > 50, "only {stops} stops");
 }
 
-/// A producer that retries the end of a transaction internally, as librdkafka does, must not be reused. A delayed
-/// duplicate of its offset commit moved the committed offsets back (seed 1 of the mutant `OffsetsAskedAgain`).
+/// A producer that internally retries the end of a transaction, as librdkafka does, must not be reused. Otherwise a
+/// delayed duplicate of its offset commit can move the offsets back (seed 1 with the injected bug `OffsetsAskedAgain`).
 #[test]
 fn offsets_that_were_sent_twice_never_move_back() {
     let faults = Faults {

@@ -80,7 +80,7 @@ fn truncation_recreation_expiry_resets_and_deployments_lose_nothing_and_repeat_n
     assert!(run_without_failure(lifecycle::FIRST_SEED..lifecycle::FIRST_SEED + 100).compared > 0);
 }
 
-/// The source is recreated between a reset, whose offsets have no topic ID, and the first commit.
+/// A reset commits offsets without a topic ID. The source topic is then recreated before the first regular commit.
 #[test]
 fn an_offset_without_a_topic_id_is_not_carried_over_to_a_recreated_topic() {
     for seed in [1_862, 7_140] {
@@ -88,7 +88,7 @@ fn an_offset_without_a_topic_id_is_not_carried_over_to_a_recreated_topic() {
     }
 }
 
-/// The state updater stalls between reading an offset that `reset` has set and looking up the topic's ID.
+/// The state updater reads an offset that a reset has committed. It then stalls before it looks up the topic's ID.
 #[test]
 fn an_offset_without_a_topic_id_is_not_used_in_a_recreated_topic() {
     lifecycle::run(lifecycle::FIRST_SEED + 3_000_246, false)
@@ -117,7 +117,7 @@ fn a_start_does_not_wait_for_the_open_transaction_of_another_instance() {
     assert!(run_without_failure(seed..seed + 1).compared > 0);
 }
 
-/// The histories of these simulations are valid, and each single tampering must invalidate them.
+/// Tests the history checker. It must accept each recorded history of events, and reject it after any one `Tampering`.
 #[test]
 fn every_tampering_of_a_history_is_detected() {
     for tampering in Tampering::ALL {
@@ -171,7 +171,7 @@ fn counting() -> Simulator {
         )
 }
 
-/// Brokers expire an offset by the time of its last commit.
+/// Brokers expire an offset some time after its last commit, so an idle application must commit its offsets again.
 #[test]
 fn quiet_offsets_are_committed_once_a_minute() {
     let config = StreamsConfig::new("app").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
@@ -188,15 +188,15 @@ fn quiet_offsets_are_committed_once_a_minute() {
     );
 }
 
-/// Under at-least-once, an expired member may keep running briefly, and its last result may follow the new owner's in
-/// the changelog. The new owner's row is then older than the changelog, but correct.
+/// Under at-least-once, a member may keep running briefly after its session has expired. Its last write can then follow
+/// the new owner's write in the changelog. The new owner's row is then older than the changelog, but correct.
 #[test]
 fn at_least_once_row_may_be_older_than_a_zombies_changelog_write() {
     a_seed_survives(10_081_840);
 }
 
-/// Regression test: a heartbeat with an unknown outcome omitted a task that the thread was about to take. Two members
-/// then owned it, which caused duplicates under exactly-once.
+/// Regression test: a heartbeat omitted a task that the thread was about to start, and the heartbeat's outcome was
+/// unknown. Two members then owned the task, which caused duplicates under exactly-once.
 #[test]
 fn task_being_acquired_is_not_assigned_to_another_member() {
     [3_025_614, 3_028_578, 3_050_860, 3_072_812]
@@ -210,14 +210,14 @@ fn a_seed_survives(seed: u64) {
 }
 
 /// Regression test: a zombie resumed, produced a few results, and found the rest of its input purged. It discarded its
-/// positions, so its transaction had no offsets and was not fenced: a count went from 24 to 2.
+/// input positions. Its transaction thus had no offsets, so it was not fenced. A count went from 24 to 2.
 #[test]
 fn results_are_committed_with_an_offset_although_the_next_one_is_gone() {
     a_seed_survives(529_364);
 }
 
-/// Regression test: under at-least-once, counts that had waited for a broker were written after those of the new owner,
-/// long after their member had lost the task.
+/// Regression test: under at-least-once, a member kept unsent counts while a broker was unreachable. It wrote them long
+/// after it had lost the task, and so after the counts of the new owner.
 #[test]
 fn lost_task_discards_its_pending_output() {
     a_seed_survives(152_561);

@@ -2,9 +2,8 @@
 use super::schema::{Id, Kind, Types};
 use crate::value::{MAX_DEPTH, Mismatch, Result};
 
-/// How many items a payload may have beyond one per byte. Nulls and empty records take no bytes, so the payload's
-/// length
-/// does not limit their number.
+/// The number of array and map items that a payload may contain in addition to one item per byte. Nulls and empty
+/// records take no bytes, so without this limit a tiny payload could claim billions of items.
 const MAX_EMPTY_VALUES: usize = 1 << 20;
 
 pub(super) fn put_long(number: i64, out: &mut Vec<u8>) {
@@ -108,7 +107,7 @@ impl<'a> Input<'a> {
         self.long()?.try_into().map_err(|_| corrupt())
     }
 
-    /// Reads the index of a union branch or an enum symbol.
+    /// Reads the index of a union branch or an enum symbol, and returns the element of `choices` at that index.
     pub(super) fn choose<'c, T>(&mut self, choices: &'c [T]) -> Result<&'c T> {
         choices.get(self.number::<usize>()?).ok_or_else(corrupt)
     }
@@ -128,7 +127,7 @@ impl<'a> Input<'a> {
         str::from_utf8(self.bytes(&Kind::String)?).map_err(|_| Mismatch::new("the string is not UTF-8"))
     }
 
-    /// Reads the number of items in the next block of an array or a map, which is zero at the end.
+    /// Reads the item count of the next block of an array or a map. A count of zero marks the end of the array or map.
     pub(super) fn block(&mut self) -> Result<usize> {
         let count = self.long()?;
         if count < 0 {

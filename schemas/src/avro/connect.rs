@@ -1,4 +1,4 @@
-//! Reads records of Connect's `AvroConverter` as the payloads that its `JsonConverter` would have written.
+//! Converts records of Kafka Connect's `AvroConverter` into the JSON that its `JsonConverter` would have written.
 use std::sync::Arc;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};

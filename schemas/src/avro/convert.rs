@@ -1,6 +1,5 @@
-//! Type conversions that Avro's schema resolution does not specify. They succeed if the value fits, and existing state
-//! may
-//! depend on them.
+//! Type conversions that Avro's schema resolution does not allow, such as `long` to `int`. A conversion succeeds if the
+//! value fits the reader's type. They are supported because existing state stores may depend on them.
 use serde_json::Value;
 
 use super::binary::Input;

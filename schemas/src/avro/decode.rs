@@ -1,4 +1,4 @@
-//! Deserializes a Rust value from a payload in the reader's schema.
+//! Deserializes a Rust value from an Avro payload. The payload must already be in the reader's schema (`rewrite.rs`).
 use serde::de::value::{SeqDeserializer, StrDeserializer, U64Deserializer};
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
@@ -16,11 +16,11 @@ pub(super) struct Decoder<'a> {
     input: Input<'a>,
     /// Whether `deserialize_any` yields a decimal as bytes instead of text.
     raw_decimals: bool,
-    /// The number of named union branches that were matched with an enum variant by position alone.
+    /// How often a named union branch was matched with an enum variant by position, because no variant had its name.
     pub(super) by_position: usize,
-    /// Whether the names of variants are ignored.
+    /// Whether union branches are matched with enum variants only by position, ignoring their names.
     positional: bool,
-    /// Whether matching by name selected another variant than matching by position would have.
+    /// Set if matching a union branch by name may have selected a different variant than matching by position.
     pub(super) reordered: bool,
 }
 
@@ -50,14 +50,14 @@ impl<'a> Decoder<'a> {
     pub(super) fn read_as<T: DeserializeOwned>(&mut self, root: Id) -> Result<T> {
         let start = self.input;
         T::deserialize(self.at(root, 0)?).or_else(|error| {
-            // Try again with decimals as bytes. Serde buffers flattened structs and tagged enums before it knows the
-            // types of their fields, so the first attempt had to guess that a decimal is wanted as text.
+            // Serde buffers flattened structs and tagged enums before it knows the types of their fields. The first
+            // attempt therefore had to guess that decimals are wanted as text. Try again with decimals as bytes.
             (self.input, self.raw_decimals, self.by_position) = (start, true, 0);
             T::deserialize(self.at(root, 0)?).map_err(|_| error)
         })
     }
 
-    /// Starts a value. For a union, this reads the branch index.
+    /// Returns a deserializer for the next value, whose type is `id`. For a union, this reads the branch index.
     #[inline]
     fn at(&mut self, id: Id, depth: usize) -> Result<Item<'_, 'a>> {
         let (id, union) = match &self.types[id].kind {
@@ -86,13 +86,13 @@ struct Item<'d, 'a> {
     depth: usize,
 }
 
-/// Which part of a union the Rust type has already matched.
+/// Tells whether an enclosing Rust type has already accounted for a part of the value's union.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Plain,
-    /// An `Option` stands for the null branch.
+    /// The value is inside an `Option`, whose `None` represents the null branch.
     InOption,
-    /// An enum variant stands for this branch.
+    /// The value is inside the enum variant that represents its branch.
     InVariant,
 }
 
@@ -163,7 +163,7 @@ fn too_long() -> Mismatch {
     Mismatch::new("the value has more elements than the Rust type")
 }
 
-/// Visits a float. `serde_json::Value` gets a non-finite number as text, because it would turn the number into null.
+/// Visits a float. NaN and infinity are passed to a `serde_json::Value` as text, because it would turn them into null.
 fn visit_float<'de, V: Visitor<'de>>(number: f64, visitor: V) -> Result<V::Value> {
     match non_finite(number) {
         Some(text) if is_json::<V::Value>() => visitor.visit_str(text),
@@ -314,7 +314,7 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
     }
 }
 
-/// A union branch and the variants of the enum that it is read into.
+/// A value in a union, and the variant names of the Rust enum into which the value is deserialized.
 struct Branch<'d, 'a>(Item<'d, 'a>, Names);
 
 impl<'de, 'd, 'a> EnumAccess<'de> for Branch<'d, 'a> {
@@ -339,8 +339,9 @@ impl<'de, 'd, 'a> EnumAccess<'de> for Branch<'d, 'a> {
             item.union = &[];
             return Ok((seed.deserialize(StrDeserializer::<Mismatch>::new(name))?, item));
         }
-        // Fall back to the position. Serde lists aliases among the variants, so `index` may name the wrong one here.
-        // The check is therefore limited to named branches, the only kind that can be mistaken for another.
+        // No variant has the branch's name, so use the position. Fail if the variant there is missing or is named after
+        // another branch. Serde lists aliases among the variants, so `variants[index]` may be the wrong name. The check
+        // is therefore limited to named branches, because only those can be mistaken for each other.
         if item.node.is_named() && variants.get(index).is_none_or(|name| item.called(name).is_some()) {
             return Err(item.unmatched());
         }
@@ -387,6 +388,7 @@ impl<'de> SeqAccess<'de> for Single<'_, '_> {
     }
 }
 
+/// Deserializes the unread fields of a record, as a sequence or as a map.
 struct Fields<'d, 'a> {
     decoder: &'d mut Decoder<'a>,
     rest: &'a [Field],
@@ -424,10 +426,11 @@ fn no_key() -> Mismatch {
     Mismatch::new("the Rust type reads a value without a key")
 }
 
+/// Deserializes an array or a map, which Avro encodes as a series of blocks of items.
 struct Blocks<'d, 'a> {
     decoder: &'d mut Decoder<'a>,
     item: Id,
-    /// Items left in the current block; zero only at the end.
+    /// The number of unread items in the current block. It is zero only at the end of the array or map.
     left: usize,
     depth: usize,
 }

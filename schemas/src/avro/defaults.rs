@@ -53,7 +53,7 @@ fn put(types: &Types, id: Id, value: &Value, depth: usize, out: &mut Vec<u8>) ->
             put(types, *item, value, depth, out)
         }),
         (Kind::Bytes | Kind::Fixed(_), Value::String(text)) => {
-            // Each code point is one byte. A UUID may also be given as text.
+            // A default for bytes is a string with one code point per byte. A UUID may also be given as text.
             let bytes: Option<Vec<u8>> = text.chars().map(|c| u8::try_from(c).ok()).collect();
             let mut encoder = Encoder::new(types);
             let written = encoder.put(id, &Datum::Bytes(bytes.ok_or_else(invalid)?), out);

@@ -1,4 +1,4 @@
-//! Encodes a Rust value with a schema. Types with a derived schema get the same bytes as from `apache-avro`.
+//! Encodes a Rust value as Avro. For a type with a derived schema, the bytes are the same as `apache-avro` writes.
 use super::binary::{Input, put_bytes, put_items, put_long, put_size};
 use super::defaults::put_default;
 use super::schema::{Field, Id, Kind, Node, Types};
@@ -7,10 +7,10 @@ use crate::value::{Datum, Mismatch, Result, UNSIZED, parse_non_finite};
 
 pub(super) struct Encoder<'a> {
     types: &'a Types,
-    /// The number of enum variants that were matched with a named union branch by position alone.
+    /// How often an enum variant was matched with a named union branch by position, because no branch had its name.
     pub(super) by_position: usize,
     pub(super) variants: Variants,
-    /// Whether matching by name selected another branch than matching by position would have.
+    /// Set if matching a variant by name has selected a different union branch than matching by position would have.
     pub(super) reordered: bool,
 }
 
@@ -24,6 +24,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
+    /// Appends `datum` to `out`, encoded as the type `id`. A `Datum` is a value that serde has serialized into memory.
     pub(super) fn put(&mut self, id: Id, datum: &Datum, out: &mut Vec<u8>) -> Result<()> {
         let node = &self.types[id];
         match (&node.kind, datum) {
@@ -66,7 +67,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Splits a collection of unknown length into blocks as `apache-avro` does, so that key bytes stay the same.
+    /// Splits a collection of unknown length into blocks as `apache-avro` does, so that stored keys keep their bytes.
     fn sized_blocks(&self, kind: &Kind, item: Id, whole: &[u8], out: &mut Vec<u8>) -> Result<()> {
         const BLOCK_SIZE: usize = 1024;
         let mut input = Input::new(whole);
@@ -98,7 +99,7 @@ impl<'a> Encoder<'a> {
     ) -> Result<()> {
         let mut used = 0;
         for field in fields {
-            // Usually the fields are in the order of the schema.
+            // Try the next value first, because the values are usually in the order of the schema's fields.
             let value = values
                 .get(used)
                 .into_iter()
@@ -119,7 +120,7 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    /// Encodes a value as a union branch. `in_option` is whether an enclosing `Option` stands for the null branch.
+    /// Encodes a value as a union branch. `in_option` is true inside an `Option`, whose `None` is the null branch.
     fn union(&mut self, branches: &[Id], datum: &Datum, in_option: bool, out: &mut Vec<u8>) -> Result<()> {
         let types = self.types;
         let called = |name| types.branch_named(branches, name);
@@ -141,8 +142,8 @@ impl<'a> Encoder<'a> {
         }
         let by_name = called(variant.name).filter(|id| match (self.variants, content) {
             (Variants::ByPosition, _) => false,
-            // A variant with `#[serde(skip)]` has no branch in a derived schema, but still counts in the index that
-            // serde reports here. The name is therefore used if the branch is clearly the variant's own.
+            // A variant with `#[serde(skip)]` has no branch in a derived schema, but serde still counts it in
+            // `variant.index`. So prefer the branch with the variant's name, if it clearly belongs to this variant.
             (Variants::Derived, None) => matches!(&types[*id].kind, Kind::Record(fields) if fields.is_empty()),
             (Variants::Derived, Some(content)) => {
                 types[*id].variant_content().is_some() || is_own_type(&types[*id], content)
@@ -182,7 +183,8 @@ impl<'a> Encoder<'a> {
         )
     }
 
-    /// Chooses the branch for a value that is not an enum variant: the one of its own type, or else the first that fits.
+    /// Encodes a value that is not an enum variant as a union branch. Prefers a branch of exactly the value's type.
+    /// Otherwise it uses the first branch that the value fits.
     fn untagged(&mut self, branches: &[Id], datum: &Datum, out: &mut Vec<u8>) -> Result<()> {
         let types = self.types;
         let has_own = branches.iter().any(|id| is_own_type(&types[*id], datum));
@@ -223,6 +225,7 @@ fn has_name_or_alias(field: &Field, name: &str) -> bool {
     field.name == name || field.aliases.iter().any(|alias| alias == name)
 }
 
+/// Returns whether `node` is exactly the Avro type that corresponds to the value's Rust type.
 fn is_own_type(node: &Node, datum: &Datum) -> bool {
     match (&node.kind, datum) {
         (Kind::Record(fields), Datum::Tuple("", items)) => fields.len() == items.len(),

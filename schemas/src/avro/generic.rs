@@ -1,4 +1,4 @@
-//! Reads Avro records with the writer's schema alone.
+//! Reads Avro records using only the writer's schema, without a reader's schema.
 use std::marker::PhantomData;
 
 use millstream::dsl::serde::{Serde, SerdeError};
@@ -14,7 +14,7 @@ impl SchemaRegistry {
     /// Creates a deserializer for Avro records of any schema, like Java's `GenericRecord`. `T` is
     /// `serde_json::Value`, or a struct with some of the fields.
     ///
-    /// It has no schema to serialize with. Give stores and output topics another serde, such as `json`.
+    /// This serde has no schema, so it cannot serialize. Use another serde, such as `json`, for stores and sinks.
     #[must_use]
     pub fn avro_generic<T: DeserializeOwned + 'static>(&self) -> impl Serde<T> + use<T> {
         SchemaSerde::new(self, Generic::<T>::new())

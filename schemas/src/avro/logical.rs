@@ -19,7 +19,7 @@ pub(super) enum Logical {
         of: Temporal,
         local: bool,
     },
-    /// The fixed types that `#[derive(AvroSchema)]` gives to integers that do not fit a long.
+    /// `#[derive(AvroSchema)]` represents `u64`, `u128` and `i128` as `fixed` types, because they do not fit a `long`.
     U64,
     U128,
     I128,
@@ -84,7 +84,8 @@ impl Node {
         }))
     }
 
-    /// Converts a value to the underlying type. Returns `None` if no conversion applies.
+    /// Converts a value to the Avro type that underlies the logical type, such as a date string to a number of days.
+    /// Returns `None` if no conversion applies.
     pub(super) fn to_underlying(&self, datum: &Datum) -> Result<Option<Datum>> {
         let Some(logical) = self.logical else { return Ok(None) };
         let is_string = matches!(self.kind, Kind::String);

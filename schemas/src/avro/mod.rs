@@ -1,8 +1,7 @@
 //! Avro serdes.
 //!
-//! `apache-avro` is used to derive schemas, but not to encode or decode. It resolves values after decoding, when their
-//! type
-//! names are lost, so it confuses union branches and ignores aliases.
+//! `apache-avro` is used to derive schemas, but not to encode or decode. It applies schema resolution to values that
+//! are already decoded and have lost their type names. It therefore confuses union branches and ignores aliases.
 mod binary;
 mod connect;
 mod convert;
@@ -91,11 +90,11 @@ impl SchemaRegistry {
         self.avro_with_references(schema, &[])
     }
 
-    /// Like [`avro_of`](Self::avro_of) for a schema that uses named types from other schemas. List each of them after
-    /// those that it uses. Each has the full name of its type as its subject.
+    /// Like [`avro_of`](Self::avro_of), for a schema that uses named types from other schemas. `references` has the
+    /// texts of those schemas, dependencies first. The subject of each reference is the full name of its type.
     ///
     /// # Errors
-    /// Fails if a text is not a valid schema, or uses a type that no earlier one defines.
+    /// Fails if a text is not a valid schema, or uses a type that no earlier reference defines.
     pub fn avro_with_references<T>(
         &self,
         schema: &str,
@@ -115,8 +114,8 @@ impl<T> Avro<T> {
         let mut roots: Vec<Id> = Vec::new();
         let mut add = |text: &str| -> Result<(String, Schema), Mismatch> {
             types.add(text)?;
-            // Find the earlier schemas that this one uses. The root of a schema has a lower ID than the types that it
-            // defines, so a type belongs to the last root whose ID is not above its own.
+            // Find the references that this schema uses. Type IDs are assigned in parsing order, starting with the root
+            // of each schema. So a type belongs to the last schema whose root ID is not greater than the type's ID.
             let used: Vec<Id> = types
                 .mentioned
                 .iter()
@@ -146,11 +145,11 @@ impl<T> Avro<T> {
                 "a referenced schema must be a record, an enum or a fixed type",
             ));
         }
-        // Earlier releases accepted any schema that `apache-avro` parses. If such a schema has an invalid default, only
-        // the records that need the default fail.
+        // Earlier releases accepted any schema that `apache-avro` parses, even with an invalid default. Such a schema
+        // is still accepted. Only the records that need the invalid default fail.
         defaults::check_defaults(&types)
             .or_else(|error| apache_avro::Schema::parse_str(text).map(drop).map_err(|_| error))?;
-        // The name is part of subjects, so an unnamed type needs a unique one.
+        // Subjects can contain the type's name. An unnamed type, such as an array, uses its canonical form as its name.
         if !types[types.root].is_named()
             && let Ok(parsed) = apache_avro::Schema::parse_str(text)
         {
@@ -178,9 +177,8 @@ fn encode<T: Serialize + DeserializeOwned>(
     encoder.variants = variants;
     encoder.put(types.root, &Datum::capture(value, is_human_readable())?, out)?;
     if encoder.by_position > 0 {
-        // A variant was matched with its union branch by position. Another variant may have the name of that branch,
-        // and would then be chosen when the value is read. Serialization shows only one variant, so read the value back
-        // to check.
+        // An enum variant was matched with a union branch by position. If a different variant has that branch's name,
+        // the decoder would choose the wrong variant. The encoder cannot see the other variants, so decode to check.
         let mut decoder = Decoder::new(types, &out[start..]);
         decoder.read::<T>()?;
         if decoder.by_position != encoder.by_position {
@@ -196,16 +194,17 @@ fn encode<T: Serialize + DeserializeOwned>(
     Ok(encoder.reordered)
 }
 
-/// Returns `apache-avro`'s process-wide setting. It is read through the setter, which returns the value in effect.
+/// Returns `apache-avro`'s process-wide `human_readable` setting. Its setter returns the value that is in effect.
 fn is_human_readable() -> bool {
     apache_avro::util::set_serde_human_readable(apache_avro::util::DEFAULT_SERDE_HUMAN_READABLE)
 }
 
-/// Returns whether the schema is a top-level `bytes`, which Confluent's serializers write without its length.
+/// Returns whether the whole schema is `bytes`. Confluent's serializers write such a value without a length prefix.
 fn is_top_level_bytes(types: &Types) -> bool {
     matches!(types[types.root].kind, Kind::Bytes) && types[types.root].logical.is_none()
 }
 
+/// Adds the length prefix that a top-level `bytes` value lacks. Returns any other payload unchanged.
 fn with_length<'a>(writer: &Types, payload: &'a [u8]) -> Cow<'a, [u8]> {
     if !is_top_level_bytes(writer) {
         return payload.into();
@@ -217,7 +216,7 @@ fn with_length<'a>(writer: &Types, payload: &'a [u8]) -> Cow<'a, [u8]> {
 
 impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
     type Value = T;
-    /// `None` means the type's own schema.
+    /// The schema to serialize with, or `None` for the type's own schema.
     type Writer = Option<Types>;
     type Reader = Plan;
 

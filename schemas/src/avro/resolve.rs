@@ -1,6 +1,6 @@
-//! Schema resolution: compares a writer's and a reader's schema once, and plans how to rewrite payloads.
+//! Avro schema resolution. Compares the writer's and the reader's schema once, and builds a `Plan` to rewrite payloads.
 //!
-//! As in Java, a mismatch fails only the records that reach it, for example those with an unknown union branch.
+//! As in Java, a mismatch fails only the records that it affects, such as records with an unknown union branch.
 use std::collections::HashMap;
 use std::mem::discriminant;
 
@@ -30,7 +30,7 @@ struct Resolver<'a> {
     writer: &'a Types,
     reader: &'a Types,
     steps: Vec<Step>,
-    /// Pairs that are resolved or in progress, so that recursive types terminate.
+    /// The step for each `(writer type, reader type)` that is resolved or in progress. This ends recursion in schemas.
     known: HashMap<(Id, Id), StepId>,
 }
 
@@ -48,6 +48,7 @@ impl Resolver<'_> {
         if let Some(known) = self.known.get(&(from, to)) {
             return *known;
         }
+        // Reserve the step with a placeholder, so that a recursive type can refer to it.
         let id = self.push(Step::Union(Vec::new()));
         self.known.insert((from, to), id);
         self.steps[id] = self.compare(from, to).unwrap_or_else(Step::Fail);
@@ -119,8 +120,8 @@ impl Resolver<'_> {
         };
         let through_text = Some(Step::ThroughText(from, to));
         let is_string = |node: &Node| matches!(node.kind, Kind::String);
-        // Java copies the underlying value even if that changes its meaning, as with another scale or unit. Here such a
-        // value is converted through its text, or rejected.
+        // Java copies the underlying value even if that changes its meaning, for example if the decimal scale or the
+        // time unit differs. Here such a value is converted through its text form, or rejected.
         match (written.logical, wanted.logical) {
             (None, None) => plain,
             (old, new) if old == new && same_kind(written, wanted) && plain.is_some() => plain,
@@ -164,7 +165,7 @@ impl Resolver<'_> {
         self.push(step.unwrap_or_else(Step::Fail))
     }
 
-    /// Finds the reader's branch for a written type. `siblings` are the branches of the writer's union, if any.
+    /// Returns the index of the reader's branch for the writer's type `from`. `siblings` is the writer's union, if any.
     fn choose(&self, from: Id, siblings: &[Id], branches: &[Id]) -> Result<usize> {
         let written = &self.writer[from];
         let rivals = || {
@@ -183,6 +184,8 @@ impl Resolver<'_> {
                 .collect()
         };
         let is_only_choice = rivals().next().is_none() && self.reader.only_branch(branches).is_some();
+        // The rules, from strictest to loosest: the same name and logical type, a matching full name or alias, and a
+        // matching unqualified name. The first rule that finds exactly one branch decides.
         let matches = [
             same(&|wanted| wanted.name == written.name && wanted.logical == written.logical),
             same(&|wanted| has_name(wanted, written)),
@@ -192,7 +195,7 @@ impl Resolver<'_> {
                     .any(|name| unqualified(&name) == unqualified(&written.name))
                     && !rivals().any(|rival| has_name(wanted, rival))
             }),
-            // If there is only one candidate, its name does not matter, as outside of unions.
+            // If there is only one candidate, its name is ignored. Names are also ignored outside of unions.
             same(&|_| is_only_choice),
         ];
         let promoted = || {

@@ -1,4 +1,4 @@
-//! Rewrites a payload from the writer's schema into the reader's, following a plan.
+//! Rewrites an Avro payload from the writer's schema into the reader's schema, following a `Plan` from `resolve.rs`.
 use std::borrow::Cow;
 
 use super::binary::{Input, deeper, put_bytes, put_size};
@@ -9,7 +9,7 @@ use crate::value::{Datum, Mismatch, Result};
 
 pub(super) type StepId = usize;
 
-/// The result of resolving a pair of schemas.
+/// The steps that convert a payload of one writer's schema into the reader's schema.
 pub struct Plan {
     pub(super) writer: Types,
     pub(super) steps: Vec<Step>,
@@ -17,24 +17,25 @@ pub struct Plan {
 }
 
 pub(super) enum Step {
-    /// This type of the writer has the same bytes in both schemas.
+    /// Copies a value of this type in the writer's schema, because both schemas encode it in the same way.
     Copy(Id),
     LongToFloat,
     LongToDouble,
     FloatToDouble,
-    /// Converts between two representations of a logical type.
+    /// Converts a logical type from the writer's type (the first ID) to the reader's type, through its text form.
     ThroughText(Id, Id),
-    /// A resolution outside the specification.
+    /// Converts from the writer's type to the reader's type in a way that the specification lacks. See `convert.rs`.
     Convert(Id, Id),
-    /// The reader's index for each symbol of the writer.
+    /// Maps an enum. For each symbol of the writer, it has the reader's index, or `None` if reading must fail.
     Symbols(Vec<Option<usize>>),
     Items {
         item: StepId,
+        /// True for a map, whose items have a string key, and false for an array.
         keyed: bool,
     },
-    /// Reads the writer's branch index.
+    /// Reads the branch index of the writer's union, and runs the step at that index.
     Union(Vec<StepId>),
-    /// Writes the reader's branch index.
+    /// Writes this branch index of the reader's union, and then runs the step.
     Branch(usize, StepId),
     Record(RecordStep),
     Fail(Mismatch),
@@ -43,8 +44,9 @@ pub(super) enum Step {
 pub(super) struct RecordStep {
     /// The types of the writer's fields.
     pub(super) written: Vec<Id>,
-    /// The reader's fields.
+    /// The name of each field of the reader, and where its value comes from.
     pub(super) fields: Vec<(String, FieldSource)>,
+    /// Whether the reader needs the fields in a different order than the writer wrote them.
     pub(super) reordered: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Parsed Avro schemas. Names are not validated: producers use characters that the specification forbids.
+//! Parses Avro schemas. Names are not validated, because some producers use characters that the specification forbids.
 use std::collections::HashMap;
 use std::ops::Index;
 
@@ -16,13 +16,13 @@ pub struct Types {
     pub(super) nodes: Vec<Node>,
     named: HashMap<String, Id>,
     pub(super) root: Id,
-    /// The types of earlier schemas that the last added schema references.
+    /// The types that the most recently added schema uses, but that an earlier schema defines.
     pub(super) mentioned: Vec<Id>,
 }
 
 pub struct Node {
     pub(super) kind: Kind,
-    /// The full name of a named type; otherwise Avro's name of the kind.
+    /// The full name of a record, enum or fixed type. For other types, it is Avro's type name, such as `long`.
     pub(super) name: String,
     pub(super) logical: Option<Logical>,
     /// The JSON attributes, without nested types.
@@ -93,7 +93,7 @@ impl Node {
         self.name == name || unqualified(&self.name) == name
     }
 
-    /// The full name and the full aliases.
+    /// Returns the type's aliases and its name, all qualified with their namespace.
     pub(super) fn names(&self) -> impl Iterator<Item = String> {
         let aliases = strings(&self.attributes["aliases"]).into_iter().flatten();
         aliases
@@ -108,7 +108,7 @@ impl Node {
         }
     }
 
-    /// The content of a record that `#[derive(AvroSchema)]` wraps around a newtype variant.
+    /// If this is the record that `#[derive(AvroSchema)]` wraps around a newtype variant, returns the wrapped type.
     pub(super) fn variant_content(&self) -> Option<Id> {
         self.only_field()
             .filter(|_| self.attributes["org.apache.avro.rust.union_of_records"] == true)
@@ -124,7 +124,7 @@ impl Index<Id> for Types {
 }
 
 impl Types {
-    /// Parses a schema, which may use the types of earlier ones, and makes it the root.
+    /// Parses a schema and makes it the `root`. The schema may use the named types of schemas that were added earlier.
     pub(super) fn add(&mut self, text: &str) -> Result<()> {
         self.mentioned.clear();
         let json = serde_json::from_str(text).map_err(|error| Mismatch::new(error.to_string()));
@@ -147,8 +147,7 @@ impl Types {
         others.next().copied().filter(|_| others.next().is_none())
     }
 
-    /// Parses a type. `first` is the ID of the first type of the schema being parsed; lower IDs belong to earlier
-    /// schemas.
+    /// Parses a type. `first` is the lowest ID of the schema being parsed. Lower IDs belong to earlier schemas.
     fn parse(&mut self, json: &Value, namespace: &str, first: Id) -> Result<Id> {
         let name = match json.get("type").unwrap_or(json) {
             Value::String(name) => name.as_str(),
@@ -201,7 +200,7 @@ impl Types {
             Some("enum") => Kind::Enum(strings(&json["symbols"]).ok_or_else(|| invalid("symbols"))?),
             _ => Kind::Record(Vec::new()),
         };
-        // The name is defined before the fields, which may refer to it.
+        // Define the name before parsing the fields, because a field of a recursive record refers to it.
         let id = self.push(kind, &name, json);
         if self
             .named

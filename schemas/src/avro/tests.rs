@@ -1,4 +1,4 @@
-//! Compares schema resolution with Java Avro 1.12.2, on pairs from `tests/java/AvroPairs.java`.
+//! Compares schema resolution with Java Avro 1.12.2, on pairs of schemas that `tests/java/AvroPairs.java` generates.
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::Value;
 
@@ -16,7 +16,7 @@ fn parsed(text: &str) -> Types {
     types
 }
 
-/// The bytes of a value without the division of arrays and maps into blocks.
+/// Formats an encoded value for comparison, ignoring how its arrays and maps are divided into blocks.
 fn unblocked(types: &Types, id: Id, input: &mut Input<'_>) -> String {
     match &types[id].kind {
         Kind::Record(fields) => fields.iter().map(|field| unblocked(types, field.id, input)).collect(),
@@ -46,7 +46,7 @@ fn columns(line: &str) -> [&str; 5] {
     line.split('\t').collect::<Vec<_>>().try_into().unwrap()
 }
 
-/// Set `MILLSTREAM_AVRO_PAIRS` to the path of a larger generator output to check more pairs.
+/// To check more pairs, set `MILLSTREAM_AVRO_PAIRS` to the path of a larger file from `AvroPairs.java`.
 #[test]
 fn resolution_gives_the_value_of_java_or_both_fail() {
     let pairs =

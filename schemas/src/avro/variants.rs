@@ -1,8 +1,8 @@
-//! Matches enum variants with union branches, by name or by position.
+//! Matches Rust enum variants with Avro union branches, by name or by position.
 //!
-//! Earlier releases matched by position. A store can hold state that such a release wrote, and also records that other
-//! producers wrote by name, under the same schema ID. So if both ways of matching succeed and disagree, only the user
-//! can say which one applies. *State* here means the bytes in stores and internal topics.
+//! Earlier releases matched by position, whereas other producers match by name. *State*, meaning the bytes in stores
+//! and internal topics, can contain records of both kinds under the same schema ID. If matching by name and by position
+//! both succeed but disagree, the serde cannot tell which is right. It then fails until the user chooses.
 use millstream::dsl::serde::SerdeError;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -15,26 +15,26 @@ use crate::value::Mismatch;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Variants {
-    /// Matches by name, but fails on state that would decode differently by position.
+    /// The user has not chosen. Matches by name, but fails on state that would decode differently by position.
     Unspecified,
-    /// The schema is derived, so each union is in the order of its enum. A name matches only the variant's own record.
+    /// The schema is derived, so unions are in enum order. A name matches only a branch that belongs to the variant.
     Derived,
     ByName,
     ByPosition,
 }
 
 impl<T: Serialize + DeserializeOwned + 'static> SchemaSerde<Avro<T>> {
-    /// Matches enum variants with union branches by position alone, to keep the state of a release that did so.
+    /// Matches enum variants with union branches only by position, to read state that an earlier release wrote so.
     ///
-    /// Use this serde only for stores and repartition topics: other programs go by the names of the branches.
+    /// Use this serde only for stores and repartition topics, because other programs match branches by name.
     #[must_use]
     pub fn variants_by_position(mut self) -> Self {
         self.format.variants = Variants::ByPosition;
         self
     }
 
-    /// Declares that no state was written by position. Needed only if an enum and its union list interchangeable
-    /// types in different orders.
+    /// Matches enum variants with union branches by name, and declares that no state was written by position. This is
+    /// needed only if an enum and its union list interchangeable types in different orders.
     #[must_use]
     pub fn variants_by_name(mut self) -> Self {
         self.format.variants = Variants::ByName;
@@ -43,6 +43,8 @@ impl<T: Serialize + DeserializeOwned + 'static> SchemaSerde<Avro<T>> {
 }
 
 impl<T: Serialize + DeserializeOwned> Avro<T> {
+    /// Encodes a value with the schema `other`, or else with the type's own schema. `is_state` is true for stores and
+    /// internal topics, where a value is rejected if an earlier release would have encoded it differently.
     pub(super) fn put(
         &self,
         other: Option<&Types>,
@@ -54,6 +56,7 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
             Some(other) if self.variants == Variants::Derived => (other, Variants::Unspecified),
             _ => (other.unwrap_or(&self.types), self.variants),
         };
+        // `encode` returns `Ok(false)` if matching by name and by position select the same branches.
         let written = encode(types, value, variants, out);
         if is_state
             && self.is_undecided()
@@ -65,6 +68,7 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
         written.map(drop).map_err(|error| unfit(&self.name, &error))
     }
 
+    /// Decodes a payload. If `is_state` is set, rejects a payload that decodes differently by name and by position.
     pub(super) fn get(&self, plan: &Plan, payload: &[u8], is_state: bool) -> Result<T, SerdeError> {
         let unfit = |error| unfit(&self.name, &error);
         let payload = with_length(&plan.writer, payload);
@@ -75,8 +79,8 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
         }
         let mut decoder = Decoder::new(&self.types, &payload);
         let read = decoder.read::<T>();
-        // A derived union is in the order of its enum, so positions are reliable. A hand-written `AvroSchema` can have
-        // another order, so the value is accepted only if encoding it selects the same positions.
+        // A derived union is in the order of its enum, so try matching by position. A hand-written `AvroSchema` may use
+        // another order. So accept the value only if encoding it again selects the branches at the same positions.
         if self.variants == Variants::Derived
             && (decoder.reordered || read.is_err())
             && let Ok(value) = by_position()
@@ -87,7 +91,7 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
         {
             return Ok(value);
         }
-        // Serde aliases shift the positions that the decoder sees. The encoder has the real ones.
+        // The decoder counts serde aliases as variants, so it may report a reordering falsely. Confirm it by encoding.
         let reordered = |value: &T| {
             decoder.reordered && !matches!(encode(&self.types, value, Variants::ByName, &mut Vec::new()), Ok(false))
         };
@@ -101,7 +105,7 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
         matches!(self.variants, Variants::Unspecified | Variants::Derived)
     }
 
-    /// Returns the error for ambiguous state. The record is not at fault, so no handler may skip it.
+    /// Returns the error for ambiguous state. It is an `unavailable` error, so that no handler skips the valid record.
     fn ambiguous(&self, by_name: Option<Mismatch>) -> SerdeError {
         let cause = by_name.map(|error| format!(" ({error})")).unwrap_or_default();
         SerdeError::unavailable(format!(

@@ -1,6 +1,6 @@
-//! Deserializes a JSON value according to its column type.
+//! Deserializes a JSON value of a Kafka Connect record, converting it according to its column type.
 //!
-//! Values stay text until their Rust type is known: `serde_json::Value` would round decimals and floats.
+//! A value stays JSON text until its Rust type is known, because `serde_json::Value` would round decimals and floats.
 use std::borrow::Cow;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
@@ -20,10 +20,10 @@ type Names = &'static [&'static str];
 #[derive(Clone, Copy)]
 pub(super) struct Column<'a> {
     pub(super) of: &'a Type,
-    /// Valid JSON without surrounding whitespace. Empty if Debezium left the value out.
+    /// Valid JSON without surrounding whitespace. It is empty if Debezium omitted the value (see `unchanged.rs`).
     pub(super) json: &'a str,
     depth: usize,
-    /// Whether reading a column of this row is an error if Debezium left its value out.
+    /// Whether this is a row that must be complete. Reading a column that Debezium has omitted is then an error.
     complete: bool,
 }
 
@@ -45,7 +45,7 @@ impl<'a> Column<'a> {
         self.json == "null"
     }
 
-    /// Reads the value. A record of one column, such as a key, can also be read as that column.
+    /// Deserializes the value. If that fails for a record with one column, such as a key, deserializes that column.
     pub(super) fn read<T: DeserializeOwned>(self) -> Result<T> {
         T::deserialize(self).or_else(|error| {
             let only = || match entries(self.json).ok()?[..] {
@@ -83,6 +83,7 @@ impl<'a> Column<'a> {
         matches!(self.of, Type::Json | Type::Document { .. }) && self.is_string()
     }
 
+    /// Parses the JSON text inside this string, and passes the result to `read`.
     fn document<T>(self, read: impl FnOnce(Column<'_>) -> Result<T>) -> Result<T> {
         read(self.part(&Type::Plain, parse::<&RawValue>(&unquote(self.json)?)?.get()))
     }
@@ -107,7 +108,7 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// Converts a logical value to an integer: a whole decimal, days, or milliseconds.
+    /// Returns the value as an integer: a decimal without a fraction, a date in days, or a time in milliseconds.
     fn integer(self) -> Result<Option<i128>> {
         let millis = |nanos: i128| nanos.div_euclid(MILLIS.into());
         Ok(match self.of {
@@ -134,7 +135,7 @@ impl<'a> Column<'a> {
             None => Err(unchanged::unavailable()),
             Some(b'{') => visitor.visit_map(self.object(names)?),
             Some(b'[') => {
-                // A declared column type applies to the elements of an array.
+                // If the user has declared a scalar type for an array column, it applies to the elements.
                 let of = if let Type::Array(items) = self.of {
                     items
                 } else {
@@ -186,12 +187,12 @@ impl<'de> Deserializer<'de> for Column<'_> {
     type Error = Mismatch;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        // A decimal that is written as a JSON number stays a number for `serde_json::Value` and for serde's buffer of a
-        // flattened struct. Other types get it as text, so that a decimal type receives all the digits.
+        // A decimal that is a JSON number stays a number for `serde_json::Value` and for serde's buffer of a flattened
+        // struct. Other Rust types receive the decimal as text, so that a decimal type loses no digits.
         let is_untyped = || std::any::type_name::<V::Value>().starts_with("serde");
         match self.of {
             Type::Decimal { .. } if self.is_number() && is_untyped() => self.plain(&[], visitor),
-            // Other JSON columns stay text, for compatibility with the rows that stores already hold.
+            // Only a `Document` is parsed. A `Type::Json` column stays text, as it is in the rows of existing stores.
             Type::Document { .. } if is_json::<V::Value>() => self.deserialize_map(visitor),
             _ => self.deserialize_str(visitor),
         }
@@ -351,7 +352,7 @@ impl<'de> MapAccess<'de> for Object<'_> {
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         let (name, parent) = (&*self.current.0, self.parent);
         seed.deserialize(parent.field(name, self.current.1)).map_err(|error| {
-            // Errors name only columns. Any other key may be user data.
+            // An error message may name a column. Any other key, such as a map key, may be user data and is hidden.
             let is_column = parent.complete || self.names.contains(&name) || parent.of.field(name).is_some();
             error.within(if is_column { name } else { "*" })
         })

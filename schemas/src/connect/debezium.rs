@@ -55,8 +55,8 @@ pub struct ChangeSource {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Change<R> {
-    /// The row before the change, if the event has one that fits the type. Without `REPLICA IDENTITY FULL`, only its
-    /// key is real: Debezium fills other columns with nulls, zeros and empty strings.
+    /// The row before the change, or `None` if the event has none or it does not deserialize as `R`. Without
+    /// `REPLICA IDENTITY FULL`, only the key columns are real. Debezium fills the others with nulls, zeros or `""`.
     pub before: Option<R>,
     /// The row after the change; `None` if it was deleted.
     pub after: Option<R>,
@@ -117,7 +117,7 @@ impl<R: Serialize + DeserializeOwned> Serde<Change<R>> for DebeziumSerde<R> {
     }
 
     fn serialize_at(&self, change: &Change<R>, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        // The schema ID of the input record would make a reader take this JSON for Avro.
+        // Remove the schema ID header inherited from the input record. It would make a reader decode this JSON as Avro.
         at.headers.remove(crate::framing::header(at.is_key));
         self.serialize(change, out)
     }

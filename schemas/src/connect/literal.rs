@@ -1,9 +1,8 @@
-//! Values in PostgreSQL's input syntax, for those that Connect's types or the JDBC sink cannot carry.
+//! Formats values in PostgreSQL's input syntax. This is for values that Connect's types or the JDBC sink cannot carry.
 use crate::value::{Datum, Mismatch, Result, non_finite};
 
-/// Formats a value as a PostgreSQL literal, or returns `None` for null. With `is_datetime`, strings are ISO 8601 dates
-/// or
-/// times.
+/// Formats a value as a PostgreSQL literal. Returns `None` for null. If `is_datetime` is set, strings are treated as
+/// ISO 8601 dates or times.
 pub(super) fn literal(datum: &Datum, is_datetime: bool) -> Result<Option<String>> {
     Ok(Some(match datum {
         Datum::Null(_) => return Ok(None),
@@ -34,9 +33,8 @@ fn element(datum: &Datum, is_datetime: bool) -> Result<String> {
     })
 }
 
-/// Rewrites the year with `BC` where necessary, because PostgreSQL has no signed years and no year zero. Returns `None`
-/// for
-/// text without a year.
+/// Rewrites the year of an ISO 8601 date for PostgreSQL, which has no signed years and no year zero. For example,
+/// `0000-01-01` becomes `0001-01-01 BC`. Returns `None` if the text has no year.
 fn with_era(text: &str) -> Option<String> {
     let (year, rest) = text.split_at(text.get(4..)?.find('-')? + 4);
     Some(match i64::from(year.parse::<i32>().ok()?) {

@@ -1,4 +1,4 @@
-//! Kafka Connect JSON, with or without a schema in each record.
+//! Serdes for the JSON records of Kafka Connect, with or without an embedded schema.
 mod column;
 mod debezium;
 mod literal;
@@ -69,7 +69,7 @@ pub fn connect_json<T: Serialize + DeserializeOwned>() -> ConnectJson<T> {
 impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
     /// Writes a schema, derived from the type, with each record.
     ///
-    /// `named` gives fields, or paths such as `lines.price`, a logical type of Connect or Debezium:
+    /// Each entry of `named` is a field name (or a path such as `lines.price`) and one of these logical types:
     ///
     /// - `org.apache.kafka.connect.data.Decimal(12,2)`, with precision and scale, for a string or a number.
     /// - A date or time type, for ISO 8601 text or an integer in the unit of that type.
@@ -78,7 +78,7 @@ impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
     /// - `postgres.literal`, for a scalar or an array, and `postgres.datetime`, for ISO 8601 text or an array of it.
     ///   Both send a string in PostgreSQL's input syntax, so the sink's JDBC URL needs `stringtype=unspecified`.
     ///
-    /// A value that its type cannot hold exactly is a serialization error.
+    /// Serialization fails if the logical type cannot represent a value exactly.
     ///
     /// ```
     /// use millstream::dsl::serde::Serde;
@@ -131,7 +131,7 @@ fn unwritable(error: &Mismatch) -> SerdeError {
 fn write_plain<T: Serialize + DeserializeOwned>(value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
     let start = out.len();
     serde_json::to_writer(&mut *out, &sorted(value)).map_err(|_| SerdeError::new("the value has no JSON form"))?;
-    // `serde_json` writes NaN and infinity as null, so output without a null needs no second pass.
+    // `serde_json` writes NaN and infinity as null. So only output that contains a null must be serialized again.
     if !out[start..].windows(4).any(|word| word == b"null") {
         return Ok(());
     }
@@ -151,8 +151,8 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for ConnectJson<T> {
         if !(is_internal && at.is_key && self.envelope.is_some()) {
             return Ok(());
         }
-        // Stores find rows by the bytes of their keys, and earlier releases wrote keys without converting any field. A
-        // key with a converted field would not find its existing rows, so it is rejected.
+        // Stores find rows by their key bytes, and earlier releases wrote keys without converting fields to logical
+        // types. A key with a converted field would not find its existing rows, so such a key is rejected.
         let mut unconverted = br#""payload":"#.to_vec();
         json().serialize_key(value, &mut unconverted)?;
         unconverted.push(b'}');
@@ -173,7 +173,8 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for ConnectJson<T> {
             .map_err(|error| unreadable(&error))
     }
 
-    /// A null payload leaves no value, which a table or an `OptionSerde` takes as a tombstone.
+    /// If `T` cannot represent a null payload, sets `value` to `None`. A table or an `OptionSerde` then treats the
+    /// record as a tombstone.
     fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<T>) -> Result<(), SerdeError> {
         let payload = self.payloads.read(bytes, Some(at))?;
         *value = match payload.column().read() {

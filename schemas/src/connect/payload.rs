@@ -23,11 +23,11 @@ impl Payload {
 
 #[derive(Default)]
 pub(super) struct PayloadReader {
-    /// The schema that the serde writes, or null.
+    /// The Connect schema that this serde embeds when it serializes, or null if it embeds none.
     pub(super) own: Value,
-    /// Reads the records that have a schema ID.
+    /// The Avro deserializer for records that have a schema ID, if Avro input is enabled.
     pub(super) avro: Option<SharedSerde<Payload>>,
-    /// The schema of the last record. Connect repeats it in each one.
+    /// Caches the text and the parsed form of the last schema, because Connect repeats the schema in every record.
     pub(super) last: Mutex<Option<(String, Arc<Type>)>>,
 }
 

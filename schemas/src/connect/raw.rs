@@ -1,4 +1,4 @@
-//! Splits JSON text one level at a time.
+//! Splits JSON text one nesting level at a time. Nested values stay unparsed text, so numbers keep all their digits.
 use std::borrow::Cow;
 use std::fmt;
 
@@ -11,7 +11,7 @@ pub(super) fn parse<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T> {
     serde_json::from_str(json).map_err(|_| Mismatch::new("the JSON does not have the form of its type"))
 }
 
-/// The content of a JSON string.
+/// Returns the content of a JSON string literal, without its quotes and escapes.
 pub(super) fn unquote(json: &str) -> Result<Cow<'_, str>> {
     match json.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(content) if !content.contains('\\') => Ok(content.into()),
@@ -19,7 +19,7 @@ pub(super) fn unquote(json: &str) -> Result<Cow<'_, str>> {
     }
 }
 
-/// The keys and values of an object, both as JSON.
+/// Returns the entries of a JSON object. Keys and values are JSON text, so the keys still have their quotes.
 pub(super) fn entries(json: &str) -> Result<Vec<(&str, &str)>> {
     parse::<Entries<'_>>(json).map(|entries| entries.0)
 }

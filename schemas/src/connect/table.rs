@@ -1,4 +1,4 @@
-//! Database tables as `KTable`s.
+//! Builds a `KTable` from the Debezium change events of a database table.
 use std::sync::Arc;
 
 use millstream::dsl::serde::{IntoSerde, SharedSerde};
@@ -15,7 +15,7 @@ use crate::registry::RegistryError;
 
 /// Reads database tables from Debezium's topics.
 pub trait DebeziumTables {
-    /// Reads the change events of a database table into a table, by primary key and with the database's timestamps.
+    /// Reads the change events of a database table into a `KTable`, keyed by primary key, with database timestamps.
     ///
     /// Keys are serialized with `keys` and repartitioned, so that the table can be joined with any topic.
     /// [`DebeziumTable`] has further options.
@@ -83,7 +83,7 @@ where
     K: Clone + DeserializeOwned + 'static,
     R: Clone + Serialize + DeserializeOwned + 'static,
 {
-    /// Describes a table with generated names.
+    /// Describes a table whose store and internal topics have generated names.
     pub fn new(topic: &str, keys: impl IntoSerde<K>) -> Self {
         let keys = keys.into_serde();
         Self {
@@ -110,13 +110,13 @@ where
         table
     }
 
-    /// Changes the options of the store, for example its value serde. Default: JSON.
+    /// Changes the options of the store, for example its value serde, which is JSON by default.
     pub fn materialized(mut self, change: impl FnOnce(Materialized<K, R>) -> Materialized<K, R>) -> Self {
         self.materialized = change(self.materialized);
         self
     }
 
-    /// Reads rows that `ExtractNewRecordState` took out of their events. They keep their Kafka timestamps.
+    /// Reads plain rows, as Debezium's `ExtractNewRecordState` writes them. Rows then keep their Kafka timestamps.
     pub fn flattened(mut self) -> Self {
         self.layout.flattened = true;
         self
@@ -132,7 +132,8 @@ where
     /// Keeps the previous value of a large (TOAST) column that PostgreSQL leaves out of an update. Without this
     /// option, such an update is an error if the row type has the column.
     ///
-    /// Adds the store `NAME-columns`, or `TOPIC-columns`, with a copy of each row and the keys of deleted rows.
+    /// This adds the store `NAME-columns` (`TOPIC-columns` for an unnamed table). It holds a copy of each row, and the
+    /// keys of deleted rows.
     pub fn keep_unchanged_columns(mut self) -> Self {
         self.layout.keep_unchanged = true;
         self
@@ -198,15 +199,15 @@ where
         if self.layout.flattened {
             return consumed;
         }
-        // A tombstone has no database time, so it takes the partition's time instead of the connector's clock. It
-        // cannot be ignored, because compaction may have removed the delete event that preceded it.
+        // A tombstone has no database time. Use the partition time for it, because its Kafka timestamp comes from the
+        // connector's clock. Tombstones cannot be ignored, because compaction may have removed the delete event.
         consumed.timestamps(TimestampExtractor::<_, Update<R>>::custom(|record| {
             record.value.database_time.unwrap_or(record.partition_time.max(0))
         }))
     }
 }
 
-/// Returns `None` for a truncation, the only event that may lack a key.
+/// Returns the key of a change event, or `None` for a table truncation. Any other event without a key is an error.
 pub(super) fn primary_key<K: Clone, R>(topic: &str, key: Option<&K>, update: &Update<R>) -> Result<Option<K>, String> {
     if update.op == Some(Operation::Truncate) {
         tracing::warn!(topic, "the database table was truncated; the KTable keeps its rows");

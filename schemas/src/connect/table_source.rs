@@ -13,14 +13,14 @@ use super::unchanged::has_placeholder;
 use super::{Operation, unreadable, write_plain};
 use crate::value::Mismatch;
 
-/// A record of the source topic. Without `row` and `columns`, it is a deletion.
+/// A deserialized value of the source topic. It is a deletion if both `row` and `columns` are `None`.
 #[derive(Clone)]
 pub(super) struct Update<R> {
     /// `None` for a tombstone or a flattened row.
     pub(super) op: Option<Operation>,
     pub(super) database_time: Option<i64>,
     pub(super) row: Option<R>,
-    /// Present if the table keeps unchanged columns. `row` is then absent if any of them was left out.
+    /// The row's JSON, if `keep_unchanged_columns` is set. `row` is then `None` if Debezium has omitted any column.
     pub(super) columns: Option<Columns>,
 }
 
@@ -38,7 +38,7 @@ impl<R> Update<R> {
 pub(super) struct Columns {
     pub(super) json: String,
     schema: Arc<Type>,
-    /// Whether the schema is that of the whole event.
+    /// Whether `schema` describes the whole change event. The row's schema is then its field `after`.
     in_event: bool,
 }
 
@@ -53,7 +53,7 @@ impl Columns {
     }
 }
 
-/// How the connector writes the topic.
+/// The options of a `DebeziumTable` that determine how its source records are deserialized.
 #[derive(Clone)]
 pub(super) struct Layout {
     pub(super) flattened: bool,
@@ -121,7 +121,7 @@ impl<T> Serde<T> for SourceSerde<T> {
     }
 }
 
-/// JSON that keeps NaN and infinity, which `json` rejects.
+/// The default JSON serde for stored rows. Unlike the `json` serde, it supports NaN and infinity, as strings.
 pub(super) struct RowSerde;
 
 impl<R: Serialize + DeserializeOwned> Serde<R> for RowSerde {

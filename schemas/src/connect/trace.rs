@@ -1,4 +1,5 @@
-//! Derives a Connect schema from a Rust type, by letting the type deserialize sample values.
+//! Derives a Connect schema from a Rust type. `Tracer` is a deserializer that supplies sample values to the type's
+//! `Deserialize` implementation, and records which kinds of values the implementation requests.
 use serde::de::value::StrDeserializer;
 use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Value, json};
@@ -45,9 +46,9 @@ pub(super) fn trace<T: DeserializeOwned>() -> Result<Value> {
     }
 }
 
-/// The state of the search. The type is deserialized repeatedly, until it has accepted a sample for each string and
-/// each variant of its enums has been tried. `choices` has the current index for each string and enum, in the order in
-/// which the type reads them.
+/// The state of `trace` across its passes. The type is deserialized repeatedly, until it has accepted a sample for each
+/// string, and every variant of its enums has been tried. `choices` has one entry per string or enum, in the order in
+/// which the type reads them. The entry is the index of the sample or variant to try.
 #[derive(Default)]
 struct Run {
     choices: Vec<usize>,
@@ -131,7 +132,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         deserialize_bytes => "bytes", visit_bytes(&[]);
     }
 
-    /// Decimal types accept anything and serialize as strings.
+    /// Treats any type but `serde_json::Value` as a string, because decimal types call this and serialize as strings.
     fn deserialize_any<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value> {
         if !is_json::<V::Value>() {
             return self.deserialize_str(visitor);
@@ -174,7 +175,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         self.schema["fields"] = json!([]);
         let mut parts = self.parts("struct", fields);
         let value = visitor.visit_seq(&mut parts)?;
-        // Serde lists aliases among the fields, and does not say which they are.
+        // Serde lists aliases among the fields without marking them. So unread names mean that the struct has aliases.
         if parts.rest.is_empty() {
             Ok(value)
         } else {
@@ -216,7 +217,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 }
 
-/// The fields of a struct, or the attributes that hold the element types of an array or a map.
+/// Traces nested types. `rest` has the unread field names of a struct, or `items`, `keys` and `values` of a collection.
 struct Parts<'a> {
     tracer: Tracer<'a>,
     rest: Names,

@@ -1,12 +1,12 @@
-//! Column types, from the names that Kafka Connect and Debezium give them.
+//! The column types of Kafka Connect and Debezium, and how they are parsed from a Connect schema.
 use serde_json::{Value, json};
 
 use crate::value::{MICROS, MILLIS, Mismatch, NANOS, Result, Temporal};
 
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
 pub(super) const JSON: &str = "io.debezium.data.Json";
-/// The `type` that a schema derived from a Rust type (see `trace.rs`) has for a field that is sent as JSON text, but is
-/// not a string in Rust. It is replaced with `string` before the schema is written.
+/// A placeholder `type` in schemas that `trace.rs` derives. It marks a field that is sent as JSON text, but is not a
+/// string in Rust. It is replaced with `string` before the schema is written.
 pub(super) const DOCUMENT: &str = "document";
 
 /// The part of a schema that affects how values are converted.
@@ -14,7 +14,7 @@ pub(crate) enum Type {
     /// The JSON value needs no conversion.
     Plain,
     Text,
-    /// The key of a JSON object, which may stand for an integer.
+    /// The key of a JSON object. It is always a JSON string, but may be deserialized as an integer.
     Key,
     Bytes,
     Decimal {
@@ -22,8 +22,8 @@ pub(crate) enum Type {
         scale: Option<i64>,
     },
     VariableDecimal,
-    /// A date or time as an integer. `raw` means that the serde wrote the column itself, so the integer keeps its unit
-    /// instead of becoming milliseconds.
+    /// A date or time as an integer. A Rust integer normally receives a time in milliseconds. `raw` is set if this
+    /// serde wrote the column itself. The integer then keeps its original unit.
     Temporal {
         of: Temporal,
         raw: bool,
@@ -31,10 +31,11 @@ pub(crate) enum Type {
     /// A date or time in ISO 8601.
     Iso(Temporal),
     Json,
-    /// A string in PostgreSQL's input syntax. State keeps the unconverted value.
+    /// A string in PostgreSQL's input syntax. Stores and internal topics hold the value without this conversion.
     Literal {
         is_datetime: bool,
     },
+    /// A field that is sent as JSON text, but is not a string in Rust. See `DOCUMENT`.
     Document {
         optional: bool,
     },
@@ -126,7 +127,7 @@ impl Type {
     }
 }
 
-/// The schema for a type name that the user gives. It has no `type` if the name is unknown.
+/// Returns the Connect schema for a type name that the user has declared. It has no `type` if the name is unknown.
 pub(super) fn declared(name: &str) -> Result<Value> {
     if name == "bytes" {
         return Ok(json!({"type": "bytes"}));
@@ -165,7 +166,7 @@ pub(super) fn is_int32(temporal: Temporal) -> bool {
     matches!(temporal, Temporal::Date | Temporal::Time(MILLIS))
 }
 
-/// The text of a date or time, including the numbers that Debezium uses for PostgreSQL's infinities.
+/// Formats a date or time. Debezium's special numbers for PostgreSQL's infinities become `infinity` and `-infinity`.
 pub(super) fn temporal_text(of: Temporal, count: i64) -> Result<String> {
     match (of, count) {
         (Temporal::Date, 2_146_033_979) | (Temporal::Timestamp(_), i64::MAX | 9_223_372_036_825_200_000) => {

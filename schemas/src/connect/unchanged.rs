@@ -1,4 +1,5 @@
-//! Large (TOAST) columns that PostgreSQL leaves out of an update if they did not change.
+//! PostgreSQL omits large (TOAST) columns from an update event if they did not change, and Debezium sends a placeholder
+//! instead. This module detects the placeholders, and replaces them with the values of the row's previous version.
 use std::sync::Arc;
 
 use millstream::prelude::*;
@@ -11,7 +12,7 @@ use super::{Operation, unreadable};
 use crate::value::{Mismatch, Result};
 
 const TEXT: &str = "__debezium_unavailable_value";
-/// Debezium's placeholder for text, bytes, UUIDs and the two forms of `hstore`. Arrays have it as their only element.
+/// The placeholder's JSON for text, bytes, UUIDs and both forms of `hstore`. In an array, it is the only element.
 const FORMS: [&str; 5] = [
     r#""__debezium_unavailable_value""#,
     r#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
@@ -19,14 +20,14 @@ const FORMS: [&str; 5] = [
     r#""{\"__debezium_unavailable_value\":\"__debezium_unavailable_value\"}""#,
     r#"{"__debezium_unavailable_value":"__debezium_unavailable_value"}"#,
 ];
-/// Stored for a deleted row, to distinguish a replayed update from one whose row was never seen.
+/// The stored value of a deleted row. It distinguishes a reprocessed update from an update of an unknown row.
 const DELETED: &str = "null";
 
 pub(super) fn is_placeholder(json: &str) -> bool {
     let Some(items) = json.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) else {
         return FORMS.contains(&json);
     };
-    // An array of integers has the bytes of the text.
+    // For an array of integers, the placeholder is the list of the bytes of `TEXT`.
     FORMS.contains(&items.trim())
         || items
             .split(',')
@@ -45,7 +46,7 @@ pub(super) fn has_placeholder(row: &str) -> bool {
     entries(row).is_ok_and(|columns| columns.iter().any(|(_, value)| is_placeholder(value)))
 }
 
-/// Replaces placeholders with the values of the previous row, where it has them.
+/// Replaces each placeholder in `row` with the same column of `previous`, if `previous` has that column.
 fn fill(row: &str, previous: &str) -> Result<String> {
     let previous = entries(previous)?;
     Ok(object(entries(row)?.into_iter().map(|(name, value)| {
@@ -54,7 +55,7 @@ fn fill(row: &str, previous: &str) -> Result<String> {
     })))
 }
 
-/// Completes rows from a store of their last values.
+/// A processor that stores the latest JSON of each row, and uses it to fill in the columns that an update omits.
 pub(super) struct KeepUnchanged {
     pub(super) store: Arc<str>,
     pub(super) topic: String,

@@ -1,4 +1,4 @@
-//! Writes records with their schema, in the form that the `JsonConverter` reads.
+//! Serializes values in the `{"schema": ..., "payload": ...}` envelope that Connect's `JsonConverter` reads.
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -9,7 +9,7 @@ use super::types::{DOCUMENT, Type, declared, is_int32};
 use crate::value::{Datum, Mismatch, Result, Temporal, decimal};
 
 pub(super) struct Envelope {
-    /// Everything before the payload.
+    /// The constant start of each record: `{"schema":<schema>,"payload":`.
     head: String,
     of: Type,
 }
@@ -56,7 +56,7 @@ fn locate<'a>(schema: &'a mut Value, path: &str) -> Option<&'a mut Value> {
     })
 }
 
-/// Gives a traced field its declared type, if its values can be converted to that.
+/// Changes a field of the derived schema to the type that the user has declared. Fails if values cannot be converted.
 fn declare(field: &mut Value, declared: &Value) -> Result<()> {
     let traced = field["type"].as_str().unwrap_or_default();
     let (is_text, is_integer) = (traced == "string", traced.starts_with("int"));
@@ -69,8 +69,8 @@ fn declare(field: &mut Value, declared: &Value) -> Result<()> {
         _ if traced == "array" => return declare(&mut field["items"], declared),
         _ if is_text => {}
         Type::Decimal { .. } | Type::VariableDecimal if is_integer || ["float", "double"].contains(&traced) => {}
-        // Keep the integer width of the Rust type. Keys in existing state contain the schema with that width, and the
-        // converter reads only the name of the logical type.
+        // Keep the integer width of the Rust type, because keys in existing stores embed a schema with that width. This
+        // is safe, because the `JsonConverter` looks only at the name of the logical type.
         Type::Temporal { .. } if is_integer => kind = traced.into(),
         Type::Iso(_) if is_integer => {}
         _ => {
@@ -99,7 +99,7 @@ fn check_literal(field: &Value, is_datetime: bool) -> Result<()> {
     }
 }
 
-/// Converts a value to the JSON form of its type.
+/// Converts a value to the JSON form of the column type `of`. `is_state` is true for stores and internal topics.
 fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
     Ok(match (of, datum) {
         (Type::Document { optional }, datum) if !(*optional && matches!(datum, Datum::Null(_))) => {
@@ -107,13 +107,13 @@ fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
         }
         (_, null @ Datum::Null(_)) => null,
         (_, Datum::Some(inner) | Datum::Newtype(_, inner)) => convert(of, *inner, is_state)?,
-        // Connect never reads state, so its integer range does not apply there.
+        // Connect never reads stores or internal topics, so integers there may exceed Connect's `int64` range.
         (Type::Plain, number @ Datum::Int(..)) if is_state => number,
         (Type::Literal { .. }, datum) if is_state => datum,
         (Type::Literal { is_datetime }, datum) => literal(&datum, *is_datetime)?.map_or(datum, Datum::Str),
         (Type::Struct(_), Datum::Struct(name, fields)) => {
             let fields = fields.into_iter().map(|(name, value)| {
-                // The schema lacks a field that the type does not deserialize.
+                // The derived schema lacks fields that the type serializes but does not deserialize. Keep them as is.
                 let Some(of) = of.field(name) else {
                     return Ok((name, value));
                 };

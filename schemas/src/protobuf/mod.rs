@@ -1,4 +1,5 @@
-//! Protobuf serdes. A schema is a `.proto` file, and each record identifies its message by indexes.
+//! Protobuf serdes. A schema is a `.proto` file, which can define several messages. So each record has *message
+//! indexes* after its schema ID. For example, `[1, 0]` is the first nested message of the file's second message.
 mod variants;
 
 use std::fmt;
@@ -17,6 +18,7 @@ pub use variants::ProtobufEnum;
 const BUILT_IN: [&str; 2] = ["google/protobuf/", "google/type/"];
 /// The short form of the message indexes `[0]`, for the first message of a file.
 const FIRST: &[u8] = &[0];
+/// The long form of `[0]`: the count 1 and the index 0, as zigzag varints.
 const FIRST_IN_FULL: &[u8] = &[2, 0];
 
 /// The Protobuf format for messages of type `T`.
@@ -133,7 +135,7 @@ pub(crate) fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> 
     let short = || SerdeError::new("the record ends within its Protobuf message indexes");
     let mut rest = bytes;
     let mut number = || prost::encoding::decode_varint(&mut rest).map_err(|_| short());
-    // The count is bounded by the nesting depth of messages.
+    // The count comes from the record, but each iteration consumes a byte, so the input's length bounds the loop.
     let count = number()? >> 1;
     for _ in 0..count {
         number()?;
@@ -141,7 +143,7 @@ pub(crate) fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> 
     bytes.split_at_checked(bytes.len() - rest.len()).ok_or_else(short)
 }
 
-/// Parses `.proto` text or an encoded descriptor. Registries return either.
+/// Parses a schema, which a registry returns either as `.proto` text or as a base64-encoded file descriptor.
 pub(crate) fn file(text: &str) -> Result<FileDescriptorProto, SerdeError> {
     let bytes = BASE64_STANDARD.decode(text.trim()).ok();
     if let Some(file) = bytes.and_then(|bytes| FileDescriptorProto::decode(&*bytes).ok()) {

@@ -20,11 +20,11 @@ type Write<E> = Box<dyn Fn(&E, TopicContext<'_>, &mut Vec<u8>) -> Option<Result<
 /// A serde for an enum with one Protobuf message per variant. The message's full name selects the variant, and a
 /// record of any other message is a deserialization error.
 ///
-/// To write messages of different `.proto` files to one topic, give their serdes
+/// To write messages of different `.proto` files to one topic, set the subject name strategy of their serdes to
 /// [`SubjectName::TopicRecord`](crate::SubjectName::TopicRecord).
 pub struct ProtobufEnum<E> {
     variants: Vec<(Read<E>, Write<E>)>,
-    /// The variant by schema ID and message indexes, for state and for topics.
+    /// Caches the variant index for a record's schema ID and message indexes. Entry 0 is for stores, and 1 for topics.
     known: [RwLock<HashMap<Vec<u8>, usize>>; 2],
 }
 
@@ -38,7 +38,7 @@ impl<E> Default for ProtobufEnum<E> {
 }
 
 impl<E: 'static> ProtobufEnum<E> {
-    /// Adds a message. `wrap` is its variant, and `unwrap` returns the message if a value has that variant.
+    /// Adds a message type. `wrap` constructs its enum variant. `unwrap` returns the message of such a variant.
     #[must_use]
     pub fn variant<T: Message + Name + Default + 'static>(
         mut self,
@@ -89,7 +89,7 @@ impl<E: 'static> ProtobufEnum<E> {
         if let Some(index) = get(known, prefix) {
             return self.variants[index].0(bytes, at);
         }
-        // Each serde accepts only its own message.
+        // Try the variants in turn. Each variant's serde rejects the records of all other messages.
         let mut errors = Vec::new();
         for (index, (read, _)) in self.variants.iter().enumerate() {
             match read(bytes, at) {

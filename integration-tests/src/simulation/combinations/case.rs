@@ -16,13 +16,13 @@ use super::plan::{Op, Plan, Promise, source_topic};
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 pub(super) const BACKLOG_ORIGIN_MS: i64 = NOW_MS - HOUR_MS;
-/// Long enough for the results of timers and closed windows to pass through all repartition topics.
+/// A final wait that is long enough for the results of timers and closed windows to pass all repartition topics.
 const LONG_WAIT: Duration = Duration::from_secs(8);
 
-/// How the input is written.
+/// The time at which the input is written to the source topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Arrival {
-    /// While the application runs, in the order in which the model processes it. One partition may be a little late.
+    /// While the application runs, in the model's processing order. One partition may lag a little.
     Live,
     /// Before the application starts.
     Backlog,
@@ -39,12 +39,12 @@ pub(super) struct Case<'a> {
 }
 
 impl Case<'_> {
-    /// Runs the case, and returns the run and the number of compared results. An error starts with the trace if one is
-    /// kept.
+    /// Runs the case, and returns the run and the number of compared results. If `keeps_trace` is set, an error message
+    /// starts with the simulator's trace.
     pub(super) fn run(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<(Run, u64), String> {
         let mut draw = Draw::new(self.seed ^ (self.arrival as u64 + 1) << 32);
         let origin = if self.plan.warm_start.is_some() {
-            // The cut-over must be in the past, also for a clock that jumps back.
+            // The cut-over from history to live input must be in the past, even if a fault moves the clock back.
             NOW_MS - 2 * HOUR_MS
         } else if self.arrival == Arrival::Live {
             NOW_MS
@@ -70,11 +70,11 @@ impl Case<'_> {
                 Err(difference) => Err((run.trace().unwrap_or_default().to_owned(), difference)),
             }
         };
-        // A simulation ends without waiting for wall-clock work. A long final wait is expensive, so it is used only to
-        // confirm a failure, in a second attempt that is identical to the first up to that wait.
+        // A simulation ends without waiting for work that the wall clock triggers. A long final wait is expensive, so
+        // the first attempt waits briefly at most. If it fails, it is repeated with `LONG_WAIT` to confirm the failure.
         let wait_ms = pick(&mut draw, &[0, 0, 0, 0, 0, 0, 0, 500]);
-        // A task recomputes its top-N lists on a wall-clock schedule after N has changed, and after the state has moved
-        // while some lists were not yet acknowledged. The simulation has to wait for those lists.
+        // A task recomputes its top-N lists on a wall-clock schedule in two cases: after N has changed, and after the
+        // state has moved while some lists were not yet acknowledged. The simulation must wait for the lists.
         let may_rank_again = (self.plan.change.is_some() && self.plan.promise == Promise::Backfill)
             || (self.plan.grows_to.is_some() && !self.plan.exactly_once);
         let outcome = attempt(millis(if may_rank_again { 500 } else { wait_ms })).or_else(|(trace, violation)| {
@@ -123,12 +123,12 @@ impl Case<'_> {
 
     fn faults(&self) -> Faults {
         match self.plan.promise {
-            // A clock that jumps forward makes records late.
+            // When the clock jumps forward, `close_when_idle` closes windows, and the following records would be late.
             Promise::Ordered | Promise::Unordered | Promise::Backfill => Faults {
                 clock_jumps: !self.plan.closes_when_idle,
                 ..Faults::all()
             },
-            // Nothing fences a zombie under at-least-once, so it could overwrite newer rows.
+            // Under at-least-once, a zombie instance is not fenced and could overwrite newer rows. Avoid zombies.
             Promise::NoLoss | Promise::Convergence => crashes(),
         }
     }
@@ -137,7 +137,7 @@ impl Case<'_> {
         let plan = self.plan;
         let (instances, standbys) = pick(draw, &[(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)]);
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
-        // The faults must outlast the loading of the history and the switch to the live topic.
+        // With a warm start, faults must continue while the history loads and until the live topic is being read.
         let lasting_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };
         let (config, versions) = (in_group(self.config("app", draw), protocol, standbys), self.versions());
         let config = |version: &Plan| config.clone().processing_guarantee(guarantee(version.exactly_once));
@@ -172,7 +172,7 @@ impl Case<'_> {
             .faults(self.faults())
             .lasting(millis(lasting_ms));
         if draw.below(3) == 0 {
-            // Slow functions make a task commit between any two steps, and crashes make it resume there.
+            // If each record is slow, a task may commit between any two steps. After a crash it resumes from there.
             simulator = simulator
                 .record_cost(millis(pick(draw, &[10, 30, 60])))
                 .faults(crashes());
@@ -192,6 +192,7 @@ impl Case<'_> {
         ))
     }
 
+    /// Schedules the input records. `deployed_ms` is the time of the last deployment, and faults end at `lasting_ms`.
     fn feed(
         &self,
         mut simulator: Simulator,
@@ -209,7 +210,7 @@ impl Case<'_> {
                 Arrival::Live if plan.closes_when_idle => time.unsigned_abs(),
                 Arrival::Live => live_ms,
             };
-            // A deployment postpones the input, which would exceed the maximum delay.
+            // A deployment postpones the input. If a partition lagged as well, its delay would exceed `MAX_DELAY_MS`.
             let is_deployed = plan.change.is_some() || plan.grows_to.is_some();
             let is_slow = self.arrival == Arrival::Live && !is_deployed && *partition == slow_partition;
             let written = millis(written_ms + if is_slow { MAX_DELAY_MS.unsigned_abs() - 10 } else { 0 });

@@ -1,7 +1,7 @@
 //! Deploys a random change while a plan (a topology with its input) runs. Whether the change is accepted or rejected,
 //! the results must be those that the model gives for the version that runs last.
 //!
-//! A node's *hold* is how long upstream operators can hold back its input. A longer grace period upstream changes it.
+//! `Node::hold` is how long upstream operators can delay a node's input. A longer grace period upstream increases it.
 
 use super::super::scenarios::{Draw, pick};
 use super::compare::modelled;
@@ -9,16 +9,16 @@ use super::model::{self, Results};
 use super::plan::{Defined, Emit, Join, Node, Op, Plan, Promise, Window, Windows};
 use super::{build, draw};
 
-/// Longer than any input.
+/// A TTL that is longer than the time range of any input, so no row expires.
 const LONG_TTL: i64 = 1_000_000;
-/// The longest grace period that an unordered plan draws for the disorder of its input.
+/// The longest grace period that a plan without ordering chooses to allow for out-of-order input, in milliseconds.
 const DISORDER: i64 = 70;
 
 #[derive(Clone, Debug)]
 pub(super) enum Edit {
-    /// A changed setting of a node, with input for which the old and the new value give the same results.
+    /// Replaces the operator of the node with this index. The input gives the same results with either operator.
     Setting(usize, Op),
-    /// A setting that changes the results.
+    /// Like `Setting`, but the new operator gives different results.
     Meaning(usize, Op),
     /// Additional operators that are not on the path to the output.
     Branch(Vec<Node>),
@@ -31,7 +31,7 @@ pub(super) enum Edit {
 #[derive(Clone, Debug)]
 pub(super) struct Change {
     edit: Edit,
-    /// Whether each version has the edit. A third version is a rollback.
+    /// For each version, in the order of deployment, whether it has the edit. A third version is a rollback.
     versions: &'static [bool],
     pub(super) is_rolling: bool,
 }
@@ -112,8 +112,8 @@ fn setting(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
     (!shifts_clocks || tolerates_transition(plan, n)).then_some(Edit::Setting(n, op))
 }
 
-/// Returns whether each grace period covers the time for which upstream operators hold results after the edit. Without
-/// ordering, that must be true in every version.
+/// Returns whether the grace period of each window and join in `edited` is still long enough for input that upstream
+/// operators delay. Without ordering, that must be true in every version, or the delayed records would be late.
 fn covers_holds(plan: &Plan, edited: &Plan) -> bool {
     plan.nodes.iter().zip(&edited.nodes).all(|(old, new)| {
         let is_in_order = new.inputs.iter().all(|n| edited.nodes[*n].defined == Defined::Sequence);
@@ -125,9 +125,11 @@ fn covers_holds(plan: &Plan, edited: &Plan) -> bool {
     })
 }
 
-/// Returns whether results stay defined while node `n` changes how long it holds back results. Tasks adopt the new
-/// duration at different event times, so a repartition topic can interleave their results differently. Start-up
-/// prevents this only if an operator with its own clock, such as a window, follows the repartition topic.
+/// Returns whether the results stay defined while a deployment changes how long node `n` delays its results.
+///
+/// Tasks adopt the new delay at different event times, so a downstream repartition topic can interleave their results
+/// in a different order. The application prevents this at start-up, but only if an operator with its own clock, such
+/// as a window, is downstream of the repartition topic.
 fn tolerates_transition(plan: &Plan, n: usize) -> bool {
     let (mut downstream, mut repartitioned) = (vec![n], Vec::new());
     for (index, node) in plan.nodes.iter().enumerate() {

@@ -1,6 +1,6 @@
-//! Compares the output topics of a simulation with the model's results, as far as they are defined.
+//! Compares the output topics of a simulation with the model's results. Only what the settings guarantee is compared.
 //!
-//! *Closing records* end the input only to close all windows, and their own results are not compared.
+//! *Closing records* are appended to the input only to close all windows. Their own results are not compared.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,12 @@ use super::functions::DELETED;
 use super::model::{Record, Results};
 use super::plan::{CLOSING_KEY, Defined, Key, OUTPUT, Op, Plan, Promise, Shape, late_topic};
 
-/// The values and timestamps of each key.
+/// Maps each key to the `(value, timestamp)` pairs of its records.
 type Sequences = BTreeMap<i64, Vec<(i64, i64)>>;
 
 /// Returns the number of results that were compared.
 pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) -> Result<u64, String> {
+    // With `NoLoss`, `ids` has the bit sets of all input IDs that were `[found, expected]` in any output.
     let (mut compared, mut ids, mut is_closed) = (0, [0, 0], false);
     for (node, topic, defined) in plan.outputs() {
         let seen = |r: &SeenRecord| {
@@ -35,7 +36,7 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
             continue;
         }
         let [mut found, expected] = [found, expected].map(|records| sequences(records, defined, closing_key));
-        // Reprocessing need not reproduce the intermediate rows that a crashed run has emitted, nor their tombstones.
+        // After a crash, reprocessing may skip intermediate rows that were emitted before, and so never delete them.
         let varies = plan.caches || plan.nodes.iter().any(|node| matches!(node.op, Op::ForeignKey { .. }));
         if plan.promise == Promise::Convergence && varies {
             found.retain(|key, _| expected.contains_key(key));
@@ -58,7 +59,7 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
     }
 }
 
-/// Returns the model's results for each output topic, as far as they are defined.
+/// Returns the model's results for each output topic, reduced to the part that the settings guarantee.
 pub(super) fn modelled(plan: &Plan, results: &Results) -> Vec<Sequences> {
     let of_topic = |(node, topic, defined): (usize, String, Defined)| {
         sequences(
@@ -70,6 +71,7 @@ pub(super) fn modelled(plan: &Plan, results: &Results) -> Vec<Sequences> {
     plan.outputs().into_iter().map(of_topic).collect()
 }
 
+/// Returns the `(key, value, time)` of each record that the model writes to `topic`.
 fn expected(plan: &Plan, results: &Results, node: usize, topic: &str) -> Vec<(i64, i64, i64)> {
     let numbers = |r: &Record| (written_key(plan, node, topic, r.key), r.new.unwrap_or(DELETED), r.time);
     let late = results.late.iter().filter(|(n, _)| *n == node);
@@ -90,8 +92,8 @@ fn closing_key(plan: &Plan, node: usize, topic: &str) -> i64 {
     written_key(plan, node, topic, Key::plain(CLOSING_KEY))
 }
 
-/// Returns whether some results can never be emitted. Without ordering, one side of a join can run so far ahead that
-/// all closing records of the other side are late. Nothing then advances the time of the operators downstream.
+/// Returns whether some windows can never close. Without ordering, one side of a join can run so far ahead that all
+/// closing records of the other side are late. No record then advances the stream time of the downstream operators.
 fn has_unclosed_results(plan: &Plan, run: &Run) -> bool {
     let is_closing = |record: &&SeenRecord| number(record.key.as_deref()) >= CLOSING_KEY;
     let starves = |n: usize| {

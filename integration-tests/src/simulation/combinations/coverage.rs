@@ -8,7 +8,8 @@ use super::plan::Plan;
 
 const FOREIGN_KEY: &str = "foreign-key join";
 
-/// The number of passing seeds for each operator and its consumer. Conversions and repartition topics may be between them.
+/// Counts, for each pair of operators, the passing seeds in which the second operator reads the output of the first.
+/// Conversions and repartition topics may be between the two operators.
 #[derive(Clone, Debug, Default)]
 pub struct Pairs(BTreeMap<(&'static str, &'static str), u64>);
 
@@ -34,7 +35,7 @@ impl Pairs {
         }
     }
 
-    /// Returns the pairs that strict order allows, but that no seed has covered.
+    /// Returns the pairs that an ordered topology may contain, but that no seed has covered.
     pub fn missing(&self) -> Vec<(&'static str, &'static str)> {
         let all = OPERATORS
             .iter()

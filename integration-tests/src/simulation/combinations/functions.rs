@@ -1,11 +1,11 @@
-//! The user functions of the random topologies. The model calls the same ones.
+//! The user functions (mappers, joiners, aggregators) of the random topologies. The model calls the same functions.
 
 use super::plan::{CLOSING_KEY, Key};
 
 const PRIME: i64 = 1_000_003;
 /// The number of distinct foreign keys.
 const FOREIGN_KEYS: i64 = 4;
-/// The length of a list store.
+/// The number of values that a list store keeps for each key.
 pub(super) const LIST_LENGTH: usize = 3;
 /// The value that represents a tombstone in an output topic that receives every update.
 pub(super) const DELETED: i64 = -1;
@@ -17,7 +17,8 @@ pub(super) enum Algebra {
     Mix,
     /// A sum, for input whose order is not defined.
     Sum,
-    /// A union of sets of input IDs. A repeated record can change a set, so only keys decide where a record goes.
+    /// A bitwise OR. Each value is a set of input IDs, one bit per input record. A reprocessed record can change such a
+    /// set, so filters and new keys depend only on the record's key.
     Union,
 }
 
@@ -37,8 +38,8 @@ impl Algebra {
         }
     }
 
-    /// Mixes `detail` into a value. `Union` ignores it, because at-least-once processing does not preserve such
-    /// details.
+    /// Mixes `detail` into a value, so that a wrong detail changes the output. `Union` ignores `detail`, because it
+    /// may be different when at-least-once processing repeats a record.
     pub(super) fn tag(self, value: i64, detail: i64) -> i64 {
         match self {
             Self::Union => value,
@@ -46,10 +47,10 @@ impl Algebra {
         }
     }
 
-    /// Tags a value with rolling features.
+    /// Mixes the values of rolling features into `value`.
     pub(super) fn tag_features(self, value: i64, exact: [Option<i64>; 4], floats: [Option<f64>; 3]) -> i64 {
-        // The offset keeps simple fractions away from integer boundaries, where a rounding error would change the
-        // result.
+        // Without the irrational offset, a fraction such as 0.5 would become exactly an integer. A tiny rounding error
+        // could then change the result of the truncation.
         let rounded = floats.map(|x| x.map(|x| (x * 16.0 + std::f64::consts::FRAC_1_PI) as i64));
         let features = exact.into_iter().chain(rounded);
         features.fold(value, |value, feature| self.tag(value, feature.unwrap_or(-1)))
@@ -87,7 +88,7 @@ impl Algebra {
         key << 52 | if self == Self::Union { value } else { value % 3 }
     }
 
-    /// Converts the keys and scores of a top N into a value.
+    /// Combines the keys and scores of a top-N list into one value.
     pub(super) fn ranking(self, ranks: impl Iterator<Item = (Key, i64)>) -> i64 {
         ranks.fold(0, |all, (key, score)| self.add(self.add(all, key.id), score))
     }
@@ -110,7 +111,7 @@ pub(super) struct Timers {
     pub(super) echoes: bool,
     /// Whether some timers are already due when they are set.
     pub(super) sets_past: bool,
-    /// The number of further timers that some records set.
+    /// The number of additional timers that a record sets if its value is a multiple of 7.
     pub(super) burst: i64,
 }
 
@@ -120,7 +121,7 @@ pub(super) enum Event {
     Timer(i64),
 }
 
-/// Timer names and their delays. `None` cancels the timer.
+/// Pairs of a timer's name and its new delay. A delay of `None` cancels the timer.
 type TimerChanges = Vec<(i64, Option<i64>)>;
 
 impl Timers {

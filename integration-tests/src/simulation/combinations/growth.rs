@@ -1,5 +1,5 @@
-//! Moves the state of a plan (a topology with its input) to more partitions while the input arrives. The model ignores
-//! the move and keeps the old count.
+//! Generates plans (topologies with their input) whose state moves to more partitions while the input arrives. The
+//! model ignores the move, and computes the results with the old partition count.
 
 use super::super::scenarios::{Draw, pick};
 use super::compare::modelled;
@@ -7,7 +7,7 @@ use super::draw;
 use super::model::Results;
 use super::plan::{Op, Plan, Promise};
 
-/// Returns a plan whose results are the same with any of its partition counts.
+/// Returns a plan whose results do not depend on the partition count, and those results.
 pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
     use Promise::{Backfill, Convergence, Ordered};
     let promise = pick(draw, &[Ordered, Ordered, Ordered, Ordered, Backfill, Convergence]);
@@ -15,7 +15,7 @@ pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
     loop {
         let mut plan = draw::plan(draw, promise).0.with_partitions(old);
         (plan.earlier_nodes, plan.closes_when_idle, plan.grows_to) = (None, false, Some(6));
-        // The processing order of equal or out-of-order timestamps depends on the partitions, so avoid both.
+        // With equal or out-of-order timestamps, the processing order depends on the partitioning. Avoid both.
         for n in 1..plan.input.len() {
             plan.input[n].time = plan.input[n].time.max(plan.input[n - 1].time + 1);
         }
@@ -31,7 +31,7 @@ pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
     }
 }
 
-/// Returns whether the operator has a store in every topology.
+/// Returns whether the operator always has a state store, regardless of the rest of the topology.
 fn has_rows(op: Op) -> bool {
     use Op::*;
     match op {
@@ -53,8 +53,8 @@ impl Plan {
         plan
     }
 
-    /// If the violation rejects a partition count for not being a multiple of the old one, returns a plan that doubles
-    /// the count instead.
+    /// If `violation` says that the new partition count must be a multiple of the old count, returns a plan that
+    /// doubles the partition count instead. Otherwise returns `None`.
     pub(super) fn with_multiple(&self, violation: &str) -> Option<Self> {
         let is_advised = self.grows_to? % self.partitions != 0 && violation.contains("choose a multiple");
         is_advised.then(|| Self {

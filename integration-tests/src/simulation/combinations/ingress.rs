@@ -1,7 +1,8 @@
-//! Feeds the streams of a plan (a topology with its input) through requests, an error handler, a versioned global table
-//! or source connectors.
+//! Passes the input of a plan (a topology with its input) through additional features: request deduplication, a
+//! deserialization error handler, a join with a versioned global table of *rules*, or source connectors.
 //!
-//! The input is distorted in a way that only these features reverse, so the model's results stay the same.
+//! The input is distorted in a way that the feature reverses. For example, requests are duplicated, and deduplication
+//! removes the duplicates. The model's results therefore stay the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,22 +15,23 @@ use super::plan::{Input, OUTPUT, Op, Plan, Promise, source_topic};
 const RULES: &str = "rules";
 const REPLIES: &str = "replies";
 const DEAD_LETTERS: &str = "unreadable";
+/// A rule version takes effect this long after its timestamp.
 const LEAD_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ingress {
     /// Every record is a request, and some are sent twice.
     retries: bool,
-    /// Some records are followed by an unreadable one.
+    /// Some records are followed by a record that cannot be deserialized.
     unreadable: bool,
-    /// Each value is masked with the version of a rule that is in force at its time.
+    /// Each value is XORed with the rule version that is valid at its timestamp. The join with the rules reverses that.
     pub(super) rules: bool,
-    /// The input comes from sources, and the output goes to a sink.
+    /// The input comes from source connectors, and the output goes to a sink connector.
     pub(super) adapters: bool,
 }
 
 impl Ingress {
-    /// One seed in five has some of the first three features, and one in twenty has adapters.
+    /// Chooses the features. One seed in five has any of `retries`, `unreadable` and `rules`. One in 20 has `adapters`.
     pub(super) fn of(seed: u64, plan: &Plan) -> Option<Self> {
         let bits = if seed % 5 == 1 { seed / 5 % 7 + 1 } else { 0 };
         let is_plain = plan.warm_start.is_none() && plan.earlier_nodes.is_none() && plan.change.is_none();
@@ -72,13 +74,14 @@ impl Ingress {
     }
 }
 
-/// A record of a stream as it is written.
+/// A distorted input record, as it is written to the source topic.
 struct Written {
     value: Vec<u8>,
     request_id: Option<String>,
 }
 
-/// Versions take effect at every third time of the input, so some records are exactly on a boundary.
+/// Returns the times at which rule versions take effect: every third distinct timestamp of the input. Some records are
+/// therefore exactly on a version boundary.
 fn version_times(plan: &Plan) -> Vec<i64> {
     let times: BTreeSet<_> = plan.input.iter().map(|record| record.time).collect();
     let times = times.into_iter().skip(1).step_by(3);
@@ -101,7 +104,7 @@ fn distort(plan: &Plan, number: usize, record: &Input) -> Vec<Written> {
     [attempt()].into_iter().chain(unreadable).chain(retry).collect()
 }
 
-/// Adds the topics and the rules. Each rule version is followed by an unreadable one, which must not replace it.
+/// Adds the topics and the rules. Each rule version is followed by an unreadable record, which must not replace it.
 pub(super) fn prepare(mut simulator: Simulator, plan: &Plan, origin: i64) -> Simulator {
     if plan.ingress == Ingress::default() {
         return simulator;
@@ -119,7 +122,7 @@ pub(super) fn prepare(mut simulator: Simulator, plan: &Plan, origin: i64) -> Sim
     simulator.restart_after(|error| error.to_string().contains("global"))
 }
 
-/// Adds a record of a stream.
+/// Distorts one input record of a stream, and schedules the resulting records in the simulator.
 pub(super) fn feed(
     mut simulator: Simulator,
     plan: &Plan,
@@ -136,7 +139,8 @@ pub(super) fn feed(
     simulator
 }
 
-/// Checks that each attempt has a reply, and each unreadable record a dead letter. Only at-least-once may repeat them.
+/// Checks that each request and each retry has a reply, and that each unreadable record has a dead letter. Duplicates
+/// are allowed only under at-least-once.
 pub(super) fn check(plan: &Plan, run: &Run) -> Result<(), String> {
     let mut surplus: BTreeMap<(&str, Vec<u8>), i64> = BTreeMap::new();
     for (number, (.., record)) in super::model::stamped(plan).iter().enumerate() {

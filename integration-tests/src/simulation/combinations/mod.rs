@@ -29,7 +29,7 @@ pub use coverage::Pairs;
 use model::Results;
 use plan::{CLOSING_KEY, Plan, Promise};
 
-/// The start of the seeds of all modes.
+/// The lowest seed that belongs to a mode. The seed ranges of the modes follow each other from here.
 pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
 const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 8;
 /// The modes in the order of their seed ranges. Tests name seeds, so this order must not change.
@@ -44,8 +44,8 @@ const MODES_BY_SEED: [Mode; 8] = [
     Mode::History,
 ];
 
-/// The events that a large batch of any mode must contain. Session expiry is not among them: at-least-once has no
-/// fencing, so in that mode no session may expire while its instance runs.
+/// The simulator events that must occur in a large batch of seeds of any mode. Session expiry is not listed, because
+/// at-least-once has no fencing. In that mode, the session of a running instance must therefore never expire.
 pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
 
 /// What is simulated and checked. Each mode has its own range of seeds.
@@ -115,8 +115,8 @@ impl Mode {
         }
     }
 
-    /// Prints a line for each injected bug of the mode. Returns whether all were detected within `seeds`, which are
-    /// relative to the mode's first seed.
+    /// Runs `seeds` with each injected bug of the mode, and prints a line per bug. Returns whether every bug was
+    /// detected. `seeds` are relative to the mode's first seed.
     pub fn detects_all(self, seeds: &Range<u64>) -> bool {
         let run = |n| Combination::of(self.first_seed() + n)?.run(false).err();
         mutation::detects_all(self.mutants(), seeds, &run)
@@ -155,7 +155,7 @@ impl Combination {
             Mode::Unordered => Promise::Unordered,
             Mode::Backfill => Promise::Backfill,
         };
-        // The first draws of neighbouring seeds are correlated.
+        // Neighbouring seeds would start with correlated random numbers, so scramble the seed.
         let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
         let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),
@@ -181,7 +181,7 @@ impl Combination {
     /// Runs the topology with live input and with a backlog. Returns each run with the number of compared results.
     ///
     /// # Errors
-    /// The violation, after the trace if one is kept.
+    /// Returns a description of the violation. With `keeps_trace`, the simulator's trace precedes it.
     pub fn run(&self, keeps_trace: bool) -> Result<[(Run, u64); 2], String> {
         self.run_with(&|simulator| simulator, keeps_trace)
     }
@@ -222,7 +222,7 @@ impl Combination {
         Ok([live, backlog])
     }
 
-    /// Describes the plan. If it fails, also describes the smallest part of it that still fails.
+    /// Describes the plan. If the plan fails, also shrinks it and describes the smallest plan that still fails.
     pub fn explain(self) -> String {
         let text = self.plan.to_string();
         let without_faults = |simulator: Simulator| simulator.faults(Faults::none());

@@ -1,4 +1,5 @@
-//! A *plan*: a topology and its input as plain data. Times are milliseconds, relative to the start of the input.
+//! A *plan* is a topology and its input as plain data. Times are milliseconds, relative to the start of the input. A
+//! property of the output is *defined* if the documented guarantees determine it, so that the model can predict it.
 
 use std::fmt;
 
@@ -11,7 +12,7 @@ pub(super) const CLOSING_KEY: i64 = 99;
 /// The application's settings, and the guarantee that they give about its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Promise {
-    /// Strict order and exactly-once: each key gets the model's sequence.
+    /// Strict order and exactly-once: the results of each key equal the model's results, in the same order.
     Ordered,
     /// Exactly-once without ordering, on one partition with sorted input: the final results are the model's.
     Unordered,
@@ -23,7 +24,7 @@ pub(super) enum Promise {
     Backfill,
 }
 
-/// What is defined about the output of a node, from strongest to weakest.
+/// The properties of a node's output that are guaranteed, and are compared with the model. The strongest is first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Defined {
     /// The records of each key, and their order.
@@ -32,7 +33,7 @@ pub(super) enum Defined {
     Records,
     /// The last value of each key.
     LastValues,
-    /// Only the input IDs that the values contain. Each value is a set of IDs, with one bit for each.
+    /// Only the input IDs that occur in the values. Each value is a bit set with one bit per input record.
     Ids,
 }
 
@@ -56,12 +57,12 @@ impl Key {
         Self { id, end: 0, start: 0 }
     }
 
-    /// Returns the key in an output topic. Its decimal digits show the ID, the start and the end.
+    /// Encodes the key as one number for an output topic. ID 7 with the window from 20 to 40 is `7_000020_000040`.
     pub(super) fn code(self) -> i64 {
         (self.id * 1_000_000 + self.start) * 1_000_000 + self.end
     }
 
-    /// Returns the ID in a result of `code`. The division rounds, because the window's start may be negative.
+    /// Extracts the ID from a number that `code` has returned. The division rounds, because `start` may be negative.
     pub(super) fn id_of(code: i64) -> i64 {
         (code + 500_000_000_000).div_euclid(1_000_000_000_000)
     }
@@ -136,19 +137,22 @@ pub(super) enum Op {
     /// A windowed aggregation, or a windowed cogroup if it has two inputs.
     Window(Window),
     Join(Join),
+    /// A stream-table join.
     Lookup { left: bool, grace: Option<i64> },
     ToStream,
     TableFilter { modulus: i64 },
     TableMap { ttl: Option<i64> },
     TableJoin(JoinType),
     ForeignKey { left: bool },
+    /// A `group_by` on a table, followed by an aggregation.
     Regroup { groups: i64 },
     TopN { n: usize, groups: i64 },
+    /// A `suppress` with this time limit.
     TimeLimit(i64),
 }
 
 impl Op {
-    /// Returns the operator's *span*: the longest time for which it can hold back a result.
+    /// Returns the longest time for which the operator can delay a result, such as a window's size plus its grace.
     pub(super) fn span(self) -> i64 {
         match self {
             Self::Window(window) if window.emit != Emit::Updates => match window.windows {
@@ -190,12 +194,12 @@ pub(super) struct Node {
     pub(super) op: Op,
     /// Indices of earlier nodes.
     pub(super) inputs: Vec<usize>,
-    /// The name in the coverage report. Conversions between operators have none.
+    /// The operator's name in the coverage report. It is `None` for a node that only converts between two operators.
     pub(super) name: Option<&'static str>,
     pub(super) shape: Shape,
     pub(super) defined: Defined,
     pub(super) algebra: Algebra,
-    /// How long upstream operators can hold back the node's input: the largest sum of spans on a path to the node.
+    /// How long upstream operators can delay the node's input: the largest sum of `Op::span` on any path to the node.
     pub(super) hold: i64,
     /// Whether the DSL assumes that the key has changed.
     pub(super) rekeyed: bool,
@@ -227,15 +231,15 @@ pub(super) struct Plan {
     /// Whether a final table is written directly to the output topic, with no operator after its `to_stream`.
     pub(super) table_to_topic: bool,
     pub(super) partitions: i32,
-    /// The partition count of the output topics. With one partition per task, each has one writer and a defined order.
+    /// The partition count of the output topics. If it equals `partitions`, each partition has only one writing task.
     pub(super) output_partitions: i32,
     pub(super) nodes: Vec<Node>,
-    /// The number of nodes in the version that runs first, if there is a deployment. That version has no output.
+    /// If a deployment adds operators, the number of nodes in the version before it. That version writes no output.
     pub(super) earlier_nodes: Option<usize>,
     pub(super) change: Option<super::change::Change>,
-    /// The partition count to which the state moves.
+    /// The new partition count, if the state is moved to more partitions during the run.
     pub(super) grows_to: Option<i32>,
-    /// Further nodes, numbered after `nodes`. Their results are not compared.
+    /// Additional nodes that are not on the path to the output. They are numbered after `nodes`, and not compared.
     pub(super) branch: Vec<Node>,
     /// Whether each source stream is followed by a filter that keeps everything, which changes the generated names.
     pub(super) shifts_names: bool,
@@ -253,7 +257,7 @@ impl Plan {
         }
     }
 
-    /// Returns a plan in which the branch consists of ordinary nodes.
+    /// Returns a copy of the plan in which the nodes of `branch` are appended to `nodes`.
     pub(super) fn with_branch(&self) -> Self {
         let mut plan = self.clone();
         plan.nodes.append(&mut plan.branch);
@@ -264,7 +268,7 @@ impl Plan {
         (0..self.nodes.len()).filter(|n| self.nodes[*n].inputs.is_empty())
     }
 
-    /// Returns the node that writes each output topic, the topic, and what is defined about it.
+    /// Returns `(index of the writing node, topic, what is defined about its records)` for each output topic.
     pub(super) fn outputs(&self) -> Vec<(usize, String, Defined)> {
         let mut outputs = Vec::new();
         for (n, node) in self.nodes.iter().enumerate() {

@@ -12,11 +12,11 @@ use super::compare::{difference, number, sequences};
 use super::functions::DELETED;
 use super::plan::{Defined, Op, Plan, source_topic};
 
-/// The partition, and the key, the value and the time, of each row of a topic.
+/// The rows of a topic, as `(partition, (key, value, time))`.
 type Rows = Vec<(i32, (i64, i64, i64))>;
 
-/// Compares replays with `runs`, which have processed the input live and as a backlog. Returns the number of rows that
-/// were compared with each run.
+/// Compares replays with two simulator runs: `runs[0]` had live input, and `runs[1]` a backlog. Returns the number of
+/// rows that were compared with each run.
 pub(super) fn compare(plan: &Plan, runs: [&Run; 2], seed: u64) -> Result<[u64; 2], String> {
     let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let (threads, round_rows) = (pick(&mut draw, &[2, 3, 4]), pick(&mut draw, &[1, 2, 7, 30]));

@@ -23,7 +23,7 @@ pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
         let (mut plan, _) = draw::plan(draw, Promise::Ordered);
         let time = plan.input[draw.below(plan.input.len() as u64) as usize].time;
         let outputs = plan.outputs();
-        // The last values of a table are defined only for its whole output.
+        // If only the last value of each key is compared, the output must include the results of the history.
         let writes_history = draw.below(3) == 0 || outputs.iter().any(|(.., defined)| *defined > Defined::Records);
         let mut sources: Vec<usize> = plan.sources().collect();
         if writes_history && outputs.len() == 1 && sources.len() > 1 {
@@ -34,7 +34,7 @@ pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
             sources,
             writes_history,
         };
-        // History precedes the live records of its partition, even if it was written after some of them.
+        // The application processes the history of a partition before its live records, whatever their offsets are.
         plan.input.sort_by_key(|input| !warm_start.is_history(input));
         plan.warm_start = Some(warm_start);
         if let Some(results) = draw::results(&plan) {
@@ -48,9 +48,9 @@ impl WarmStart {
         input.time < self.cut_over && self.sources.contains(&input.source)
     }
 
-    /// Returns the time at which a record is written to its topic, or `None` for ordinary live input. `stamp` is the
-    /// highest timestamp of the record's partition so far. A record of the history is also written to the topic, and
-    /// that copy may come after any live record.
+    /// Returns the time at which a record is written to its topic, or `None` if it is scheduled as ordinary live input.
+    /// `stamp` is the highest timestamp of the record's partition so far. A history record is also written to the
+    /// topic, at a random time, so this duplicate may arrive after any live record.
     pub(super) fn written_ms(&self, (stamp, input): (i64, &Input), draw: &mut Draw, lasting_ms: u64) -> Option<u64> {
         match self.is_history(input) {
             true => Some(draw.below(2) * draw.below(lasting_ms)),
@@ -60,8 +60,8 @@ impl WarmStart {
 }
 
 impl Plan {
-    /// Returns whether output that is emitted at time `clock` is written to the output topic or, if `is_output` is
-    /// false, to a topic for late records.
+    /// Returns whether a record that is emitted at time `clock` is written to its topic. `is_output` is true for the
+    /// output topic, and false for a topic of late records.
     pub(super) fn writes(&self, clock: i64, is_output: bool) -> bool {
         (self.warm_start.as_ref()).is_none_or(|start| clock >= start.cut_over || (is_output && start.writes_history))
     }

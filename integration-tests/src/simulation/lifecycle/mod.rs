@@ -1,7 +1,7 @@
-//! Simulations of what happens to an application over weeks: truncation, topic re-creation, offset expiry, a reset that leaves
-//! stale state directories, and rolling deployments of a changed topology, with interactive queries throughout.
+//! Simulates rare events in the life of an application: log truncation, topic re-creation, offset expiry, a reset that
+//! leaves stale state directories, and rolling deployments of a changed topology, with interactive queries throughout.
 //!
-//! The application appends the ID of each record to the row of its key, so a result shows exactly which input the state contains.
+//! The application appends each record's ID to the row of its key. A result thus shows which input the state contains.
 
 mod model;
 mod operator;
@@ -16,10 +16,10 @@ use millstream::testing::{Failure, Faults, Run, Simulator};
 use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle, in_group, pick};
 use operator::Operator;
 
-/// Seeds from this one on are lifecycle simulations. Even ones use a streams group, odd ones a classic group.
+/// The first seed of the lifecycle simulations. Even seeds use a streams group, and odd seeds a classic group.
 pub const FIRST_SEED: u64 = 2 * CLASSIC_SEEDS;
 
-/// Events that a large batch must contain.
+/// The simulator events that must occur in a large batch of seeds.
 pub const MUST_HAPPEN: [&str; 10] = [
     TRUNCATED,
     RECREATED,
@@ -61,7 +61,7 @@ struct Setup {
 /// Runs one seed.
 ///
 /// # Errors
-/// The outer error if the topology does not build, the inner one for a violation.
+/// Returns the outer error if the topology does not build, and the inner error if the simulation finds a violation.
 pub fn run(seed: u64, trace: bool) -> Result<Result<Run, Failure>, String> {
     let mut draw = Draw::new(seed);
     let setup = Setup {
@@ -81,7 +81,7 @@ pub fn run(seed: u64, trace: bool) -> Result<Result<Run, Failure>, String> {
         .rebalance_timeout(REBALANCE_TIMEOUT)
         .stream_threads(threads)
         .record_cache_bytes(0);
-    // The same task ID refers to a different topic in each version.
+    // The two versions declare the sources in opposite orders, so the same task ID reads a different topic in each.
     let [first, second] = SOURCES;
     let versions = [topology([first, second])?, topology([second, first])?];
     let simulator = Simulator::new(in_group(config, protocol, standbys), versions[0].clone())

@@ -1,4 +1,4 @@
-//! The reference for a lifecycle simulation: what the source topics hold, and which records the committed results contain.
+//! The model of a lifecycle simulation. It tracks the source records, and which of them have been processed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use super::{Check, OUTPUT, SOURCES};
 /// The number of keys in each source topic.
 pub(super) const KEYS: u64 = 8;
 
-/// The record IDs in the row of each key, in the order of processing.
+/// Maps each key to the IDs of the records in its committed row, in the order of processing.
 pub(super) type Rows = BTreeMap<String, Vec<u64>>;
 
 #[derive(Default)]
 struct Log {
-    /// Key and ID, by offset.
+    /// The key and the ID of each record of a source partition. The index is the record's offset.
     records: Vec<(String, u64)>,
-    /// The last reset asked to skip the records below this offset.
+    /// The offset to which the application was last reset. Records below it must not be processed.
     start: usize,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Model {
     logs: BTreeMap<TopicPartition, Log>,
     pub(super) rows: Rows,
     next_id: u64,
-    /// The last reset asked to skip all IDs below this one.
+    /// The lowest record ID that may be processed after the last application reset.
     first_id: u64,
 }
 
@@ -54,8 +54,8 @@ impl Model {
         })
     }
 
-    /// Returns the partition of a key. It is not murmur2, because this producer is another client with its own
-    /// partitioner.
+    /// Returns the partition of the key with this number. This deliberately differs from murmur2, to simulate a
+    /// producer with its own partitioner.
     pub(super) fn partition_of(&self, number: u64) -> i32 {
         number as i32 % self.partitions
     }
@@ -80,9 +80,10 @@ impl Model {
         Ok(())
     }
 
-    /// Notes that the cluster has lost the last records of a partition, which may or may not have been processed. Returns the new end.
+    /// Removes the last `records` records of a partition, even if they were processed. Returns the new end offset.
     ///
-    /// An offset that a tool has set has no leader epoch, so a truncation below it cannot be detected and is not simulated.
+    /// Truncation stops at the offset of the last reset. An offset that a tool has set has no leader epoch, so the
+    /// application could not detect a truncation below it.
     pub(super) fn truncate(&mut self, partition: &TopicPartition, records: usize) -> i64 {
         let log = self.logs.entry(partition.clone()).or_default();
         let end = log.records.len().saturating_sub(records).max(log.start);
@@ -90,7 +91,7 @@ impl Model {
         end as i64
     }
 
-    /// Notes that a topic was deleted. Returns its partitions.
+    /// Forgets the records of a deleted topic. Returns its partitions.
     pub(super) fn delete(&mut self, topic: &str) -> Vec<TopicPartition> {
         let partitions: Vec<_> = (0..self.partitions).map(|n| partition(topic, n)).collect();
         self.logs.extend(partitions.iter().map(|p| (p.clone(), Log::default())));
@@ -105,7 +106,7 @@ impl Model {
         }
     }
 
-    /// Checks that each new result adds one later record to its row. Returns the results.
+    /// Reads the new results, and checks that each appends one higher ID to its row. Returns their keys and new IDs.
     pub(super) fn read_results(&mut self) -> Check<Vec<(String, u64)>> {
         let mut read = Vec::new();
         while let Fetched::Records(batch) = self.results.fetch(&partition(OUTPUT, 0), 1_000)? {
@@ -135,8 +136,8 @@ impl Model {
         self.logs.iter().map(position).collect()
     }
 
-    /// Returns whether only the committed offset records the start that a reset chose. Without it, the partition is
-    /// indistinguishable from that of a new application.
+    /// Returns whether a reset has skipped records of the partition, and nothing has been processed since. If the
+    /// committed offset expired now, the application could not distinguish this from its first start.
     pub(super) fn looks_new(&self, partition: &TopicPartition) -> bool {
         let is_untouched = |log: &Log| self.first_missing(log).unwrap_or(log.records.len()) == log.start;
         self.logs
@@ -144,7 +145,7 @@ impl Model {
             .is_some_and(|log| log.start > 0 && is_untouched(log))
     }
 
-    /// Describes a record that is in a source topic and not in the state.
+    /// Describes a record of a source topic that no committed row contains yet. Returns `None` if there is none.
     pub(super) fn missing(&self) -> Option<String> {
         self.logs.iter().find_map(|(TopicPartition { topic, partition }, log)| {
             let offset = self.first_missing(log)?;

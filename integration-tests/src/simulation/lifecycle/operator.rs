@@ -1,4 +1,5 @@
-//! The script of a lifecycle simulation: causes the events, and does what the application's errors advise.
+//! The script of a lifecycle simulation. It causes events such as a truncation or a reset. When an instance stops with
+//! an error, the script does what the error message advises.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -62,7 +63,7 @@ impl<'s, 'a> Operator<'s, 'a> {
         self.serve_traffic()?;
         self.stage.end_faults();
         self.catch_up()?;
-        // A row that was restored wrongly shows only in its next result.
+        // A wrongly restored row becomes visible only when it is updated, so write one more record for every key.
         for (source, number) in SOURCES.into_iter().flat_map(|s| (0..KEYS).map(move |n| (s, n))) {
             self.model.write(source, number)?;
         }
@@ -85,7 +86,7 @@ impl<'s, 'a> Operator<'s, 'a> {
             let topic = pick(&mut this.draw, &SOURCES);
             this.delete_topics(|name| name == topic)?;
             let mut partitions = this.model.delete(topic);
-            // Brokers delete the offsets with the topic, but a commit of the application can bring them back.
+            // Brokers delete a topic's committed offsets with the topic, but the application may commit them again.
             if this.draw.below(2) == 0 {
                 let committed = this.cluster.committed_offsets(APPLICATION);
                 partitions.retain(|p| committed.iter().any(|o| o.partition == *p && o.metadata.is_empty()));
@@ -99,8 +100,8 @@ impl<'s, 'a> Operator<'s, 'a> {
         })
     }
 
-    /// Causes an event while the instances run or are stopped. If they are stopped, the log may grow past the old
-    /// position before any of them fetches.
+    /// Causes an event, sometimes while all instances are stopped. In that case, new records may extend the log past
+    /// its old end before any instance fetches again.
     fn running_or_stopped(&mut self, event: impl FnOnce(&mut Self) -> Check) -> Check {
         let stopped = self.draw.below(3) == 0;
         if stopped {
@@ -207,7 +208,7 @@ impl<'s, 'a> Operator<'s, 'a> {
         self.queries.check(self.stage, &self.model, source, number)
     }
 
-    /// Handles the error with which an instance has stopped. One of the events must explain it.
+    /// Handles the error with which an instance has stopped. Fails unless an earlier event of the script explains it.
     fn handle(&mut self, instance: usize, error: &Error) -> Check {
         let after = |event| self.stage.has_happened(event);
         match error.kind() {
@@ -220,15 +221,15 @@ impl<'s, 'a> Operator<'s, 'a> {
                 self.stage.delete_state(instance);
             }
             ErrorKind::MissingSourceTopic if after(RECREATED) => {}
-            // A member that rejoins while the group is being replaced finds no offsets. The next start must restore
-            // them.
+            // A topology change replaces the group. A member that rejoins at that moment finds no committed offsets,
+            // and must restore the offsets when it next starts.
             ErrorKind::TopologyChanged | ErrorKind::OffsetsLost if after(DEPLOYED) => {}
             kind => return Err(format!("instance {instance} stopped with {kind:?}: {error}").into()),
         }
         Ok(())
     }
 
-    /// Ticks until `pending` returns `None`. Otherwise it describes what is still awaited.
+    /// Calls `tick` until `pending` returns `None`. Otherwise `pending` returns the text for a timeout error.
     fn wait(&mut self, mut pending: impl FnMut(&mut Self) -> Check<Option<String>>) -> Check {
         for _ in 0..MAX_TICKS {
             self.tick()?;

@@ -1,7 +1,7 @@
 //! Checks that an interactive query returns a correct result or an error.
 //!
-//! A replaced instance may not have noticed yet, so a result may be stale. It must still be a committed row, and at
-//! least as new as the row was when the instance's process started.
+//! An instance may not have noticed yet that its task was reassigned, so a result may be stale. The result must still
+//! be a committed row, and at least as new as that row was when the instance's process started.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use super::model::{KEYS, Model, Rows, ids, key};
 use super::{Check, LOOKUP_CHECKED, QUERY_REJECTED, SCAN_CHECKED, SOURCES};
 
 pub(super) struct QueryChecker {
-    /// For each instance, the rows that were committed when it was last seen to be down.
+    /// For each instance, the rows that were committed when it was last down. Its query results must not be older.
     oldest: Vec<Rows>,
-    /// Query results that are newer than the output read so far, because another task's open transaction holds back
-    /// committed output.
+    /// The `(key, row)` of query results that are newer than the output read so far. This happens if another task's
+    /// open transaction blocks the `read_committed` consumer. They are checked when no transaction is open.
     unconfirmed: Vec<(String, Vec<u64>)>,
 }
 

@@ -1,4 +1,4 @@
-//! Async operators with pure functions must give the results of a loop over the input, although calls fail and hang.
+//! Checks that async operators give the same results as a sequential loop over the input, although calls fail and hang.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,7 @@ async fn single(call: Call<i64, i64>) -> Result<i64, BoxError> {
     service(&call).await
 }
 
-/// A first attempt fails only its own record, so that the other records of the batch keep their retries.
+/// Scores a batch. Some calls fail on their first attempt. They fail individually, so the other calls use no retry.
 async fn batched(calls: Vec<Call<i64, i64>>) -> Result<Vec<Result<i64, BoxError>>, BoxError> {
     let result = |call: &Call<i64, i64>| score(call.value).filter(|_| call.attempt > 1 || call.value % 5 > 0);
     Ok(calls
@@ -179,7 +179,7 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     use Shape::{Chained, FanOut, Stateful, Windowed};
     let exactly_once = setup.exactly_once;
     let shapes = [FanOut, Chained, FanOut, Chained, Stateful, Stateful, Windowed];
-    // Under at-least-once, a repeated record changes state twice.
+    // Under at-least-once, a repeated record would change the state twice, so use only the two stateless topologies.
     let shape = setup.pick(&shapes[..if exactly_once { shapes.len() } else { 2 }]);
     let order = match shape {
         Windowed => CallOrder::Input,

@@ -1,4 +1,4 @@
-//! Sources and sinks between simulated systems and the topics. The simulator compares each system with its topic.
+//! Tests source and sink connectors on simulated external systems. The simulator compares each system with its topic.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) const SUITE: Suite = Suite {
 
 const MESSAGES: i64 = 60;
 
-/// Chooses a case. One in five is taken from another suite, whose results must not change with sources and sinks.
+/// Chooses a case. One in five comes from another suite, and must give the same results when it runs with connectors.
 fn case(setup: &mut Setup) -> Result<Case, String> {
     match setup.below(5) {
         0 => {}
@@ -55,7 +55,7 @@ fn copy(setup: &mut Setup) -> Result<Case, String> {
     }))
 }
 
-/// Two sources of live messages meet in short windows without grace. No outage or failover may make a record late.
+/// Merges two live sources into short windows without a grace period. No outage or failover may make a record late.
 fn windows(setup: &mut Setup) -> Result<Case, String> {
     const OTHER: &str = "other";
     let builder = StreamsBuilder::new();

@@ -1,4 +1,4 @@
-//! Compares operators with naive models under all faults. Each suite draws a case from the seed.
+//! Compares operators with naive models under all faults. Each suite generates a random test case from the seed.
 
 mod asynchronous;
 mod connectors;
@@ -16,7 +16,7 @@ use super::mutation;
 use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle, guarantee, in_group, pick};
 use crate::fold::decode_i64;
 
-/// Seeds from this one on are operator simulations. Each suite has a range of its own.
+/// The first seed of the operator simulations. Each suite has its own range of seeds.
 const FIRST_SEED: u64 = 4 * CLASSIC_SEEDS;
 
 /// All suites. Add new ones at the end, so that the others keep their seeds.
@@ -40,7 +40,7 @@ const OUTPUT: &str = "out";
 /// An hour before the simulated clock begins.
 const START_MS: i64 = 1_699_996_400_000;
 
-/// The cases of a group of operators.
+/// A generator of test cases for a group of related operators.
 pub struct Suite {
     /// The value of `--suite`.
     pub name: &'static str,
@@ -121,7 +121,7 @@ fn number(bytes: Option<&[u8]>) -> i64 {
     bytes.and_then(decode_i64).unwrap_or(i64::MIN)
 }
 
-/// Returns the number of results, or describes the first difference.
+/// Compares the results with the model's. Returns their number if they are equal, or else the first difference.
 fn same<T: PartialEq + Debug>(found: &[T], expected: &[T]) -> Result<u64, String> {
     match (0..found.len().max(expected.len())).find(|n| found.get(*n) != expected.get(*n)) {
         None => Ok(found.len() as u64),
@@ -149,7 +149,7 @@ impl Suite {
     /// Runs a seed. Also returns the number of results compared with the model.
     ///
     /// # Errors
-    /// The violation, after the trace if one is kept.
+    /// Returns a description of the violation. With `keeps_trace`, the simulator's trace precedes it.
     pub fn run(&self, seed: u64, keeps_trace: bool) -> Result<(Run, u64), String> {
         let Case { simulator, check } = (self.case)(&mut Setup::new(seed))?;
         let run = if keeps_trace {
@@ -163,7 +163,7 @@ impl Suite {
         Ok((run, compared))
     }
 
-    /// Prints a line for each injected bug of the suite. Returns whether all were detected.
+    /// Runs `seeds` with each injected bug of the suite, and prints a line per bug. Returns whether all were detected.
     pub fn detects_all(&self, seeds: &Range<u64>) -> bool {
         mutation::detects_all(self.mutants, seeds, &|n| self.run(self.first_seed() + n, false).err())
     }

@@ -1,4 +1,5 @@
-//! Requests with retries: each ID changes the state once, and every attempt gets the same reply at its own address.
+//! Tests requests that callers retry. Each request ID must change the state only once. Every attempt (the first request
+//! or a retry) must receive the same reply, in the topic and partition that the attempt names.
 use std::collections::BTreeMap;
 
 use millstream::prelude::*;
@@ -12,12 +13,12 @@ pub(super) const SUITE: Suite = Suite {
     mutants: &["RetryProcessedAgain", "WaitingRetryDropped"],
 };
 
-/// A second reply topic. Its callers choose their partitions.
+/// A second reply topic. A caller that uses it also chooses the reply partition.
 const OWN: &str = "own";
 const OWN_PARTITIONS: i32 = 2;
 const REQUESTS: i64 = 50;
 
-/// Returns whether a request passes the filter. The others get an error reply.
+/// Returns whether a request passes the topology's filter. A request that is filtered out receives an error reply.
 fn passes(request: i64) -> bool {
     request % 10 != 9
 }
@@ -52,7 +53,8 @@ async fn echo(call: Call<i64, i64>) -> Result<i64, BoxError> {
     Ok(call.value)
 }
 
-/// Defines a topology that replies with a request's number and its position in its group. Returns the number of groups.
+/// Defines a topology that groups requests by key and counts them. A reply is the request's number and the new count
+/// (its *position* in the group). Returns the number of groups.
 fn define(setup: &mut Setup, builder: &StreamsBuilder) -> i64 {
     let ordered = EventTime::ordered().max_delay(millis(200));
     let unordered = EventTime::default();
@@ -112,7 +114,8 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     }))
 }
 
-/// The request (`None` in an error reply), the partition of [`OWN`], and the position in the group.
+/// `(request, partition, position in the group)`. The request is `None` in an error reply. The partition is that of
+/// [`OWN`], or `None` in the default reply topic.
 type Reply = (Option<i64>, Option<i32>, Option<i64>);
 
 fn replies(run: &Run) -> Vec<Reply> {

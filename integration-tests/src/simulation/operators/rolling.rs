@@ -1,4 +1,4 @@
-//! Rolling features, top N, and map and list stores.
+//! Compares rolling features, `top_n`, and map and list stores with naive models.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream::prelude::*;
@@ -25,7 +25,7 @@ struct Event {
     time: i64,
 }
 
-/// Generates the input. About half of the records share one key, and timestamps go back by less than `disorder`.
+/// Generates `(key, value, time)` records. About half share one key. Times are out of order by less than `disorder`.
 fn draw_records(setup: &mut Setup, disorder: u64) -> Vec<(i64, i64, i64)> {
     let mut now = START_MS;
     let record = |n: i64| {
@@ -59,8 +59,8 @@ fn events(run: &Run) -> Result<Vec<Event>, String> {
     Ok(events.collect())
 }
 
-/// Compares the results, each of which starts with the value of its record. At-least-once processing promises only
-/// that each record has a result.
+/// Compares the output with `expected`. Each result starts with the value of its input record. Under at-least-once,
+/// only that value is compared, because the only guarantee is that each record has a result.
 fn compare(run: &Run, mut expected: Vec<String>, exactly_once: bool) -> Result<u64, String> {
     let found = run
         .read(OUTPUT, I64Serde, StringSerde)
@@ -121,7 +121,7 @@ fn features(setup: &mut Setup) -> Result<Case, String> {
         .simulator(&builder)?
         .timed_records(INPUT, I64Serde, I64Serde, records);
     if repartitions {
-        // Compares with the test driver on the sorted input.
+        // The simulator itself compares the output with that of the test driver on the sorted input.
         return Ok(Case::new(simulator.check_event_time_order(), |run| {
             Ok(run.records(OUTPUT).len() as u64)
         }));
@@ -175,7 +175,8 @@ fn top_n(setup: &mut Setup) -> Result<Case, String> {
     let records: Vec<_> = (0..120).map(record).collect();
     let mut faults = Faults::all();
     if !setup.exactly_once {
-        // As in any table, a record cache does not repeat a deletion, and a zombie can overwrite newer rows.
+        // Avoid two limits of any table under at-least-once: a record cache does not emit a deletion again when it is
+        // reprocessed, and a zombie can overwrite newer rows.
         setup.cache_bytes = 0;
         faults = Faults {
             kills: true,
@@ -209,7 +210,7 @@ fn top_n(setup: &mut Setup) -> Result<Case, String> {
     }))
 }
 
-/// Keeps a key's last six values, and its last value for each remainder. Some values clear both.
+/// Keeps a key's last six values in a list, and its last value per `value % 7` in a map. Multiples of 23 clear both.
 struct Recent;
 
 impl FixedKeyProcessor<i64, i64, String> for Recent {

@@ -1,4 +1,4 @@
-//! Timers and TTL must give the results of a model that searches all timers and rows before and after each record.
+//! Compares timers and TTL with a naive model, which scans all timers and rows before and after each record.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream::prelude::*;
@@ -20,7 +20,7 @@ pub(super) const SUITE: Suite = Suite {
 const TTL_MS: i64 = 700;
 const TIMERS: &str = "app-state-timers-changelog";
 const DELETED: i64 = -1;
-/// A record with this value sets this many timers, which is more than a task fires inline before the next record.
+/// A record with the value 270 sets 270 timers. That is more than a task fires in one step between two records.
 const BURST: i64 = 270;
 
 /// Key, value and timestamp.
@@ -31,16 +31,16 @@ enum Shape {
     Keyed,
     BeforeAsync,
     AfterAsync,
-    /// Every update of a count with a TTL.
+    /// A count with a TTL. Every update is emitted.
     Counts,
-    /// The final sum over a count with a TTL and its copy with a shorter one, with record caches.
+    /// A count with a TTL is copied to a table with half that TTL, which is summed. Only the final sum is compared.
     Retraction,
     /// Each record has its own key, and one timer that emits its state.
     Once,
     OnceByWallClock,
 }
 
-/// The user's function. Returns its output, and timers with their delays. A delay of `None` cancels the timer.
+/// The `process_keyed` function. Returns its output and `(timer name, delay)` pairs. A delay of `None` cancels a timer.
 fn react(state: &mut i64, event: &KeyedEvent<'_, i64>) -> (i64, Vec<(String, Option<i64>)>) {
     let (input, timers) = match event {
         KeyedEvent::Record(value) if **value == BURST => {
@@ -119,7 +119,7 @@ fn topology(setup: &mut Setup, shape: Shape) -> StreamsBuilder {
     if setup.exactly_once {
         output.to(OUTPUT);
     } else {
-        // A repeated timer may find the state that it has cleared, and emit zero.
+        // After a crash, a timer may fire again. It then finds the state that it has already cleared, and emits zero.
         // The table's record cache keeps the output until the commit, so that most crashes lose some of the output.
         output
             .filter(|_, value| *value != 0)
@@ -137,6 +137,7 @@ struct Model {
     now: i64,
     /// Value and timestamp by key.
     rows: BTreeMap<i64, (i64, i64)>,
+    /// The due time of each timer, by key and timer name.
     timers: BTreeMap<(i64, String), i64>,
     output: Vec<Row>,
 }
@@ -265,7 +266,7 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
         Counts,
         Retraction,
     ];
-    // Under at-least-once, a repeated record changes state twice.
+    // Under at-least-once, a repeated record would change the state twice, so use only the two idempotent topologies.
     let shape = setup.pick(&shapes[..if exactly_once { shapes.len() } else { 2 }]);
     let (builder, keys, burst_at) = (topology(setup, shape), setup.pick(&[2, 5, 12]), setup.below(100) as i64);
     let mut time = START_MS;

@@ -1,4 +1,4 @@
-//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
+//! Scenarios for the JoinGroup, SyncGroup, Heartbeat and LeaveGroup requests of a classic group member.
 use std::time::{Duration, Instant};
 
 use millstream::cluster::{ErrorClass, classic::ClassicResponse, kafka::KafkaCluster};
@@ -7,8 +7,8 @@ use super::support::{Member, PROTOCOL, rejected, subscription};
 use crate::support::unique;
 
 const NO_RESPONSE_WAIT: Duration = Duration::from_millis(400);
-/// The time limit for a step that must not block: half the session and rebalance timeouts, which a blocked member would
-/// wait for.
+/// The time limit for a step that must not block. A blocked step would wait for the session or rebalance timeout, which
+/// is twice as long.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 pub(crate) fn first_member_gets_an_id_leads_and_gets_its_assignment(kafka: &KafkaCluster) {
@@ -81,7 +81,7 @@ pub(crate) fn a_pending_join_does_not_block_leaving(kafka: &KafkaCluster) {
     assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
     second.expect_no_response(NO_RESPONSE_WAIT);
 
-    // This member never received its assigned member ID, so the group does not wait for it.
+    // The next member leaves before it has received its member ID, so the group must not wait for it.
     member().leave_during_first_join();
     let members = first.join(b"").members;
     assert_eq!(members.len(), 1);
@@ -95,7 +95,7 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(kafka: &KafkaCluste
     let joined = after.join(b"");
     assert_eq!(joined.generation, before.identity.generation);
     assert_ne!(joined.member_id, before.identity.member_id);
-    // Brokers that support SkipAssignment report that the member is the leader.
+    // A broker that supports `skip_assignment` tells the returning member that it is the leader. Older brokers do not.
     let leads = joined.leader == joined.member_id;
     assert_eq!(
         (leads, joined.members.len()),
@@ -137,7 +137,7 @@ pub(crate) fn rejections_are_actionable(kafka: &KafkaCluster) {
     assert_eq!(rejected(response, 24).class, ErrorClass::Fatal);
 }
 
-/// A join may take longer than the timeout of any other request.
+/// A JoinGroup request waits for the other members to rejoin, so the ordinary request timeout must not apply to it.
 pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
     let group = unique("slow");
     let mut first = Member::new(kafka, &group).settled(b"all");
@@ -153,7 +153,7 @@ pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
     assert_eq!((first.joined().generation, second.joined().generation), (2, 2));
 }
 
-/// The members find their coordinator again after `restart`, which restarts the only broker.
+/// Checks that the members find their coordinator again. The function `restart` restarts the only broker.
 pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: impl FnOnce()) {
     let group = unique("lost");
     let mut first = Member::new(kafka, &group).settled(b"all");

@@ -1,5 +1,5 @@
-//! Classic consumer groups on brokers of several versions: members over their own connections, and offsets that are fenced by the
-//! group's generation.
+//! Tests the client calls for classic consumer groups on several broker versions. Each member has its own connection,
+//! and offset commits are fenced by the group's generation.
 mod membership;
 pub(crate) mod narrowed;
 mod offsets;

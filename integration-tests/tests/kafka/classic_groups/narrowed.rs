@@ -15,7 +15,7 @@ use kafka_protocol::{
 };
 
 const API_VERSIONS: i16 = 18;
-// The API keys that each broker offers, with their highest versions. Other APIs are not offered.
+// Each table lists `(API key, highest version)` for one broker product. APIs that are not listed are not offered.
 pub(crate) const KAFKA_2_8: [(i16, i16); 23] = [
     (0, 9),  // Produce
     (1, 12), // Fetch
@@ -67,7 +67,7 @@ pub(crate) const REDPANDA_24_3: [(i16, i16); 23] = [
     (44, 1), // IncrementalAlterConfigs
 ];
 
-/// Forwards connections from `listen` to `broker` until the process exits.
+/// Forwards connections from the port `listen` to the port `broker`, until the process exits.
 pub(crate) fn relay(listen: u16, broker: u16, highest: &'static [(i16, i16)]) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, listen)).unwrap();
     thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! Offset commits fenced by the group generation.
+//! Checks that an offset commit is rejected unless it has the group's current generation and a known member ID.
 use millstream::cluster::{
     Cluster, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, Result,
     TopicPartition, kafka::KafkaCluster,

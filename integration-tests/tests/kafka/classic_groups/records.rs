@@ -1,4 +1,4 @@
-//! Records and transactions with the API versions of old brokers.
+//! Scenarios that produce, consume and use transactions. They also run with the API versions of old brokers.
 use std::time::Duration;
 
 use millstream::cluster::{
@@ -67,7 +67,7 @@ pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
     done(|| aborting.poll_flush().unwrap());
     done(|| aborting.poll_abort().unwrap());
     let mut late = begin("of an old generation");
-    // Flush first, or the offset commit may be rejected before the record is sent, and it is then never written.
+    // Flush the record first. Otherwise the offset commit may be rejected earlier, and the record is never written.
     done(|| late.poll_flush().unwrap());
     let refused = wait_for("a rejection", || match late.poll_commit(offsets, &identity(0)) {
         Ok(Step::Pending) => None,

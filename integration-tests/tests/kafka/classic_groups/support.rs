@@ -83,7 +83,7 @@ impl Member {
         wait_for("a response", || self.client.poll())
     }
 
-    /// Retries while the coordinator is loading or does not exist yet.
+    /// Calls `send` and returns the response. Repeats the request while the coordinator is loading or unavailable.
     pub(crate) fn until_ready(&mut self, mut send: impl FnMut(&mut Self)) -> Result<ClassicResponse> {
         wait_for("a coordinator that is ready", || {
             send(self);
@@ -153,7 +153,7 @@ impl Member {
         );
     }
 
-    /// Sends a join without a member ID, and leaves before receiving one.
+    /// Sends a JoinGroup request without a member ID, and leaves the group before the response assigns an ID.
     pub(crate) fn leave_during_first_join(mut self) {
         self.begin_join(b"");
         self.leave();
@@ -169,6 +169,9 @@ impl Member {
     }
 }
 
+/// Asserts that the response is an error with this Kafka error code, and returns the error. The scenarios expect
+/// ILLEGAL_GENERATION (22), INCONSISTENT_GROUP_PROTOCOL (23), INVALID_GROUP_ID (24), UNKNOWN_MEMBER_ID (25),
+/// INVALID_SESSION_TIMEOUT (26), REBALANCE_IN_PROGRESS (27) and FENCED_INSTANCE_ID (82).
 #[track_caller]
 pub(crate) fn rejected<T: std::fmt::Debug>(response: Result<T>, code: i32) -> ClusterError {
     let error = response.expect_err("refused");

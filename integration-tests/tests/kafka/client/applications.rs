@@ -1,4 +1,4 @@
-//! The clients as applications use them: from tokio tasks, and alongside producers of other libraries.
+//! Tests the clients as applications use them: from tokio tasks, and alongside producers of other libraries.
 use millstream::{cluster::StartOffset, prelude::*};
 use rdkafka::{
     ClientConfig,
@@ -8,7 +8,8 @@ use rdkafka::{
 use super::support::Kafka;
 use crate::support::{TIMEOUT, unique};
 
-/// A tokio task has a budget of 128 operations between yields. Blocking calls never yield, so they must ignore it.
+/// Tokio makes a task yield after 128 operations (its cooperative budget). A blocking call never yields, so it must
+/// keep working when that budget is exhausted.
 #[test]
 fn blocking_calls_work_in_a_tokio_task() {
     let kafka = Kafka::start();

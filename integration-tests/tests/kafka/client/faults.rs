@@ -51,7 +51,7 @@ impl Counting {
         }
     }
 
-    /// Writes each key once more, and checks all counts so far.
+    /// Writes one more record for each key, and checks all counts that have been output so far.
     fn round(&mut self, what: &str) {
         self.rounds += 1;
         let records: Vec<_> = (0..KEYS).map(|key| NewRecord::new(key.to_string(), "x")).collect();

@@ -142,7 +142,7 @@ impl Member {
             responses.extend(self.client.poll());
             responses.iter().any(|(response_id, _)| *response_id == id)
         });
-        // A heartbeat response may have arrived meanwhile, and the state machine needs it.
+        // A heartbeat response may have arrived meanwhile. Keep it in `unread` for the `Membership` state machine.
         let (mut ours, others) = responses
             .into_iter()
             .partition::<Vec<_>, _>(|(response_id, _)| *response_id == id);
@@ -255,8 +255,8 @@ fn a_second_start_under_the_same_member_id_fences_the_first() {
         second.turn();
         second.machine.identity().is_some()
     });
-    // The first member still heartbeats with its epoch, so timing decides which one is fenced. Leaving ensures that no
-    // task has two owners.
+    // `first` and `second` now heartbeat with the same member ID, so timing would decide which of them is fenced. Let
+    // `second` and `other` leave, so that no task has two owners.
     other.leave();
     second.leave();
     until("the first notices", || {

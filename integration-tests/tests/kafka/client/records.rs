@@ -98,7 +98,7 @@ fn partitions_are_read_paused_sought_and_unassigned_independently() {
     let mut consumer = kafka.consumer(Isolation::ReadCommitted);
     consumer.assign(&a, StartOffset::At(7)).unwrap();
     consumer.assign(&b, StartOffset::Earliest).unwrap();
-    // Partition b is not polled, and none of its records appear in a.
+    // Partition `b` is assigned but not fetched here. None of its records may appear among those of `a`.
     assert_eq!(
         values(&mut *consumer, &a),
         (vec!["a7".into(), "a8".into(), "a9".into()], 10)

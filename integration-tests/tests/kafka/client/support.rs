@@ -1,4 +1,4 @@
-//! Clients of the shared broker.
+//! Test helpers that create topics, consumers and producers on the broker that the tests share.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -53,7 +53,7 @@ impl Kafka {
     }
 }
 
-/// Reads all visible values. Returns them with the end position.
+/// Reads a partition to its end. Returns the values that the isolation level makes visible, and the end position.
 pub(crate) fn values(consumer: &mut dyn Consumer, partition: &TopicPartition) -> (Vec<String>, i64) {
     let (start, mut values) = (Instant::now(), Vec::new());
     loop {

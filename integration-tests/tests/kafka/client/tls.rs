@@ -1,4 +1,4 @@
-//! TLS restrictions hold in the handshakes of every kind of client. The peer is a TLS server on loopback.
+//! Checks that every kind of client applies its TLS settings in the handshake. The peer is a TLS server on loopback.
 use std::{
     net::TcpListener,
     path::Path,
@@ -46,7 +46,8 @@ impl Authority {
         std::fs::write(path, params.signed_by(&self.0).unwrap().pem().unwrap()).unwrap();
     }
 
-    /// Starts a server. The receiver gets the version, suite and group of each handshake, or `failed`.
+    /// Starts a TLS server, and returns a `KafkaCluster` that connects to it with `settings`. For each handshake, the
+    /// returned channel receives the TLS version, cipher suite and key exchange group, or the text `failed`.
     fn serve(
         &self,
         versions: &[&'static SupportedProtocolVersion],
@@ -107,7 +108,7 @@ impl Authority {
     }
 }
 
-/// Creates a client of this kind, and returns a function that polls it so that it connects.
+/// Creates a client of this kind. Returns a function that polls the client, which makes it connect.
 fn client(cluster: &KafkaCluster, kind: &str) -> Box<dyn FnMut()> {
     match kind {
         "admin" => {

@@ -36,7 +36,7 @@ fn committed_records_are_read_and_aborted_ones_are_not() {
     let from = TopicPartition::new(&*topic, 0);
     let mut consumer = kafka.consumer(Isolation::ReadCommitted);
     consumer.assign(&from, StartOffset::Earliest).unwrap();
-    // Three records and three markers. The open transaction is beyond the last stable offset.
+    // Three records and three transaction markers take offsets 0 to 5. The open transaction is not visible yet.
     assert_eq!(values(&mut *consumer, &from), (vec!["one".into(), "three".into()], 6));
     let mut consumer = kafka.consumer(Isolation::ReadUncommitted);
     consumer.assign(&from, StartOffset::Earliest).unwrap();

@@ -1,5 +1,5 @@
-//! Migration between Kafka Streams and Millstream. In a shared classic group each leads in turn, and the counts stay
-//! exact. Each can also join a streams group that the other created.
+//! Tests migration between Kafka Streams and Millstream. In a shared classic group, the two libraries take turns as the
+//! leader, and the counts must stay exact. Each library must also be able to join a streams group of the other.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -207,13 +207,13 @@ fn streams_group_with_several_joins_accepts_either_library_second() {
     java.stop();
 }
 
-/// Returns the input topics of one task. Kafka Streams merges their offset metadata, and there are enough of them that
-/// the result would exceed the broker's limit if the names of the entries carried data.
+/// Returns twelve input topics for one task. Kafka Streams merges the entries of their offset metadata. If the entry
+/// names contained data, they would differ by topic, and the merged metadata would exceed the broker's size limit.
 fn sales_topics() -> Vec<String> {
     (0..12).map(|n| format!("sales-{n}")).collect()
 }
 
-/// Emits the same final results as `Application.java`, from every kind of store that saves clocks in its changelog.
+/// Builds the "finals" topology of `Application.java`. It uses every kind of store that saves a clock in its changelog.
 fn finals() -> Topology {
     let builder = StreamsBuilder::new();
     let sales = builder.stream::<String, String>(Consumed::topics(sales_topics()));

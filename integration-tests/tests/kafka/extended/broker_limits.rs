@@ -1,4 +1,4 @@
-//! Commits stay within a broker's limit on their size, and within a producer quota.
+//! Checks that commits succeed despite the broker's size limit for an offset commit, and despite a producer quota.
 
 use std::{
     process::Command,

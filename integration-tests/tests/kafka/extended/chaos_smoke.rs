@@ -5,6 +5,7 @@ use millstream_integration_tests::chaos::{Scenario, World};
 
 use crate::support::counting_app;
 
+/// The ID of each scenario, and how many times its fault is injected.
 const SMOKE: [(&str, u64); 4] = [("R01", 5), ("R11", 2), ("R13", 2), ("R21", 5)];
 
 #[test]

@@ -1,5 +1,5 @@
-//! Repeated updates of a million keys. Memory stays within its budget, and a killed instance restores only the tail of
-//! its changelog.
+//! Updates a million keys repeatedly. Memory must stay within its budget, and after a kill the instance must restore
+//! only the last few records of its changelog.
 
 use std::path::Path;
 use std::thread;
@@ -13,7 +13,7 @@ use crate::support::counting_app;
 const RECORDS: u64 = 1_500_000;
 const KEYS: u64 = 1_000_000;
 const BATCH: u64 = 50_000;
-/// The most changelog records that a restart may restore: more than one transaction, and far fewer than all.
+/// The limit for the changelog records that a restart may restore. It exceeds the size of one transaction.
 const TAIL: u64 = 50_000;
 const STATE_MEMORY_BYTES: u64 = 32 << 20;
 const CACHE_BYTES: u64 = 10 << 20;
@@ -97,7 +97,7 @@ fn a_million_keys_stay_in_the_budget_and_a_kill_restores_the_tail() {
     let app = start(root, server.access(), "eos", true, 0);
     let (after_ms, restored) = app.wait_until_running(Duration::from_secs(60)).unwrap();
     println!("eos: running {after_ms} ms after the restart, {restored} of {changelog} changelog records restored");
-    // A commit is in the database before the next one begins, so the tail is one transaction at most.
+    // Each commit is written to the local database before the next begins, so at most one transaction is restored.
     assert!(restored < TAIL, "{restored} records restored");
     assert!(app.stop(Duration::from_secs(20)).unwrap());
 

@@ -1,4 +1,4 @@
-//! State that moves to more partitions, with `kill -9` during the move and with instances that start together.
+//! Tests moving state to more partitions, with `kill -9` during the move and with two instances that start together.
 #[path = "../../../../tests/more_partitions/scenario/mod.rs"]
 mod scenario;
 
@@ -81,7 +81,7 @@ fn counts_and_open_windows_continue_with_more_partitions() {
     }
 }
 
-/// The environment variable that makes a child test process move the state on these brokers, until it is killed.
+/// If this environment variable holds bootstrap servers, the test acts as the child process that moves the state.
 const MOVER: &str = "MOVE_ON_BROKERS";
 
 fn application(id: &str, directory: &Path) -> KafkaStreamsBuilder {
@@ -108,8 +108,8 @@ async fn run(cluster: impl Cluster + 'static, id: &str, is_ordered: bool) {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-/// Kills and restarts the moving process whenever it has recorded more progress, which each of its transactions does.
-/// Returns the number of kills.
+/// Runs the state move in a child process until it is verified. Each of its transactions writes a progress record, and
+/// the child is killed and restarted as soon as new progress appears. Returns the number of kills.
 fn kill_until_verified(server: &KafkaServer) -> i64 {
     let (cluster, directory) = (server.access().connect().unwrap(), tempfile::tempdir().unwrap());
     let (mut admin, topic) = (
@@ -131,7 +131,7 @@ fn kill_until_verified(server: &KafkaServer) -> i64 {
     command.args(["--exact", std::thread::current().name().unwrap()]);
     command.env(MOVER, server.bootstrap()).current_dir(directory.path());
     while kills == 0 || !is_verified() {
-        // An abort marker and one transaction take three offsets.
+        // The abort marker of the killed child, the next progress record and its commit marker take three offsets.
         let (goal, mut mover) = (end() + 3 + kills % 2, command.spawn().unwrap());
         while end() < goal && mover.try_wait().unwrap().is_none() {
             std::thread::sleep(millis(2));

@@ -97,7 +97,8 @@ fn spawn(server: &KafkaServer, dir: &Path, role: &str, arguments: &[&str]) -> Pr
     Process(command.spawn().unwrap())
 }
 
-/// Returns the position of each request in its group. All replies to a request must agree.
+/// Parses replies of the form `<request> <position>`, where the position is the count of the request's key after it was
+/// processed. Returns the position of each request. All replies to one request must agree.
 fn positions<'a>(replies: impl Iterator<Item = &'a str>) -> BTreeMap<i64, i64> {
     let mut positions = BTreeMap::new();
     for (request, position) in replies.filter_map(|reply| reply.split_once(' ')) {
@@ -168,7 +169,7 @@ fn each_id_counts_once_while_instances_and_callers_are_killed() {
     survives_kills(3, &["--repartition"]);
 }
 
-/// Nearly every transaction sends its offsets before its records, and many kills fall into a commit.
+/// With this option, nearly every transaction sends its offsets before its records, and many kills interrupt a commit.
 #[test]
 fn each_id_counts_once_with_commits_when_idle() {
     survives_kills(3, &["--repartition", "--commit-when-idle"]);

@@ -1,4 +1,4 @@
-//! Requests that are decided by a versioned global table, with a corrupt rule and a restart.
+//! Tests requests that are joined with rules in a versioned global table, with a corrupt rule and a restart.
 use millstream::{client::RequestError, prelude::*};
 use millstream_integration_tests::kafka::KafkaServer;
 
@@ -6,7 +6,7 @@ use crate::support::{TIMEOUT, exactly_once, unique, until};
 
 const LEAD_MS: i64 = 2_000;
 
-/// Replies with the limit that is in force, and the time at which it took effect.
+/// Replies to each payment with the limit that is valid at its time, and with the time at which that limit took effect.
 fn topology([payments, replies, rules, unreadable]: &[String; 4]) -> Topology {
     let builder = StreamsBuilder::new();
     let rules = Consumed::<String, i64>::topic(rules.as_str()).on_error(LogAndContinue);
@@ -31,7 +31,7 @@ fn a_corrupt_rule_is_one_dead_letter_and_leaves_the_previous_version_in_force() 
     let (runtime, dir) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let start = || {
         let starting = exactly_once(server.access(), &name, dir.path());
-        // Only the idle commit can deliver a reply within its timeout.
+        // The commit interval exceeds the request timeout, so only `commit_when_idle` can deliver a reply in time.
         let starting = starting.transaction_timeout(minutes(10)).commit_interval(minutes(2));
         let app = runtime.block_on(starting.commit_when_idle(true).start(topology(&topics)));
         let app = app.unwrap();

@@ -59,7 +59,7 @@ fn ordered_records_equal_the_range_windows_of_sqlite() {
         Vec::new(),
     );
     for _ in 0..5_000 {
-        // SQL windows also include later records with the same time.
+        // Use distinct timestamps, because a SQL window would also include later records with the same timestamp.
         time += 1 + below(8);
         let (key, value) = (["a", "a", "a", "b", "c"][below(5) as usize], below(600) - 300);
         script += &format!("INSERT INTO e VALUES('{key}', {time}, {value});\n");

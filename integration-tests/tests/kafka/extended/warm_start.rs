@@ -1,5 +1,5 @@
-//! Kills both instances of an application while its history is loaded, and again while it is processed. A reset then
-//! makes it load the history once more.
+//! Tests a warm start, which loads historical rows before the live input. Both instances are killed while the history
+//! is loaded, and again while it is processed. An application reset then makes them load the history once more.
 
 use std::{
     collections::BTreeMap,

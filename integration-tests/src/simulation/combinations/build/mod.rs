@@ -1,5 +1,5 @@
-//! Turns a plan (`plan.rs`) into a topology. `cargo xtask tidy` requires a call to each stateful or timed operator in
-//! this directory.
+//! Turns a plan (a topology and its input as plain data, see `plan.rs`) into a real `Topology`. `cargo xtask tidy`
+//! checks that the code in this directory calls every DSL operator that has state or depends on time.
 
 mod processors;
 mod tables;
@@ -26,7 +26,7 @@ enum Built {
     Windowed(KTable<Windowed<i64>, i64>),
 }
 
-/// The context in which one node of the plan is added to the topology.
+/// Adds one node of the plan to the topology. Its methods return `None` if an input of the node has the wrong type.
 struct NodeBuilder<'a> {
     plan: &'a Plan,
     builder: &'a StreamsBuilder,
@@ -34,7 +34,7 @@ struct NodeBuilder<'a> {
     built: &'a [Built],
     node: &'a Node,
     algebra: Algebra,
-    /// The timestamp of the plan's time zero.
+    /// The absolute timestamp that corresponds to time zero in the plan.
     origin: i64,
 }
 
@@ -62,7 +62,7 @@ impl TableKey for Windowed<i64> {
     }
 }
 
-/// Builds the first `nodes` of a plan. The node `output` writes the output topic.
+/// Builds a topology of the plan's first `nodes` nodes. The node with the index `output` writes the output topic.
 fn define(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Result<Topology, String> {
     let builder = StreamsBuilder::new();
     if plan.ordered {
@@ -154,7 +154,7 @@ impl NodeBuilder<'_> {
         }
     }
 
-    /// Groups an input, and writes its late records to the node's topic.
+    /// Groups the input with the index `side` by key. If the node has a topic for late records, writes them to it.
     fn grouped(&self, side: usize) -> Option<KGroupedStream<i64, i64>> {
         let name = format!("{}-{side}", self.name());
         let grouped = self.stream(side)?.group_by_key_with(Grouped::named(name.as_str()));

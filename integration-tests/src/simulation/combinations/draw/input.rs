@@ -6,12 +6,12 @@ use super::super::plan::{CLOSING_KEY, Input, Plan, Promise, partition};
 
 /// The first timestamp. It leaves room for out-of-order records and for windows that start before the first record.
 const START: i64 = 500;
-/// The time between closing records. It is longer than any topology holds a result.
+/// The time between two closing records (see `closing_records`). No topology delays a result for this long.
 const CLOSING_INTERVAL: i64 = 10_000;
 
 pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
     let sources: Vec<usize> = plan.sources().collect();
-    // A set of input IDs has 50 bits.
+    // With `NoLoss`, each record's value is one bit that identifies the record. At most 50 bits are used.
     let count = pick(
         draw,
         &[20, 30, 40, if plan.promise == Promise::NoLoss { 50 } else { 80 }],
@@ -19,6 +19,7 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
     let (keys, is_skewed) = (pick(draw, &[2, 4, 4, 8]), draw.below(2) == 0);
     let is_disordered = plan.promise == Promise::Ordered && draw.below(2) == 0;
     let gaps = pick(draw, &[&[0, 0, 10][..], &[0, 10, 10, 20], &[0, 0, 10, 10, 20, 50, 150]]);
+    // Each pause is `(source, partition, record numbers)`. The partition receives none of these records.
     let mut pauses = Vec::new();
     for _ in 0..draw.below(3) {
         let (source, from) = (pick(draw, &sources), draw.below(2) * draw.below(count));
@@ -72,8 +73,8 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
 /// Returns the *closing records*, whose timestamps are late enough to close every window of the input up to `now`.
 pub(in super::super) fn closing_records(plan: &Plan, now: i64) -> Vec<Input> {
     let mut input = Vec::new();
-    // Each operator that holds back results never forwards the last closing record that it gets, so each needs one
-    // more. The keys differ, so that no cache merges the records.
+    // An operator that delays its results never forwards the last closing record that it receives. So one more closing
+    // record is needed for each such operator. The keys differ, so that no record cache merges the records.
     let holders = plan.nodes.iter().filter(|node| node.op.span() > 0).count() as i64;
     for n in 1..=2 + holders {
         let (value, time) = (

@@ -1,4 +1,7 @@
 //! Generates a random plan (a topology with its input, see `plan.rs`) from a seed.
+//!
+//! Nodes are identified by their index in `Plan::nodes`. The parameter `at` is the node to which an operator is
+//! appended. Results are *defined* if the documented guarantees determine them, so that a model can predict them.
 
 mod input;
 mod operators;
@@ -33,7 +36,7 @@ pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
     }
 }
 
-/// Fragments of the errors and warnings with which `build()` reports that a topology's results are not fully defined.
+/// Parts of the error and warning messages in which `build()` reports that a topology's results are not defined.
 const EXCEPTIONS: [&str; 4] = [
     "Async::allow_reordering",
     "close_when_idle cannot advance",
@@ -41,7 +44,7 @@ const EXCEPTIONS: [&str; 4] = [
     "both sides of",
 ];
 
-/// Returns whether building the plan's topology gives one of the `EXCEPTIONS`.
+/// Returns whether `build()` reports one of the `EXCEPTIONS` for the plan's topology.
 pub(super) fn is_reported(plan: &Plan) -> bool {
     let has_exceptions = |node: &Node| {
         matches!(
@@ -61,12 +64,12 @@ pub(super) fn results(plan: &Plan) -> Option<Results> {
     if !rules::forwards_all_rows(plan, plan.nodes.len() - 1) {
         return None;
     }
-    // Only strict order under exactly-once defines which records are late.
+    // Only an ordered topology under exactly-once determines which records are late. Other plans must have none.
     let results = model::run(plan).filter(|results| plan.promise == Promise::Ordered || results.missed == 0);
     results.filter(|results| plan.change.iter().all(|change| change.is_defined(plan, results)))
 }
 
-/// Returns the nodes of one additional single-input operator, attached to a random node.
+/// Appends a random operator to a random node, in a copy of the plan. Returns only the new nodes.
 pub(super) fn branch(draw: &mut Draw, plan: &Plan) -> Option<Vec<Node>> {
     let at = draw.below(plan.nodes.len() as u64) as usize;
     let is_usable = plan.nodes[at].can_end() && plan.partitions_of(at) == plan.partitions;
@@ -79,7 +82,7 @@ pub(super) fn branch(draw: &mut Draw, plan: &Plan) -> Option<Vec<Node>> {
     Some(generator.plan.nodes.split_off(plan.nodes.len()))
 }
 
-/// Replaces the operator of a node. Returns `None` if that changes what is defined about any node's output.
+/// Returns a copy of the plan in which node `at` has the operator `op`, or `None` if any `Node::defined` would change.
 pub(super) fn with_op(plan: &Plan, at: usize, op: Op) -> Option<Plan> {
     let mut edited = Plan {
         nodes: Vec::new(),
@@ -92,11 +95,11 @@ pub(super) fn with_op(plan: &Plan, at: usize, op: Op) -> Option<Plan> {
     (at < plan.nodes.len()).then_some(edited)
 }
 
-/// Builds a random plan. Its methods add nodes and return the last one, or `None` if the results would be undefined.
+/// Builds a random plan. Its methods add nodes and return the last index, or `None` if the results would be undefined.
 pub(super) struct Generator<'a> {
     draw: &'a mut Draw,
     plan: Plan,
-    /// Limits the nesting of joins.
+    /// The current nesting depth of operators with two inputs. `two_inputs` limits it.
     depth: usize,
 }
 
@@ -209,21 +212,21 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Adds an operator that repartitions its input if necessary.
+    /// Adds an operator for which the DSL repartitions the input automatically if the key has changed.
     fn keyed(&mut self, op: Op, at: usize) -> Option<usize> {
         let (stream, explicit) = (self.stream(at)?, self.one_in(4));
         let input = self.partitioned(stream, explicit)?;
         self.add(op, &[input])
     }
 
-    /// Adds an operator that relies on the partitioning of its input.
+    /// Adds an operator for which the DSL does not repartition. A changed key needs an explicit `repartition` first.
     fn local(&mut self, op: Op, at: usize) -> Option<usize> {
         let stream = self.stream(at)?;
         let input = self.partitioned(stream, true)?;
         self.add(op, &[input])
     }
 
-    /// Converts a node into a table, whose keys may have windows only if `windowed` is set.
+    /// Converts the output of a node into a table. The table may have windowed keys only if `windowed` is set.
     fn table(&mut self, at: usize, windowed: bool) -> Option<usize> {
         let shape = self.node(at).shape;
         match shape {
@@ -234,7 +237,8 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Returns `at` and another input for the same operator: from a new source, or a branch of the input of `at`.
+    /// Returns two inputs for one operator, in random order. One input is `at`, possibly repartitioned. The other input
+    /// starts at a new source, or branches off at `at` or upstream of it.
     fn two_inputs(&mut self, mut at: usize) -> Option<[usize; 2]> {
         if self.depth > 1 {
             return None;

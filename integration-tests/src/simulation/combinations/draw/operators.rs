@@ -1,11 +1,11 @@
-//! The operators that the generator combines. Durations are multiples of 10 ms, so that timestamps hit due times
-//! exactly.
+//! The operators that the generator combines. Each method appends nodes to the node with the index `at`. Durations are
+//! multiples of 10 ms, so that some records arrive exactly when a timer fires or a window closes.
 
 use super::super::functions::{Algebra, Timers};
 use super::super::plan::{Calls, Defined, Emit, Join, JoinType, Op, Promise, Window, Windows};
 use super::Generator;
 
-/// Adds the operator, and any conversions that it needs, after a node.
+/// Appends an operator, and any conversions that it needs, to a node. Returns the index of the last new node.
 type Add = fn(&mut Generator<'_>, usize) -> Option<usize>;
 
 const TUMBLING: &[Windows] = &[
@@ -74,7 +74,7 @@ impl Generator<'_> {
     fn grace(&mut self, at: usize) -> i64 {
         match self.plan.promise {
             Promise::Ordered => self.pick(&[0, 0, 10, 40]),
-            // Without ordering, the grace period must cover what upstream operators hold.
+            // Without ordering, the grace period must exceed the time for which upstream operators delay records.
             Promise::Unordered if self.node(at).defined != Defined::Sequence => {
                 self.node(at).hold + self.node(at).op.span() + 100
             }
@@ -125,7 +125,7 @@ impl Generator<'_> {
 
     fn rolling(&mut self, at: usize) -> Option<usize> {
         let (horizon, grace) = (self.duration(), self.grace(at));
-        // This is not chosen at random, so that recorded seeds keep their topologies.
+        // This is not a random choice, because one more random number would change the topologies of recorded seeds.
         let filters = at % 3 == 2;
         self.keyed(
             Op::Rolling {
@@ -203,7 +203,7 @@ impl Generator<'_> {
         if self.node(sums).algebra != Algebra::Sum {
             return Some(sums);
         }
-        // Whether an empty group has a row with the sum zero depends on the intermediate updates.
+        // Depending on the intermediate updates, an empty group has no row or a row with the sum zero. Drop that row.
         self.add(Op::TableFilter { modulus: i64::MAX }, &[sums])
     }
 

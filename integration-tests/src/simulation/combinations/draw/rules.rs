@@ -1,10 +1,10 @@
-//! Decides what is defined about the output of an operator, given its inputs and the plan's `Promise`, which is the
-//! guarantee that the application's settings give.
+//! Decides which properties of an operator's output are *defined*, that is, guaranteed and therefore compared with the
+//! model. This depends on the operator's inputs and on the application's settings (the plan's `Promise`).
 
 use super::super::functions::Algebra;
 use super::super::plan::{Calls, Defined, Emit, Join, JoinType, Node, Op, Plan, Promise, Shape, Window, Windows};
 
-/// The operators whose final table depends only on the final tables of their inputs, as in [`converges`].
+/// The names of the operators that may be downstream of a foreign-key join. They are those of [`converges`].
 pub(in super::super) const FOLLOW_FOREIGN_KEYS: [&str; 6] = [
     "table filter",
     "table map",
@@ -14,6 +14,7 @@ pub(in super::super) const FOLLOW_FOREIGN_KEYS: [&str; 6] = [
     "foreign-key join",
 ];
 
+/// Returns whether the operator's final table depends only on the final tables of its inputs.
 fn converges(op: Op) -> bool {
     matches!(
         op,
@@ -84,8 +85,9 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
     })
 }
 
-/// Without an `EventTime` setting, the rules of Kafka Streams apply: a join of cached tables from one input can miss a
-/// deletion, and `suppress`, sessions and sliding windows can forward a wrong old value.
+/// Returns whether a documented limitation affects `op`. Without an `EventTime` setting, the rules of Kafka Streams
+/// apply: a join of two cached tables that derive from one input can miss a deletion, and `suppress`, sessions and
+/// sliding windows can forward a wrong old value.
 fn is_documented_exception(plan: &Plan, op: Op) -> bool {
     let is_suppress = |op| {
         matches!(
@@ -125,9 +127,9 @@ fn is_session(op: Op) -> bool {
     )
 }
 
-/// Returns what is defined about an operator's output without ordering. Each operator then takes its time from its own
-/// records, so timers, closed windows and expiries emit at a different moment than in the model. Only operators that do
-/// not depend on the order of their input may be downstream of such results.
+/// Returns what is defined about an operator's output in a topology without ordering. There, each operator derives its
+/// stream time from the records that it receives. Timers, closed windows and expiries therefore emit at other moments
+/// than in the model. Only operators that do not depend on the order of their input may be downstream of such results.
 fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defined, Shape)) -> Option<Defined> {
     let entry = |n: &usize| ancestors(plan, *n).find(|n| plan.nodes[*n].op.repartitions());
     let is_in_sequence = input == Defined::Sequence && inputs.iter().all(|n| entry(n) == entry(&inputs[0]));
@@ -137,7 +139,7 @@ fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defi
     match op {
         Op::TimeLimit(_) => Some(Defined::LastValues),
         _ if is_in_sequence && is_cached => Some(Defined::LastValues),
-        // The tombstone of an extended session has an earlier timestamp.
+        // When a session is extended, the tombstone of the old session has an earlier timestamp than the input record.
         _ if is_in_sequence && is_session(op) => Some(Defined::Records),
         _ if is_in_sequence => Some(if is_delayed {
             Defined::Records
@@ -154,7 +156,7 @@ fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defi
     }
 }
 
-/// Returns whether every ID in the model's output must arrive, regardless of how records are repeated and delayed.
+/// Returns whether the operator loses no input ID under at-least-once, however records are repeated and delayed.
 fn keeps_ids(plan: &Plan, op: Op, inputs: &[usize]) -> bool {
     match op {
         // Whether records match depends on their timestamps and their order.
@@ -166,7 +168,7 @@ fn keeps_ids(plan: &Plan, op: Op, inputs: &[usize]) -> bool {
         Op::Aggregate { ttl: Some(_) } => plan.ordered && !plan.caches,
         Op::TimeLimit(_) => plan.nodes.iter().all(|node| node.op.ttl().is_none()),
         Op::TableJoin(join) => join != JoinType::Inner,
-        // These replace values instead of accumulating them.
+        // These operators replace values instead of accumulating them, so they drop IDs.
         Op::SourceTable { .. } | Op::ToTable { .. } | Op::TopN { .. } | Op::ForeignKey { .. } => false,
         _ => op.ttl().is_none(),
     }
@@ -181,7 +183,8 @@ fn is_idempotent(plan: &Plan, op: Op) -> bool {
     }
 }
 
-/// Returns whether a node forwards all rows of its table, and not only the updates after the deployment.
+/// Returns whether node `n` forwards all rows of its table. If a deployment adds only filters and mappers, they forward
+/// only the later updates.
 pub(super) fn forwards_all_rows(plan: &Plan, n: usize) -> bool {
     let is_new = |n: &usize| plan.earlier_nodes.is_none_or(|earlier| *n >= earlier);
     let is_view = |n: usize| matches!(plan.nodes[n].op, Op::TableFilter { .. } | Op::TableMap { .. });
@@ -202,7 +205,7 @@ fn ancestors(plan: &Plan, n: usize) -> impl Iterator<Item = usize> {
     std::iter::successors(Some(n), |n| plan.nodes[*n].inputs.first().copied())
 }
 
-/// Returns whether a sub-topology reads records that derive from its own, which cannot be ordered.
+/// Returns whether a sub-topology reads its own output, directly or indirectly. Such a topology cannot be ordered.
 pub(super) fn has_cycle(plan: &Plan) -> bool {
     let mut group: Vec<usize> = (0..plan.nodes.len()).collect();
     let mut topics = Vec::new();

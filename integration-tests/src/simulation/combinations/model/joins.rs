@@ -5,7 +5,7 @@ use super::super::plan::{Join, JoinType, Key, Op, partition};
 use super::{Model, Record, Work};
 
 impl Model<'_> {
-    /// Returns the value of a join from the values of its sides, if it has one.
+    /// Returns the joined value for `[left, right]`, or `None` if this type of join has no result for them.
     fn joined(&self, n: usize, join: JoinType, sides: [Option<i64>; 2]) -> Option<i64> {
         let algebra = self.plan.nodes[n].algebra;
         match (join, sides) {
@@ -95,7 +95,7 @@ impl Model<'_> {
     }
 
     /// Applies an update to a foreign-key join. Only the final table is defined, so this ignores partitions and
-    /// timestamps. Results arrive through the response topic, after the update has passed the table's other operators.
+    /// timestamps. Results are queued in the response topic, so the table's other operators receive the update first.
     pub(super) fn join_foreign(&mut self, n: usize, left: bool, side: usize, update: Record) {
         let rows = &mut self.states[n].logs[side];
         rows.retain(|row| row.key != update.key);
@@ -121,7 +121,7 @@ fn join_type(left: bool) -> JoinType {
     if left { JoinType::Left } else { JoinType::Inner }
 }
 
-/// Returns the arguments in this order for the left side, and swapped for the right.
+/// Returns `[first, second]` if `side` is the left input, and `[second, first]` if it is the right input.
 fn by_side<T>(side: usize, first: T, second: T) -> [T; 2] {
     if side == 0 { [first, second] } else { [second, first] }
 }

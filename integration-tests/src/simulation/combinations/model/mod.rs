@@ -1,10 +1,10 @@
-//! The definition of an ordered topology's output, as one loop over all partitions. It shares no code with the operators.
+//! Computes the expected output of an ordered topology in one loop over all partitions, without the real operators.
 //!
-//! This file has the clock and the repartition topics. The other files have the operators.
+//! This file models the clock and the repartition topics. `n` is always the index of a node of the plan.
 //!
-//! A source record's *stamp* is the highest timestamp of its partition so far, and records are processed in stamp
-//! order. *Due work* is what time triggers: a timer, the result of a closed window, or the expiry of a row. An
-//! operator's time stays behind the clock by its *hold*, which is how long upstream operators can hold back results.
+//! - A source record's *stamp* is the highest timestamp of its partition so far. Records are processed in stamp order.
+//! - *Due work* is work that time triggers: a timer, the result of a closed window, or the expiry of a row.
+//! - An operator's *hold* is how long upstream operators can delay its input. Its time lags the clock by that much.
 
 mod joins;
 mod streams;
@@ -57,14 +57,14 @@ enum Work {
     Expire,
 }
 
-/// Due work, in the order in which an operator runs it.
+/// One item of due work. The derived `Ord` is the order in which an operator runs these items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Due {
     time: i64,
     work: Work,
     partition: i32,
-    /// The tie-breaker. As in Kafka Streams, closed sessions are ordered by start, and unmatched join records by
-    /// timestamp, right side first.
+    /// Breaks ties as Kafka Streams does. For a window that is emitted on close, it is `(window start, false)`. For an
+    /// unmatched join record, it is `(timestamp, is_left_side)`, so the right side comes first.
     rank: (i64, bool),
     key: Key,
     /// The name of a timer, or a sequence number.
@@ -80,7 +80,7 @@ struct State {
     due: BTreeMap<Due, Record>,
     /// The highest timestamp that has reached the node, by partition.
     highest: BTreeMap<i32, i64>,
-    /// Unread records of the node's repartition topic, with the partition of their writer.
+    /// The unread records of the node's repartition topic, each with the partition of the task that wrote it.
     topic: Vec<(i32, Record)>,
 }
 
@@ -95,10 +95,10 @@ pub(super) struct Results {
 
 struct Model<'a> {
     plan: &'a Plan,
-    /// The consumers of each node, with the number of their input.
+    /// For each node, its downstream nodes as `(node index, side)`. The side is the index of the child's input.
     children: Vec<Vec<(usize, usize)>>,
     states: Vec<State>,
-    /// The time of the current stamp.
+    /// The stamp of the current source record, or the time on the clock at which the current due work runs.
     clock: i64,
     /// The node and the kind of the due work that is being run; `None` while a source record is processed.
     cause: Option<(usize, Work)>,
@@ -109,7 +109,7 @@ struct Model<'a> {
     results: Results,
 }
 
-/// Returns the input in stamp order, each record with the time of its stamp and its partition.
+/// Returns the input in stamp order, as `(stamp, partition, record)`.
 pub(super) fn stamped(plan: &Plan) -> Vec<(i64, i32, Input)> {
     let mut highest = BTreeMap::new();
     let stamp = |input: &Input| {
@@ -123,7 +123,7 @@ pub(super) fn stamped(plan: &Plan) -> Vec<(i64, i32, Input)> {
     stamped
 }
 
-/// Computes the expected results. Returns `None` if the documentation leaves them undefined, or there are too many.
+/// Computes the expected results. Returns `None` if the documentation leaves them undefined, or after `MAX_STEPS`.
 pub(super) fn run(plan: &Plan) -> Option<Results> {
     let mut model = Model {
         plan,
@@ -177,7 +177,7 @@ impl Model<'_> {
         }
     }
 
-    /// Runs the work in the current partition that was already due when it was created.
+    /// Runs work that was already due when it was scheduled, in the current partition, for node `from` and later nodes.
     fn run_overdue_work(&mut self, from: usize) {
         (from..self.states.len()).for_each(|n| self.run_overdue_of(n));
     }
@@ -204,7 +204,7 @@ impl Model<'_> {
         true
     }
 
-    /// Delivers all records with the current stamp: topics in declaration order, then writers by partition.
+    /// Delivers the unread records of all repartition topics, in node order. Within a topic, writers go by partition.
     fn read_topics(&mut self) {
         for n in 0..self.states.len() {
             let mut records = std::mem::take(&mut self.states[n].topic);
@@ -222,14 +222,14 @@ impl Model<'_> {
         }
     }
 
-    /// Returns the time of an operator with due work. Work that is due at the same time runs in node order, so an
-    /// operator whose turn has not come yet is one millisecond behind.
+    /// Returns the current time of an operator that has due work. Work with equal due times runs in node order. While
+    /// the work of an earlier node runs, this operator has not reached that time yet and is one millisecond behind.
     fn time(&self, n: usize, work: Work) -> i64 {
         let has_not_run = self.cause.is_some_and(|cause| cause < (n, work));
         self.clock - self.plan.nodes[n].hold - i64::from(has_not_run)
     }
 
-    /// Returns the time of an operator without due work, after a record with this timestamp has reached it.
+    /// Advances the time of an operator without due work to a record's `timestamp`. Returns that time minus the hold.
     fn observe(&mut self, n: usize, timestamp: i64) -> i64 {
         let highest = self.states[n].highest.entry(self.partition).or_insert(NEVER);
         *highest = timestamp.max(*highest);

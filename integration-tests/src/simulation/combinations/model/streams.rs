@@ -103,7 +103,7 @@ impl Model<'_> {
         let identity = |r: &Record| algebra.identity(r.key.id, r.value());
         let is_original = |r: &&Record| identity(r) == identity(&record) && (r.time - record.time).abs() <= within;
         match self.states[n].logs[0].iter().filter(is_original).map(|r| r.time).max() {
-            // The documentation allows missing a duplicate that arrives more than `within` late.
+            // The documentation allows `deduplicate` to overlook a duplicate that arrives more than `within` late.
             Some(original) => self.is_undefined |= original < time - 2 * within,
             None => {
                 self.states[n].logs[0].push(record);
@@ -112,7 +112,7 @@ impl Model<'_> {
         }
     }
 
-    /// Adds the value to a list and to a map, and forwards a digest of both. Their expiry has no output.
+    /// Adds the value to a list store and a map store, and forwards a hash of both. Expired elements emit nothing.
     pub(super) fn collect(&mut self, n: usize, ttl: i64, record: Record) {
         let (time, algebra) = (self.time(n, Work::Expire), self.plan.nodes[n].algebra);
         let [list, map] = &mut self.states[n].logs;

@@ -7,7 +7,7 @@ use super::super::plan::{Key, Op, Shape};
 use super::{Due, Model, NEVER, Record, Work};
 
 impl Model<'_> {
-    /// Returns the row that a join finds.
+    /// Returns the row of `key` in the table of node `n`, as a join would see it.
     pub(super) fn row(&self, n: usize, key: Key) -> Option<Record> {
         let node = &self.plan.nodes[n];
         match node.op {
@@ -65,8 +65,8 @@ impl Model<'_> {
         }
     }
 
-    /// Adds a version to a versioned table. The second log holds the tombstones that replaced a newest version. The
-    /// documentation leaves the result of an older update after such a tombstone undefined.
+    /// Adds a version to a versioned table. `logs[0]` holds all versions, and `logs[1]` the tombstones that overwrote a
+    /// key's newest version. If an older update arrives after such a tombstone, the result is documented as undefined.
     pub(super) fn add_version(&mut self, n: usize, version: Record) {
         let [versions, erased] = &mut self.states[n].logs;
         let newest = versions
@@ -111,7 +111,7 @@ impl Model<'_> {
         }
     }
 
-    /// Holds an update until the time limit. Later updates of the key keep the due time and the old value of the first.
+    /// Buffers an update until the time limit. Later updates of the key replace it, but keep its due time and `old`.
     pub(super) fn suppress(&mut self, n: usize, limit: i64, update: Record) {
         match self.states[n]
             .due
@@ -164,7 +164,7 @@ impl Model<'_> {
         self.update_table(n, Record { time, ..change }, new);
     }
 
-    /// Sends the update to the group that its row leaves, then to the one that it enters.
+    /// The first half of `top_n`: sends the update to the row's old group, if that differs, then to its new group.
     pub(super) fn rank(&mut self, n: usize, groups: i64, update: Record) {
         let log = &self.states[n].logs[0];
         let old = log.iter().rfind(|row| row.key == update.key).and_then(|row| row.new);
@@ -178,8 +178,8 @@ impl Model<'_> {
         }
     }
 
-    /// Applies a change to a group's top N. The value of `change` is the index of an update in the first log. The
-    /// second log holds the ranked rows, with their group as the old value.
+    /// Models the second half of `top_n`: applies a change to a group's list. The value of `change` is the index of an
+    /// update in `logs[0]`. `logs[1]` holds the rows of all groups, and the field `old` of each row stores its group.
     pub(super) fn merge_ranking(&mut self, n: usize, length: usize, change: Record) {
         let [updates, rows] = &mut self.states[n].logs;
         let (update, group) = (updates[change.value() as usize], Some(change.key.id));

@@ -1,15 +1,16 @@
-//! Windowed aggregations. `OnWindowClose` and `suppress` until the window closes differ only in the order of ties.
+//! The model of windowed aggregations. `EmitStrategy::OnWindowClose` and `Suppressed::until_window_closes` are modelled
+//! alike. They differ only in the order in which they emit windows that close at the same time.
 
 use super::super::plan::{Emit, Key, Window, Windows};
 use super::{Model, Record, Work};
 
-/// A record at a windowed aggregation.
+/// A record that has arrived at the windowed aggregation of node `n`.
 #[derive(Clone, Copy)]
 struct Arrival {
     n: usize,
     window: Window,
     record: Record,
-    /// The operator's time.
+    /// The operator's stream time when the record arrives.
     time: i64,
 }
 
@@ -78,7 +79,8 @@ impl Model<'_> {
         queue.extend(update.new.map(|_| (due, Record { old: None, ..update })));
     }
 
-    /// Adds the record to `before`, as the result of a window. Returns false if the window has closed.
+    /// Adds the record to the aggregate `before`, and writes the result to the window `key`. Returns false, and writes
+    /// nothing, if that window has closed.
     fn add(&mut self, arrival: Arrival, key: Key, before: Option<Record>) -> bool {
         if !arrival.is_open(key) {
             self.results.missed += 1;
@@ -122,14 +124,14 @@ impl Model<'_> {
         }
         let values = near.iter().chain([&arrival.record]).map(|row| row.value());
         let mut update = Record::of(key, values.fold(0, |all, value| algebra.add(all, value)), end);
-        // A session of one timestamp is replaced without a tombstone.
+        // If the session starts and ends at one timestamp, its window is unchanged. It is updated without a tombstone.
         update.old = near.first().filter(|_| start == end).and_then(|row| row.new);
         self.write(arrival, update);
         true
     }
 
-    /// Updates the windows that contain the record, newest first. Then creates the window that starts after the previous
-    /// record, the one that ends with this record, and the one that starts after it.
+    /// Updates the existing windows that contain the record, newest first. Then creates up to three missing windows:
+    /// starting just after the previous record, ending at this record, and starting just after this record.
     fn add_to_sliding_windows(&mut self, arrival: Arrival, size: i64) -> bool {
         let (time, rows, mut is_accepted) = (arrival.record.time, self.windows(arrival), false);
         let key = |start: i64| arrival.key(start, start + size);

@@ -1,4 +1,4 @@
-//! Tests both consumer implementations without the runtime, which would hide some faults by reassigning partitions.
+//! Tests the native and the librdkafka consumer directly. The runtime would hide some faults by reassigning partitions.
 
 use millstream::cluster::{
     Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, StartOffset, TopicPartition,
@@ -17,7 +17,7 @@ fn partitions(topic: &str) -> impl Iterator<Item = TopicPartition> {
     (0..PARTITIONS).map(move |partition| TopicPartition::new(topic, partition))
 }
 
-/// Returns a consumer of each client, with every partition assigned at `start` and validated against `epoch`.
+/// Returns a native and a librdkafka consumer. Both start every partition at `start`, with the leader epoch `epoch`.
 pub(crate) fn open(kafka: &Kafka, topic: &str, start: i64, epoch: Option<i32>) -> [Box<dyn Consumer>; 2] {
     let config = ConsumerConfig::new("reader", Isolation::ReadCommitted);
     CLIENTS.map(|client| {
@@ -45,7 +45,7 @@ pub(crate) fn read_to(consumers: &mut [Box<dyn Consumer>], topic: &str, end: i64
     }
 }
 
-/// The old position exists in the new topic, so only the topic ID distinguishes the two.
+/// Recreates a topic with more records. The old offset is still valid, so only the topic ID reveals the change.
 pub(crate) fn recreated_topic(kafka: &mut Kafka) {
     kafka.topic(TOPIC, &[1, 2]);
     write(&kafka.observer, TOPIC, 5);
@@ -92,8 +92,8 @@ pub(crate) fn recreated_topic(kafka: &mut Kafka) {
     read_all(&mut consumers, ids()[1], 9);
 }
 
-/// Reads every partition from `start` to its end or first error, with a new consumer of each client that validates
-/// `epoch`. Returns the leader epoch at the end, or the truncation offset, which must be the same for all of them.
+/// Reads every partition from `start` with new consumers from `open`. Returns `Ok` with the leader epoch at the end
+/// of the log, or `Err` with the offset of a detected truncation. All consumers and partitions must agree.
 pub(crate) fn resume(kafka: &Kafka, topic: &str, start: i64, epoch: Option<i32>) -> Result<i32, i64> {
     let mut outcomes = Vec::new();
     for mut consumer in open(kafka, topic, start, epoch) {

@@ -1,4 +1,4 @@
-//! Two applications, one for each client, that count the same input, and the comparison of their results with it.
+//! Runs and checks two applications that count the same input, one with the native client and one with librdkafka.
 
 use millstream::{Client, prelude::*};
 use millstream_integration_tests::kafka::{NewRecord, Observer};
@@ -38,7 +38,8 @@ pub(crate) struct Counting {
 }
 
 impl Counting {
-    /// Starts both applications. The observer uses `bootstrap`, and so do they unless `configure` changes it.
+    /// Starts both applications. The observer connects to `bootstrap`. The applications do too, unless `configure`
+    /// overrides that.
     pub(crate) fn start(
         bootstrap: &str,
         input: &'static str,

@@ -1,4 +1,4 @@
-//! Events on a KRaft cluster behind the proxy. The first broker is the controller; the second one fails.
+//! Tests faults on a KRaft cluster behind a proxy. The first broker is the controller; the second fails.
 use std::{
     fs,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -82,7 +82,7 @@ impl Kafka {
         });
     }
 
-    /// Returns the first segment of each partition on the second broker.
+    /// Returns the path of the first log segment of each partition on the second broker.
     fn segments(&mut self, topic: &str) -> Vec<PathBuf> {
         let disks = self.brokers.log_dirs(SECOND).unwrap();
         let segment = |partition| {
@@ -161,7 +161,7 @@ fn unreadable_partitions(kafka: &mut Kafka) {
         text.matches("millstream_partition_unreadable_seconds{").count()
     };
     restoring::assert_unreadable_topics_are_reported(kafka, "unreadable");
-    // librdkafka does not report this error, so its stall names the end offset instead.
+    // librdkafka does not pass on the storage error, so that application's stall message names the end offset.
     for ((_, app), reason) in counting.apps.iter().zip(["KAFKA_STORAGE_ERROR", "ends at offset 22"]) {
         until("the stall is reported", || app.stall().is_some());
         let stall = app.stall().unwrap().to_string();
@@ -179,7 +179,7 @@ fn unreadable_partitions(kafka: &mut Kafka) {
     counting.finish();
 }
 
-/// The only replica loses its last records, as in a power cut. New records take their offsets.
+/// The only replica loses its last records, as in a power cut. New records then reuse the offsets of the lost records.
 fn truncation(kafka: &mut Kafka) {
     kafka.topic("truncated", &[2]);
     let mut counting = kafka.counting("truncated", OffsetReset::Earliest);
@@ -210,7 +210,7 @@ fn truncation(kafka: &mut Kafka) {
     counting.count(4);
     counting.finish();
 
-    // Applications that were stopped meanwhile have only the leader epochs in their committed offsets.
+    // These applications were down during the truncation. They must detect it by the committed leader epochs.
     write(&kafka.observer, "stopped", 7);
     let mut restarted = kafka.counting("stopped", OffsetReset::Earliest);
     restarted.written = 20 + 5 + 7;
@@ -218,7 +218,7 @@ fn truncation(kafka: &mut Kafka) {
     restarted.finish();
 }
 
-/// The applications start in a leader epoch in which no record is ever written.
+/// The applications start at the latest offset. The broker restarts before any record is written in that leader epoch.
 fn latest_across_a_restart(kafka: &mut Kafka) {
     kafka.topic("latest", &[2]);
     write(&kafka.observer, "latest", 10);

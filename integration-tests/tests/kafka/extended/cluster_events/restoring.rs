@@ -1,4 +1,4 @@
-//! Changelogs and global topics that cannot be read while an instance starts.
+//! Checks that an instance reports changelogs and global topics that it cannot read during start-up.
 use std::path::Path;
 
 use millstream::prelude::*;
@@ -10,7 +10,7 @@ use crate::support::{TIMEOUT, until};
 
 /// The ID of the application whose changelog cannot be fetched.
 const FETCHING: &str = "fetching";
-/// The ID of the application for whose changelog ListOffsets fails.
+/// The ID of the application whose ListOffsets requests for the changelog fail.
 const LISTING: &str = "listing";
 /// The ID of the application whose global topic cannot be fetched.
 const GLOBAL: &str = "global";
@@ -41,8 +41,8 @@ pub(crate) fn fill_changelogs(kafka: &Kafka, input: &str) {
     }
 }
 
-/// Starts the applications with empty state directories while every Fetch fails, and waits until each reports its topic
-/// as unreadable.
+/// Starts the applications with empty state directories, and waits until each reports its topic as unreadable. The
+/// caller must make every Fetch request fail.
 pub(crate) fn assert_unreadable_topics_are_reported(kafka: &Kafka, input: &str) {
     let (state, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
     let rule = Rule::new(api::LIST_OFFSETS, Side::Response, Action::Rewrite(5));

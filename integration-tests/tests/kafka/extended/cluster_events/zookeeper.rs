@@ -1,4 +1,4 @@
-//! Events on clusters with ZooKeeper.
+//! Tests topic creation and a rolling broker upgrade on clusters with ZooKeeper.
 use std::fs;
 
 use millstream::prelude::*;
@@ -35,7 +35,7 @@ fn internal_topics_are_created_when_the_controller_is_the_second_bootstrap_serve
     counting.finish();
 }
 
-/// After the first rolling restart, the brokers offer Fetch by topic ID but topics get IDs only in the second.
+/// After the first rolling restart, the brokers offer Fetch by topic ID. But topics get IDs only in the second restart.
 #[test]
 fn a_rolling_upgrade_that_introduces_topic_ids_counts_every_record_once() {
     let (mut brokers, observer, mut counting) = start(Version::WITHOUT_TOPIC_IDS, 0);

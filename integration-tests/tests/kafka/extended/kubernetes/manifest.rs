@@ -1,4 +1,4 @@
-//! Reads the settings that the supervisor needs from `deploy/`. A missing one fails the test.
+//! Reads settings from the Kubernetes manifest and the Dockerfile in `deploy/`. A missing setting fails the test.
 use std::time::Duration;
 
 pub(super) const MANIFEST: &str = include_str!("../../../../../deploy/kubernetes.yaml");
@@ -24,7 +24,7 @@ pub(super) fn duration(text: &str, key: &str) -> Duration {
     Duration::from_secs(value(text, key).parse().unwrap())
 }
 
-/// The options of the image and of the container, each as `--name` or `--name=value`.
+/// Returns the options in the image's `ENTRYPOINT` and the container's `args`, each as `--name` or `--name=value`.
 pub(super) fn arguments() -> Vec<String> {
     let entrypoint = DOCKERFILE.lines().find_map(|line| line.strip_prefix("ENTRYPOINT "));
     let mut all: Vec<String> = serde_json::from_str(entrypoint.unwrap()).unwrap();

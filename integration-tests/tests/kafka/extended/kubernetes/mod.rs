@@ -1,4 +1,5 @@
-//! Real processes under the arguments, probes and grace periods of `deploy/kubernetes.yaml`, with live input.
+//! Emulates the StatefulSet of `deploy/kubernetes.yaml` with local processes and live input. The processes run with the
+//! arguments, probes and grace periods of that manifest.
 mod manifest;
 mod pod;
 
@@ -36,8 +37,8 @@ impl StatefulSet {
         let (ports, root) = (free_ports(2).unwrap(), tempfile::tempdir().unwrap());
         let (listen, broker) = (ports[0], ports[1]);
         let proxy = Proxy::start(&[Route { listen, broker }], None).unwrap();
-        // Delay the abort of timed-out transactions. A sole broker that aborts one while it restarts can skip the
-        // markers, and the transaction then hangs.
+        // Delay the abort of timed-out transactions. If the only broker aborts a transaction while it restarts, it can
+        // omit the transaction markers, and the transaction then hangs.
         let config =
             ServerConfig::new(1).property("transaction.abort.timed.out.transaction.cleanup.interval.ms", 60_000);
         let server = KafkaServer::start_with(&config.second_listener(broker, listen)).unwrap();
@@ -81,7 +82,7 @@ impl StatefulSet {
         });
     }
 
-    /// Whether every key of a store can be read through one pod.
+    /// Returns whether pod 1 responds successfully to an HTTP query for every key of `store`.
     fn serves(&self, store: &str, query: &str) -> bool {
         let status = |key| {
             get(
@@ -123,7 +124,7 @@ impl StatefulSet {
     }
 
     fn broker_outage(&mut self) {
-        // A stall is reported after 30 s.
+        // The outage must outlast the 30 s after which a stall is reported, plus the time for the probe to fail.
         let outage = seconds(32) + self.pods[0].liveness.window();
         let dropped_responses = self
             .proxy
@@ -146,7 +147,7 @@ impl StatefulSet {
         });
     }
 
-    /// Pod 2 loses its volume and restores for over a minute. Meanwhile a function hangs in pod 0.
+    /// Pod 2 loses its volume and restores its state for over a minute. Meanwhile a user function hangs in pod 0.
     fn slow_restore_and_hang(&mut self) {
         let delay = Rule::new(api::FETCH, Side::Response, Action::Delay(seconds(8)));
         let slow = self.proxy.arm(delay.client("supervised-pod-2-restore").times(u64::MAX));

@@ -115,7 +115,7 @@ impl Pod {
         self.child.is_some()
     }
 
-    /// Replaces the addresses and paths of the cluster with local ones.
+    /// Adapts a container argument to this machine: replaces Kubernetes addresses and paths with local ones.
     fn localize(&self, argument: &str) -> String {
         let name = argument.split('=').next().unwrap();
         let value = match name {

@@ -1,4 +1,4 @@
-//! The topics, the producer and the instances of one `payments-app`.
+//! Manages one deployment of `payments-app`: its topics, the producer of its input, and its processes.
 use std::{
     collections::BTreeMap,
     fs,
@@ -121,7 +121,7 @@ impl Deployment {
         }
     }
 
-    /// Produces the input before this minute.
+    /// Produces all remaining input records whose event time is before `minute`.
     pub(super) fn produce_until(&mut self, minute: i64) {
         let rest = self.input.records[self.sent..].iter();
         for record in rest.take_while(|record| record.second < minute * 60) {
@@ -147,7 +147,7 @@ impl Deployment {
         );
     }
 
-    /// Lets the instances stop when they have caught up. Returns their errors.
+    /// Tells the instances to stop once they have caught up, and waits for that. Returns their errors.
     pub(super) fn drain(&mut self) -> Vec<String> {
         let end = self.directory.path().join("end");
         fs::write(&end, "").unwrap();

@@ -5,7 +5,7 @@ use millstream_integration_tests::kafka::ObservedRecord;
 
 use super::input::{Event, Input};
 
-/// The views of `queries.sql` and the application's sink topics.
+/// The names of the outputs. Each is both a view in `queries.sql` and the suffix of a sink topic.
 pub(super) const OUTPUTS: [&str; 8] = [
     "alerts",
     "online",

@@ -104,9 +104,9 @@ struct Generator {
 }
 
 impl Generator {
-    /// Generates traffic that release 3e764761 also processes correctly. Every partition has a record whenever a timer
-    /// or a row is due, no payments of a card are exactly a session gap apart, and no login or payment has the
-    /// timestamp of a payment in another partition.
+    /// Generates evenly distributed traffic, which the old release in `upgrade.rs` also processes correctly. Every
+    /// partition receives a record whenever a timer fires or a row expires. No two payments of a card are exactly one
+    /// session gap apart. No login or payment has the timestamp of a payment in another partition.
     fn even(&mut self, second: i64) {
         for partition in 0..self.cards.len() {
             self.login(second, partition);
@@ -116,7 +116,7 @@ impl Generator {
     }
 
     /// Generates skewed traffic: partition 0 is hot, 2 ends halfway, 3 and 4 are quiet, and 5 is empty. Timestamps are
-    /// multiples of five seconds, so many records tie with each other, a due time or the end of a session gap.
+    /// multiples of five seconds, so they often equal each other, the due time of a timer or the end of a session gap.
     fn skewed(&mut self, second: i64, is_first_half: bool) {
         let per_mille = [1000, 1000, 400, if is_first_half { 300 } else { 0 }, 20, 4];
         for (partition, chance) in [0, 0, 1, 2, 3, 4].into_iter().zip(per_mille) {

@@ -1,4 +1,4 @@
-//! An application with open windows and pending timers fails over to a copy that MirrorMaker 2 has made.
+//! An application with open windows and pending timers fails over to a cluster that MirrorMaker 2 has replicated.
 use millstream_integration_tests::kafka::{KafkaServer, Observer};
 use millstream_test_broker::ConnectWorker;
 
@@ -9,7 +9,8 @@ use super::{
 };
 use crate::support::until;
 
-/// Runs the application on one cluster and stops it. Returns it configured for the mirror cluster, and that cluster.
+/// Runs the application on a mirrored cluster and stops it. Returns the deployment, which is now configured for the
+/// target cluster, and that cluster.
 fn mirrored(is_classic: bool) -> (Deployment, KafkaServer) {
     let [source, target] = [(); 2].map(|()| KafkaServer::start(1).unwrap());
     let settings = Settings {
@@ -58,12 +59,12 @@ fn mirrored(is_classic: bool) -> (Deployment, KafkaServer) {
 #[test]
 fn a_classic_group_continues_exactly() {
     let (mut app, _target) = mirrored(true);
-    // The first instance has the state directory of the other cluster, and the second has none.
+    // The first instance still has its state directory from the source cluster. The second has no local state.
     (0..2).for_each(|instance| app.start(instance, current_app()));
     app.finish_and_compare();
 }
 
-/// MirrorMaker copies only the offsets of consumer groups.
+/// MirrorMaker copies the offsets of consumer groups, but not of streams groups. The application must notice that.
 #[test]
 fn a_streams_group_stops_instead_of_counting_its_input_again() {
     let (mut app, _target) = mirrored(false);

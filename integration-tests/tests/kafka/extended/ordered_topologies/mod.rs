@@ -1,4 +1,4 @@
-//! The eight ordered topologies of `payments-app` equal the same queries in SQLite, row for row. Needs the `sqlite3` program.
+//! Compares the eight outputs of `payments-app` with the same queries in SQLite, row by row. Needs `sqlite3`.
 mod deployment;
 mod expected;
 mod input;
@@ -28,7 +28,7 @@ fn a_backlog_and_live_input_equal_sqlite_despite_kills() {
         cache_bytes: 10 << 20,
         grace_minutes: 0,
     };
-    // The last record is at 4:01:00, exactly when the fourth hour of the roll-up is due.
+    // The last record is at 4:01:00, exactly when the hourly aggregation must emit its fourth window.
     let mut app = Deployment::new(&server, Input::generate(0..241 * 60 + 1), settings);
     app.produce_until(180);
     (0..3).for_each(|instance| app.start(instance, current_app()));
@@ -47,7 +47,7 @@ fn a_backlog_and_live_input_equal_sqlite_despite_kills() {
                 app.kill(0);
                 app.start(0, current_app());
             }
-            // The others restore its tasks from the changelogs, and it returns without its disk.
+            // The other instances restore the tasks of instance 1. At minute 225 it returns without local state.
             205 => app.kill(1),
             225 => {
                 app.wait_for_minute(215);

@@ -10,7 +10,7 @@ use millstream_integration_tests::kafka::cache_dir;
 
 const COMMIT: &str = "3e764761";
 
-/// The path of the program. In a checkout without history, `MILLSTREAM_TEST_RELEASED_APP` names a prebuilt one.
+/// The path of the old `payments-app`. Without Git history, set `MILLSTREAM_TEST_RELEASED_APP` to a prebuilt program.
 pub(super) static RELEASED_APP: LazyLock<PathBuf> =
     LazyLock::new(|| env::var_os("MILLSTREAM_TEST_RELEASED_APP").map_or_else(build, PathBuf::from));
 
@@ -21,7 +21,7 @@ fn build() -> PathBuf {
     for path in [&library, &app] {
         fs::create_dir_all(path).unwrap();
     }
-    // The files get the time of the commit, so extracting them again causes no rebuild.
+    // `git archive` gives the files the commit's modification time, so extracting them again causes no rebuild.
     let archive = directory.join("source.tar");
     let mut git = Command::new("git");
     run(git

@@ -1,4 +1,4 @@
-//! An application that release 3e764761 stopped with unfinished work continues with exact results after an upgrade.
+//! Upgrades an application from the old release 3e764761 while it has unfinished work. The results must stay exact.
 use std::collections::BTreeMap;
 
 use millstream_integration_tests::kafka::KafkaServer;
@@ -11,11 +11,11 @@ use super::{
 };
 use crate::support::until;
 
-/// Starts two instances of the release. The input becomes skewed at minute `skewed_from`, so that some of the release's
-/// timers, rows and windows become due in partitions that get no further record.
+/// Starts two instances of the old release. The input becomes skewed at minute `skewed_from`. Some timers, expiries
+/// and windows that the old release has stored then become due in partitions that receive no further record.
 fn start_release(server: &KafkaServer, skewed_from: i64) -> Deployment {
-    // These settings avoid two bugs of the release: it omits alerts if it has a record cache, and unmatched payments if
-    // the grace period is shorter.
+    // These settings avoid two bugs of the old release. It omits alerts if it has a record cache, and it omits
+    // unmatched payments if the grace period is shorter.
     let settings = Settings {
         cache_bytes: 0,
         grace_minutes: 3,
@@ -27,7 +27,7 @@ fn start_release(server: &KafkaServer, skewed_from: i64) -> Deployment {
     app
 }
 
-/// Blocks the async calls and produces the input before `minute`. Records that wait behind the calls stay unread.
+/// Blocks the async calls, produces the input before `minute`, and waits until records queue up behind the calls.
 fn build_up_work(app: &mut Deployment, minute: i64) {
     app.set_outage(true);
     app.produce_until(minute);

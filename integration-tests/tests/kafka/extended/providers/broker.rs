@@ -1,4 +1,4 @@
-//! The secured broker that the provider tests share, and an application that counts on it.
+//! The secured broker that the provider tests share, and a counting application that connects to it.
 use std::{
     collections::BTreeMap,
     fs,
@@ -31,7 +31,7 @@ pub(super) struct Broker {
     pub(super) server: KafkaServer,
     pub(super) gateway: Arc<Gateway>,
     pub(super) dir: TempDir,
-    /// The ports of the placeholders in settings, such as `{SASL}`.
+    /// Pairs of a placeholder name and a port. `settings` replaces `{SASL}`, for example, with `localhost:<port>`.
     ports: Vec<(&'static str, u16)>,
 }
 
@@ -64,7 +64,7 @@ impl Broker {
             .property("sasl.oauthbearer.expected.audience", "kafka")
             .property("sasl.oauthbearer.expected.issuer", "test")
             .property("sasl.oauthbearer.clock.skew.seconds", 0)
-            // Makes sessions end with their token.
+            // With this setting, the broker ends a session when its token expires.
             .property("connections.max.reauth.ms", 3_600_000);
         let hubs = Gateway {
             is_event_hubs: true,
@@ -100,7 +100,8 @@ impl Broker {
         }
     }
 
-    /// Writes a properties file. The test CA stands in for the public CAs unless the settings name their own.
+    /// Writes `text` to a properties file, with its placeholders replaced. The test CA stands in for the public CAs,
+    /// unless `text` names its own CA.
     pub(super) fn settings(&self, text: &str) -> PathBuf {
         let mut text = format!("ssl.ca.location={{FILES}}/ca.pem\n{text}")
             .replace("{FILES}/", &file(""))

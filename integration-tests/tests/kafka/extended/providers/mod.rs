@@ -233,7 +233,7 @@ fn apache_kafka_with_a_token_file() {
 #[test]
 fn event_hubs_with_a_connection_string() {
     let broker = works(EVENT_HUBS);
-    // Fills requests up to their limit.
+    // Write enough data to fill the Produce requests up to `max.request.size`.
     let (cluster, topic) = (broker.cluster(EVENT_HUBS), unique("large"));
     cluster.create_topics(&[&topic], 8).unwrap();
     cluster

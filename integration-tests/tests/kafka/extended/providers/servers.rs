@@ -23,8 +23,8 @@ use serde_json::json;
 use super::broker::file;
 use crate::classic_groups::narrowed::{frame, restrict_versions, write};
 
-/// The highest version of each API on Event Hubs. Keys up to 13 are as users reported them in 2024, the others as in
-/// earlier years. SyncGroup (14), ApiVersions (18), SaslHandshake (17) and InitProducerId (22) are assumptions.
+/// `(API key, highest version)` for each API of Azure Event Hubs. Users reported keys 0 to 13 in 2024, and the others
+/// earlier. The versions of SyncGroup (14), ApiVersions (18), SaslHandshake (17) and InitProducerId (22) are assumed.
 #[rustfmt::skip]
 const EVENT_HUBS: [(i16, i16); 20] = [
     (0, 7), (1, 6), (2, 8), (3, 5), (8, 8), (9, 8), (10, 4), (11, 9), (12, 4), (13, 5), (14, 5), (15, 1), (17, 1),
@@ -89,7 +89,7 @@ pub(super) fn tls(stream: TcpStream) -> impl Read + Write {
     StreamOwned::new(ServerConnection::new(Arc::new(config.unwrap())).unwrap(), stream)
 }
 
-/// Issues a token to the client `shop`. The scope `short` gets one that lasts seconds.
+/// Issues an OAuth token to the client `shop`. With the scope `short`, the token expires after five seconds.
 pub(super) fn token_endpoint(stream: impl Read + Write) -> io::Result<()> {
     let (mut stream, mut head, mut form) = (BufReader::new(stream), String::new(), String::new());
     while stream.read_line(&mut head)? > 2 {}
@@ -114,7 +114,7 @@ pub(super) fn token_endpoint(stream: impl Read + Write) -> io::Result<()> {
     stream.get_mut().flush()
 }
 
-/// Adds the behaviour of a managed service that Apache Kafka lacks.
+/// A proxy in front of the broker. It emulates the logins and limits of managed services, which Apache Kafka lacks.
 #[derive(Default)]
 pub(super) struct Gateway {
     pub(super) is_event_hubs: bool,
@@ -149,7 +149,8 @@ impl Gateway {
         }
     }
 
-    /// Exchanges an IAM token for a JWT. Unit tests compare the IAM signature with that of AWS's library.
+    /// Rewrites a SaslAuthenticate request for the broker, or returns a rejection response as the error. An IAM token
+    /// is replaced with a JWT. Its signature is not verified here: unit tests compare it with that of AWS's library.
     fn login(&self, mut request: Bytes, version: i16) -> Result<Bytes, Bytes> {
         let (api, mut out) = (ApiKey::SaslAuthenticate, BytesMut::new());
         let header = RequestHeader::decode(&mut request, api.request_header_version(version)).unwrap();

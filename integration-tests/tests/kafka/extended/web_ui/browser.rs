@@ -1,4 +1,4 @@
-//! Drives headless Chromium through the DevTools protocol. Its command line cannot make a window as narrow as a phone.
+//! Drives headless Chromium through the DevTools protocol, because its command line cannot set a phone-sized window.
 use std::{
     io::{BufRead, BufReader, Write},
     os::unix::fs::MetadataExt,

@@ -81,7 +81,7 @@ fn start(runtime: &Runtime, server: &KafkaServer) -> Instance {
     }
 }
 
-/// Writes about 100 payments per second until the sender is dropped.
+/// Writes about 100 payments per second until the sender of the `stop` channel is dropped.
 fn send_payments(cluster: &KafkaCluster, stop: &mpsc::Receiver<()>) {
     let mut writer = cluster.writer("payments", StringSerde, I64Serde).unwrap();
     for batch in 0..5_000_i64 {
@@ -132,7 +132,7 @@ fn check_names_and_queries(browser: &mut Browser) {
     browser.evaluate("location.hash = 'profiles/card-7'");
 }
 
-/// Waits until the page shows the true lag from the brokers' offsets, which the stalled instance cannot report.
+/// Waits until the page shows the exact lag. A stalled instance cannot report it, so it must come from the brokers.
 fn check_lag(browser: &mut Browser, runtime: &Runtime, app: &KafkaStreams) {
     crate::support::until("the exact lag", || {
         std::thread::sleep(seconds(1));
