@@ -102,7 +102,7 @@ pub trait Format: Send + Sync + 'static {
 
 /// How the serde obtains the schema ID: it registers its schema, looks its schema up, or uses the latest version.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Source {
+enum IdSource {
     Registered,
     Found,
     Latest,
@@ -117,7 +117,7 @@ pub struct SchemaSerde<F: Format> {
     /// The subject name strategy. If this or `source` is `None`, the setting of the `SchemaRegistry` applies.
     subject: Option<SubjectName>,
     state_subject: Option<String>,
-    source: Option<Source>,
+    source: Option<IdSource>,
     in_header: bool,
     /// The cached schema ID and writer of each topic. Entry 0 is for values, and entry 1 for keys.
     topics: [Targets<F::Writer>; 2],
@@ -136,7 +136,7 @@ type Targets<W> = RwLock<HashMap<String, Arc<Target<W>>>>;
 
 /// Everything that is needed to serialize for one topic, or for state: the registered schema's IDs and the writer.
 struct Target<W> {
-    number: SchemaId,
+    schema_id: SchemaId,
     guid: Option<SchemaId>,
     in_header: bool,
     writer: W,
@@ -178,7 +178,7 @@ impl<F: Format> SchemaSerde<F> {
     /// Requires the schema to be registered already. Confluent: `auto.register.schemas=false`.
     #[must_use]
     pub fn never_register(mut self) -> Self {
-        self.source = Some(Source::Found);
+        self.source = Some(IdSource::Found);
         self
     }
 
@@ -186,7 +186,7 @@ impl<F: Format> SchemaSerde<F> {
     /// `use.latest.version=true`.
     #[must_use]
     pub fn use_latest(mut self) -> Self {
-        self.source = Some(Source::Latest);
+        self.source = Some(IdSource::Latest);
         self
     }
 
@@ -206,13 +206,13 @@ impl<F: Format> SchemaSerde<F> {
         }
         let (settings, subject) = (self.registry.settings(), self.subject_at(at));
         let found = if is_internal(at) {
-            self.resolve(&subject, self.own_source(), false)?
+            self.resolve(&subject, self.state_source(), false)?
         } else {
             // As in Confluent's serializers, `auto.register.schemas=true` takes precedence over `use.latest.version`.
-            let latest = (settings.use_latest && settings.auto_register != Some(true)).then_some(Source::Latest);
+            let latest = (settings.use_latest && settings.auto_register != Some(true)).then_some(IdSource::Latest);
             let mut found = self.resolve(
                 &subject,
-                self.source.or(latest).unwrap_or(self.own_source()),
+                self.source.or(latest).unwrap_or(self.state_source()),
                 settings.normalize,
             )?;
             found.in_header |= settings.id_in_header[usize::from(at.is_key)];
@@ -234,11 +234,14 @@ impl<F: Format> SchemaSerde<F> {
 
     /// Returns the schema source for bytes that end up in state. The registry-wide `use.latest.version` does not apply:
     /// stored keys contain the schema ID, so they would change with each new version of the subject.
-    fn own_source(&self) -> Source {
+    fn state_source(&self) -> IdSource {
         let settings = self.registry.settings();
         let registers = settings.auto_register.unwrap_or(true);
-        self.source
-            .unwrap_or(if registers { Source::Registered } else { Source::Found })
+        self.source.unwrap_or(if registers {
+            IdSource::Registered
+        } else {
+            IdSource::Found
+        })
     }
 
     fn state_target(&self) -> Result<&Arc<Target<F::Writer>>, SerdeError> {
@@ -264,9 +267,9 @@ impl<F: Format> SchemaSerde<F> {
 
     fn resolve_state(&self) -> Result<Target<F::Writer>, SerdeError> {
         self.check_state_context()?;
-        let (name, source, input) = (self.format.name(), self.own_source(), self.input_subject.get());
+        let (name, source, input) = (self.format.name(), self.state_source(), self.input_subject.get());
         let application = self.registry.settings().application_id.clone();
-        let own = match (
+        let default_subject = match (
             &self.state_subject,
             application.or_else(millstream::current_application_id),
         ) {
@@ -276,27 +279,27 @@ impl<F: Format> SchemaSerde<F> {
             _ => return self.resolve(name, source, false),
         };
         let writer = self.format.writer(None)?;
-        if source == Source::Latest && existing(self.registry.latest(name))?.is_some() {
+        if source == IdSource::Latest && none_if_not_found(self.registry.latest(name))?.is_some() {
             return self.resolve(name, source, false);
         }
         // Earlier releases used the type's name as the subject. Try it first, so that stored keys keep their schema ID.
-        for subject in [name, &own].into_iter().chain(input.map(String::as_str)) {
-            if let Some(registered) = existing(self.register_or_find(subject, Source::Found, false))? {
+        for subject in [name, &default_subject].into_iter().chain(input.map(String::as_str)) {
+            if let Some(registered) = none_if_not_found(self.register_or_find(subject, IdSource::Found, false))? {
                 return Ok(self.target_of(&registered, writer));
             }
         }
-        if source == Source::Registered {
-            return self.resolve(&own, source, false);
+        if source == IdSource::Registered {
+            return self.resolve(&default_subject, source, false);
         }
         Err(SerdeError::unavailable(format!(
             "a state store needs the schema of `{name}`, which this serde may not register; \
-             register it under the subject `{own}`, or name its subject with `state_subject`"
+             register it under the subject `{default_subject}`, or name its subject with `state_subject`"
         )))
     }
 
     /// Registers or looks up the schema. A registry failure is an `unavailable` error, so no handler skips the record.
-    fn resolve(&self, subject: &str, source: Source, normalize: bool) -> Result<Target<F::Writer>, SerdeError> {
-        if source != Source::Latest {
+    fn resolve(&self, subject: &str, source: IdSource, normalize: bool) -> Result<Target<F::Writer>, SerdeError> {
+        if source != IdSource::Latest {
             let writer = self.format.writer(None)?;
             let registered = self.register_or_find(subject, source, normalize).map_err(unavailable)?;
             return Ok(self.target_of(&registered, writer));
@@ -310,7 +313,7 @@ impl<F: Format> SchemaSerde<F> {
 
     fn target_of(&self, registered: &Registered, writer: F::Writer) -> Target<F::Writer> {
         Target {
-            number: SchemaId::Number(registered.number),
+            schema_id: SchemaId::Number(registered.number),
             guid: registered.guid.map(SchemaId::Guid),
             in_header: self.in_header,
             writer,
@@ -318,7 +321,7 @@ impl<F: Format> SchemaSerde<F> {
     }
 
     /// Registers or looks up the schemas that the type references, and then the type's own schema.
-    fn register_or_find(&self, subject: &str, source: Source, normalize: bool) -> Result<Registered, RegistryError> {
+    fn register_or_find(&self, subject: &str, source: IdSource, normalize: bool) -> Result<Registered, RegistryError> {
         let mut references_so_far: Vec<Reference> = Vec::new();
         let with_versions = |schema: &Schema, references_so_far: &[Reference]| {
             let mut schema = schema.clone();
@@ -328,7 +331,7 @@ impl<F: Format> SchemaSerde<F> {
             schema
         };
         let resolve = |subject: &str, schema: &Schema| match source {
-            Source::Registered => self.registry.registered(subject, schema, normalize),
+            IdSource::Registered => self.registry.registered(subject, schema, normalize),
             _ => self.registry.found(subject, schema, normalize),
         };
         for (name, schema) in self.format.needed() {
@@ -402,7 +405,7 @@ fn unavailable(error: impl std::error::Error) -> SerdeError {
 }
 
 /// Maps "not found" and "forbidden" to `None`. The application may lack permission for subjects that it does not own.
-fn existing(lookup: Result<Registered, RegistryError>) -> Result<Option<Registered>, SerdeError> {
+fn none_if_not_found(lookup: Result<Registered, RegistryError>) -> Result<Option<Registered>, SerdeError> {
     match lookup {
         Err(RegistryError::Missing { .. } | RegistryError::Refused { status: 403 | 404, .. }) => Ok(None),
         lookup => lookup.map(Some).map_err(unavailable),
@@ -412,14 +415,14 @@ fn existing(lookup: Result<Registered, RegistryError>) -> Result<Option<Register
 impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
     fn serialize(&self, value: &F::Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         let target = self.state_target()?;
-        target.number.put(out);
+        target.schema_id.put(out);
         out.extend_from_slice(self.format.choice());
         self.format.write_state(&target.writer, value, out)
     }
 
     fn serialize_key(&self, key: &F::Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         let target = self.state_target()?;
-        target.number.put(out);
+        target.schema_id.put(out);
         out.extend_from_slice(self.format.choice());
         let written = self.format.write_key(key, out);
         written.unwrap_or_else(|| self.format.write_state(&target.writer, key, out))
@@ -451,7 +454,7 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
             bytes.extend_from_slice(self.format.choice());
             at.headers.add(header(at.is_key), Some(&bytes));
         } else {
-            target.number.put(out);
+            target.schema_id.put(out);
             out.extend_from_slice(self.format.choice());
         }
         if at.is_key

@@ -132,7 +132,7 @@ fn history() -> History {
         .collect()
 }
 
-fn decided_by_the_driver(history: &History) -> Vec<(String, String)> {
+fn decisions_of_test_driver(history: &History) -> Vec<(String, String)> {
     let driver = TopologyTestDriver::new(&decisions::topology().unwrap()).unwrap();
     for (topic, key, json, time) in history {
         let input = driver.input(topic, StringSerde, StringSerde).unwrap();
@@ -160,7 +160,7 @@ fn assert_the_same_decisions(instances: usize) {
     cluster
         .create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], 4)
         .unwrap();
-    let expected = decided_by_the_driver(&history);
+    let expected = decisions_of_test_driver(&history);
     assert!(expected.iter().any(|(_, decision)| decision.contains("decline")));
     let mut output = cluster
         .reader(DECISIONS, StringSerde, StringSerde, StartOffset::Earliest)

@@ -28,7 +28,7 @@ fn app(server: &KafkaServer, id: &str, dir: &tempfile::TempDir) -> KafkaStreamsB
 }
 
 /// Waits for a running application to fail and returns its error.
-fn ended(app: &KafkaStreams) -> Error {
+fn wait_for_failure(app: &KafkaStreams) -> Error {
     let start = Instant::now();
     while !app.state().is_final() {
         assert!(start.elapsed() < DEADLINE, "still {}", app.state());
@@ -37,7 +37,7 @@ fn ended(app: &KafkaStreams) -> Error {
     app.error().unwrap()
 }
 
-fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
+fn assert_error_mentions(error: &Error, kind: ErrorKind, parts: &[&str]) {
     assert_eq!(error.kind(), kind, "{error}");
     let text = error.to_string();
     for part in parts.iter().chain(&["what to do: "]) {
@@ -50,7 +50,7 @@ fn a_missing_topic(server: &KafkaServer, runtime: &Runtime) {
     let start = Instant::now();
     let started = runtime.block_on(app(server, "missing", &dir).start(copying("nowhere", "nowhere-else")));
     assert!(start.elapsed() < DEADLINE, "{:?}", start.elapsed());
-    assert_says(
+    assert_error_mentions(
         &started.unwrap_err(),
         ErrorKind::MissingSourceTopic,
         &["source topics are missing: nowhere", "create the source topics"],
@@ -66,7 +66,7 @@ fn deleted_topic(server: &KafkaServer, runtime: &Runtime) {
         .unwrap();
     runtime.block_on(app.until_running(TIMEOUT)).unwrap();
     observer.delete_topic("leaving").unwrap();
-    let error = ended(&app);
+    let error = wait_for_failure(&app);
     assert_eq!(error.kind(), ErrorKind::MissingSourceTopic, "{error}");
     assert!(error.to_string().contains("leaving"), "{error}");
 }
@@ -112,8 +112,8 @@ fn undeserializable_record(server: &KafkaServer, runtime: &Runtime) {
     let broken = runtime
         .block_on(app(server, "unread-app", &dir).start(copying("unread", "read")))
         .unwrap();
-    let error = ended(&broken);
-    assert_says(
+    let error = wait_for_failure(&broken);
+    assert_error_mentions(
         &error,
         ErrorKind::Processing,
         &["value: ", "task 0_0", "topic unread", "partition 0", "offset 1"],
@@ -197,11 +197,11 @@ fn rows_and_dead_letters_that_are_too_large(server: &KafkaServer, runtime: &Runt
         let letters = observer.read_committed(&dead).unwrap();
         assert_eq!(letters.len(), records.len() - expected.len(), "{id}");
         for letter in letters {
-            let says_so = letter
+            let has_omission_header = letter
                 .headers
                 .iter()
                 .any(|(name, _)| name == "millstream.payload.omitted");
-            assert_eq!(letter.value.is_none(), says_so, "{id}");
+            assert_eq!(letter.value.is_none(), has_omission_header, "{id}");
         }
     }
 }

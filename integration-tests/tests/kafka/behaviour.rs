@@ -47,8 +47,8 @@ fn broker() -> ServerConfig {
 fn every_scenario_holds_with(client: Client) {
     let (server, access, session) = match std::env::var("MILLSTREAM_TEST_BOOTSTRAP") {
         Ok(bootstrap) => {
-            let given = std::env::var("MILLSTREAM_TEST_SESSION_TIMEOUT_MS").ok();
-            let session_ms = given.map_or(45_000, |text| text.parse().unwrap());
+            let configured_ms = std::env::var("MILLSTREAM_TEST_SESSION_TIMEOUT_MS").ok();
+            let session_ms = configured_ms.map_or(45_000, |text| text.parse().unwrap());
             (None, Access::plain(bootstrap), Duration::from_millis(session_ms))
         }
         Err(_) => {

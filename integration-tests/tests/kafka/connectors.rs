@@ -22,7 +22,7 @@ fn topology(queued: &str, live: &str, output: &str) -> Topology {
 }
 
 #[test]
-fn a_backlog_reaches_the_sink_once_and_in_time_across_a_restart() {
+fn a_source_backlog_is_counted_once_without_late_records_across_a_restart() {
     let server = KafkaServer::shared().unwrap();
     let observer = server.observer().unwrap();
     let [id, queued, live, output] = ["connect", "connect-queued", "connect-live", "connect-out"].map(unique);

@@ -12,7 +12,7 @@ fn wait<T>(example: impl Future<Output = T>) -> T {
 }
 
 /// Returns the command-line `arguments`, followed by the arguments that connect to `server`.
-fn on(server: &KafkaServer, arguments: &[&[&str]]) -> Vec<String> {
+fn with_connection(server: &KafkaServer, arguments: &[&[&str]]) -> Vec<String> {
     let own = arguments.concat().into_iter().map(str::to_owned);
     own.chain(server.access().arguments()).collect()
 }
@@ -20,7 +20,7 @@ fn on(server: &KafkaServer, arguments: &[&[&str]]) -> Vec<String> {
 fn words(guarantee: &[&str]) {
     let server = KafkaServer::start(1).unwrap();
     let input = ["word_count", "--generate", "--repeat", "50"];
-    let arguments = word_count::Arguments::parse_from(on(&server, &[&input, guarantee]));
+    let arguments = word_count::Arguments::parse_from(with_connection(&server, &[&input, guarantee]));
     let counts = wait(word_count::run(&arguments)).unwrap();
     assert_eq!(counts.get("the"), Some(&300));
     assert_eq!(counts.values().sum::<i64>(), 1_350);
@@ -54,7 +54,7 @@ fn fraud_on(server: &KafkaServer, options: &[&str]) {
         "--cards",
         "2000",
     ];
-    let arguments = on(server, &[&input, options]);
+    let arguments = with_connection(server, &[&input, options]);
     // `fraud::run` returns an error unless all generated fraud is detected.
     let summary = wait(fraud::run(&fraud::Arguments::parse_from(arguments))).unwrap();
     assert!(summary.of(Kind::Burst) > 0, "{summary}");
@@ -73,7 +73,7 @@ fn fraud_is_detected_exactly_once() {
 }
 
 /// Runs two more instances alongside the one that generates the input.
-fn among_three<T>(example: impl Future<Output = T>, other: impl Fn() -> Instance) -> T {
+fn run_with_two_more_instances<T>(example: impl Future<Output = T>, other: impl Fn() -> Instance) -> T {
     wait(async {
         let others = [other(), other()].map(tokio::spawn);
         let result = example.await;
@@ -110,10 +110,10 @@ mod extended {
     fn three_instances_decide_each_payment_once() {
         let server = KafkaServer::start(1).unwrap();
         let common = ["card_decisions", "--exactly-once", "--threads", "1"];
-        let made = ["--generate", "--payments", "4000", "--cards", "1000"];
-        let one = decisions::Arguments::parse_from(on(&server, &[&common, &made]));
-        let quality = among_three(decisions::run(&one), || {
-            let another = decisions::Arguments::parse_from(on(&server, &[&common]));
+        let generate_options = ["--generate", "--payments", "4000", "--cards", "1000"];
+        let one = decisions::Arguments::parse_from(with_connection(&server, &[&common, &generate_options]));
+        let quality = run_with_two_more_instances(decisions::run(&one), || {
+            let another = decisions::Arguments::parse_from(with_connection(&server, &[&common]));
             Box::pin(async move { drop(decisions::run(&another).await) })
         })
         .unwrap();
@@ -126,10 +126,10 @@ mod extended {
     fn three_instances_judge_every_click() {
         let server = KafkaServer::start(1).unwrap();
         let common = ["recommendations", "--exactly-once", "--threads", "1"];
-        let made = ["--generate", "--visits", "300", "--people", "100"];
-        let one = recommendations::Arguments::parse_from(on(&server, &[&common, &made]));
-        let quality = among_three(recommendations::run(&one), || {
-            let another = recommendations::Arguments::parse_from(on(&server, &[&common]));
+        let generate_options = ["--generate", "--visits", "300", "--people", "100"];
+        let one = recommendations::Arguments::parse_from(with_connection(&server, &[&common, &generate_options]));
+        let quality = run_with_two_more_instances(recommendations::run(&one), || {
+            let another = recommendations::Arguments::parse_from(with_connection(&server, &[&common]));
             Box::pin(async move { drop(recommendations::run(&another).await) })
         })
         .unwrap();

@@ -67,7 +67,7 @@ impl World<'_> {
     }
 
     /// Retries until the join returns `name`, because global table updates are not ordered with the stream.
-    fn finds(&self, visitor: &str, city: &str, name: &str) {
+    fn until_join_returns(&self, visitor: &str, city: &str, name: &str) {
         until(&format!("{visitor} finds {name} in {city}"), || {
             self.visit(visitor, city) == name
         });
@@ -94,14 +94,14 @@ fn scenario(world: &World<'_>) {
     }
     world.cities([("c0".to_owned(), "new")].into_iter());
     for visitor in ["a", "c"] {
-        world.finds(visitor, "c0", "new");
+        world.until_join_returns(visitor, "c0", "new");
     }
     let tombstone = NewRecord {
         value: None,
         ..NewRecord::new("c1", "")
     };
     world.observer.produce(&world.topic("cities"), &[tombstone]).unwrap();
-    world.finds("d", "c1", "?");
+    world.until_join_returns("d", "c1", "?");
     runtime.block_on(first.close(CloseOptions::default())).unwrap();
 
     // Write one committed and one aborted transaction while the instance is down. The topic ends with control records.
@@ -124,7 +124,7 @@ fn scenario(world: &World<'_>) {
     assert_eq!(world.visit("e", "c7"), if reads_all { "aborted" } else { "committed" });
     assert_eq!(world.visit("e", "c8"), "old");
     world.cities([("c8".to_owned(), "newer")].into_iter());
-    world.finds("e", "c8", "newer");
+    world.until_join_returns("e", "c8", "newer");
     runtime.block_on(second.close(CloseOptions::default())).unwrap();
     let third = runtime.block_on(world.start(dir.path()));
     assert_eq!(third.metrics().records_restored, 0);

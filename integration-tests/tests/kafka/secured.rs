@@ -114,10 +114,10 @@ fn rejected(name: &str, bootstrap: &str, properties: &[(String, String)]) -> Clu
 #[test]
 fn security_misconfigurations_fail_quickly_with_a_reason() {
     let security = Security::new(1).unwrap();
-    let bad = [Shown::Expired, Shown::Foreign, Shown::SelfSigned, Shown::OtherHost];
-    let ports = free_ports(bad.len()).unwrap();
+    let bad_certificates = [Shown::Expired, Shown::Foreign, Shown::SelfSigned, Shown::OtherHost];
+    let ports = free_ports(bad_certificates.len()).unwrap();
     let mut config = security.secure(ServerConfig::new(1));
-    for (shown, port) in bad.into_iter().zip(&ports) {
+    for (shown, port) in bad_certificates.into_iter().zip(&ports) {
         config = config.tls_listener(*port, &security.certificate(shown).unwrap());
     }
     let server = KafkaServer::start_with(&config).unwrap();
@@ -135,7 +135,7 @@ fn security_misconfigurations_fail_quickly_with_a_reason() {
         (Shown::OtherHost, "it is for elsewhere.example, not for localhost"),
     ]);
     let tls = with(admin.clone(), &[("security.protocol", "SSL")]);
-    for (shown, port) in bad.into_iter().zip(&ports) {
+    for (shown, port) in bad_certificates.into_iter().zip(&ports) {
         let error = rejected(&format!("{shown:?}"), &format!("localhost:{port}"), &tls);
         assert!(error.message.contains(expected[&shown]), "{shown:?}: {error}");
     }

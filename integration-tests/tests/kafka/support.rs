@@ -116,13 +116,13 @@ pub(crate) fn send(producer: &mut dyn Producer, topic: TopicHandle, partition: i
 }
 
 #[derive(Default)]
-pub(crate) struct Wakes(pub(crate) AtomicU32);
-impl Waker for Wakes {
+pub(crate) struct WakeCounter(pub(crate) AtomicU32);
+impl Waker for WakeCounter {
     fn wake(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-pub(crate) fn waker() -> Arc<Wakes> {
+pub(crate) fn waker() -> Arc<WakeCounter> {
     Arc::default()
 }

@@ -12,15 +12,15 @@ use crate::support::{TIMEOUT, committed_counts, exactly_once, until};
 
 const KEYS: usize = 50;
 
-/// Counts records by key. If `kept` is set, adds a windowed count whose store has that retention.
-fn counting(kept: Option<Duration>) -> Topology {
+/// Counts records by key. If `store_retention` is set, adds a windowed count whose store has that retention.
+fn counting(store_retention: Option<Duration>) -> Topology {
     let builder = StreamsBuilder::new();
     let input = builder.stream::<String, String>("in");
-    if let Some(kept) = kept {
+    if let Some(store_retention) = store_retention {
         let by_value = input.group_by_with(|_, value| value.clone(), Grouped::named("values"));
         let _ = by_value
             .windowed_by(TimeWindows::of(minutes(1)))
-            .count_with(Materialized::named("per-minute").retention(kept));
+            .count_with(Materialized::named("per-minute").retention(store_retention));
     }
     input
         .group_by_with(|key, _| key.clone(), Grouped::named("keys"))
@@ -49,8 +49,8 @@ fn counts_continue_across_releases() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let releases = [None, Some(hours(1)), Some(hours(2)), None];
-    for (round, kept) in (1..).zip(releases) {
-        let running = runtime.block_on(app(&server, dir.path()).start(counting(kept)));
+    for (round, store_retention) in (1..).zip(releases) {
+        let running = runtime.block_on(app(&server, dir.path()).start(counting(store_retention)));
         let running = running.unwrap();
         let records = (0..KEYS).map(|n| NewRecord::new(format!("k{n}"), "x"));
         observer.produce("in", &records.collect::<Vec<_>>()).unwrap();

@@ -17,7 +17,7 @@ fn every_application_matches_its_fold_without_faults() {
 }
 
 /// Runs 60 seeds, and asserts that their output is complete and that `event` happened at least `at_least` times.
-fn survives(simulator: &Simulator, event: &str, at_least: u64) {
+fn assert_survives(simulator: &Simulator, event: &str, at_least: u64) {
     let mut happened = 0;
     for seed in 0..60 {
         let run = simulator.run(seed).unwrap_or_else(|failure| panic!("{failure}"));
@@ -36,7 +36,7 @@ fn task_recovers_from_a_failed_write_during_restoration_or_revocation() {
         restarts: true,
         ..Faults::none()
     };
-    survives(&counting().faults(faults), "abort", 20);
+    assert_survives(&counting().faults(faults), "abort", 20);
 }
 
 /// Regression test: a member rejoined, and then received the response to an earlier heartbeat. It then owned no tasks,
@@ -47,7 +47,7 @@ fn lost_heartbeat_responses_leave_no_task_unassigned() {
         losses: true,
         ..Faults::none()
     };
-    survives(&counting().faults(faults), "answer of a heartbeat lost", 10);
+    assert_survives(&counting().faults(faults), "answer of a heartbeat lost", 10);
 }
 
 /// A heartbeat may reach the coordinator after the member has stopped waiting. The assignment in its response is then
@@ -61,9 +61,9 @@ fn response_to_a_timed_out_heartbeat_leaves_no_task_unassigned() {
         ..Faults::none()
     };
     let simulator = counting().instances(3).faults(faults);
-    survives(&simulator, "answer to a heartbeat that nobody waited for", 10);
+    assert_survives(&simulator, "answer to a heartbeat that nobody waited for", 10);
     for seed in [3_042_133, 3_044_082, 3_061_553, 3_088_206] {
-        a_seed_survives(seed);
+        assert_seed_passes(seed);
     }
 }
 
@@ -79,10 +79,10 @@ fn promoted_standby_restores_only_its_lag() {
         ..Faults::none()
     };
     let simulator = counting().instances(3).standbys(1).faults(faults);
-    survives(&simulator, "copy of a task's state taken over", 10);
+    assert_survives(&simulator, "copy of a task's state taken over", 10);
     // Regression seeds: a promoted task read past its target offset, and those records counted as restored twice.
     for seed in [5_044_814, 5_061_971, 5_092_691] {
-        a_seed_survives(seed);
+        assert_seed_passes(seed);
     }
 }
 
@@ -93,7 +93,7 @@ fn unreachable_cluster_fails_no_thread() {
         cut_offs: true,
         ..Faults::none()
     };
-    survives(&counting().faults(faults), "cut off", 50);
+    assert_survives(&counting().faults(faults), "cut off", 50);
 }
 
 /// Regression test: each thread numbered its restorations independently, so revoking a task could cancel the
@@ -117,7 +117,7 @@ fn a_restoration_is_cancelled_only_by_its_own_thread() {
             stalls: true,
             ..Faults::none()
         });
-    survives(&simulator, "record restored", 1_000);
+    assert_survives(&simulator, "record restored", 1_000);
 }
 
 /// After a clean shutdown, the next owner repeats no work.
@@ -146,5 +146,5 @@ fn offsets_that_were_sent_twice_never_move_back() {
         losses: true,
         ..Faults::none()
     };
-    survives(&counting().faults(faults), "late offsets refused", 1);
+    assert_survives(&counting().faults(faults), "late offsets refused", 1);
 }

@@ -173,7 +173,7 @@ fn counting() -> Simulator {
 
 /// Brokers expire an offset some time after its last commit, so an idle application must commit its offsets again.
 #[test]
-fn quiet_offsets_are_committed_once_a_minute() {
+fn an_idle_application_commits_its_offsets_once_a_minute() {
     let config = StreamsConfig::new("app").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     let idle = Simulator::new(config, topology(Application::RekeyedCount).unwrap())
         .instances(1)
@@ -192,7 +192,7 @@ fn quiet_offsets_are_committed_once_a_minute() {
 /// the new owner's write in the changelog. The new owner's row is then older than the changelog, but correct.
 #[test]
 fn at_least_once_row_may_be_older_than_a_zombies_changelog_write() {
-    a_seed_survives(10_081_840);
+    assert_seed_passes(10_081_840);
 }
 
 /// Regression test: a heartbeat omitted a task that the thread was about to start, and the heartbeat's outcome was
@@ -201,10 +201,10 @@ fn at_least_once_row_may_be_older_than_a_zombies_changelog_write() {
 fn task_being_acquired_is_not_assigned_to_another_member() {
     [3_025_614, 3_028_578, 3_050_860, 3_072_812]
         .into_iter()
-        .for_each(a_seed_survives);
+        .for_each(assert_seed_passes);
 }
 
-fn a_seed_survives(seed: u64) {
+fn assert_seed_passes(seed: u64) {
     let scenario = scenario(seed).unwrap();
     run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
 }
@@ -212,15 +212,15 @@ fn a_seed_survives(seed: u64) {
 /// Regression test: a zombie resumed, produced a few results, and found the rest of its input purged. It discarded its
 /// input positions. Its transaction thus had no offsets, so it was not fenced. A count went from 24 to 2.
 #[test]
-fn results_are_committed_with_an_offset_although_the_next_one_is_gone() {
-    a_seed_survives(529_364);
+fn a_zombie_is_fenced_even_if_its_remaining_input_was_purged() {
+    assert_seed_passes(529_364);
 }
 
 /// Regression test: under at-least-once, a member kept unsent counts while a broker was unreachable. It wrote them long
 /// after it had lost the task, and so after the counts of the new owner.
 #[test]
 fn lost_task_discards_its_pending_output() {
-    a_seed_survives(152_561);
+    assert_seed_passes(152_561);
 }
 
 #[test]

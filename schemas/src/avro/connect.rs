@@ -6,10 +6,10 @@ use millstream::dsl::serde::{SerdeError, SharedSerde};
 use serde_json::{Map, Value};
 
 use super::binary::{Input, deeper};
-use super::generic::read_only;
+use super::generic::read_only_error;
 use super::logical::Logical;
 use super::schema::{Field, Id, Kind, Types};
-use super::{parse, unfit, with_length};
+use super::{parse, schema_mismatch_error, with_length};
 use crate::connect::{Payload, Type};
 use crate::registry::{Schema, SchemaRegistry};
 use crate::serde::{Format, SchemaSerde};
@@ -33,10 +33,10 @@ impl Format for ConnectAvro {
         "a Connect record"
     }
     fn writer(&self, _: Option<(&Schema, &[(String, Schema)])>) -> Result<(), SerdeError> {
-        Err(read_only())
+        Err(read_only_error())
     }
     fn write(&self, (): &(), _: &Payload, _: &mut Vec<u8>) -> Result<(), SerdeError> {
-        Err(read_only())
+        Err(read_only_error())
     }
     fn reader(&self, written: &Schema, references: &[(String, Schema)]) -> Result<Self::Reader, SerdeError> {
         let types = parse(written, references)?;
@@ -45,7 +45,7 @@ impl Format for ConnectAvro {
     }
     fn read(&self, (types, of): &Self::Reader, _: &[u8], payload: &[u8]) -> Result<Payload, SerdeError> {
         let value = to_json(types, types.root, &mut Input::new(&with_length(types, payload)));
-        let value = value.map_err(|error| unfit(&types[types.root].name, &error))?;
+        let value = value.map_err(|error| schema_mismatch_error(&types[types.root].name, &error))?;
         Ok(Payload {
             schema: Some(of.clone()),
             json: value.to_string(),

@@ -69,7 +69,7 @@ impl<'a> Decoder<'a> {
             decoder: self,
             id,
             union,
-            role: Role::Plain,
+            union_context: UnionContext::Plain,
             depth: deeper(depth)?,
         })
     }
@@ -82,13 +82,13 @@ struct Item<'d, 'a> {
     node: &'a Node,
     /// The branches of the enclosing union, or empty if the value is not in a union.
     union: &'a [Id],
-    role: Role,
+    union_context: UnionContext,
     depth: usize,
 }
 
 /// Tells whether an enclosing Rust type has already accounted for a part of the value's union.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum UnionContext {
     Plain,
     /// The value is inside an `Option`, whose `None` represents the null branch.
     InOption,
@@ -97,11 +97,11 @@ enum Role {
 }
 
 impl<'d, 'a> Item<'d, 'a> {
-    fn called(&self, name: &str) -> Option<Id> {
+    fn find_branch(&self, name: &str) -> Option<Id> {
         self.decoder.types.branch_named(self.union, name)
     }
 
-    fn unmatched(&self) -> Mismatch {
+    fn no_match_error(&self) -> Mismatch {
         Mismatch::new(format!(
             "the Rust type does not match the union branch `{}`; use an enum with a variant of that name",
             self.node.name
@@ -193,7 +193,7 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
             Kind::Bytes | Kind::Fixed(_) => self.binary(visitor),
             Kind::Array(item) | Kind::Map(item) => self.blocks(*item, visitor),
             Kind::Record(fields) => self.record(fields, node.attributes["org.apache.avro.rust.tuple"] == true, visitor),
-            Kind::Union(_) => Err(self.unmatched()),
+            Kind::Union(_) => Err(self.no_match_error()),
         }
     }
 
@@ -241,8 +241,8 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
 
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value> {
         match length {
-            0 if self.node.is_null() => visitor.visit_seq(Single(None)),
-            1 => visitor.visit_seq(Single(Some(self))),
+            0 if self.node.is_null() => visitor.visit_seq(SingleElement(None)),
+            1 => visitor.visit_seq(SingleElement(Some(self))),
             _ => self.deserialize_seq(visitor),
         }
     }
@@ -258,7 +258,7 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
         if self.decoder.types.only_branch(self.union).is_some() {
             self.union = &[];
         }
-        self.role = Role::InOption;
+        self.union_context = UnionContext::InOption;
         visitor.visit_some(self)
     }
 
@@ -277,7 +277,7 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
     fn deserialize_struct<V: Visitor<'de>>(self, name: &'static str, _: Names, visitor: V) -> Result<V::Value> {
         let node = self.node;
         match &node.kind {
-            Kind::Record(_) if self.called(name).is_some_and(|id| id != self.id) => Err(self.unmatched()),
+            Kind::Record(_) if self.find_branch(name).is_some_and(|id| id != self.id) => Err(self.no_match_error()),
             Kind::Record(fields) => self.record(fields, false, visitor),
             _ => self.deserialize_any(visitor),
         }
@@ -285,9 +285,9 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
 
     fn deserialize_enum<V: Visitor<'de>>(self, name: &'static str, variants: Names, visitor: V) -> Result<V::Value> {
         let names_symbols = self
-            .called(name)
+            .find_branch(name)
             .is_some_and(|id| matches!(self.decoder.types[id].kind, Kind::Enum(_)));
-        if !self.union.is_empty() && self.role != Role::InVariant && !names_symbols {
+        if !self.union.is_empty() && self.union_context != UnionContext::InVariant && !names_symbols {
             return visitor.visit_enum(Branch(self, variants));
         }
         match &self.node.kind {
@@ -325,7 +325,7 @@ impl<'de, 'd, 'a> EnumAccess<'de> for Branch<'d, 'a> {
         let Self(mut item, variants) = self;
         let earlier = item.union.iter().take_while(|id| **id != item.id);
         let index = earlier
-            .filter(|id| item.role != Role::InOption || !item.decoder.types[**id].is_null())
+            .filter(|id| item.union_context != UnionContext::InOption || !item.decoder.types[**id].is_null())
             .count();
         if item.decoder.positional {
             item.union = &[];
@@ -333,7 +333,7 @@ impl<'de, 'd, 'a> EnumAccess<'de> for Branch<'d, 'a> {
         }
         if let Some(name) = variants
             .iter()
-            .find(|name| item.node.has_name(name) && item.called(name).is_some())
+            .find(|name| item.node.has_name(name) && item.find_branch(name).is_some())
         {
             item.decoder.reordered |= variants.get(index) != Some(name) || variants.len() > item.union.len();
             item.union = &[];
@@ -342,11 +342,11 @@ impl<'de, 'd, 'a> EnumAccess<'de> for Branch<'d, 'a> {
         // No variant has the branch's name, so use the position. Fail if the variant there is missing or is named after
         // another branch. Serde lists aliases among the variants, so `variants[index]` may be the wrong name. The check
         // is therefore limited to named branches, because only those can be mistaken for each other.
-        if item.node.is_named() && variants.get(index).is_none_or(|name| item.called(name).is_some()) {
-            return Err(item.unmatched());
+        if item.node.is_named() && variants.get(index).is_none_or(|name| item.find_branch(name).is_some()) {
+            return Err(item.no_match_error());
         }
         item.decoder.by_position += usize::from(item.node.is_named());
-        item.role = Role::InVariant;
+        item.union_context = UnionContext::InVariant;
         Ok((seed.deserialize(U64Deserializer::<Mismatch>::new(index as u64))?, item))
     }
 }
@@ -379,9 +379,9 @@ impl<'de> VariantAccess<'de> for Item<'_, '_> {
 }
 
 /// Reads a value as a tuple of one element, which has the same schema as that element.
-struct Single<'d, 'a>(Option<Item<'d, 'a>>);
+struct SingleElement<'d, 'a>(Option<Item<'d, 'a>>);
 
-impl<'de> SeqAccess<'de> for Single<'_, '_> {
+impl<'de> SeqAccess<'de> for SingleElement<'_, '_> {
     type Error = Mismatch;
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
         self.0.take().map(|item| seed.deserialize(item)).transpose()

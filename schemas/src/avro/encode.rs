@@ -2,14 +2,14 @@
 use super::binary::{Input, put_bytes, put_items, put_long, put_size};
 use super::defaults::put_default;
 use super::schema::{Field, Id, Kind, Node, Types};
-use super::variants::Variants;
+use super::variants::MatchMode;
 use crate::value::{Datum, Mismatch, Result, UNSIZED, parse_non_finite};
 
 pub(super) struct Encoder<'a> {
     types: &'a Types,
     /// How often an enum variant was matched with a named union branch by position, because no branch had its name.
     pub(super) by_position: usize,
-    pub(super) variants: Variants,
+    pub(super) variants: MatchMode,
     /// Set if matching a variant by name has selected a different union branch than matching by position would have.
     pub(super) reordered: bool,
 }
@@ -19,7 +19,7 @@ impl<'a> Encoder<'a> {
         Self {
             types,
             by_position: 0,
-            variants: Variants::ByName,
+            variants: MatchMode::ByName,
             reordered: false,
         }
     }
@@ -63,7 +63,8 @@ impl<'a> Encoder<'a> {
                 put_bytes(key.as_bytes(), out);
                 self.put(*item, value, out)
             }),
-            _ => scalar(node, node.to_underlying(datum)?.as_ref().unwrap_or(datum), out).ok_or_else(|| unfit(node)),
+            _ => scalar(node, node.to_underlying(datum)?.as_ref().unwrap_or(datum), out)
+                .ok_or_else(|| unwritable_error(node)),
         }
     }
 
@@ -123,7 +124,7 @@ impl<'a> Encoder<'a> {
     /// Encodes a value as a union branch. `in_option` is true inside an `Option`, whose `None` is the null branch.
     fn union(&mut self, branches: &[Id], datum: &Datum, in_option: bool, out: &mut Vec<u8>) -> Result<()> {
         let types = self.types;
-        let called = |name| types.branch_named(branches, name);
+        let find_branch = |name| types.branch_named(branches, name);
         let (variant, content) = match datum {
             Datum::Some(inner) => {
                 return match types.only_branch(branches) {
@@ -131,21 +132,21 @@ impl<'a> Encoder<'a> {
                     None => self.union(branches, inner, true, out),
                 };
             }
-            Datum::Newtype(name, inner) if called(name).is_none() => {
+            Datum::Newtype(name, inner) if find_branch(name).is_none() => {
                 return self.union(branches, inner, in_option, out);
             }
             Datum::Variant(variant, content) => (variant, content.as_deref()),
             _ => return self.untagged(branches, datum, out),
         };
-        if let Some(symbols) = called(variant.of).filter(|id| matches!(types[*id].kind, Kind::Enum(_))) {
+        if let Some(symbols) = find_branch(variant.of).filter(|id| matches!(types[*id].kind, Kind::Enum(_))) {
             return self.put(select(branches, symbols, out), datum, out);
         }
-        let by_name = called(variant.name).filter(|id| match (self.variants, content) {
-            (Variants::ByPosition, _) => false,
+        let by_name = find_branch(variant.name).filter(|id| match (self.variants, content) {
+            (MatchMode::ByPosition, _) => false,
             // A variant with `#[serde(skip)]` has no branch in a derived schema, but serde still counts it in
             // `variant.index`. So prefer the branch with the variant's name, if it clearly belongs to this variant.
-            (Variants::Derived, None) => matches!(&types[*id].kind, Kind::Record(fields) if fields.is_empty()),
-            (Variants::Derived, Some(content)) => {
+            (MatchMode::Derived, None) => matches!(&types[*id].kind, Kind::Record(fields) if fields.is_empty()),
+            (MatchMode::Derived, Some(content)) => {
                 types[*id].variant_content().is_some() || is_own_type(&types[*id], content)
             }
             _ => true,
@@ -154,24 +155,24 @@ impl<'a> Encoder<'a> {
             .iter()
             .copied()
             .filter(|id| !(in_option && types[*id].is_null()));
-        let unmatched = || {
+        let no_match_error = || {
             Mismatch::new(format!(
                 "no union branch matches the variant `{}`; give it the name of its branch",
                 variant.name
             ))
         };
         let at_position = candidates.nth(variant.index as usize);
-        let id = by_name.or(at_position).ok_or_else(unmatched)?;
-        if self.variants == Variants::ByPosition
+        let id = by_name.or(at_position).ok_or_else(no_match_error)?;
+        if self.variants == MatchMode::ByPosition
             && types[id].variant_content().is_some()
             && !types[id].has_name(variant.name)
         {
-            return Err(unmatched());
+            return Err(no_match_error());
         }
         self.reordered |= Some(id) != at_position;
-        if by_name.is_none() && matches!(self.variants, Variants::Unspecified | Variants::ByName) {
-            if matches!(content, Some(Datum::Struct(name, _)) if called(name).is_some_and(|other| other != id)) {
-                return Err(unmatched());
+        if by_name.is_none() && matches!(self.variants, MatchMode::Unspecified | MatchMode::ByName) {
+            if matches!(content, Some(Datum::Struct(name, _)) if find_branch(name).is_some_and(|other| other != id)) {
+                return Err(no_match_error());
             }
             self.by_position += usize::from(types[id].is_named());
         }
@@ -254,7 +255,7 @@ fn text(datum: &Datum) -> Option<&str> {
     }
 }
 
-fn unfit(node: &Node) -> Mismatch {
+fn unwritable_error(node: &Node) -> Mismatch {
     Mismatch::new(format!("the value cannot be written as `{}`", node.name))
 }
 

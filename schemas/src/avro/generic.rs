@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use super::decode::Decoder;
 use super::schema::Types;
-use super::{parse, unfit, with_length};
+use super::{parse, schema_mismatch_error, with_length};
 use crate::registry::{Schema, SchemaRegistry};
 use crate::serde::{Format, SchemaSerde};
 
@@ -29,7 +29,7 @@ impl<T> Generic<T> {
     }
 }
 
-pub(super) fn read_only() -> SerdeError {
+pub(super) fn read_only_error() -> SerdeError {
     SerdeError::wrong_type(
         "a generic Avro serde has no schema to serialize with; use `avro_of` or `json` for stores and output topics",
     )
@@ -47,10 +47,10 @@ impl<T: DeserializeOwned + 'static> Format for Generic<T> {
         std::any::type_name::<T>()
     }
     fn writer(&self, _: Option<(&Schema, &[(String, Schema)])>) -> Result<(), SerdeError> {
-        Err(read_only())
+        Err(read_only_error())
     }
     fn write(&self, (): &(), _: &T, _: &mut Vec<u8>) -> Result<(), SerdeError> {
-        Err(read_only())
+        Err(read_only_error())
     }
     fn reader(&self, written: &Schema, references: &[(String, Schema)]) -> Result<Types, SerdeError> {
         parse(written, references)
@@ -58,6 +58,6 @@ impl<T: DeserializeOwned + 'static> Format for Generic<T> {
     fn read(&self, types: &Types, _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
         Decoder::new(types, &with_length(types, payload))
             .read()
-            .map_err(|error| unfit(&types[types.root].name, &error))
+            .map_err(|error| schema_mismatch_error(&types[types.root].name, &error))
     }
 }

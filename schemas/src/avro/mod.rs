@@ -33,15 +33,15 @@ use decode::Decoder;
 use encode::Encoder;
 use rewrite::Plan;
 use schema::{Id, Kind, Types};
-use variants::Variants;
+use variants::MatchMode;
 
 /// The Avro format for values of type `T`.
 pub struct Avro<T> {
     schema: Schema,
-    needed: Vec<(String, Schema)>,
+    referenced_schemas: Vec<(String, Schema)>,
     name: String,
     types: Types,
-    variants: Variants,
+    variants: MatchMode,
     of: PhantomData<fn() -> T>,
 }
 
@@ -57,7 +57,7 @@ impl SchemaRegistry {
     {
         let text = serde_json::to_string(&T::get_schema()).map_err(|error| RegistryError::Schema(error.to_string()))?;
         let mut serde = self.avro_of::<T>(&text)?;
-        serde.format.variants = Variants::Derived;
+        serde.format.variants = MatchMode::Derived;
         Ok(serde)
     }
 
@@ -117,7 +117,7 @@ impl<T> Avro<T> {
             // Find the references that this schema uses. Type IDs are assigned in parsing order, starting with the root
             // of each schema. So a type belongs to the last schema whose root ID is not greater than the type's ID.
             let used: Vec<Id> = types
-                .mentioned
+                .referenced_types
                 .iter()
                 .filter_map(|id| roots.iter().rfind(|root| *root <= id).copied())
                 .collect();
@@ -138,7 +138,7 @@ impl<T> Avro<T> {
             roots.push(types.root);
             Ok((types[types.root].name.clone(), schema))
         };
-        let needed = references.iter().map(|text| add(text)).collect::<Result<_, _>>()?;
+        let referenced_schemas = references.iter().map(|text| add(text)).collect::<Result<_, _>>()?;
         let (mut name, schema) = add(text)?;
         if roots.iter().take(references.len()).any(|root| !types[*root].is_named()) {
             return Err(Mismatch::new(
@@ -157,10 +157,10 @@ impl<T> Avro<T> {
         }
         Ok(Self {
             schema,
-            needed,
+            referenced_schemas,
             name,
             types,
-            variants: Variants::Unspecified,
+            variants: MatchMode::Unspecified,
             of: PhantomData,
         })
     }
@@ -170,7 +170,7 @@ impl<T> Avro<T> {
 fn encode<T: Serialize + DeserializeOwned>(
     types: &Types,
     value: &T,
-    variants: Variants,
+    variants: MatchMode,
     out: &mut Vec<u8>,
 ) -> Result<bool, Mismatch> {
     let (start, mut encoder) = (out.len(), Encoder::new(types));
@@ -227,7 +227,7 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
         &self.name
     }
     fn needed(&self) -> &[(String, Schema)] {
-        &self.needed
+        &self.referenced_schemas
     }
     fn writer(&self, other: Option<(&Schema, &[(String, Schema)])>) -> Result<Self::Writer, SerdeError> {
         other.map(|(schema, references)| parse(schema, references)).transpose()
@@ -268,7 +268,7 @@ fn parse(schema: &Schema, references: &[(String, Schema)]) -> Result<Types, Serd
     Ok(types)
 }
 
-fn unfit(name: &str, error: &Mismatch) -> SerdeError {
+fn schema_mismatch_error(name: &str, error: &Mismatch) -> SerdeError {
     SerdeError::new(format!("the record does not fit the Avro schema `{name}`: {error}"))
 }
 

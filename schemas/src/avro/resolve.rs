@@ -168,7 +168,7 @@ impl Resolver<'_> {
     /// Returns the index of the reader's branch for the writer's type `from`. `siblings` is the writer's union, if any.
     fn choose(&self, from: Id, siblings: &[Id], branches: &[Id]) -> Result<usize> {
         let written = &self.writer[from];
-        let rivals = || {
+        let similar_siblings = || {
             siblings
                 .iter()
                 .filter(|id| **id != from)
@@ -176,27 +176,27 @@ impl Resolver<'_> {
                 .filter(|node| same_kind(node, written))
         };
         let has_name = |wanted: &Node, of: &Node| wanted.names().any(|name| name == of.name);
-        let same = |fits: &dyn Fn(&Node) -> bool| -> Vec<usize> {
+        let matching_branches = |fits: &dyn Fn(&Node) -> bool| -> Vec<usize> {
             let nodes = branches.iter().map(|id| &self.reader[*id]).enumerate();
             nodes
                 .filter(|(_, node)| same_kind(node, written) && fits(node))
                 .map(|(index, _)| index)
                 .collect()
         };
-        let is_only_choice = rivals().next().is_none() && self.reader.only_branch(branches).is_some();
+        let is_only_choice = similar_siblings().next().is_none() && self.reader.only_branch(branches).is_some();
         // The rules, from strictest to loosest: the same name and logical type, a matching full name or alias, and a
         // matching unqualified name. The first rule that finds exactly one branch decides.
         let matches = [
-            same(&|wanted| wanted.name == written.name && wanted.logical == written.logical),
-            same(&|wanted| has_name(wanted, written)),
-            same(&|wanted| {
+            matching_branches(&|wanted| wanted.name == written.name && wanted.logical == written.logical),
+            matching_branches(&|wanted| has_name(wanted, written)),
+            matching_branches(&|wanted| {
                 wanted
                     .names()
                     .any(|name| unqualified(&name) == unqualified(&written.name))
-                    && !rivals().any(|rival| has_name(wanted, rival))
+                    && !similar_siblings().any(|rival| has_name(wanted, rival))
             }),
             // If there is only one candidate, its name is ignored. Names are also ignored outside of unions.
-            same(&|_| is_only_choice),
+            matching_branches(&|_| is_only_choice),
         ];
         let promoted = || {
             let converts =

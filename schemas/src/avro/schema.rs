@@ -17,7 +17,7 @@ pub struct Types {
     named: HashMap<String, Id>,
     pub(super) root: Id,
     /// The types that the most recently added schema uses, but that an earlier schema defines.
-    pub(super) mentioned: Vec<Id>,
+    pub(super) referenced_types: Vec<Id>,
 }
 
 pub struct Node {
@@ -126,7 +126,7 @@ impl Index<Id> for Types {
 impl Types {
     /// Parses a schema and makes it the `root`. The schema may use the named types of schemas that were added earlier.
     pub(super) fn add(&mut self, text: &str) -> Result<()> {
-        self.mentioned.clear();
+        self.referenced_types.clear();
         let json = serde_json::from_str(text).map_err(|error| Mismatch::new(error.to_string()));
         let root = json.and_then(|json| self.parse(&json, "", self.nodes.len()));
         self.root = root.map_err(|error| Mismatch::new(format!("invalid Avro schema: {error}")))?;
@@ -169,7 +169,7 @@ impl Types {
             "record" | "error" | "enum" | "fixed" if json.is_object() => return self.define(json, namespace, first),
             _ => {
                 let known = self.named.get(&qualified(name, namespace)).or(self.named.get(name));
-                self.mentioned.extend(known.filter(|id| **id < first));
+                self.referenced_types.extend(known.filter(|id| **id < first));
                 return known
                     .copied()
                     .ok_or_else(|| Mismatch::new(format!("unknown type `{name}`")));

@@ -9,12 +9,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::decode::Decoder;
 use super::rewrite::Plan;
 use super::schema::Types;
-use super::{Avro, encode, unfit, with_length};
+use super::{Avro, encode, schema_mismatch_error, with_length};
 use crate::serde::SchemaSerde;
 use crate::value::Mismatch;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Variants {
+pub(super) enum MatchMode {
     /// The user has not chosen. Matches by name, but fails on state that would decode differently by position.
     Unspecified,
     /// The schema is derived, so unions are in enum order. A name matches only a branch that belongs to the variant.
@@ -29,7 +29,7 @@ impl<T: Serialize + DeserializeOwned + 'static> SchemaSerde<Avro<T>> {
     /// Use this serde only for stores and repartition topics, because other programs match branches by name.
     #[must_use]
     pub fn variants_by_position(mut self) -> Self {
-        self.format.variants = Variants::ByPosition;
+        self.format.variants = MatchMode::ByPosition;
         self
     }
 
@@ -37,7 +37,7 @@ impl<T: Serialize + DeserializeOwned + 'static> SchemaSerde<Avro<T>> {
     /// needed only if an enum and its union list interchangeable types in different orders.
     #[must_use]
     pub fn variants_by_name(mut self) -> Self {
-        self.format.variants = Variants::ByName;
+        self.format.variants = MatchMode::ByName;
         self
     }
 }
@@ -53,39 +53,41 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
         out: &mut Vec<u8>,
     ) -> Result<(), SerdeError> {
         let (types, variants) = match other {
-            Some(other) if self.variants == Variants::Derived => (other, Variants::Unspecified),
+            Some(other) if self.variants == MatchMode::Derived => (other, MatchMode::Unspecified),
             _ => (other.unwrap_or(&self.types), self.variants),
         };
         // `encode` returns `Ok(false)` if matching by name and by position select the same branches.
         let written = encode(types, value, variants, out);
         if is_state
-            && self.is_undecided()
+            && self.may_be_ambiguous()
             && !matches!(written, Ok(false))
-            && encode(types, value, Variants::ByPosition, &mut Vec::new()).is_ok()
+            && encode(types, value, MatchMode::ByPosition, &mut Vec::new()).is_ok()
         {
-            return Err(self.ambiguous(written.err()));
+            return Err(self.ambiguous_state_error(written.err()));
         }
-        written.map(drop).map_err(|error| unfit(&self.name, &error))
+        written
+            .map(drop)
+            .map_err(|error| schema_mismatch_error(&self.name, &error))
     }
 
     /// Decodes a payload. If `is_state` is set, rejects a payload that decodes differently by name and by position.
     pub(super) fn get(&self, plan: &Plan, payload: &[u8], is_state: bool) -> Result<T, SerdeError> {
-        let unfit = |error| unfit(&self.name, &error);
+        let schema_mismatch_error = |error| schema_mismatch_error(&self.name, &error);
         let payload = with_length(&plan.writer, payload);
-        let payload = plan.rewrite(&self.types, &payload).map_err(unfit)?;
+        let payload = plan.rewrite(&self.types, &payload).map_err(schema_mismatch_error)?;
         let by_position = || Decoder::new(&self.types, &payload).positional().read::<T>();
-        if self.variants == Variants::ByPosition {
-            return by_position().map_err(unfit);
+        if self.variants == MatchMode::ByPosition {
+            return by_position().map_err(schema_mismatch_error);
         }
         let mut decoder = Decoder::new(&self.types, &payload);
         let read = decoder.read::<T>();
         // A derived union is in the order of its enum, so try matching by position. A hand-written `AvroSchema` may use
         // another order. So accept the value only if encoding it again selects the branches at the same positions.
-        if self.variants == Variants::Derived
+        if self.variants == MatchMode::Derived
             && (decoder.reordered || read.is_err())
             && let Ok(value) = by_position()
             && matches!(
-                encode(&self.types, &value, Variants::Derived, &mut Vec::new()),
+                encode(&self.types, &value, MatchMode::Derived, &mut Vec::new()),
                 Ok(false)
             )
         {
@@ -93,20 +95,24 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
         }
         // The decoder counts serde aliases as variants, so it may report a reordering falsely. Confirm it by encoding.
         let reordered = |value: &T| {
-            decoder.reordered && !matches!(encode(&self.types, value, Variants::ByName, &mut Vec::new()), Ok(false))
+            decoder.reordered
+                && !matches!(
+                    encode(&self.types, value, MatchMode::ByName, &mut Vec::new()),
+                    Ok(false)
+                )
         };
-        if is_state && self.is_undecided() && read.as_ref().ok().is_none_or(reordered) && by_position().is_ok() {
-            return Err(self.ambiguous(read.err()));
+        if is_state && self.may_be_ambiguous() && read.as_ref().ok().is_none_or(reordered) && by_position().is_ok() {
+            return Err(self.ambiguous_state_error(read.err()));
         }
-        read.map_err(unfit)
+        read.map_err(schema_mismatch_error)
     }
 
-    fn is_undecided(&self) -> bool {
-        matches!(self.variants, Variants::Unspecified | Variants::Derived)
+    fn may_be_ambiguous(&self) -> bool {
+        matches!(self.variants, MatchMode::Unspecified | MatchMode::Derived)
     }
 
     /// Returns the error for ambiguous state. It is an `unavailable` error, so that no handler skips the valid record.
-    fn ambiguous(&self, by_name: Option<Mismatch>) -> SerdeError {
+    fn ambiguous_state_error(&self, by_name: Option<Mismatch>) -> SerdeError {
         let cause = by_name.map(|error| format!(" ({error})")).unwrap_or_default();
         SerdeError::unavailable(format!(
             "an enum and its union in the Avro schema `{}` differ in order{cause}, so state is ambiguous; call \

@@ -99,13 +99,13 @@ impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
     /// # Errors
     /// Fails if Connect schemas cannot express the type, for example an enum with data.
     pub fn with_schema(mut self, named: &[(&str, &str)]) -> Result<Self, RegistryError> {
-        let (envelope, own) = Envelope::new::<T>(named).map_err(|error| {
+        let (envelope, own_schema) = Envelope::new::<T>(named).map_err(|error| {
             let name = std::any::type_name::<T>();
             RegistryError::Schema(format!("`{name}` has no schema in Kafka Connect: {error}"))
         })?;
         self.envelope = Some(envelope);
         self.payloads = PayloadReader {
-            own,
+            own_schema,
             ..PayloadReader::default()
         };
         Ok(self)

@@ -24,7 +24,7 @@ impl Payload {
 #[derive(Default)]
 pub(super) struct PayloadReader {
     /// The Connect schema that this serde embeds when it serializes, or null if it embeds none.
-    pub(super) own: Value,
+    pub(super) own_schema: Value,
     /// The Avro deserializer for records that have a schema ID, if Avro input is enabled.
     pub(super) avro: Option<SharedSerde<Payload>>,
     /// Caches the text and the parsed form of the last schema, because Connect repeats the schema in every record.
@@ -69,7 +69,10 @@ impl PayloadReader {
         if let Some((_, parsed)) = last.as_ref().filter(|(text, _)| text == schema) {
             return Ok(parsed.clone());
         }
-        let parsed = Arc::new(Type::parse(&json::<Value>().deserialize(schema.as_bytes())?, &self.own));
+        let parsed = Arc::new(Type::parse(
+            &json::<Value>().deserialize(schema.as_bytes())?,
+            &self.own_schema,
+        ));
         *last = Some((schema.to_owned(), parsed.clone()));
         Ok(parsed)
     }

@@ -24,23 +24,23 @@ const SAMPLES: Names = &[
 const MAX_DEPTH: usize = 32;
 
 pub(super) fn trace<T: DeserializeOwned>() -> Result<Value> {
-    let mut run = Run::default();
+    let mut run = TraceState::default();
     loop {
         let mut schema = Value::Null;
-        (run.next, run.again) = (0, false);
+        (run.next, run.needs_another_pass) = (0, false);
         let result = T::deserialize(Tracer {
             run: &mut run,
             schema: &mut schema,
             depth: 0,
         });
         if result.is_err()
-            && !run.again
+            && !run.needs_another_pass
             && let Some(last) = run.last_string.take()
         {
             // The type may have rejected the last sample string, so run again with the next sample.
             run.advance(last, SAMPLES.len());
         }
-        if !run.again {
+        if !run.needs_another_pass {
             return result.map(|_| schema);
         }
     }
@@ -50,14 +50,14 @@ pub(super) fn trace<T: DeserializeOwned>() -> Result<Value> {
 /// string, and every variant of its enums has been tried. `choices` has one entry per string or enum, in the order in
 /// which the type reads them. The entry is the index of the sample or variant to try.
 #[derive(Default)]
-struct Run {
+struct TraceState {
     choices: Vec<usize>,
     next: usize,
     last_string: Option<usize>,
-    again: bool,
+    needs_another_pass: bool,
 }
 
-impl Run {
+impl TraceState {
     fn choose(&mut self, options: Names) -> (usize, &'static str) {
         let place = self.next;
         self.next += 1;
@@ -68,26 +68,26 @@ impl Run {
     fn advance(&mut self, place: usize, options: usize) {
         if self.choices[place] + 1 < options {
             self.choices[place] += 1;
-            self.again = true;
+            self.needs_another_pass = true;
         }
     }
 }
 
 struct Tracer<'a> {
-    run: &'a mut Run,
+    run: &'a mut TraceState,
     schema: &'a mut Value,
     depth: usize,
 }
 
 impl<'a> Tracer<'a> {
-    fn is(&mut self, kind: &str) {
+    fn set_type(&mut self, kind: &str) {
         self.run.last_string = None;
         self.schema["type"] = kind.into();
         self.schema["optional"] = (self.schema["optional"] == true).into();
     }
 
     fn parts(mut self, kind: &str, rest: Names) -> Parts<'a> {
-        self.is(kind);
+        self.set_type(kind);
         Parts { tracer: self, rest }
     }
 
@@ -107,7 +107,7 @@ impl<'a> Tracer<'a> {
 macro_rules! scalars {
     ($($method:ident => $kind:literal, $visit:ident($sample:expr);)*) => {
         $(fn $method<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value> {
-            self.is($kind);
+            self.set_type($kind);
             visitor.$visit($sample)
         })*
     };
@@ -140,13 +140,13 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         if self.depth == 0 {
             return self.unsupported("a row without fixed columns");
         }
-        self.is(DOCUMENT);
+        self.set_type(DOCUMENT);
         self.schema["name"] = JSON.into();
         visitor.visit_unit()
     }
 
     fn deserialize_str<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value> {
-        self.is("string");
+        self.set_type("string");
         let (place, sample) = self.run.choose(SAMPLES);
         self.run.last_string = Some(place);
         visitor.visit_str(sample)
@@ -184,7 +184,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_enum<V: Visitor<'de>>(mut self, _: &'static str, variants: Names, visitor: V) -> Result<V::Value> {
-        self.is("string");
+        self.set_type("string");
         let (place, variant) = self.run.choose(variants);
         let Ok(value) = visitor.visit_enum(StrDeserializer::<Mismatch>::new(variant)) else {
             return self.unsupported("an enum with values");

@@ -11,9 +11,9 @@ use super::table_source::Update;
 use super::{Operation, unreadable};
 use crate::value::{Mismatch, Result};
 
-const TEXT: &str = "__debezium_unavailable_value";
+const PLACEHOLDER_TEXT: &str = "__debezium_unavailable_value";
 /// The placeholder's JSON for text, bytes, UUIDs and both forms of `hstore`. In an array, it is the only element.
-const FORMS: [&str; 5] = [
+const PLACEHOLDERS: [&str; 5] = [
     r#""__debezium_unavailable_value""#,
     r#""X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==""#,
     r#""b68a35a7-17ad-35b3-af2a-ae46edb4545a""#,
@@ -25,14 +25,14 @@ const DELETED: &str = "null";
 
 pub(super) fn is_placeholder(json: &str) -> bool {
     let Some(items) = json.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) else {
-        return FORMS.contains(&json);
+        return PLACEHOLDERS.contains(&json);
     };
-    // For an array of integers, the placeholder is the list of the bytes of `TEXT`.
-    FORMS.contains(&items.trim())
+    // For an array of integers, the placeholder is the list of the bytes of `PLACEHOLDER_TEXT`.
+    PLACEHOLDERS.contains(&items.trim())
         || items
             .split(',')
             .map(|item| item.trim().parse().ok())
-            .eq(TEXT.bytes().map(Some))
+            .eq(PLACEHOLDER_TEXT.bytes().map(Some))
 }
 
 pub(super) fn unavailable() -> Mismatch {
@@ -47,7 +47,7 @@ pub(super) fn has_placeholder(row: &str) -> bool {
 }
 
 /// Replaces each placeholder in `row` with the same column of `previous`, if `previous` has that column.
-fn fill(row: &str, previous: &str) -> Result<String> {
+fn fill_placeholders(row: &str, previous: &str) -> Result<String> {
     let previous = entries(previous)?;
     Ok(object(entries(row)?.into_iter().map(|(name, value)| {
         let known = is_placeholder(value).then(|| previous.iter().find(|(known, _)| *known == name));
@@ -86,7 +86,7 @@ impl<K: Clone + 'static, R: Clone + DeserializeOwned + 'static> Processor<Option
             // An update of a deleted row occurs only when at-least-once processing repeats input. It can be dropped,
             // because the deletion will be repeated too.
             Some(previous) if previous == DELETED && update.op == Some(Operation::Update) => return Ok(()),
-            Some(previous) if previous != DELETED => fill(&columns.json, &previous)?,
+            Some(previous) if previous != DELETED => fill_placeholders(&columns.json, &previous)?,
             _ => columns.json.clone(),
         };
         store.put(record.key, &json)?;

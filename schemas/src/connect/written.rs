@@ -149,7 +149,7 @@ fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
 fn scalar(of: &Type, datum: Datum) -> Result<Datum> {
     let base64 = |bytes: Vec<u8>| Datum::Str(BASE64_STANDARD.encode(bytes));
     let range = |_| Mismatch::new("the integer is out of range for its type in Connect");
-    let unfit = || Mismatch::new("the value does not have the type of its column");
+    let type_error = || Mismatch::new("the value does not have the type of its column");
     Ok(match (of, &datum) {
         (
             Type::Decimal {
@@ -193,7 +193,7 @@ fn scalar(of: &Type, datum: Datum) -> Result<Datum> {
         (Type::Bytes, Datum::Str(text)) => {
             base64(BASE64_STANDARD.decode(text).map_err(|_| Mismatch::new("not base64"))?)
         }
-        (Type::Bytes, _) => base64(datum.to_bytes().ok_or_else(unfit)?),
+        (Type::Bytes, _) => base64(datum.to_bytes().ok_or_else(type_error)?),
         (Type::Plain, Datum::F32(number)) if number.is_finite() => datum,
         (Type::Plain, Datum::F64(number)) if number.is_finite() => datum,
         (Type::Plain, Datum::F32(_) | Datum::F64(_)) => {
@@ -203,6 +203,6 @@ fn scalar(of: &Type, datum: Datum) -> Result<Datum> {
         }
         (Type::Text | Type::Json | Type::Iso(_), Datum::Str(_) | Datum::Variant(_, None))
         | (Type::Plain, Datum::Bool(_)) => datum,
-        _ => return Err(unfit()),
+        _ => return Err(type_error()),
     })
 }

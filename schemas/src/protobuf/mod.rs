@@ -17,14 +17,14 @@ pub use variants::ProtobufEnum;
 /// Prefixes of the files that are built into every registry.
 const BUILT_IN: [&str; 2] = ["google/protobuf/", "google/type/"];
 /// The short form of the message indexes `[0]`, for the first message of a file.
-const FIRST: &[u8] = &[0];
+const FIRST_MESSAGE: &[u8] = &[0];
 /// The long form of `[0]`: the count 1 and the index 0, as zigzag varints.
-const FIRST_IN_FULL: &[u8] = &[2, 0];
+const FIRST_MESSAGE_LONG_FORM: &[u8] = &[2, 0];
 
 /// The Protobuf format for messages of type `T`.
 pub struct Protobuf<T> {
     schema: Schema,
-    needed: Vec<(String, Schema)>,
+    referenced_schemas: Vec<(String, Schema)>,
     name: String,
     choice: Vec<u8>,
     of: PhantomData<fn() -> T>,
@@ -41,18 +41,18 @@ impl SchemaRegistry {
     where
         T: Message + Name + Default + 'static,
     {
-        let wrong = |message: String| RegistryError::Schema(message);
+        let schema_error = |message: String| RegistryError::Schema(message);
         let files = FileDescriptorSet::decode(descriptors)
-            .map_err(|error| wrong(format!("invalid Protobuf file descriptors: {error}")))?
+            .map_err(|error| schema_error(format!("invalid Protobuf file descriptors: {error}")))?
             .file;
         let name = T::full_name();
         let found = files.iter().find_map(|file| Some((file, path(file, &name)?)));
-        let (file, path) = found.ok_or_else(|| wrong(format!("the descriptors have no message `{name}`")))?;
-        let mut needed = Vec::new();
-        add_imports(file, &files, &mut needed).map_err(wrong)?;
+        let (file, path) = found.ok_or_else(|| schema_error(format!("the descriptors have no message `{name}`")))?;
+        let mut referenced_schemas = Vec::new();
+        add_imports(file, &files, &mut referenced_schemas).map_err(schema_error)?;
         let format = Protobuf {
             schema: schema(file),
-            needed,
+            referenced_schemas,
             name,
             choice: encode_indexes(&path),
             of: PhantomData,
@@ -69,10 +69,10 @@ fn is_built_in(import: &str) -> bool {
 fn add_imports(
     file: &FileDescriptorProto,
     files: &[FileDescriptorProto],
-    needed: &mut Vec<(String, Schema)>,
+    referenced_schemas: &mut Vec<(String, Schema)>,
 ) -> Result<(), String> {
     for import in file.dependency.iter().filter(|import| !is_built_in(import)) {
-        if needed.iter().any(|(name, _)| name == import) {
+        if referenced_schemas.iter().any(|(name, _)| name == import) {
             continue;
         }
         let other = files.iter().find(|file| file.name() == import);
@@ -82,8 +82,8 @@ fn add_imports(
         let other = other.ok_or_else(|| {
             format!("the descriptors lack the import `{import}`: let protoc write them with --include_imports")
         })?;
-        add_imports(other, files, needed)?;
-        needed.push((import.clone(), schema(other)));
+        add_imports(other, files, referenced_schemas)?;
+        referenced_schemas.push((import.clone(), schema(other)));
     }
     Ok(())
 }
@@ -120,7 +120,7 @@ fn path(file: &FileDescriptorProto, name: &str) -> Option<Vec<i32>> {
 /// Encodes the count and the indexes as zigzag varints.
 fn encode_indexes(path: &[i32]) -> Vec<u8> {
     if path == [0] {
-        return FIRST.to_vec();
+        return FIRST_MESSAGE.to_vec();
     }
     let count = i32::try_from(path.len()).unwrap_or(i32::MAX);
     let mut bytes = Vec::new();
@@ -132,15 +132,17 @@ fn encode_indexes(path: &[i32]) -> Vec<u8> {
 
 /// Splits the message indexes from the payload.
 pub(crate) fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> {
-    let short = || SerdeError::new("the record ends within its Protobuf message indexes");
+    let truncated_error = || SerdeError::new("the record ends within its Protobuf message indexes");
     let mut rest = bytes;
-    let mut number = || prost::encoding::decode_varint(&mut rest).map_err(|_| short());
+    let mut number = || prost::encoding::decode_varint(&mut rest).map_err(|_| truncated_error());
     // The count comes from the record, but each iteration consumes a byte, so the input's length bounds the loop.
     let count = number()? >> 1;
     for _ in 0..count {
         number()?;
     }
-    bytes.split_at_checked(bytes.len() - rest.len()).ok_or_else(short)
+    bytes
+        .split_at_checked(bytes.len() - rest.len())
+        .ok_or_else(truncated_error)
 }
 
 /// Parses a schema, which a registry returns either as `.proto` text or as a base64-encoded file descriptor.
@@ -166,7 +168,7 @@ impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
         &self.name
     }
     fn needed(&self) -> &[(String, Schema)] {
-        &self.needed
+        &self.referenced_schemas
     }
     fn writer(&self, other: Option<(&Schema, &[(String, Schema)])>) -> Result<(), SerdeError> {
         let Some((schema, references)) = other else {
@@ -195,7 +197,7 @@ impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
         value.encode(out).map_err(|error| SerdeError::new(error.to_string()))
     }
     fn read(&self, reader: &Vec<u8>, choice: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
-        if choice != reader && !(choice == FIRST_IN_FULL && reader == FIRST) {
+        if choice != reader && !(choice == FIRST_MESSAGE_LONG_FORM && reader == FIRST_MESSAGE) {
             return Err(SerdeError::new(format!(
                 "the record is another message of the file than `{}`",
                 self.name

@@ -25,14 +25,14 @@ type Write<E> = Box<dyn Fn(&E, TopicContext<'_>, &mut Vec<u8>) -> Option<Result<
 pub struct ProtobufEnum<E> {
     variants: Vec<(Read<E>, Write<E>)>,
     /// Caches the variant index for a record's schema ID and message indexes. Entry 0 is for stores, and 1 for topics.
-    known: [RwLock<HashMap<Vec<u8>, usize>>; 2],
+    variant_cache: [RwLock<HashMap<Vec<u8>, usize>>; 2],
 }
 
 impl<E> Default for ProtobufEnum<E> {
     fn default() -> Self {
         Self {
             variants: Vec::new(),
-            known: Default::default(),
+            variant_cache: Default::default(),
         }
     }
 }
@@ -82,11 +82,11 @@ impl<E: 'static> ProtobufEnum<E> {
         let in_header = at.and_then(|at| at.headers.last(header(at.is_key))?.value);
         let framed = in_header.as_deref().unwrap_or(bytes);
         let (_, payload) = split_indexes(SchemaId::split(framed)?.1)?;
-        let (prefix, known) = (
+        let (prefix, variant_cache) = (
             &framed[..framed.len() - payload.len()],
-            &self.known[usize::from(at.is_some())],
+            &self.variant_cache[usize::from(at.is_some())],
         );
-        if let Some(index) = get(known, prefix) {
+        if let Some(index) = get(variant_cache, prefix) {
             return self.variants[index].0(bytes, at);
         }
         // Try the variants in turn. Each variant's serde rejects the records of all other messages.
@@ -94,7 +94,7 @@ impl<E: 'static> ProtobufEnum<E> {
         for (index, (read, _)) in self.variants.iter().enumerate() {
             match read(bytes, at) {
                 Ok(value) => {
-                    put(known, prefix.to_vec(), index);
+                    put(variant_cache, prefix.to_vec(), index);
                     return Ok(value);
                 }
                 Err(error) if error.is_unavailable() => return Err(error),

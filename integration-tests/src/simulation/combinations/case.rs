@@ -10,7 +10,7 @@ use super::build::{self, MAX_DELAY_MS};
 use super::compare::compare;
 use super::ingress;
 use super::model::{self, Results};
-use super::plan::{Op, Plan, Promise, source_topic};
+use super::plan::{Contract, Op, Plan, source_topic};
 
 /// The wall clock at the start of a simulation. All windows are aligned with it.
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
@@ -75,7 +75,7 @@ impl Case<'_> {
         let wait_ms = pick(&mut draw, &[0, 0, 0, 0, 0, 0, 0, 500]);
         // A task recomputes its top-N lists on a wall-clock schedule in two cases: after N has changed, and after the
         // state has moved while some lists were not yet acknowledged. The simulation must wait for the lists.
-        let may_rank_again = (self.plan.change.is_some() && self.plan.promise == Promise::Backfill)
+        let may_rank_again = (self.plan.change.is_some() && self.plan.contract == Contract::Backfill)
             || (self.plan.grows_to.is_some() && !self.plan.exactly_once);
         let outcome = attempt(millis(if may_rank_again { 500 } else { wait_ms })).or_else(|(trace, violation)| {
             let outcome = attempt(LONG_WAIT)?;
@@ -84,10 +84,12 @@ impl Case<'_> {
                 false => Err((trace, format!("the simulation ended too early: {violation}"))),
             }
         });
-        outcome.or_else(|(trace, violation)| match &self.plan.with_multiple(&violation) {
-            Some(plan) => Case { plan, ..*self }.run(adjust, keeps_trace),
-            None => Err(format!("{trace}{:?}: {violation}", self.arrival)),
-        })
+        outcome.or_else(
+            |(trace, violation)| match &self.plan.with_doubled_partitions(&violation) {
+                Some(plan) => Case { plan, ..*self }.run(adjust, keeps_trace),
+                None => Err(format!("{trace}{:?}: {violation}", self.arrival)),
+            },
+        )
     }
 
     fn versions(&self) -> Vec<Plan> {
@@ -122,14 +124,14 @@ impl Case<'_> {
     }
 
     fn faults(&self) -> Faults {
-        match self.plan.promise {
+        match self.plan.contract {
             // When the clock jumps forward, `close_when_idle` closes windows, and the following records would be late.
-            Promise::Ordered | Promise::Unordered | Promise::Backfill => Faults {
+            Contract::Ordered | Contract::Unordered | Contract::Backfill => Faults {
                 clock_jumps: !self.plan.closes_when_idle,
                 ..Faults::all()
             },
             // Under at-least-once, a zombie instance is not fenced and could overwrite newer rows. Avoid zombies.
-            Promise::NoLoss | Promise::Convergence => crashes(),
+            Contract::NoLoss | Contract::Convergence => crashes(),
         }
     }
 
@@ -201,7 +203,7 @@ impl Case<'_> {
         (deployed_ms, lasting_ms): (u64, u64),
     ) -> Simulator {
         let plan = self.plan;
-        let (input, slow_partition) = (model::stamped(plan), draw.below(3) as i32);
+        let (input, slow_partition) = (model::stamped_input(plan), draw.below(3) as i32);
         for (number, (time, partition, record)) in input.iter().enumerate() {
             let live_ms = lasting_ms * input.partition_point(|(other, ..)| other < time) as u64 / input.len() as u64;
             let written_ms = match self.arrival {

@@ -4,15 +4,15 @@
 //! `Node::hold` is how long upstream operators can delay a node's input. A longer grace period upstream increases it.
 
 use super::super::scenarios::{Draw, pick};
-use super::compare::modelled;
+use super::compare::expected_sequences;
 use super::model::{self, Results};
-use super::plan::{Defined, Emit, Join, Node, Op, Plan, Promise, Window, Windows};
+use super::plan::{Contract, Defined, Emit, Join, Node, Op, Plan, Window, Windows};
 use super::{build, draw};
 
 /// A TTL that is longer than the time range of any input, so no row expires.
 const LONG_TTL: i64 = 1_000_000;
 /// The longest grace period that a plan without ordering chooses to allow for out-of-order input, in milliseconds.
-const DISORDER: i64 = 70;
+const MAX_DISORDER_MS: i64 = 70;
 
 #[derive(Clone, Debug)]
 pub(super) enum Edit {
@@ -38,25 +38,25 @@ pub(super) struct Change {
 
 pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
     type DrawEdit = fn(&mut Draw, &mut Plan) -> Option<Edit>;
-    let kinds: [(Promise, DrawEdit); 12] = [
-        (Promise::Ordered, setting),
-        (Promise::Ordered, setting),
-        (Promise::Unordered, setting),
-        (Promise::Ordered, window),
-        (Promise::Backfill, ranking),
-        (Promise::Ordered, |draw, plan| {
+    let kinds: [(Contract, DrawEdit); 12] = [
+        (Contract::Ordered, draw_setting_edit),
+        (Contract::Ordered, draw_setting_edit),
+        (Contract::Unordered, draw_setting_edit),
+        (Contract::Ordered, draw_window_edit),
+        (Contract::Backfill, draw_top_n_edit),
+        (Contract::Ordered, |draw, plan| {
             draw::branch(draw, plan).map(Edit::Branch)
         }),
-        (Promise::Unordered, |draw, plan| {
+        (Contract::Unordered, |draw, plan| {
             draw::branch(draw, plan).map(Edit::Branch)
         }),
-        (Promise::Ordered, |_, _| Some(Edit::Stateless)),
-        (Promise::Unordered, |_, _| Some(Edit::Ordering)),
-        (Promise::Backfill, |_, plan| (!plan.ordered).then_some(Edit::Ordering)),
-        (Promise::NoLoss, |_, _| Some(Edit::Guarantee)),
-        (Promise::Convergence, |_, _| Some(Edit::Guarantee)),
+        (Contract::Ordered, |_, _| Some(Edit::Stateless)),
+        (Contract::Unordered, |_, _| Some(Edit::Ordering)),
+        (Contract::Backfill, |_, plan| (!plan.ordered).then_some(Edit::Ordering)),
+        (Contract::NoLoss, |_, _| Some(Edit::Guarantee)),
+        (Contract::Convergence, |_, _| Some(Edit::Guarantee)),
     ];
-    let (promise, edit) = pick(draw, &kinds);
+    let (contract, edit) = pick(draw, &kinds);
     let versions: [&[bool]; 4] = [
         &[false, true],
         &[true, false],
@@ -64,7 +64,7 @@ pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
         &[true, false, true],
     ];
     loop {
-        let (mut plan, _) = draw::plan(draw, promise);
+        let (mut plan, _) = draw::plan(draw, contract);
         (plan.earlier_nodes, plan.closes_when_idle) = (None, false);
         let Some(edit) = edit(draw, &mut plan) else { continue };
         plan.change = Some(Change {
@@ -78,7 +78,7 @@ pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
     }
 }
 
-fn any_node(draw: &mut Draw, plan: &Plan, edit: impl Fn(Op) -> Option<Op>) -> Option<(usize, Op)> {
+fn edit_random_node(draw: &mut Draw, plan: &Plan, edit: impl Fn(Op) -> Option<Op>) -> Option<(usize, Op)> {
     let edits = plan
         .nodes
         .iter()
@@ -88,24 +88,24 @@ fn any_node(draw: &mut Draw, plan: &Plan, edit: impl Fn(Op) -> Option<Op>) -> Op
     (!edits.is_empty()).then(|| pick(draw, &edits))
 }
 
-fn setting(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
-    if plan.promise == Promise::Ordered {
+fn draw_setting_edit(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
+    if plan.contract == Contract::Ordered {
         plan.input.extend(draw::closing_records(plan, plan.input.last()?.time));
     }
-    let more = pick(draw, &[10, 50, 300]);
-    let (n, op) = any_node(draw, plan, |mut op| {
+    let extra_grace = pick(draw, &[10, 50, 300]);
+    let (n, op) = edit_random_node(draw, plan, |mut op| {
         match &mut op {
             Op::Window(Window { grace, .. })
             | Op::Join(Join { grace, .. })
             | Op::Rolling { grace, .. }
-            | Op::Lookup { grace: Some(grace), .. } => *grace += more,
+            | Op::Lookup { grace: Some(grace), .. } => *grace += extra_grace,
             Op::SourceTable { ttl: ttl @ None } | Op::Aggregate { ttl: ttl @ None } => *ttl = Some(LONG_TTL),
             Op::Async { capacity, .. } => *capacity = 1,
             _ => return None,
         }
         Some(op)
     })?;
-    if !plan.ordered && !covers_holds(plan, &draw::with_op(plan, n, op)?) {
+    if !plan.ordered && !grace_covers_upstream_delays(plan, &draw::with_op(plan, n, op)?) {
         return None;
     }
     let shifts_clocks = plan.ordered && op.span() != plan.nodes[n].op.span();
@@ -114,12 +114,12 @@ fn setting(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
 
 /// Returns whether the grace period of each window and join in `edited` is still long enough for input that upstream
 /// operators delay. Without ordering, that must be true in every version, or the delayed records would be late.
-fn covers_holds(plan: &Plan, edited: &Plan) -> bool {
+fn grace_covers_upstream_delays(plan: &Plan, edited: &Plan) -> bool {
     plan.nodes.iter().zip(&edited.nodes).all(|(old, new)| {
         let is_in_order = new.inputs.iter().all(|n| edited.nodes[*n].defined == Defined::Sequence);
         match new.op {
             _ if is_in_order || new.hold == old.hold => true,
-            Op::Window(Window { grace, .. }) | Op::Join(Join { grace, .. }) => grace >= new.hold + DISORDER,
+            Op::Window(Window { grace, .. }) | Op::Join(Join { grace, .. }) => grace >= new.hold + MAX_DISORDER_MS,
             _ => true,
         }
     })
@@ -146,9 +146,9 @@ fn tolerates_transition(plan: &Plan, n: usize) -> bool {
 }
 
 /// Changes the size or the emit strategy of a window. Such a change is accepted only while the store is empty.
-fn window(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
+fn draw_window_edit(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
     let changes_emit = draw.below(3) == 0;
-    let (n, op) = any_node(draw, plan, |mut op| {
+    let (n, op) = edit_random_node(draw, plan, |mut op| {
         match &mut op {
             Op::Window(window) if changes_emit && window.emit == Emit::OnClose => window.emit = Emit::Updates,
             Op::Window(window) => match &mut window.windows {
@@ -162,8 +162,8 @@ fn window(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
     Some(Edit::Meaning(n, op))
 }
 
-fn ranking(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
-    let (n, op) = any_node(draw, plan, |op| match op {
+fn draw_top_n_edit(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
+    let (n, op) = edit_random_node(draw, plan, |op| match op {
         Op::TopN { n, groups } => Some(Op::TopN { n: n + 2, groups }),
         _ => None,
     })?;
@@ -199,9 +199,14 @@ impl Change {
     pub(super) fn is_defined(&self, plan: &Plan, results: &Results) -> bool {
         let Some(edited) = self.apply(plan) else { return false };
         let agrees = |other: Results| match self.edit {
-            Edit::Setting(..) => other.missed == results.missed && modelled(&edited, &other) == modelled(plan, results),
+            Edit::Setting(..) => {
+                other.late_updates == results.late_updates
+                    && expected_sequences(&edited, &other) == expected_sequences(plan, results)
+            }
             _ => true,
         };
-        model::run(&edited).is_some_and(agrees) && build::topology(&edited, 0).is_ok() && !draw::is_reported(&edited)
+        model::run(&edited).is_some_and(agrees)
+            && build::topology(&edited, 0).is_ok()
+            && !draw::has_known_limitation(&edited)
     }
 }

@@ -8,7 +8,7 @@ use millstream::testing::{Run, SeenRecord};
 
 use super::functions::DELETED;
 use super::model::{Record, Results};
-use super::plan::{CLOSING_KEY, Defined, Key, OUTPUT, Op, Plan, Promise, Shape, late_topic};
+use super::plan::{CLOSING_KEY, Contract, Defined, Key, OUTPUT, Op, OutputShape, Plan, late_topic};
 
 /// Maps each key to the `(value, timestamp)` pairs of its records.
 type Sequences = BTreeMap<i64, Vec<(i64, i64)>>;
@@ -18,18 +18,18 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
     // With `NoLoss`, `ids` has the bit sets of all input IDs that were `[found, expected]` in any output.
     let (mut compared, mut ids, mut is_closed) = (0, [0, 0], false);
     for (node, topic, defined) in plan.outputs() {
-        let seen = |r: &SeenRecord| {
+        let decode_record = |r: &SeenRecord| {
             (
-                number(r.key.as_deref()),
-                number(r.value.as_deref()),
+                decode_number(r.key.as_deref()),
+                decode_number(r.value.as_deref()),
                 r.timestamp - origin,
             )
         };
         let expected = expected(plan, results, node, &topic);
-        let found: Vec<_> = run.records(&topic).iter().map(seen).collect();
+        let found: Vec<_> = run.records(&topic).iter().map(decode_record).collect();
         let closing_key = closing_key(plan, node, &topic);
         is_closed |= topic == OUTPUT && found.iter().any(|(key, ..)| *key >= closing_key);
-        if plan.promise == Promise::NoLoss {
+        if plan.contract == Contract::NoLoss {
             for (ids, records) in ids.iter_mut().zip([found, expected]) {
                 *ids = records.iter().fold(*ids, |ids, (_, value, _)| ids | (*value).max(0));
             }
@@ -37,8 +37,9 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
         }
         let [mut found, expected] = [found, expected].map(|records| sequences(records, defined, closing_key));
         // After a crash, reprocessing may skip intermediate rows that were emitted before, and so never delete them.
-        let varies = plan.caches || plan.nodes.iter().any(|node| matches!(node.op, Op::ForeignKey { .. }));
-        if plan.promise == Promise::Convergence && varies {
+        let intermediate_rows_vary =
+            plan.caches || plan.nodes.iter().any(|node| matches!(node.op, Op::ForeignKey { .. }));
+        if plan.contract == Contract::Convergence && intermediate_rows_vary {
             found.retain(|key, _| expected.contains_key(key));
         }
         if let Some(difference) = difference(&found, &expected) {
@@ -60,7 +61,7 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
 }
 
 /// Returns the model's results for each output topic, reduced to the part that the settings guarantee.
-pub(super) fn modelled(plan: &Plan, results: &Results) -> Vec<Sequences> {
+pub(super) fn expected_sequences(plan: &Plan, results: &Results) -> Vec<Sequences> {
     let of_topic = |(node, topic, defined): (usize, String, Defined)| {
         sequences(
             expected(plan, results, node, &topic),
@@ -82,7 +83,7 @@ fn expected(plan: &Plan, results: &Results, node: usize, topic: &str) -> Vec<(i6
 }
 
 fn written_key(plan: &Plan, node: usize, topic: &str, key: Key) -> i64 {
-    match topic == OUTPUT && plan.nodes[node].shape == Shape::Windowed {
+    match topic == OUTPUT && plan.nodes[node].shape == OutputShape::Windowed {
         true => key.code(),
         false => key.id,
     }
@@ -95,16 +96,16 @@ fn closing_key(plan: &Plan, node: usize, topic: &str) -> i64 {
 /// Returns whether some windows can never close. Without ordering, one side of a join can run so far ahead that all
 /// closing records of the other side are late. No record then advances the stream time of the downstream operators.
 fn has_unclosed_results(plan: &Plan, run: &Run) -> bool {
-    let is_closing = |record: &&SeenRecord| number(record.key.as_deref()) >= CLOSING_KEY;
-    let starves = |n: usize| {
+    let is_closing = |record: &&SeenRecord| decode_number(record.key.as_deref()) >= CLOSING_KEY;
+    let drops_closing_records = |n: usize| {
         let late = run.records(&late_topic(n));
         matches!(plan.nodes[n].op, Op::Join(_)) && late.iter().filter(is_closing).count() > 1
     };
-    let holds = |n: usize| plan.nodes[n..].iter().skip(1).any(|node| node.op.span() > 0);
-    !plan.ordered && (0..plan.nodes.len()).any(|n| starves(n) && holds(n))
+    let has_delay_downstream = |n: usize| plan.nodes[n..].iter().skip(1).any(|node| node.op.span() > 0);
+    !plan.ordered && (0..plan.nodes.len()).any(|n| drops_closing_records(n) && has_delay_downstream(n))
 }
 
-pub(super) fn number(bytes: Option<&[u8]>) -> i64 {
+pub(super) fn decode_number(bytes: Option<&[u8]>) -> i64 {
     bytes.map_or(DELETED, |bytes| bytes.try_into().map_or(i64::MIN, i64::from_be_bytes))
 }
 

@@ -2,29 +2,31 @@
 //! model ignores the move, and computes the results with the old partition count.
 
 use super::super::scenarios::{Draw, pick};
-use super::compare::modelled;
+use super::compare::expected_sequences;
 use super::draw;
 use super::model::Results;
-use super::plan::{Op, Plan, Promise};
+use super::plan::{Contract, Op, Plan};
 
 /// Returns a plan whose results do not depend on the partition count, and those results.
 pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
-    use Promise::{Backfill, Convergence, Ordered};
-    let promise = pick(draw, &[Ordered, Ordered, Ordered, Ordered, Backfill, Convergence]);
+    use Contract::{Backfill, Convergence, Ordered};
+    let contract = pick(draw, &[Ordered, Ordered, Ordered, Ordered, Backfill, Convergence]);
     let old = pick(draw, &[2, 4]);
     loop {
-        let mut plan = draw::plan(draw, promise).0.with_partitions(old);
+        let mut plan = draw::plan(draw, contract).0.with_partitions(old);
         (plan.earlier_nodes, plan.closes_when_idle, plan.grows_to) = (None, false, Some(6));
         // With equal or out-of-order timestamps, the processing order depends on the partitioning. Avoid both.
         for n in 1..plan.input.len() {
             plan.input[n].time = plan.input[n].time.max(plan.input[n - 1].time + 1);
         }
-        let Some(results) = draw::results(&plan).filter(|_| plan.nodes.iter().any(|node| has_rows(node.op))) else {
+        let Some(results) = draw::results(&plan).filter(|_| plan.nodes.iter().any(|node| always_has_store(node.op)))
+        else {
             continue;
         };
-        let expected = modelled(&plan, &results);
-        let agrees =
-            |count| draw::results(&plan.with_partitions(count)).is_some_and(|r| modelled(&plan, &r) == expected);
+        let expected = expected_sequences(&plan, &results);
+        let agrees = |count| {
+            draw::results(&plan.with_partitions(count)).is_some_and(|r| expected_sequences(&plan, &r) == expected)
+        };
         if !results.output.is_empty() && [1, 6, 2 * old].into_iter().all(agrees) {
             return (plan, results);
         }
@@ -32,7 +34,7 @@ pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
 }
 
 /// Returns whether the operator always has a state store, regardless of the rest of the topology.
-fn has_rows(op: Op) -> bool {
+fn always_has_store(op: Op) -> bool {
     use Op::*;
     match op {
         Source { .. } | Filter { .. } | FlatMap | SelectKey { .. } | Repartition { .. } | Merge | ToStream => false,
@@ -55,7 +57,7 @@ impl Plan {
 
     /// If `violation` says that the new partition count must be a multiple of the old count, returns a plan that
     /// doubles the partition count instead. Otherwise returns `None`.
-    pub(super) fn with_multiple(&self, violation: &str) -> Option<Self> {
+    pub(super) fn with_doubled_partitions(&self, violation: &str) -> Option<Self> {
         let is_advised = self.grows_to? % self.partitions != 0 && violation.contains("choose a multiple");
         is_advised.then(|| Self {
             grows_to: Some(2 * self.partitions),

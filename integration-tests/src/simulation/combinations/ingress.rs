@@ -10,7 +10,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 
-use super::plan::{Input, OUTPUT, Op, Plan, Promise, source_topic};
+use super::plan::{Contract, Input, OUTPUT, Op, Plan, source_topic};
 
 const RULES: &str = "rules";
 const REPLIES: &str = "replies";
@@ -75,7 +75,7 @@ impl Ingress {
 }
 
 /// A distorted input record, as it is written to the source topic.
-struct Written {
+struct DistortedRecord {
     value: Vec<u8>,
     request_id: Option<String>,
 }
@@ -89,14 +89,14 @@ fn version_times(plan: &Plan) -> Vec<i64> {
 }
 
 /// Returns the records to write for the input record with this number.
-fn distort(plan: &Plan, number: usize, record: &Input) -> Vec<Written> {
+fn distort(plan: &Plan, number: usize, record: &Input) -> Vec<DistortedRecord> {
     let ingress = plan.ingress;
     let mask = version_times(plan).partition_point(|time| *time <= record.time) as i64;
-    let attempt = || Written {
+    let attempt = || DistortedRecord {
         value: (record.value ^ mask).to_be_bytes().to_vec(),
         request_id: ingress.retries.then(|| number.to_string()),
     };
-    let unreadable = (ingress.unreadable && number % 4 == 1).then(|| Written {
+    let unreadable = (ingress.unreadable && number % 4 == 1).then(|| DistortedRecord {
         value: (number as u32).to_be_bytes().to_vec(),
         request_id: None,
     });
@@ -129,7 +129,7 @@ pub(super) fn feed(
     (number, record): (usize, &Input),
     (origin, written_at): (i64, Duration),
 ) -> Simulator {
-    for Written { value, request_id } in distort(plan, number, record) {
+    for DistortedRecord { value, request_id } in distort(plan, number, record) {
         let (topic, timed) = (source_topic(record.source), [(record.key, value, origin + record.time)]);
         simulator = (simulator.timed_records(&topic, I64Serde, BytesSerde, timed)).written_at(written_at);
         if let Some(id) = request_id {
@@ -143,7 +143,7 @@ pub(super) fn feed(
 /// are allowed only under at-least-once.
 pub(super) fn check(plan: &Plan, run: &Run) -> Result<(), String> {
     let mut surplus: BTreeMap<(&str, Vec<u8>), i64> = BTreeMap::new();
-    for (number, (.., record)) in super::model::stamped(plan).iter().enumerate() {
+    for (number, (.., record)) in super::model::stamped_input(plan).iter().enumerate() {
         let is_stream = matches!(plan.nodes[record.source].op, Op::Source { .. });
         for written in distort(plan, number, record).into_iter().filter(|_| is_stream) {
             let topic = match written.request_id {
@@ -160,7 +160,7 @@ pub(super) fn check(plan: &Plan, run: &Run) -> Result<(), String> {
             *expected.ok_or_else(|| format!("offset {} of {topic} has no cause", record.offset))? += 1;
         }
     }
-    let may_repeat = matches!(plan.promise, Promise::NoLoss | Promise::Convergence);
+    let may_repeat = matches!(plan.contract, Contract::NoLoss | Contract::Convergence);
     match surplus.iter().find(|(_, n)| **n < 0 || (**n > 0 && !may_repeat)) {
         Some(((topic, value), n)) => Err(format!("{topic} has a surplus of {n} records with the value {value:?}")),
         None => Ok(()),

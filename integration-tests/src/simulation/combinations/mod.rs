@@ -27,7 +27,7 @@ use super::scenarios::{CLASSIC_SEEDS, Draw};
 use case::{Adjust, Arrival, Case};
 pub use coverage::Pairs;
 use model::Results;
-use plan::{CLOSING_KEY, Plan, Promise};
+use plan::{CLOSING_KEY, Contract, Plan};
 
 /// The lowest seed that belongs to a mode. The seed ranges of the modes follow each other from here.
 pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
@@ -148,12 +148,12 @@ impl Combination {
     /// Returns `None` if the seed belongs to no [`Mode`].
     pub fn of(seed: u64) -> Option<Self> {
         let mode = Mode::of(seed)?;
-        let promise = match mode {
-            Mode::Ordered | Mode::Replay | Mode::History | Mode::Changes | Mode::Moves => Promise::Ordered,
-            Mode::AtLeastOnce if seed.is_multiple_of(5) => Promise::Convergence,
-            Mode::AtLeastOnce => Promise::NoLoss,
-            Mode::Unordered => Promise::Unordered,
-            Mode::Backfill => Promise::Backfill,
+        let contract = match mode {
+            Mode::Ordered | Mode::Replay | Mode::History | Mode::Changes | Mode::Moves => Contract::Ordered,
+            Mode::AtLeastOnce if seed.is_multiple_of(5) => Contract::Convergence,
+            Mode::AtLeastOnce => Contract::NoLoss,
+            Mode::Unordered => Contract::Unordered,
+            Mode::Backfill => Contract::Backfill,
         };
         // Neighbouring seeds would start with correlated random numbers, so scramble the seed.
         let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
@@ -161,11 +161,11 @@ impl Combination {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw),
             Mode::Moves => growth::plan(&mut draw),
-            _ => draw::plan(&mut draw, promise),
+            _ => draw::plan(&mut draw, contract),
         };
         // A replay has no caches, and its input is never idle.
         while mode == Mode::Replay && (plan.caches || plan.closes_when_idle) {
-            (plan, results) = draw::plan(&mut draw, promise);
+            (plan, results) = draw::plan(&mut draw, contract);
         }
         if mode == Mode::Replay {
             plan.output_partitions = plan.partitions;

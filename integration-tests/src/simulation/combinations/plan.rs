@@ -11,7 +11,7 @@ pub(super) const CLOSING_KEY: i64 = 99;
 
 /// The application's settings, and the guarantee that they give about its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Promise {
+pub(super) enum Contract {
     /// Strict order and exactly-once: the results of each key equal the model's results, in the same order.
     Ordered,
     /// Exactly-once without ordering, on one partition with sorted input: the final results are the model's.
@@ -38,7 +38,7 @@ pub(super) enum Defined {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(super) enum OutputShape {
     Stream,
     Table,
     Windowed,
@@ -196,7 +196,7 @@ pub(super) struct Node {
     pub(super) inputs: Vec<usize>,
     /// The operator's name in the coverage report. It is `None` for a node that only converts between two operators.
     pub(super) name: Option<&'static str>,
-    pub(super) shape: Shape,
+    pub(super) shape: OutputShape,
     pub(super) defined: Defined,
     pub(super) algebra: Algebra,
     /// How long upstream operators can delay the node's input: the largest sum of `Op::span` on any path to the node.
@@ -223,7 +223,7 @@ pub(super) struct Input {
 /// A topology, its settings and its input. The last node writes the output topic.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
-    pub(super) promise: Promise,
+    pub(super) contract: Contract,
     pub(super) ordered: bool,
     pub(super) exactly_once: bool,
     pub(super) closes_when_idle: bool,
@@ -278,7 +278,7 @@ impl Plan {
         }
         let last = self.nodes.len() - 1;
         let defined = match &self.nodes[last] {
-            node if node.shape == Shape::Table && self.table_to_topic => node.defined.max(Defined::LastValues),
+            node if node.shape == OutputShape::Table && self.table_to_topic => node.defined.max(Defined::LastValues),
             node => node.defined,
         };
         outputs.push((last, OUTPUT.to_owned(), defined));
@@ -305,7 +305,7 @@ impl fmt::Display for Plan {
         writeln!(
             f,
             "{:?}, ordered: {}, close_when_idle: {}, caches: {}, table to topic: {}, partitions: {}",
-            self.promise, self.ordered, self.closes_when_idle, self.caches, self.table_to_topic, self.partitions
+            self.contract, self.ordered, self.closes_when_idle, self.caches, self.table_to_topic, self.partitions
         )?;
         self.warm_start
             .iter()

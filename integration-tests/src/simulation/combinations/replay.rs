@@ -8,7 +8,7 @@ use millstream::testing::Run;
 use super::super::scenarios::{Draw, pick};
 use super::build;
 use super::case::{BACKLOG_ORIGIN_MS as ORIGIN, NOW_MS};
-use super::compare::{difference, number, sequences};
+use super::compare::{decode_number, difference, sequences};
 use super::functions::DELETED;
 use super::plan::{Defined, Op, Plan, source_topic};
 
@@ -32,7 +32,7 @@ pub(super) fn compare(plan: &Plan, runs: [&Run; 2], seed: u64) -> Result<[u64; 2
         whole.sort_by_key(|(partition, _)| *partition);
         for ((run, origin), compared) in runs.into_iter().zip([NOW_MS, ORIGIN]).zip(&mut compared) {
             let live = run.records(&topic).iter().map(|r| {
-                let (key, value) = (number(r.key.as_deref()), number(r.value.as_deref()));
+                let (key, value) = (decode_number(r.key.as_deref()), decode_number(r.value.as_deref()));
                 (r.partition, (key, value, r.timestamp - origin))
             });
             // In a live run, the intermediate results of a foreign-key join depend on how soon its responses return.

@@ -6,7 +6,7 @@ use millstream::prelude::*;
 use super::super::scenarios::Draw;
 use super::draw;
 use super::model::Results;
-use super::plan::{Defined, Input, OUTPUT, Plan, Promise, source_topic};
+use super::plan::{Contract, Defined, Input, OUTPUT, Plan, source_topic};
 
 #[derive(Clone, Debug)]
 pub(super) struct WarmStart {
@@ -20,7 +20,7 @@ pub(super) struct WarmStart {
 /// Returns a plan with a warm start, and the results that it must write.
 pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
     loop {
-        let (mut plan, _) = draw::plan(draw, Promise::Ordered);
+        let (mut plan, _) = draw::plan(draw, Contract::Ordered);
         let time = plan.input[draw.below(plan.input.len() as u64) as usize].time;
         let outputs = plan.outputs();
         // If only the last value of each key is compared, the output must include the results of the history.

@@ -130,7 +130,7 @@ impl Model {
     pub(super) fn positions(&self) -> Vec<OffsetToCommit> {
         let position = |(partition, log): (&TopicPartition, &Log)| OffsetToCommit {
             partition: partition.clone(),
-            offset: self.first_missing(log).unwrap_or(log.records.len()) as i64,
+            offset: self.first_unprocessed(log).unwrap_or(log.records.len()) as i64,
             metadata: String::new(),
         };
         self.logs.iter().map(position).collect()
@@ -138,23 +138,23 @@ impl Model {
 
     /// Returns whether a reset has skipped records of the partition, and nothing has been processed since. If the
     /// committed offset expired now, the application could not distinguish this from its first start.
-    pub(super) fn looks_new(&self, partition: &TopicPartition) -> bool {
-        let is_untouched = |log: &Log| self.first_missing(log).unwrap_or(log.records.len()) == log.start;
+    pub(super) fn resembles_first_start(&self, partition: &TopicPartition) -> bool {
+        let is_untouched = |log: &Log| self.first_unprocessed(log).unwrap_or(log.records.len()) == log.start;
         self.logs
             .get(partition)
             .is_some_and(|log| log.start > 0 && is_untouched(log))
     }
 
     /// Describes a record of a source topic that no committed row contains yet. Returns `None` if there is none.
-    pub(super) fn missing(&self) -> Option<String> {
+    pub(super) fn describe_unprocessed_record(&self) -> Option<String> {
         self.logs.iter().find_map(|(TopicPartition { topic, partition }, log)| {
-            let offset = self.first_missing(log)?;
+            let offset = self.first_unprocessed(log)?;
             let record = &log.records[offset];
             Some(format!("{record:?} at {topic}-{partition}@{offset} was not processed"))
         })
     }
 
-    fn first_missing(&self, log: &Log) -> Option<usize> {
+    fn first_unprocessed(&self, log: &Log) -> Option<usize> {
         let is_missing = |(key, id): &(String, u64)| !self.rows.get(key).is_some_and(|row| row.contains(id));
         (log.start..log.records.len()).find(|offset| is_missing(&log.records[*offset]))
     }

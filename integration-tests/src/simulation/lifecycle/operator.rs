@@ -120,7 +120,7 @@ impl<'s, 'a> Operator<'s, 'a> {
     fn expire(&mut self) -> Check {
         self.stop_all()?;
         let mut partitions = self.model.partitions();
-        partitions.retain(|partition| !self.model.looks_new(partition) && self.draw.below(2) == 0);
+        partitions.retain(|partition| !self.model.resembles_first_start(partition) && self.draw.below(2) == 0);
         self.cluster.expire_offsets(APPLICATION, &partitions);
         self.stage.record(EXPIRED, || format!("{partitions:?}"));
         self.start_all();
@@ -168,8 +168,8 @@ impl<'s, 'a> Operator<'s, 'a> {
             }
             let down = this.instances().find(|instance| !this.stage.is_running(*instance));
             let down = down.map(|instance| format!("instance {instance} is not running"));
-            match down.or_else(|| this.model.missing()) {
-                None => this.queries.unreachable(this.stage, &this.model),
+            match down.or_else(|| this.model.describe_unprocessed_record()) {
+                None => this.queries.describe_unreachable_row(this.stage, &this.model),
                 pending => Ok(pending),
             }
         })

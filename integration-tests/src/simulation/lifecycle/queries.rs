@@ -80,7 +80,7 @@ impl QueryChecker {
     }
 
     /// Describes a committed row that no instance returns.
-    pub(super) fn unreachable(&self, stage: &Stage<'_>, model: &Model) -> Check<Option<String>> {
+    pub(super) fn describe_unreachable_row(&self, stage: &Stage<'_>, model: &Model) -> Check<Option<String>> {
         for source in SOURCES {
             let stores = (0..self.oldest.len()).map(|instance| stage.store::<String, String>(instance, source));
             let stores = stores.collect::<Result<Vec<_>, _>>()?;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millstream::prelude::*;
 use millstream::testing::{Run, SeenRecord};
 
-use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, number, same};
+use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, compare_results, decode_number};
 
 pub(super) const SUITE: Suite = Suite {
     name: "async",
@@ -17,7 +17,7 @@ const FALLBACK: i64 = -1;
 const WINDOW_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Shape {
+enum TopologyKind {
     /// Two calls for each record. The results contain the call IDs.
     FanOut,
     /// A batched operator, then a plain one.
@@ -43,7 +43,7 @@ fn score(value: i64) -> Option<i64> {
     (value % 17 != 3).then(|| mix(value, 7))
 }
 
-fn signed(value: i64, id: &str) -> i64 {
+fn mix_with_call_id(value: i64, id: &str) -> i64 {
     id.bytes().map(i64::from).fold(value, mix)
 }
 
@@ -55,12 +55,12 @@ async fn service(call: &Call<i64, i64>) -> Result<i64, BoxError> {
     }
 }
 
-async fn single(call: Call<i64, i64>) -> Result<i64, BoxError> {
+async fn score_one(call: Call<i64, i64>) -> Result<i64, BoxError> {
     service(&call).await
 }
 
 /// Scores a batch. Some calls fail on their first attempt. They fail individually, so the other calls use no retry.
-async fn batched(calls: Vec<Call<i64, i64>>) -> Result<Vec<Result<i64, BoxError>>, BoxError> {
+async fn score_batch(calls: Vec<Call<i64, i64>>) -> Result<Vec<Result<i64, BoxError>>, BoxError> {
     let result = |call: &Call<i64, i64>| score(call.value).filter(|_| call.attempt > 1 || call.value % 5 > 0);
     Ok(calls
         .iter()
@@ -98,31 +98,33 @@ where
         .or_else(move |_, _, _| fallback())
 }
 
-fn topology(setup: &mut Setup, shape: Shape, order: CallOrder) -> StreamsBuilder {
+fn topology(setup: &mut Setup, kind: TopologyKind, order: CallOrder) -> StreamsBuilder {
     let builder = StreamsBuilder::new();
     let (input, calls) = (
         builder.stream::<i64, i64>(INPUT),
         options(setup, "score", order, || FALLBACK),
     );
-    let output = match shape {
-        Shape::FanOut => {
+    let output = match kind {
+        TopologyKind::FanOut => {
             let sign = |call: Call<i64, i64>| async move {
-                service(&call).await.map(|score| signed(score, &call.id.to_string()))
+                service(&call)
+                    .await
+                    .map(|score| mix_with_call_id(score, &call.id.to_string()))
             };
             input
                 .flat_map_values(|value| [*value, value + 1_000])
                 .map_values_async(sign, calls)
         }
-        Shape::Chained => {
+        TopologyKind::Chained => {
             let batches = options(setup, "batches", order, || FALLBACK).batch(4, millis(setup.pick(&[0, 200])));
             input
-                .map_values_batched(batched, batches)
-                .map_values_async(single, calls)
+                .map_values_batched(score_batch, batches)
+                .map_values_async(score_one, calls)
         }
-        Shape::Stateful => input.process_async(Fold, options(setup, "fold", order, || vec![FALLBACK])),
-        Shape::Windowed => {
+        TopologyKind::Stateful => input.process_async(Fold, options(setup, "fold", order, || vec![FALLBACK])),
+        TopologyKind::Windowed => {
             let windows = input
-                .map_values_async(single, calls)
+                .map_values_async(score_one, calls)
                 .group_by_key()
                 .windowed_by(TimeWindows::of(seconds(1)));
             windows
@@ -137,35 +139,35 @@ fn topology(setup: &mut Setup, shape: Shape, order: CallOrder) -> StreamsBuilder
 
 fn row(record: &SeenRecord) -> Row {
     Row {
-        key: number(record.key.as_deref()),
-        value: number(record.value.as_deref()),
+        key: decode_number(record.key.as_deref()),
+        value: decode_number(record.value.as_deref()),
         timestamp: record.timestamp,
     }
 }
 
-fn model(shape: Shape, input: &[SeenRecord]) -> Vec<Row> {
+fn model(kind: TopologyKind, input: &[SeenRecord]) -> Vec<Row> {
     let scored = |value| score(value).unwrap_or(FALLBACK);
     let (mut states, mut output) = (BTreeMap::new(), Vec::new());
     for record in input {
         let Row { key, value, timestamp } = row(record);
         let state = states
-            .entry((key, (shape == Shape::Windowed).then_some(timestamp / WINDOW_MS)))
+            .entry((key, (kind == TopologyKind::Windowed).then_some(timestamp / WINDOW_MS)))
             .or_insert(0);
         let (before, after) = (*state, mix(*state, scored(value)));
-        let values = match shape {
-            Shape::FanOut => {
+        let values = match kind {
+            TopologyKind::FanOut => {
                 let id = |n| format!("app/score/{INPUT}/{}/{}/{n}", record.partition, record.offset);
                 (0..2)
-                    .map(|n| score(value + n * 1_000).map_or(FALLBACK, |score| signed(score, &id(n))))
+                    .map(|n| score(value + n * 1_000).map_or(FALLBACK, |score| mix_with_call_id(score, &id(n))))
                     .collect()
             }
-            Shape::Chained => vec![scored(scored(value))],
-            Shape::Stateful if score(value).is_none() => vec![FALLBACK],
-            Shape::Stateful => {
+            TopologyKind::Chained => vec![scored(scored(value))],
+            TopologyKind::Stateful if score(value).is_none() => vec![FALLBACK],
+            TopologyKind::Stateful => {
                 *state = if after % 7 > 0 { after } else { 0 };
                 vec![before, after]
             }
-            Shape::Windowed => {
+            TopologyKind::Windowed => {
                 *state = after;
                 vec![after]
             }
@@ -176,17 +178,17 @@ fn model(shape: Shape, input: &[SeenRecord]) -> Vec<Row> {
 }
 
 fn case(setup: &mut Setup) -> Result<Case, String> {
-    use Shape::{Chained, FanOut, Stateful, Windowed};
+    use TopologyKind::{Chained, FanOut, Stateful, Windowed};
     let exactly_once = setup.exactly_once;
-    let shapes = [FanOut, Chained, FanOut, Chained, Stateful, Stateful, Windowed];
+    let kinds = [FanOut, Chained, FanOut, Chained, Stateful, Stateful, Windowed];
     // Under at-least-once, a repeated record would change the state twice, so use only the two stateless topologies.
-    let shape = setup.pick(&shapes[..if exactly_once { shapes.len() } else { 2 }]);
-    let order = match shape {
+    let kind = setup.pick(&kinds[..if exactly_once { kinds.len() } else { 2 }]);
+    let order = match kind {
         Windowed => CallOrder::Input,
         _ => setup.pick(&[CallOrder::Input, CallOrder::Key]),
     };
     setup.cache_bytes = 0;
-    let (builder, keys) = (topology(setup, shape, order), setup.pick(&[1, 4, 12]));
+    let (builder, keys) = (topology(setup, kind, order), setup.pick(&[1, 4, 12]));
     let records: Vec<_> = (0..40)
         .map(|n| (setup.below(keys) as i64, n, START_MS + n / 2 * 150))
         .collect();
@@ -196,7 +198,7 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     Ok(Case::new(simulator, move |run: &Run| {
         let mut rows = [
             run.records(OUTPUT).iter().map(row).collect(),
-            model(shape, run.records(INPUT)),
+            model(kind, run.records(INPUT)),
         ];
         for rows in &mut rows {
             if !exactly_once {
@@ -205,6 +207,6 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
                 rows.sort_by_key(|row| row.key);
             }
         }
-        same(&rows[0], &rows[1])
+        compare_results(&rows[0], &rows[1])
     }))
 }

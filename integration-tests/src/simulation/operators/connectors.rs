@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millstream::{prelude::*, testing::Faults};
 
-use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, asynchronous, requests, rolling, same, timers};
+use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, asynchronous, compare_results, requests, rolling, timers};
 
 pub(super) const SUITE: Suite = Suite {
     name: "connectors",
@@ -51,7 +51,7 @@ fn copy(setup: &mut Setup) -> Result<Case, String> {
         let mut found: Vec<i64> = output.into_iter().map(|(_, n)| n).collect();
         found.sort_unstable();
         found.dedup_by(|a, b| a == b && !exactly_once);
-        same(&found, &Vec::from_iter(0..MESSAGES))
+        compare_results(&found, &Vec::from_iter(0..MESSAGES))
     }))
 }
 
@@ -79,6 +79,6 @@ fn windows(setup: &mut Setup) -> Result<Case, String> {
             .read(OUTPUT, I64Serde, I64Serde)
             .map_err(|error| error.to_string())?;
         let counted: i64 = BTreeMap::from_iter(output).values().sum();
-        same(&[counted], &[2 * MESSAGES])
+        compare_results(&[counted], &[2 * MESSAGES])
     }))
 }

@@ -117,12 +117,12 @@ impl Setup {
 }
 
 /// Decodes a key or value that `I64Serde` has written. Returns `i64::MIN` for null and for other bytes.
-fn number(bytes: Option<&[u8]>) -> i64 {
+fn decode_number(bytes: Option<&[u8]>) -> i64 {
     bytes.and_then(decode_i64).unwrap_or(i64::MIN)
 }
 
 /// Compares the results with the model's. Returns their number if they are equal, or else the first difference.
-fn same<T: PartialEq + Debug>(found: &[T], expected: &[T]) -> Result<u64, String> {
+fn compare_results<T: PartialEq + Debug>(found: &[T], expected: &[T]) -> Result<u64, String> {
     match (0..found.len().max(expected.len())).find(|n| found.get(*n) != expected.get(*n)) {
         None => Ok(found.len() as u64),
         Some(n) => Err(format!(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 
-use super::{Case, INPUT, OUTPUT, Setup, Suite, same};
+use super::{Case, INPUT, OUTPUT, Setup, Suite, compare_results};
 
 pub(super) const SUITE: Suite = Suite {
     name: "requests",
@@ -14,8 +14,8 @@ pub(super) const SUITE: Suite = Suite {
 };
 
 /// A second reply topic. A caller that uses it also chooses the reply partition.
-const OWN: &str = "own";
-const OWN_PARTITIONS: i32 = 2;
+const SECOND_TOPIC: &str = "own";
+const SECOND_TOPIC_PARTITIONS: i32 = 2;
 const REQUESTS: i64 = 50;
 
 /// Returns whether a request passes the topology's filter. A request that is filtered out receives an error reply.
@@ -26,8 +26,8 @@ fn passes(request: i64) -> bool {
 /// One attempt of a request. The request is a number, from which its key and its group are derived.
 struct Attempt {
     request: i64,
-    /// The reply partition in [`OWN`], or `None` for the default reply topic.
-    own: Option<i32>,
+    /// The reply partition in [`SECOND_TOPIC`], or `None` for the default reply topic.
+    reply_partition: Option<i32>,
     is_readable: bool,
 }
 
@@ -39,7 +39,7 @@ fn draw_attempts(setup: &mut Setup) -> Vec<Attempt> {
             let delay = if number == 0 { 0 } else { setup.pick(&[0, 0, 1, 3, 40]) };
             let attempt = Attempt {
                 request,
-                own: setup.pick(&[None, None, Some(0), Some(1)]),
+                reply_partition: setup.pick(&[None, None, Some(0), Some(1)]),
                 is_readable: number == 0 || setup.below(10) > 0,
             };
             attempts.push((request + delay, attempt));
@@ -61,7 +61,7 @@ fn define(setup: &mut Setup, builder: &StreamsBuilder) -> i64 {
     builder.event_time(setup.pick(&[unordered, unordered, ordered, ordered.slack(seconds(2))]));
     // No jump of the clock may reject a request, or expire its ID and its reply.
     let source = Consumed::<i64, i64>::topic(INPUT).max_ahead(days(3_650));
-    let all = builder.requests(source, Replies::to(OUTPUT).or_to(OWN).retention(days(1)));
+    let all = builder.requests(source, Replies::to(OUTPUT).or_to(SECOND_TOPIC).retention(days(1)));
     let mut requests = all.filter(|_, n| passes(*n));
     let mut groups = 7;
     for modulus in [5, 3].into_iter().take(setup.pick(&[0, 0, 1, 1, 2])) {
@@ -95,9 +95,9 @@ fn feed(simulator: Simulator, (number, attempt): (usize, &Attempt)) -> Simulator
         .records(INPUT, I64Serde, BytesSerde, [(attempt.request % 7, value)])
         .header("millstream.request-id", attempt.request.to_string())
         .header("kafka_correlationId", number.to_string());
-    match attempt.own {
+    match attempt.reply_partition {
         Some(partition) => simulator
-            .header("kafka_replyTopic", OWN)
+            .header("kafka_replyTopic", SECOND_TOPIC)
             .header("kafka_replyPartition", partition.to_be_bytes()),
         None => simulator,
     }
@@ -106,7 +106,7 @@ fn feed(simulator: Simulator, (number, attempt): (usize, &Attempt)) -> Simulator
 fn case(setup: &mut Setup) -> Result<Case, String> {
     let builder = StreamsBuilder::new();
     let (groups, attempts) = (define(setup, &builder), draw_attempts(setup));
-    let simulator = setup.simulator(&builder)?.topic(OWN, OWN_PARTITIONS);
+    let simulator = setup.simulator(&builder)?.topic(SECOND_TOPIC, SECOND_TOPIC_PARTITIONS);
     let simulator = attempts.iter().enumerate().fold(simulator, feed);
     let exactly_once = setup.exactly_once;
     Ok(Case::new(simulator, move |run| {
@@ -115,16 +115,20 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
 }
 
 /// `(request, partition, position in the group)`. The request is `None` in an error reply. The partition is that of
-/// [`OWN`], or `None` in the default reply topic.
+/// [`SECOND_TOPIC`], or `None` in the default reply topic.
 type Reply = (Option<i64>, Option<i32>, Option<i64>);
 
 fn replies(run: &Run) -> Vec<Reply> {
-    let all = run.records(OUTPUT).iter().chain(run.records(OWN)).map(|record| {
-        let text = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
-        let mut numbers = text.split(' ').map(|number| number.parse().ok());
-        let own = (&*record.topic == OWN).then_some(record.partition);
-        (numbers.next().flatten(), own, numbers.next().flatten())
-    });
+    let all = run
+        .records(OUTPUT)
+        .iter()
+        .chain(run.records(SECOND_TOPIC))
+        .map(|record| {
+            let text = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
+            let mut numbers = text.split(' ').map(|number| number.parse().ok());
+            let reply_partition = (&*record.topic == SECOND_TOPIC).then_some(record.partition);
+            (numbers.next().flatten(), reply_partition, numbers.next().flatten())
+        });
     all.collect()
 }
 
@@ -133,10 +137,12 @@ fn check(run: &Run, attempts: &[Attempt], groups: i64, exactly_once: bool) -> Re
     let mut balance = BTreeMap::new();
     for attempt in attempts {
         let request = Some(attempt.request).filter(|n| attempt.is_readable && passes(*n));
-        *balance.entry((request, attempt.own)).or_insert(0) -= 1;
+        *balance.entry((request, attempt.reply_partition)).or_insert(0) -= 1;
     }
-    for (request, own, _) in &replies {
-        *balance.get_mut(&(*request, *own)).ok_or("a reply has no attempt")? += 1;
+    for (request, reply_partition, _) in &replies {
+        *balance
+            .get_mut(&(*request, *reply_partition))
+            .ok_or("a reply has no attempt")? += 1;
     }
     // At-least-once processing promises only that each attempt has a reply.
     if let Some((attempt, surplus)) = balance.iter().find(|(_, n)| **n < 0 || (exactly_once && **n > 0)) {
@@ -163,5 +169,5 @@ fn check(run: &Run, attempts: &[Attempt], groups: i64, exactly_once: bool) -> Re
     let mut expected: Vec<_> = passed.map(|n| (n % groups, position(n))).collect();
     found.sort_unstable();
     expected.sort_unstable();
-    same(&found, &expected).map(|_| replies.len() as u64)
+    compare_results(&found, &expected).map(|_| replies.len() as u64)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millstream::prelude::*;
 use millstream::testing::{Faults, Run};
 
-use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, same};
+use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, compare_results};
 
 pub(super) const SUITE: Suite = Suite {
     name: "rolling",
@@ -75,7 +75,7 @@ fn compare(run: &Run, mut expected: Vec<String>, exactly_once: bool) -> Result<u
             results.dedup();
         }
     }
-    same(&found, &expected)
+    compare_results(&found, &expected)
 }
 
 #[expect(clippy::too_many_lines, reason = "the topology and its model share the settings")]
@@ -127,18 +127,18 @@ fn features(setup: &mut Setup) -> Result<Case, String> {
         }));
     }
     Ok(Case::new(simulator, move |run| {
-        let (mut clocks, mut taken) = (BTreeMap::new(), Vec::new());
+        let (mut clocks, mut accepted_events) = (BTreeMap::new(), Vec::new());
         let expected = events(run)?.into_iter().map(|event| {
             let clock = clocks.entry(event.partition).or_insert(0);
             *clock = event.time.max(*clock);
             if event.time < *clock - grace as i64 {
                 return format!("{} late", event.value);
             }
-            taken.push(event);
+            accepted_events.push(event);
             let each = [(horizons[0], 1), (horizons[1], tile as i64)].map(|(horizon, tile)| {
                 let times = (event.time - horizon as i64) / tile * tile..=event.time;
                 let all = || {
-                    taken
+                    accepted_events
                         .iter()
                         .filter(|e| e.key == event.key && times.contains(&e.time))
                         .map(|e| e.value)
@@ -206,14 +206,14 @@ fn top_n(setup: &mut Setup) -> Result<Case, String> {
             (!rows.is_empty()).then(|| format!("{rows:?}"))
         });
         let found: Vec<_> = (0..groups).map(|group| found.remove(&group).flatten()).collect();
-        same(&found, &expected.collect::<Vec<_>>())
+        compare_results(&found, &expected.collect::<Vec<_>>())
     }))
 }
 
 /// Keeps a key's last six values in a list, and its last value per `value % 7` in a map. Multiples of 23 clear both.
-struct Recent;
+struct RecentValues;
 
-impl FixedKeyProcessor<i64, i64, String> for Recent {
+impl FixedKeyProcessor<i64, i64, String> for RecentValues {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, i64, String>,
@@ -245,7 +245,7 @@ fn collections(setup: &mut Setup) -> Result<Case, String> {
     let builder = StreamsBuilder::new();
     builder
         .stream::<i64, i64>(INPUT)
-        .process_values_with(|| Recent, stores)
+        .process_values_with(|| RecentValues, stores)
         .to(OUTPUT);
     let records = draw_records(setup, 1);
     let simulator = setup

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millstream::prelude::*;
 use millstream::testing::{Run, SeenRecord};
 
-use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, number, same};
+use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, compare_results, decode_number};
 
 pub(super) const SUITE: Suite = Suite {
     name: "timers",
@@ -27,7 +27,7 @@ const BURST: i64 = 270;
 type Row = (i64, i64, i64);
 
 #[derive(Clone, Copy, PartialEq)]
-enum Shape {
+enum TopologyKind {
     Keyed,
     BeforeAsync,
     AfterAsync,
@@ -41,7 +41,7 @@ enum Shape {
 }
 
 /// The `process_keyed` function. Returns its output and `(timer name, delay)` pairs. A delay of `None` cancels a timer.
-fn react(state: &mut i64, event: &KeyedEvent<'_, i64>) -> (i64, Vec<(String, Option<i64>)>) {
+fn keyed_function(state: &mut i64, event: &KeyedEvent<'_, i64>) -> (i64, Vec<(String, Option<i64>)>) {
     let (input, timers) = match event {
         KeyedEvent::Record(value) if **value == BURST => {
             (1, (0..BURST).map(|n| (format!("b{n}"), Some(300))).collect())
@@ -58,7 +58,7 @@ fn react(state: &mut i64, event: &KeyedEvent<'_, i64>) -> (i64, Vec<(String, Opt
     (output, timers)
 }
 
-fn topology(setup: &mut Setup, shape: Shape) -> StreamsBuilder {
+fn topology(setup: &mut Setup, kind: TopologyKind) -> StreamsBuilder {
     let builder = StreamsBuilder::new();
     let (input, ttl) = (builder.stream::<i64, i64>(INPUT), millis(TTL_MS.cast_unsigned()));
     let options = if setup.below(4) == 0 {
@@ -69,7 +69,7 @@ fn topology(setup: &mut Setup, shape: Shape) -> StreamsBuilder {
     let options = options.ttl(ttl);
     let keyed = |input: KStream<i64, i64>, options: Keyed<i64, i64>| {
         input.process_keyed(options, |state: &mut i64, event, out| {
-            let (output, timers) = react(state, &event);
+            let (output, timers) = keyed_function(state, &event);
             out.emit(output);
             for (name, delay) in timers {
                 match delay {
@@ -86,26 +86,26 @@ fn topology(setup: &mut Setup, shape: Shape) -> StreamsBuilder {
             .group_by_key()
             .count_with(Materialized::named("counts").ttl(ttl).caching(caching))
     };
-    let output = match shape {
-        Shape::Keyed => keyed(input.clone(), options),
-        Shape::BeforeAsync => keyed(input.clone(), options).map_values_async(echo, calls),
-        Shape::AfterAsync => keyed(input.map_values_async(echo, calls), options),
-        Shape::Counts => counts(false).to_stream().map_values(|n| n.unwrap_or(DELETED)),
-        Shape::Retraction => {
+    let output = match kind {
+        TopologyKind::Keyed => keyed(input.clone(), options),
+        TopologyKind::BeforeAsync => keyed(input.clone(), options).map_values_async(echo, calls),
+        TopologyKind::AfterAsync => keyed(input.map_values_async(echo, calls), options),
+        TopologyKind::Counts => counts(false).to_stream().map_values(|n| n.unwrap_or(DELETED)),
+        TopologyKind::Retraction => {
             let copy = counts(true).map_values_opt_with(|_, n| Some(*n), Materialized::named("copy").ttl(ttl / 2));
             let sum = copy
                 .group_by(|_, n| (0i64, *n))
                 .reduce(|sum, n| sum + n, |sum, n| sum - n);
             sum.to_stream().map_values(|n| n.unwrap_or(0))
         }
-        Shape::Once | Shape::OnceByWallClock => {
+        TopologyKind::Once | TopologyKind::OnceByWallClock => {
             input.process_keyed("state", move |state: &mut i64, event, out| match event {
                 KeyedEvent::Record(value) => {
                     *state = *value;
                     let by_clock = At::WallClock(out.wall_clock_ms() + value);
                     out.set_timer(
                         "",
-                        if shape == Shape::Once {
+                        if kind == TopologyKind::Once {
                             At::StreamTime(out.timestamp() + TTL_MS)
                         } else {
                             by_clock
@@ -166,7 +166,7 @@ impl Model {
     fn call(&mut self, key: i64, event: &KeyedEvent<'_, i64>, time: i64, now: i64) {
         let (old, written) = self.rows.remove(&key).unwrap_or_default();
         let mut state = old;
-        let (output, timers) = react(&mut state, event);
+        let (output, timers) = keyed_function(&mut state, event);
         let renews = state != old || matches!(event, KeyedEvent::Record(_));
         if state != 0 && (old != 0 || time + TTL_MS > now) {
             self.rows
@@ -203,14 +203,14 @@ impl Model {
 
 fn row(record: &SeenRecord) -> Row {
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
-    (number(key), number(value), record.timestamp)
+    (decode_number(key), decode_number(value), record.timestamp)
 }
 
-fn check(run: &Run, shape: Shape, exactly_once: bool) -> Result<u64, String> {
+fn check(run: &Run, kind: TopologyKind, exactly_once: bool) -> Result<u64, String> {
     let found: Vec<Row> = run.records(OUTPUT).iter().map(row).collect();
     let partitions = run.records(INPUT).chunk_by(|a, b| a.partition == b.partition);
-    match shape {
-        Shape::Retraction => {
+    match kind {
+        TopologyKind::Retraction => {
             let recent = |model: Model| -> i64 {
                 model
                     .rows
@@ -220,15 +220,15 @@ fn check(run: &Run, shape: Shape, exactly_once: bool) -> Result<u64, String> {
                     .sum()
             };
             let sum: i64 = partitions.map(|records| recent(Model::of(records, true))).sum();
-            same(&[found.last().map_or(0, |row| row.1)], &[sum])
+            compare_results(&[found.last().map_or(0, |row| row.1)], &[sum])
         }
-        Shape::Once | Shape::OnceByWallClock => {
+        TopologyKind::Once | TopologyKind::OnceByWallClock => {
             let due = partitions.flat_map(|records| {
                 let now = records.iter().map(|record| record.timestamp).max().unwrap_or(0);
                 records
                     .iter()
                     .map(row)
-                    .filter(move |row| shape != Shape::Once || row.2 + TTL_MS <= now)
+                    .filter(move |row| kind != TopologyKind::Once || row.2 + TTL_MS <= now)
             });
             let expected: BTreeSet<_> = due.map(|row| (row.0, row.1)).collect();
             let mut found: Vec<_> = found.iter().map(|row| (row.0, row.1)).collect();
@@ -244,35 +244,35 @@ fn check(run: &Run, shape: Shape, exactly_once: bool) -> Result<u64, String> {
             if !exactly_once {
                 found.dedup();
             }
-            same(&found, &Vec::from_iter(expected))
+            compare_results(&found, &Vec::from_iter(expected))
         }
         _ => {
-            let expected = partitions.flat_map(|records| Model::of(records, shape == Shape::Counts).output);
-            same(&found, &expected.collect::<Vec<_>>())
+            let expected = partitions.flat_map(|records| Model::of(records, kind == TopologyKind::Counts).output);
+            compare_results(&found, &expected.collect::<Vec<_>>())
         }
     }
 }
 
 fn case(setup: &mut Setup) -> Result<Case, String> {
-    use Shape::{AfterAsync, BeforeAsync, Counts, Once, OnceByWallClock, Retraction};
+    use TopologyKind::{AfterAsync, BeforeAsync, Counts, Once, OnceByWallClock, Retraction};
     let exactly_once = setup.exactly_once;
-    let shapes = [
+    let kinds = [
         Once,
         OnceByWallClock,
-        Shape::Keyed,
-        Shape::Keyed,
+        TopologyKind::Keyed,
+        TopologyKind::Keyed,
         BeforeAsync,
         AfterAsync,
         Counts,
         Retraction,
     ];
     // Under at-least-once, a repeated record would change the state twice, so use only the two idempotent topologies.
-    let shape = setup.pick(&shapes[..if exactly_once { shapes.len() } else { 2 }]);
-    let (builder, keys, burst_at) = (topology(setup, shape), setup.pick(&[2, 5, 12]), setup.below(100) as i64);
+    let kind = setup.pick(&kinds[..if exactly_once { kinds.len() } else { 2 }]);
+    let (builder, keys, burst_at) = (topology(setup, kind), setup.pick(&[2, 5, 12]), setup.below(100) as i64);
     let mut time = START_MS;
     let record = |n: i64| {
         time += setup.pick(&[0, 0, 100, 100, 100, 200, 900]);
-        let key = if matches!(shape, Once | OnceByWallClock) {
+        let key = if matches!(kind, Once | OnceByWallClock) {
             n
         } else {
             setup.below(keys) as i64
@@ -288,8 +288,8 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     let mut simulator = setup
         .simulator(&builder)?
         .timed_records(INPUT, I64Serde, I64Serde, records);
-    if shape == OnceByWallClock {
+    if kind == OnceByWallClock {
         simulator = simulator.topic(TIMERS, setup.partitions);
     }
-    Ok(Case::new(simulator, move |run: &Run| check(run, shape, exactly_once)))
+    Ok(Case::new(simulator, move |run: &Run| check(run, kind, exactly_once)))
 }

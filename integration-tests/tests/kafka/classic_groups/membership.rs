@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use millstream::cluster::{ErrorClass, classic::ClassicResponse, kafka::KafkaCluster};
 
-use super::support::{Member, PROTOCOL, rejected, subscription};
+use super::support::{Member, PROTOCOL, assert_error_code, subscription};
 use crate::support::unique;
 
 const NO_RESPONSE_WAIT: Duration = Duration::from_millis(400);
@@ -11,7 +11,7 @@ const NO_RESPONSE_WAIT: Duration = Duration::from_millis(400);
 /// is twice as long.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
-pub(crate) fn first_member_gets_an_id_leads_and_gets_its_assignment(kafka: &KafkaCluster) {
+pub(crate) fn first_member_becomes_leader_and_receives_its_assignment(kafka: &KafkaCluster) {
     let mut member = Member::new(kafka, &unique("first"));
     member.obtain_member_id();
     let name = member.identity.member_id.clone();
@@ -25,23 +25,23 @@ pub(crate) fn first_member_gets_an_id_leads_and_gets_its_assignment(kafka: &Kafk
     assert!(!group.skip_assignment);
 
     member.begin_sync(&[(&name, b"all of it")]);
-    assert_eq!(member.synced(), b"all of it");
-    assert_eq!(member.beat().unwrap(), ClassicResponse::Beaten);
+    assert_eq!(member.await_sync(), b"all of it");
+    assert_eq!(member.heartbeat().unwrap(), ClassicResponse::Beaten);
     member.leave();
-    let error = rejected(member.beat(), 25);
+    let error = assert_error_code(member.heartbeat(), 25);
     assert_eq!(error.class, ErrorClass::Migrated);
 }
 
 pub(crate) fn a_pending_join_does_not_block_other_members(kafka: &KafkaCluster) {
     let group = unique("two");
-    let mut first = Member::new(kafka, &group).settled(b"all");
+    let mut first = Member::new(kafka, &group).join_alone(b"all");
     let mut second = Member::new(kafka, &group);
     second.obtain_member_id();
     second.begin_join(b"second");
     first.await_rebalance();
     second.expect_no_response(NO_RESPONSE_WAIT);
     // Heartbeats get a response while the other member's join is pending.
-    assert_eq!(rejected(first.beat(), 27).class, ErrorClass::Retry);
+    assert_eq!(assert_error_code(first.heartbeat(), 27).class, ErrorClass::Retry);
 
     first.begin_join(b"first");
     let (led, followed) = (first.joined(), second.joined());
@@ -51,17 +51,17 @@ pub(crate) fn a_pending_join_does_not_block_other_members(kafka: &KafkaCluster) 
 
     second.begin_sync(&[]);
     second.expect_no_response(NO_RESPONSE_WAIT);
-    assert_eq!(first.beat().unwrap(), ClassicResponse::Beaten);
+    assert_eq!(first.heartbeat().unwrap(), ClassicResponse::Beaten);
     let (one, other) = (first.identity.member_id.clone(), second.identity.member_id.clone());
     first.begin_sync(&[(&one, b"half"), (&other, b"other half")]);
     assert_eq!(
-        (first.synced(), second.synced()),
+        (first.await_sync(), second.await_sync()),
         (b"half".to_vec(), b"other half".to_vec())
     );
 
     // A heartbeat with an old generation is rejected, but the member stays in the group.
     first.identity.generation = 1;
-    assert_eq!(rejected(first.beat(), 22).class, ErrorClass::Retry);
+    assert_eq!(assert_error_code(first.heartbeat(), 22).class, ErrorClass::Retry);
 }
 
 pub(crate) fn a_pending_join_does_not_block_leaving(kafka: &KafkaCluster) {
@@ -71,7 +71,7 @@ pub(crate) fn a_pending_join_does_not_block_leaving(kafka: &KafkaCluster) {
         member.session_ms = 60_000;
         member
     };
-    let mut first = member().settled(b"all");
+    let mut first = member().join_alone(b"all");
     let mut second = member();
     second.obtain_member_id();
     second.begin_join(b"");
@@ -90,7 +90,7 @@ pub(crate) fn a_pending_join_does_not_block_leaving(kafka: &KafkaCluster) {
 
 pub(crate) fn a_static_member_comes_back_without_a_rebalance(kafka: &KafkaCluster) {
     let group = unique("static");
-    let mut before = Member::with_instance(kafka, &group, "thread-1").settled(b"its tasks");
+    let mut before = Member::with_instance(kafka, &group, "thread-1").join_alone(b"its tasks");
     let mut after = Member::with_instance(kafka, &group, "thread-1");
     let joined = after.join(b"");
     assert_eq!(joined.generation, before.identity.generation);
@@ -102,52 +102,52 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(kafka: &KafkaCluste
         (joined.skip_assignment, usize::from(leads))
     );
     after.begin_sync(&[]);
-    assert_eq!(after.synced(), b"its tasks");
+    assert_eq!(after.await_sync(), b"its tasks");
 
-    let error = rejected(before.beat(), 82);
+    let error = assert_error_code(before.heartbeat(), 82);
     assert_eq!(error.class, ErrorClass::Fatal);
     assert!(
         error.message.contains("thread-1") && error.message.contains("group.instance.id"),
         "{error}"
     );
-    assert_eq!(after.beat().unwrap(), ClassicResponse::Beaten);
+    assert_eq!(after.heartbeat().unwrap(), ClassicResponse::Beaten);
     after.leave();
 }
 
 pub(crate) fn rejections_are_actionable(kafka: &KafkaCluster) {
     let group = unique("refused");
-    let mut hasty = Member::new(kafka, &group);
-    hasty.session_ms = 1;
-    let response = hasty.until_ready(|member| member.begin_join(b""));
-    let error = rejected(response, 26);
+    let mut short_session = Member::new(kafka, &group);
+    short_session.session_ms = 1;
+    let response = short_session.until_ready(|member| member.begin_join(b""));
+    let error = assert_error_code(response, 26);
     assert_eq!(error.class, ErrorClass::Fatal);
     assert!(error.message.contains("group.min.session.timeout.ms"), "{error}");
     assert!(error.message.contains(&group), "{error}");
 
-    let mut first = Member::new(kafka, &group).settled(b"all");
+    let mut first = Member::new(kafka, &group).join_alone(b"all");
     let mut other = Member::new(kafka, &group);
     other.protocol = "range".into();
     let response = other.until_ready(|member| member.begin_join(b""));
-    let error = rejected(response, 23);
+    let error = assert_error_code(response, 23);
     assert_eq!(error.class, ErrorClass::Retry);
     assert!(error.message.contains("members of another kind"), "{error}");
     first.leave();
 
     let response = Member::new(kafka, "").until_ready(|member| member.begin_join(b""));
-    assert_eq!(rejected(response, 24).class, ErrorClass::Fatal);
+    assert_eq!(assert_error_code(response, 24).class, ErrorClass::Fatal);
 }
 
 /// A JoinGroup request waits for the other members to rejoin, so the ordinary request timeout must not apply to it.
-pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
+pub(crate) fn a_join_may_outlast_the_request_timeout(kafka: &KafkaCluster) {
     let group = unique("slow");
-    let mut first = Member::new(kafka, &group).settled(b"all");
+    let mut first = Member::new(kafka, &group).join_alone(b"all");
     let mut second = Member::new(kafka, &group);
     second.obtain_member_id();
     second.begin_join(b"");
     first.await_rebalance();
     for _ in 0..24 {
         second.expect_no_response(Duration::from_millis(500));
-        rejected(first.beat(), 27);
+        assert_error_code(first.heartbeat(), 27);
     }
     first.begin_join(b"");
     assert_eq!((first.joined().generation, second.joined().generation), (2, 2));
@@ -156,7 +156,7 @@ pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
 /// Checks that the members find their coordinator again. The function `restart` restarts the only broker.
 pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: impl FnOnce()) {
     let group = unique("lost");
-    let mut first = Member::new(kafka, &group).settled(b"all");
+    let mut first = Member::new(kafka, &group).join_alone(b"all");
     let mut second = Member::new(kafka, &group);
     second.obtain_member_id();
     second.begin_join(b"");
@@ -166,10 +166,10 @@ pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: i
     assert_eq!(error.class, ErrorClass::Retry, "{error}");
 
     // Existing members survive the restart. A pending join is lost and must be repeated.
-    let response = first.until_ready(|member| member.begin_beat());
+    let response = first.until_ready(|member| member.begin_heartbeat());
     assert_eq!(response.map_err(|error| error.message), Ok(ClassicResponse::Beaten));
     let response = second.until_ready(|member| member.begin_join(b""));
-    assert_eq!(rejected(response, 25).class, ErrorClass::Migrated);
+    assert_eq!(assert_error_code(response, 25).class, ErrorClass::Migrated);
     second.identity.member_id.clear();
     second.obtain_member_id();
     second.begin_join(b"");

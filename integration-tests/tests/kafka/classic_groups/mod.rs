@@ -15,7 +15,7 @@ type Scenario = fn(&KafkaCluster);
 const COMMON_SCENARIOS: [(&str, Scenario); 9] = [
     (
         "named",
-        membership::first_member_gets_an_id_leads_and_gets_its_assignment,
+        membership::first_member_becomes_leader_and_receives_its_assignment,
     ),
     ("two", membership::a_pending_join_does_not_block_other_members),
     ("leaving", membership::a_pending_join_does_not_block_leaving),
@@ -59,7 +59,7 @@ mod extended {
     fn scenarios_pass_on_kafka_3_9() {
         let mut server = KafkaServer::start_with(&config("3.9.1")).unwrap();
         let kafka = run(server.access(), COMMON_SCENARIOS);
-        membership::a_join_waits_as_long_as_the_others_need(&kafka);
+        membership::a_join_may_outlast_the_request_timeout(&kafka);
         membership::a_lost_coordinator_is_found_again(&kafka, || {
             server.stop_broker(0).unwrap();
             server.start_broker(0).unwrap();

@@ -81,10 +81,10 @@ fn serve(mut client: TcpStream, broker: u16, highest: &'static [(i16, i16)]) -> 
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, broker))?;
     // The version of each pending ApiVersions request, by correlation ID.
     let versions: Arc<Mutex<HashMap<i32, i16>>> = Arc::default();
-    let (mut from, mut to, asked) = (server.try_clone()?, client.try_clone()?, versions.clone());
+    let (mut from, mut to, pending_versions) = (server.try_clone()?, client.try_clone()?, versions.clone());
     thread::spawn(move || {
         while let Ok(response) = frame(&mut from) {
-            let version = asked.lock().unwrap().remove(&(&response[..]).get_i32());
+            let version = pending_versions.lock().unwrap().remove(&(&response[..]).get_i32());
             let response = version.map_or(response.clone(), |version| {
                 restrict_versions(response, version, highest)
             });
@@ -134,7 +134,7 @@ pub(crate) fn restrict_versions(mut response: Bytes, version: i16, highest: &[(i
         })
     });
     offered.finalized_features.clear();
-    let mut cut = BytesMut::from(&correlation.to_be_bytes()[..]);
-    offered.encode(&mut cut, version).unwrap();
-    cut.freeze()
+    let mut encoded = BytesMut::from(&correlation.to_be_bytes()[..]);
+    offered.encode(&mut encoded, version).unwrap();
+    encoded.freeze()
 }

@@ -5,7 +5,7 @@ use millstream::cluster::{
 };
 
 use super::{
-    support::{Member, rejected},
+    support::{Member, assert_error_code},
     topics,
 };
 use crate::support::{TIMEOUT, unique, wait_for, waker};
@@ -19,7 +19,7 @@ fn call(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResp
 
 pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
     let (group, topic) = (unique("offsets"), topics::create(kafka, 2));
-    let mut member = Member::new(kafka, &group).settled(b"all");
+    let mut member = Member::new(kafka, &group).join_alone(b"all");
     let mut client = kafka.group("some-client", &group, waker()).unwrap();
     let at = |partition| TopicPartition::new(topic.as_str(), partition);
     let offset = |offset, metadata: &str| OffsetToCommit::new(at(1), offset, metadata);
@@ -37,10 +37,10 @@ pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
 
     assert_eq!(member.join(b"other bytes").generation, 2);
     member.begin_sync(&[(&id, b"all")]);
-    assert_eq!(member.synced(), b"all");
-    rejected(commit(&id, 1, offset(6, "late")), 22);
+    assert_eq!(member.await_sync(), b"all");
+    assert_error_code(commit(&id, 1, offset(6, "late")), 22);
     assert_eq!(
-        rejected(commit("nobody", 2, offset(6, "stranger")), 25).class,
+        assert_error_code(commit("nobody", 2, offset(6, "stranger")), 25).class,
         ErrorClass::Migrated
     );
     assert!(matches!(

@@ -49,7 +49,7 @@ pub(crate) fn records_are_produced_and_consumed(kafka: &KafkaCluster) {
 
 pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
     let (topic, group) = (topics::create(kafka, 1), unique("exactly-once"));
-    let member = Member::new(kafka, &group).settled(b"all");
+    let member = Member::new(kafka, &group).join_alone(b"all");
     let identity = |member_epoch| GroupIdentity::new(&group, &member.identity.member_id, member_epoch);
     let offset = OffsetToCommit::new(TopicPartition::new(topic.as_str(), 0), 3, "inside");
     let offsets = std::slice::from_ref(&offset);

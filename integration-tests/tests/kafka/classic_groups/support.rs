@@ -121,26 +121,26 @@ impl Member {
         self.joined()
     }
 
-    pub(crate) fn synced(&mut self) -> Vec<u8> {
+    pub(crate) fn await_sync(&mut self) -> Vec<u8> {
         match self.await_response() {
             Ok(ClassicResponse::Synced(assignment)) => assignment,
             other => panic!("{other:?} is no assignment"),
         }
     }
 
-    pub(crate) fn begin_beat(&mut self) {
+    pub(crate) fn begin_heartbeat(&mut self) {
         self.client.send(ClassicRequest::Beat(self.identity.clone()));
     }
 
-    pub(crate) fn beat(&mut self) -> Result<ClassicResponse> {
-        self.begin_beat();
+    pub(crate) fn heartbeat(&mut self) -> Result<ClassicResponse> {
+        self.begin_heartbeat();
         self.await_response()
     }
 
     /// Heartbeats until the group starts a rebalance.
     pub(crate) fn await_rebalance(&mut self) {
         wait_for("a rebalance", || {
-            let response = self.beat().map_err(|error| error.code);
+            let response = self.heartbeat().map_err(|error| error.code);
             (response == Err(27)).then_some(())
         });
     }
@@ -160,11 +160,11 @@ impl Member {
     }
 
     /// Joins as the only member, with these bytes as its assignment.
-    pub(crate) fn settled(mut self, assignment: &[u8]) -> Self {
+    pub(crate) fn join_alone(mut self, assignment: &[u8]) -> Self {
         let group = self.join(b"");
         assert_eq!((&group.leader, group.members.len()), (&group.member_id, 1));
         self.begin_sync(&[(&group.member_id, assignment)]);
-        assert_eq!(self.synced(), assignment);
+        assert_eq!(self.await_sync(), assignment);
         self
     }
 }
@@ -173,7 +173,7 @@ impl Member {
 /// ILLEGAL_GENERATION (22), INCONSISTENT_GROUP_PROTOCOL (23), INVALID_GROUP_ID (24), UNKNOWN_MEMBER_ID (25),
 /// INVALID_SESSION_TIMEOUT (26), REBALANCE_IN_PROGRESS (27) and FENCED_INSTANCE_ID (82).
 #[track_caller]
-pub(crate) fn rejected<T: std::fmt::Debug>(response: Result<T>, code: i32) -> ClusterError {
+pub(crate) fn assert_error_code<T: std::fmt::Debug>(response: Result<T>, code: i32) -> ClusterError {
     let error = response.expect_err("refused");
     assert_eq!(error.code, code, "{error}");
     error

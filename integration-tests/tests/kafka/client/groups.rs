@@ -32,16 +32,16 @@ pub(crate) struct Member {
 
 impl Member {
     pub(crate) fn new(kafka: &Kafka, group: &str, id: &str, source: &str) -> Self {
-        Self::with(kafka, group, id, source_part(source))
+        Self::with(kafka, group, id, subtopology_reading(source))
     }
 
-    fn with(kafka: &Kafka, group: &str, id: &str, part: SubtopologyDescription) -> Self {
+    fn with(kafka: &Kafka, group: &str, id: &str, subtopology: SubtopologyDescription) -> Self {
         let machine = Membership::new(MemberConfig {
             group_id: group.into(),
             member_id: id.into(),
             process_id: format!("process of {id}"),
             topology: Arc::new(TopologyDescription {
-                subtopologies: vec![part],
+                subtopologies: vec![subtopology],
             }),
             rebalance_timeout_ms: 60_000,
             user_endpoint: None,
@@ -67,7 +67,7 @@ impl Member {
         self.machine.identity().expect("a member")
     }
 
-    pub(crate) fn turn(&mut self) {
+    pub(crate) fn poll_once(&mut self) {
         let mut heartbeat_response = None;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
         while let Some((id, result)) = self.unread.pop().or_else(|| self.client.poll()) {
@@ -121,7 +121,7 @@ impl Member {
 
     pub(crate) fn until_settled(&mut self, partitions: &[i32]) {
         until("the member has its tasks", || {
-            self.turn();
+            self.poll_once();
             assert!(self.failed.is_none(), "{:?}", self.failed);
             self.machine.is_settled() && self.partitions() == partitions
         });
@@ -130,7 +130,7 @@ impl Member {
     pub(crate) fn leave(&mut self) {
         self.machine.leave();
         until("the member has left", || {
-            self.turn();
+            self.poll_once();
             self.left
         });
     }
@@ -169,7 +169,7 @@ impl Member {
     }
 }
 
-fn source_part(source: &str) -> SubtopologyDescription {
+fn subtopology_reading(source: &str) -> SubtopologyDescription {
     let source_topics = vec![source.to_string()];
     SubtopologyDescription {
         id: "0".into(),
@@ -179,15 +179,15 @@ fn source_part(source: &str) -> SubtopologyDescription {
 }
 
 /// Drives both members until they own the given partition counts, asserting that no partition has two owners.
-fn until_shared(a: &mut Member, b: &mut Member, counts: (usize, usize)) {
+fn until_tasks_are_split(a: &mut Member, b: &mut Member, counts: (usize, usize)) {
     until("the tasks are shared", || {
-        a.turn();
-        b.turn();
-        let twice = a
+        a.poll_once();
+        b.poll_once();
+        let has_two_owners = a
             .partitions()
             .into_iter()
             .any(|partition| b.partitions().contains(&partition));
-        assert!(!twice, "one task owned twice: {:?} {:?}", a.owned, b.owned);
+        assert!(!has_two_owners, "one task owned twice: {:?} {:?}", a.owned, b.owned);
         let settled = a.machine.is_settled() && b.machine.is_settled();
         settled && (a.partitions().len(), b.partitions().len()) == counts
     });
@@ -201,7 +201,7 @@ fn two_members_split_the_tasks_and_the_remaining_one_takes_all() {
     a.until_settled(&[0, 1, 2, 3]);
     let mut b = Member::new(&kafka, &group, "b", &topic);
     let start = Instant::now();
-    until_shared(&mut a, &mut b, (2, 2));
+    until_tasks_are_split(&mut a, &mut b, (2, 2));
     assert!(start.elapsed() < Duration::from_secs(10), "took {:?}", start.elapsed());
     b.leave();
     a.until_settled(&[0, 1, 2, 3]);
@@ -246,13 +246,13 @@ fn a_second_start_under_the_same_member_id_fences_the_first() {
     first.until_settled(&[0]);
     let mut other = Member::new(&kafka, &group, "other", &topic);
     until("the other is in", || {
-        first.turn();
-        other.turn();
+        first.poll_once();
+        other.poll_once();
         other.machine.identity().is_some()
     });
     let mut second = Member::new(&kafka, &group, "same", &topic);
     until("the second is in", || {
-        second.turn();
+        second.poll_once();
         second.machine.identity().is_some()
     });
     // `first` and `second` now heartbeat with the same member ID, so timing would decide which of them is fenced. Let
@@ -260,7 +260,7 @@ fn a_second_start_under_the_same_member_id_fences_the_first() {
     other.leave();
     second.leave();
     until("the first notices", || {
-        first.turn();
+        first.poll_once();
         first.log.iter().any(|line| line == "lost")
     });
     first.until_settled(&[0]);
@@ -271,12 +271,12 @@ fn a_second_start_under_the_same_member_id_fences_the_first() {
 fn internal_topics_are_created_and_a_missing_source_is_a_status() {
     let mut kafka = Kafka::start();
     let (source, group) = (unique("later"), unique("group"));
-    let mut part = source_part(&source);
+    let mut subtopology = subtopology_reading(&source);
     let changelog = format!("{group}-counts-changelog");
-    part.state_changelog_topics = vec![TopicInfo::new(&changelog, 0, -1, &[("cleanup.policy", "compact")])];
-    let mut member = Member::with(&kafka, &group, "m", part);
+    subtopology.state_changelog_topics = vec![TopicInfo::new(&changelog, 0, -1, &[("cleanup.policy", "compact")])];
+    let mut member = Member::with(&kafka, &group, "m", subtopology);
     until("the status is there", || {
-        member.turn();
+        member.poll_once();
         member
             .machine
             .status()
@@ -304,7 +304,7 @@ fn different_topology_in_the_same_group_is_fatal() {
     a.until_settled(&[0]);
     let mut b = Member::new(&kafka, &group, "b", &two);
     until("the join is refused", || {
-        b.turn();
+        b.poll_once();
         b.failed.is_some()
     });
     let error = b.failed.take().unwrap();
@@ -325,7 +325,7 @@ fn a_member_survives_the_restart_of_its_broker_with_its_tasks() {
     if server.kill_broker(0).is_ok() {
         let down = Instant::now();
         while down.elapsed() < Duration::from_secs(2) {
-            a.turn();
+            a.poll_once();
             std::thread::sleep(Duration::from_millis(5));
         }
         assert_eq!(a.partitions(), [0, 1], "an absent coordinator takes nothing away");

@@ -169,7 +169,7 @@ fn out_of_range_offset_is_reported_without_a_reset() {
 }
 
 #[test]
-fn a_missing_topic_is_fatal_and_named() {
+fn a_missing_topic_gives_a_fatal_error_that_names_it() {
     let kafka = Kafka::start();
     let mut producer = kafka.producer(None);
     let handle = producer.topic("no such topic").unwrap();

@@ -96,14 +96,14 @@ impl Authority {
         for kind in ["admin", "group", "consumer", "producer"] {
             let (cluster, handshakes) = self.serve(versions, settings);
             let (mut drive, start) = (client(&cluster, kind), Instant::now());
-            let seen = loop {
+            let handshake = loop {
                 drive();
-                if let Ok(seen) = handshakes.recv_timeout(Duration::from_millis(20)) {
-                    break seen;
+                if let Ok(handshake) = handshakes.recv_timeout(Duration::from_millis(20)) {
+                    break handshake;
                 }
                 assert!(start.elapsed() < TIMEOUT, "the {kind} did not connect");
             };
-            assert!(seen.contains(expected), "{kind} with {settings:?}: {seen}");
+            assert!(handshake.contains(expected), "{kind} with {settings:?}: {handshake}");
         }
     }
 }

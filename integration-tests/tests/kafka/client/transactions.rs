@@ -99,13 +99,13 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
         member_id: "stranger".into(),
         ..identity
     };
-    for wrong in [stale, unknown_member] {
+    for invalid_identity in [stale, unknown_member] {
         let mut producer = kafka.producer(Some(&unique("id")));
         let handle = producer.topic(&output).unwrap();
         producer.begin_transaction().unwrap();
         send(&mut *producer, handle, 0, "y");
         let error = loop {
-            match producer.poll_commit(&offset(9), &wrong) {
+            match producer.poll_commit(&offset(9), &invalid_identity) {
                 Ok(Step::Pending) => {}
                 Ok(Step::Done(())) => panic!("committed under a wrong identity"),
                 Err(error) => break error,

@@ -41,10 +41,10 @@ impl Java {
             .spawn()
             .unwrap();
         let tasks = Arc::new(AtomicUsize::new(0));
-        let (said, output) = (tasks.clone(), BufReader::new(process.stdout.take().unwrap()));
+        let (reported_tasks, output) = (tasks.clone(), BufReader::new(process.stdout.take().unwrap()));
         thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
-                said.store(line.parse().unwrap_or(0), SeqCst);
+                reported_tasks.store(line.parse().unwrap_or(0), SeqCst);
             }
         });
         Self {
@@ -83,12 +83,12 @@ fn migration_and_rollback_keep_exact_counts() {
     let root = tempfile::tempdir().unwrap();
     let [java_state, rust_state] = ["java", "rust"].map(|name| root.path().join(name));
     let mut sent = 0;
-    let whole = PARTITIONS as usize;
+    let all_tasks = PARTITIONS as usize;
 
     let start_java = || Java::start("counts", server.bootstrap(), "beside", &java_state);
     let java = start_java();
     feed_until("Kafka Streams has all tasks", &observer, &mut sent, || {
-        java.tasks.load(SeqCst) == whole
+        java.tasks.load(SeqCst) == all_tasks
     });
     let options = AppOptions {
         access: server.access().clone(),
@@ -111,7 +111,7 @@ fn migration_and_rollback_keep_exact_counts() {
     let binary = &counting_app();
     let rust = AppProcess::start(binary, &options, &root.path().join("rust.log")).unwrap();
     feed_until("both have tasks", &observer, &mut sent, || {
-        java.tasks.load(SeqCst) == whole / 2 && rust.first_running().is_some()
+        java.tasks.load(SeqCst) == all_tasks / 2 && rust.first_running().is_some()
     });
     java.stop();
     // Millstream becomes the leader once the session of the Java instance has expired.
@@ -121,7 +121,7 @@ fn migration_and_rollback_keep_exact_counts() {
     }
     let java = start_java();
     feed_until("Kafka Streams follows", &observer, &mut sent, || {
-        java.tasks.load(SeqCst) == whole / 2
+        java.tasks.load(SeqCst) == all_tasks / 2
     });
 
     let input = observer.read_committed("in").unwrap();
@@ -164,7 +164,7 @@ async fn start_rust(server: &KafkaServer, application_id: &str, dir: &Path, topo
 }
 
 /// Writes a record that joins with an earlier one, and waits for the result.
-fn joined(observer: &Observer, topic: &str, key: &str, value: &str, expected: &str) {
+fn produce_and_await_join(observer: &Observer, topic: &str, key: &str, value: &str, expected: &str) {
     observer.produce(topic, &[NewRecord::new(key, value)]).unwrap();
     until(&format!("{expected} is joined"), || {
         let results = observer.read_committed("joined").unwrap();
@@ -173,7 +173,7 @@ fn joined(observer: &Observer, topic: &str, key: &str, value: &str, expected: &s
 }
 
 #[test]
-fn streams_group_with_several_joins_accepts_either_library_second() {
+fn either_library_can_take_over_a_streams_group_with_several_joins() {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
     observer
@@ -191,19 +191,19 @@ fn streams_group_with_several_joins_accepts_either_library_second() {
     let java = start_java("first-java");
     has_tasks(&java);
     observer.produce("names", &[NewRecord::new("tea", "Tea")]).unwrap();
-    joined(&observer, "prices", "tea", "3", "3|Tea");
+    produce_and_await_join(&observer, "prices", "tea", "3", "3|Tea");
     java.stop();
     let rust = start_rust("first-java");
-    joined(&observer, "prices", "tea", "4", "4|Tea");
+    produce_and_await_join(&observer, "prices", "tea", "4", "4|Tea");
     stop_rust(rust);
 
     let rust = start_rust("first-rust");
     observer.produce("addresses", &[NewRecord::new("ann", "Bern")]).unwrap();
-    joined(&observer, "orders", "ann", "tea", "tea|Bern");
+    produce_and_await_join(&observer, "orders", "ann", "tea", "tea|Bern");
     stop_rust(rust);
     let java = start_java("first-rust");
     has_tasks(&java);
-    joined(&observer, "orders", "ann", "milk", "milk|Bern");
+    produce_and_await_join(&observer, "orders", "ann", "milk", "milk|Bern");
     java.stop();
 }
 
@@ -245,7 +245,7 @@ fn finals() -> Topology {
 }
 
 #[test]
-fn kafka_streams_takes_an_application_back_with_its_state() {
+fn a_rollback_to_kafka_streams_keeps_the_state() {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
     for topic in sales_topics().iter().map(String::as_str).chain(["refunds", "finals"]) {

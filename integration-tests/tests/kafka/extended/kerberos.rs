@@ -67,7 +67,7 @@ fn application_reauthenticates_and_reports_missing_credentials() {
     observer.create_topics(&["in", "out"], 2).unwrap();
     let directory = tempfile::tempdir().unwrap();
 
-    let without = start(&realm, port, directory.path(), None);
+    let app_without_keytab = start(&realm, port, directory.path(), None);
     let begin = Instant::now();
     let log = directory.path().join("log");
     let message = loop {
@@ -79,7 +79,7 @@ fn application_reauthenticates_and_reports_missing_credentials() {
         std::thread::sleep(Duration::from_millis(50));
     };
     assert!(message.contains("KRB5_CLIENT_KTNAME"), "{message}");
-    drop(without);
+    drop(app_without_keytab);
 
     let app = start(&realm, port, directory.path(), Some(&ada));
     assert!(

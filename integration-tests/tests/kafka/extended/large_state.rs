@@ -14,13 +14,13 @@ const RECORDS: u64 = 1_500_000;
 const KEYS: u64 = 1_000_000;
 const BATCH: u64 = 50_000;
 /// The limit for the changelog records that a restart may restore. It exceeds the size of one transaction.
-const TAIL: u64 = 50_000;
+const MAX_RESTORED_RECORDS: u64 = 50_000;
 const STATE_MEMORY_BYTES: u64 = 32 << 20;
 const CACHE_BYTES: u64 = 10 << 20;
 /// The default of `uncommitted_bytes`.
 const UNCOMMITTED_BYTES: u64 = 16 << 20;
 /// The allowance for code, clients and threads on top of the budgets.
-const BESIDE_BUDGETS_BYTES: u64 = 64 << 20;
+const OVERHEAD_BYTES: u64 = 64 << 20;
 /// The longest wait for the next commit.
 const SETTLE: Duration = Duration::from_secs(60);
 
@@ -70,13 +70,13 @@ fn check_memory(app: &AppProcess, id: &str, budgets: u64) {
     let peak = app.peak_memory_bytes().unwrap();
     println!("{id}: peak memory {} MiB, budgets {} MiB", peak >> 20, budgets >> 20);
     assert!(
-        peak < budgets + BESIDE_BUDGETS_BYTES,
+        peak < budgets + OVERHEAD_BYTES,
         "{id}: peak memory {peak}, budgets {budgets}"
     );
 }
 
 #[test]
-fn a_million_keys_stay_in_the_budget_and_a_kill_restores_the_tail() {
+fn a_million_keys_fit_the_memory_budget_and_a_restart_restores_few_records() {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
     observer.create_topics(&["in", "eos-out", "alos-out"], 2).unwrap();
@@ -98,7 +98,7 @@ fn a_million_keys_stay_in_the_budget_and_a_kill_restores_the_tail() {
     let (after_ms, restored) = app.wait_until_running(Duration::from_secs(60)).unwrap();
     println!("eos: running {after_ms} ms after the restart, {restored} of {changelog} changelog records restored");
     // Each commit is written to the local database before the next begins, so at most one transaction is restored.
-    assert!(restored < TAIL, "{restored} records restored");
+    assert!(restored < MAX_RESTORED_RECORDS, "{restored} records restored");
     assert!(app.stop(Duration::from_secs(20)).unwrap());
 
     let app = start(root, server.access(), "alos", false, CACHE_BYTES);

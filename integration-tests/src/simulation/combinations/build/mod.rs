@@ -20,7 +20,7 @@ pub(super) const MAX_DELAY_MS: i64 = 50;
 const IDLE_DELAY_MS: i64 = 200;
 
 #[derive(Clone)]
-enum Built {
+enum BuiltNode {
     Stream(Stream),
     Table(Table),
     Windowed(KTable<Windowed<i64>, i64>),
@@ -31,7 +31,7 @@ struct NodeBuilder<'a> {
     plan: &'a Plan,
     builder: &'a StreamsBuilder,
     rules: Option<&'a GlobalKTable<i64, i64>>,
-    built: &'a [Built],
+    built: &'a [BuiltNode],
     node: &'a Node,
     algebra: Algebra,
     /// The absolute timestamp that corresponds to time zero in the plan.
@@ -63,7 +63,7 @@ impl TableKey for Windowed<i64> {
 }
 
 /// Builds a topology of the plan's first `nodes` nodes. The node with the index `output` writes the output topic.
-fn define(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Result<Topology, String> {
+fn build_topology(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Result<Topology, String> {
     let builder = StreamsBuilder::new();
     if plan.ordered {
         let ordered = EventTime::ordered().max_delay(ms(MAX_DELAY_MS));
@@ -95,31 +95,31 @@ fn define(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Resu
 }
 
 pub(super) fn earlier_topology(plan: &Plan, nodes: usize, origin: i64) -> Result<Topology, String> {
-    define(plan, nodes, None, origin)
+    build_topology(plan, nodes, None, origin)
 }
 
 pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
     let whole = plan.with_branch();
-    define(&whole, whole.nodes.len(), plan.nodes.len().checked_sub(1), origin)
+    build_topology(&whole, whole.nodes.len(), plan.nodes.len().checked_sub(1), origin)
 }
 
-fn write_output(plan: &Plan, last: &Built, origin: i64) {
+fn write_output(plan: &Plan, last: &BuiltNode, origin: i64) {
     match last {
-        Built::Stream(stream) => stream.to(plan.produced()),
-        Built::Table(table) if plan.table_to_topic => table.to_stream().to(plan.produced()),
-        Built::Table(table) => table
+        BuiltNode::Stream(stream) => stream.to(plan.produced()),
+        BuiltNode::Table(table) if plan.table_to_topic => table.to_stream().to(plan.produced()),
+        BuiltNode::Table(table) => table
             .to_stream()
             .map_values(|value| value.unwrap_or(DELETED))
             .to(plan.produced()),
-        Built::Windowed(table) => table
+        BuiltNode::Windowed(table) => table
             .to_stream()
             .map(move |key, value| (key.relative(origin).code(), value.unwrap_or(DELETED)))
-            .to(plan.produced().partitioner(by_id)),
+            .to(plan.produced().partitioner(partition_by_key_id)),
     }
 }
 
 /// Partitions by the key without its window, so that all windows of a key stay in the partition of its task.
-fn by_id(_topic: &str, code: &i64, _value: &i64, count: i32) -> Option<Vec<i32>> {
+fn partition_by_key_id(_topic: &str, code: &i64, _value: &i64, count: i32) -> Option<Vec<i32>> {
     Some(vec![partition(Key::id_of(*code), count)])
 }
 
@@ -128,20 +128,20 @@ impl NodeBuilder<'_> {
         format!("node-{}", self.built.len())
     }
 
-    fn input(&self, side: usize) -> Option<&Built> {
+    fn input(&self, side: usize) -> Option<&BuiltNode> {
         self.built.get(*self.node.inputs.get(side)?)
     }
 
     fn stream(&self, side: usize) -> Option<&Stream> {
         match self.input(side)? {
-            Built::Stream(stream) => Some(stream),
+            BuiltNode::Stream(stream) => Some(stream),
             _ => None,
         }
     }
 
     fn table(&self, side: usize) -> Option<&Table> {
         match self.input(side)? {
-            Built::Table(table) => Some(table),
+            BuiltNode::Table(table) => Some(table),
             _ => None,
         }
     }
@@ -166,12 +166,12 @@ impl NodeBuilder<'_> {
         Some(grouped)
     }
 
-    fn add(&self) -> Option<Built> {
+    fn add(&self) -> Option<BuiltNode> {
         let (algebra, topic) = (self.algebra, self.plan.consumed(self.built.len(), self.origin));
         let stream = match self.node.op {
             Op::Source { .. } if self.plan.shifts_names => self.builder.stream(topic).filter(|_, _| true),
             Op::Source { .. } => self.plan.ingress.stream(self.builder, topic, self.rules),
-            Op::SourceTable { .. } => return Some(Built::Table(self.builder.table_with(topic, self.store()))),
+            Op::SourceTable { .. } => return Some(BuiltNode::Table(self.builder.table_with(topic, self.store()))),
             Op::Filter { modulus } => self.stream(0)?.filter(move |k, v| algebra.keeps(*k, *v, modulus)),
             Op::FlatMap => self
                 .stream(0)?
@@ -196,10 +196,10 @@ impl NodeBuilder<'_> {
             Op::Collections { ttl, fixed_key } => self.collections(ttl, fixed_key)?,
             Op::Join(join) => self.join_streams(join)?,
             Op::Lookup { left, grace } => self.lookup(left, grace)?,
-            Op::Window(window) => return self.windows(window).map(Built::Windowed),
+            Op::Window(window) => return self.windows(window).map(BuiltNode::Windowed),
             _ => return self.table_operator(),
         };
-        Some(Built::Stream(stream))
+        Some(BuiltNode::Stream(stream))
     }
 
     fn join_streams(&self, join: Join) -> Option<Stream> {

@@ -3,8 +3,8 @@
 use millstream::prelude::*;
 
 use super::super::functions::{Algebra, foreign_key};
-use super::super::plan::{JoinType, Op, Shape};
-use super::{Built, NodeBuilder, Table, TableKey, ms, or_zero};
+use super::super::plan::{JoinType, Op, OutputShape};
+use super::{BuiltNode, NodeBuilder, Table, TableKey, ms, or_zero};
 
 struct Transformer(Algebra);
 
@@ -15,7 +15,7 @@ impl ValueTransformer<i64, i64, i64> for Transformer {
 }
 
 impl NodeBuilder<'_> {
-    pub(super) fn table_operator(&self) -> Option<Built> {
+    pub(super) fn table_operator(&self) -> Option<BuiltNode> {
         let algebra = self.algebra;
         let rows = || Some(self.stream(0)?.map_values_with_key(move |k, v| algebra.row(*k, *v)));
         let table = match self.node.op {
@@ -37,35 +37,39 @@ impl NodeBuilder<'_> {
             Op::ForeignKey { left } => self.join_foreign(left)?,
             _ => {
                 return match self.input(0)? {
-                    Built::Table(table) => self.with_any_key(table, Built::Table),
-                    Built::Windowed(table) => self.with_any_key(table, Built::Windowed),
-                    Built::Stream(_) => None,
+                    BuiltNode::Table(table) => self.operator_for_any_key(table, BuiltNode::Table),
+                    BuiltNode::Windowed(table) => self.operator_for_any_key(table, BuiltNode::Windowed),
+                    BuiltNode::Stream(_) => None,
                 };
             }
         };
-        Some(Built::Table(table))
+        Some(BuiltNode::Table(table))
     }
 
-    fn with_any_key<K: TableKey>(&self, table: &KTable<K, i64>, same: fn(KTable<K, i64>) -> Built) -> Option<Built> {
+    fn operator_for_any_key<K: TableKey>(
+        &self,
+        table: &KTable<K, i64>,
+        wrap_table: fn(KTable<K, i64>) -> BuiltNode,
+    ) -> Option<BuiltNode> {
         let (algebra, origin) = (self.algebra, self.origin);
         let group = move |key: &K, value: &i64, groups| algebra.new_key(key.relative(origin).id, *value, groups);
         Some(match self.node.op {
-            Op::ToStream if self.plan.nodes[self.node.inputs[0]].shape == Shape::Table => {
+            Op::ToStream if self.plan.nodes[self.node.inputs[0]].shape == OutputShape::Table => {
                 let updates = self.table(0)?.to_stream();
-                Built::Stream(updates.map_values_with_key(move |k, v| algebra.update(k.relative(origin), *v)))
+                BuiltNode::Stream(updates.map_values_with_key(move |k, v| algebra.update(k.relative(origin), *v)))
             }
-            Op::ToStream => Built::Stream(table.to_stream().map(move |key, value| {
+            Op::ToStream => BuiltNode::Stream(table.to_stream().map(move |key, value| {
                 let key = key.relative(origin);
                 (key.id, algebra.update(key, *value))
             })),
             Op::TableFilter { modulus } => {
-                same(table.filter(move |k, v| algebra.keeps(k.relative(origin).id, *v, modulus)))
+                wrap_table(table.filter(move |k, v| algebra.keeps(k.relative(origin).id, *v, modulus)))
             }
             Op::TimeLimit(limit) => {
-                same(table.suppress(Suppressed::until_time_limit(ms(limit), BufferConfig::unbounded())))
+                wrap_table(table.suppress(Suppressed::until_time_limit(ms(limit), BufferConfig::unbounded())))
             }
             Op::Regroup { groups } => {
-                Built::Table(table.group_by(move |k, v| (group(k, v, groups), *v)).aggregate_with(
+                BuiltNode::Table(table.group_by(move |k, v| (group(k, v, groups), *v)).aggregate_with(
                     || 0,
                     move |_, value, all| algebra.add(all, *value),
                     move |_, value, all| algebra.subtract(all, *value),
@@ -74,7 +78,7 @@ impl NodeBuilder<'_> {
             }
             Op::TopN { n, groups } => {
                 let top = table.top_n(&self.name(), n, move |k, v| group(k, v, groups), |score| *score);
-                Built::Table(top.map_values(move |ranks| {
+                BuiltNode::Table(top.map_values(move |ranks| {
                     algebra.ranking(ranks.iter().map(|(key, score)| (key.relative(origin), *score)))
                 }))
             }

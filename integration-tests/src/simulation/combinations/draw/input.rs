@@ -2,7 +2,7 @@
 //! empty.
 
 use super::super::super::scenarios::{Draw, pick};
-use super::super::plan::{CLOSING_KEY, Input, Plan, Promise, partition};
+use super::super::plan::{CLOSING_KEY, Contract, Input, Plan, partition};
 
 /// The first timestamp. It leaves room for out-of-order records and for windows that start before the first record.
 const START: i64 = 500;
@@ -14,10 +14,10 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
     // With `NoLoss`, each record's value is one bit that identifies the record. At most 50 bits are used.
     let count = pick(
         draw,
-        &[20, 30, 40, if plan.promise == Promise::NoLoss { 50 } else { 80 }],
+        &[20, 30, 40, if plan.contract == Contract::NoLoss { 50 } else { 80 }],
     );
     let (keys, is_skewed) = (pick(draw, &[2, 4, 4, 8]), draw.below(2) == 0);
-    let is_disordered = plan.promise == Promise::Ordered && draw.below(2) == 0;
+    let is_disordered = plan.contract == Contract::Ordered && draw.below(2) == 0;
     let gaps = pick(draw, &[&[0, 0, 10][..], &[0, 10, 10, 20], &[0, 0, 10, 10, 20, 50, 150]]);
     // Each pause is `(source, partition, record numbers)`. The partition receives none of these records.
     let mut pauses = Vec::new();
@@ -52,7 +52,7 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
         } else if let Some(last) = input.last() {
             time = time.max(last.time);
         }
-        let value = if plan.promise == Promise::NoLoss {
+        let value = if plan.contract == Contract::NoLoss {
             1 << n
         } else {
             1 + draw.below(1_000) as i64
@@ -64,7 +64,7 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
             time,
         });
     }
-    if matches!(plan.promise, Promise::Unordered | Promise::NoLoss) {
+    if matches!(plan.contract, Contract::Unordered | Contract::NoLoss) {
         input.extend(closing_records(plan, now));
     }
     input
@@ -78,7 +78,7 @@ pub(in super::super) fn closing_records(plan: &Plan, now: i64) -> Vec<Input> {
     let holders = plan.nodes.iter().filter(|node| node.op.span() > 0).count() as i64;
     for n in 1..=2 + holders {
         let (value, time) = (
-            if plan.promise == Promise::NoLoss { 0 } else { n },
+            if plan.contract == Contract::NoLoss { 0 } else { n },
             now + n * CLOSING_INTERVAL,
         );
         input.extend(plan.sources().map(|source| Input {

@@ -14,17 +14,17 @@ pub(super) use rules::FOLLOW_FOREIGN_KEYS;
 use super::super::scenarios::{Draw, pick};
 use super::build;
 use super::model::{self, Results};
-use super::plan::{Node, Op, Plan, Promise, Shape};
+use super::plan::{Contract, Node, Op, OutputShape, Plan};
 
 /// Returns a plan whose results are defined and not empty, and those results.
-pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
+pub(super) fn plan(draw: &mut Draw, contract: Contract) -> (Plan, Results) {
     loop {
-        let mut generator = Generator::new(draw, promise);
-        if generator.topology().is_none() || is_reported(&generator.plan) {
+        let mut generator = Generator::new(draw, contract);
+        if generator.topology().is_none() || has_known_limitation(&generator.plan) {
             continue;
         }
         let mut plan = generator.plan;
-        if promise == Promise::Backfill {
+        if contract == Contract::Backfill {
             plan.earlier_nodes = Some(1 + draw.below(plan.nodes.len() as u64 - 1) as usize);
         }
         for _ in 0..3 {
@@ -37,26 +37,26 @@ pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
 }
 
 /// Parts of the error and warning messages in which `build()` reports that a topology's results are not defined.
-const EXCEPTIONS: [&str; 4] = [
+const LIMITATION_MESSAGES: [&str; 4] = [
     "Async::allow_reordering",
     "close_when_idle cannot advance",
     "KSTREAM-DEDUPLICATE-",
     "both sides of",
 ];
 
-/// Returns whether `build()` reports one of the `EXCEPTIONS` for the plan's topology.
-pub(super) fn is_reported(plan: &Plan) -> bool {
-    let has_exceptions = |node: &Node| {
+/// Returns whether `build()` reports one of the `LIMITATION_MESSAGES` for the plan's topology.
+pub(super) fn has_known_limitation(plan: &Plan) -> bool {
+    let may_have_limitation = |node: &Node| {
         matches!(
             node.op,
             Op::Async { .. } | Op::ForeignKey { .. } | Op::Deduplicate { .. } | Op::TableJoin(_)
         )
     };
-    if !plan.nodes.iter().chain(&plan.branch).any(has_exceptions) {
+    if !plan.nodes.iter().chain(&plan.branch).any(may_have_limitation) {
         return false;
     }
     let text = build::topology(plan, 0).map_or_else(|error| error, |topology| topology.warnings().concat());
-    EXCEPTIONS.iter().any(|exception| text.contains(exception))
+    LIMITATION_MESSAGES.iter().any(|exception| text.contains(exception))
 }
 
 /// Returns the model's results, or `None` if the plan's settings do not guarantee them.
@@ -65,7 +65,7 @@ pub(super) fn results(plan: &Plan) -> Option<Results> {
         return None;
     }
     // Only an ordered topology under exactly-once determines which records are late. Other plans must have none.
-    let results = model::run(plan).filter(|results| plan.promise == Promise::Ordered || results.missed == 0);
+    let results = model::run(plan).filter(|results| plan.contract == Contract::Ordered || results.late_updates == 0);
     results.filter(|results| plan.change.iter().all(|change| change.is_defined(plan, results)))
 }
 
@@ -104,18 +104,18 @@ pub(super) struct Generator<'a> {
 }
 
 impl<'a> Generator<'a> {
-    fn new(draw: &'a mut Draw, promise: Promise) -> Self {
-        let ordered = promise == Promise::Ordered || (promise != Promise::Unordered && draw.below(2) == 0);
+    fn new(draw: &'a mut Draw, contract: Contract) -> Self {
+        let ordered = contract == Contract::Ordered || (contract != Contract::Unordered && draw.below(2) == 0);
         let plan = Plan {
-            promise,
+            contract,
             ordered,
-            exactly_once: !matches!(promise, Promise::NoLoss | Promise::Convergence),
-            closes_when_idle: promise == Promise::Ordered && draw.below(6) == 0,
+            exactly_once: !matches!(contract, Contract::NoLoss | Contract::Convergence),
+            closes_when_idle: contract == Contract::Ordered && draw.below(6) == 0,
             caches: draw.below(2) == 0,
             table_to_topic: draw.below(4) == 0,
             output_partitions: 1,
             // Without ordering, the records that close the last windows advance only the time of their own partition.
-            partitions: match ordered || matches!(promise, Promise::Convergence | Promise::Backfill) {
+            partitions: match ordered || matches!(contract, Contract::Convergence | Contract::Backfill) {
                 true => pick(draw, &[1, 2, 2, 2, 3]),
                 false => 1,
             },
@@ -148,12 +148,12 @@ impl<'a> Generator<'a> {
         let (source, length) = (self.source()?, self.pick(&[2, 2, 3, 3, 4]));
         let last = self.chain(source, length)?;
         // The order of a key's results is defined only if one task writes them.
-        self.partitioned(last, true)
+        self.repartition_if_rekeyed(last, true)
     }
 
     fn source(&mut self) -> Option<usize> {
-        let has_only_tables = matches!(self.plan.promise, Promise::Convergence | Promise::Backfill);
-        if has_only_tables || (self.plan.promise != Promise::NoLoss && self.one_in(8)) {
+        let has_only_tables = matches!(self.plan.contract, Contract::Convergence | Contract::Backfill);
+        if has_only_tables || (self.plan.contract != Contract::NoLoss && self.one_in(8)) {
             let ttl = self.pick(&[None, None, Some(50), Some(200)]);
             return self.add(Op::SourceTable { ttl }, &[]);
         }
@@ -199,13 +199,13 @@ impl<'a> Generator<'a> {
 
     /// Converts a node into a stream, and sometimes changes its key.
     fn stream(&mut self, mut at: usize) -> Option<usize> {
-        if self.node(at).shape != Shape::Stream {
+        if self.node(at).shape != OutputShape::Stream {
             at = self.add(Op::ToStream, &[at])?;
         }
         if self.one_in(4) { self.select_key(at) } else { Some(at) }
     }
 
-    fn partitioned(&mut self, at: usize, explicit: bool) -> Option<usize> {
+    fn repartition_if_rekeyed(&mut self, at: usize, explicit: bool) -> Option<usize> {
         match self.node(at).rekeyed {
             true => self.add(Op::Repartition { explicit }, &[at]),
             false => Some(at),
@@ -213,16 +213,16 @@ impl<'a> Generator<'a> {
     }
 
     /// Adds an operator for which the DSL repartitions the input automatically if the key has changed.
-    fn keyed(&mut self, op: Op, at: usize) -> Option<usize> {
+    fn add_keyed(&mut self, op: Op, at: usize) -> Option<usize> {
         let (stream, explicit) = (self.stream(at)?, self.one_in(4));
-        let input = self.partitioned(stream, explicit)?;
+        let input = self.repartition_if_rekeyed(stream, explicit)?;
         self.add(op, &[input])
     }
 
     /// Adds an operator for which the DSL does not repartition. A changed key needs an explicit `repartition` first.
-    fn local(&mut self, op: Op, at: usize) -> Option<usize> {
+    fn add_local(&mut self, op: Op, at: usize) -> Option<usize> {
         let stream = self.stream(at)?;
-        let input = self.partitioned(stream, true)?;
+        let input = self.repartition_if_rekeyed(stream, true)?;
         self.add(op, &[input])
     }
 
@@ -230,10 +230,12 @@ impl<'a> Generator<'a> {
     fn table(&mut self, at: usize, windowed: bool) -> Option<usize> {
         let shape = self.node(at).shape;
         match shape {
-            Shape::Table => Some(at),
-            Shape::Windowed if windowed => Some(at),
-            _ if self.plan.promise == Promise::NoLoss || self.one_in(3) => self.keyed(Op::Aggregate { ttl: None }, at),
-            _ => self.keyed(Op::ToTable { ttl: None }, at),
+            OutputShape::Table => Some(at),
+            OutputShape::Windowed if windowed => Some(at),
+            _ if self.plan.contract == Contract::NoLoss || self.one_in(3) => {
+                self.add_keyed(Op::Aggregate { ttl: None }, at)
+            }
+            _ => self.add_keyed(Op::ToTable { ttl: None }, at),
         }
     }
 
@@ -243,7 +245,7 @@ impl<'a> Generator<'a> {
         if self.depth > 1 {
             return None;
         }
-        let start = if self.plan.promise == Promise::Unordered || self.one_in(3) {
+        let start = if self.plan.contract == Contract::Unordered || self.one_in(3) {
             let mut fork = at;
             while let Some(input) = self.node(fork).inputs.first().copied()
                 && (self.node(fork).op == Op::Repartition { explicit: false } || !self.one_in(3))
@@ -254,14 +256,14 @@ impl<'a> Generator<'a> {
                 return None;
             }
             let (op, shape) = (Op::Filter { modulus: 2 }, self.node(fork).shape);
-            if shape == Shape::Stream && self.plan.ordered && self.one_in(2) {
+            if shape == OutputShape::Stream && self.plan.ordered && self.one_in(2) {
                 let stream = self.stream(at)?;
                 at = self.add(Op::Repartition { explicit: true }, &[stream])?;
                 let branch = self.add(op, &[fork])?;
                 self.add(Op::Repartition { explicit: true }, &[branch])?
             } else {
                 self.add(
-                    if shape == Shape::Stream {
+                    if shape == OutputShape::Stream {
                         op
                     } else {
                         Op::TableFilter { modulus: 3 }
@@ -280,20 +282,23 @@ impl<'a> Generator<'a> {
     }
 
     /// Adds an operator on two co-partitioned streams.
-    fn of_streams(&mut self, op: Op, at: usize) -> Option<usize> {
+    fn add_on_streams(&mut self, op: Op, at: usize) -> Option<usize> {
         let [left, right] = self.two_inputs(at)?;
         let (left, right) = (self.stream(left)?, self.stream(right)?);
-        let inputs = [self.partitioned(left, false)?, self.partitioned(right, false)?];
+        let inputs = [
+            self.repartition_if_rekeyed(left, false)?,
+            self.repartition_if_rekeyed(right, false)?,
+        ];
         self.add(op, &inputs)
     }
 
-    fn of_tables(&mut self, op: Op, at: usize) -> Option<usize> {
+    fn add_on_tables(&mut self, op: Op, at: usize) -> Option<usize> {
         let [left, right] = self.two_inputs(at)?;
         let inputs = [self.table(left, false)?, self.table(right, false)?];
         self.add(op, &inputs)
     }
 
-    fn of_table(&mut self, op: Op, at: usize) -> Option<usize> {
+    fn add_on_table(&mut self, op: Op, at: usize) -> Option<usize> {
         let table = self.table(at, !matches!(op, Op::TableMap { .. }))?;
         self.add(op, &[table])
     }

@@ -2,7 +2,7 @@
 //! multiples of 10 ms, so that some records arrive exactly when a timer fires or a window closes.
 
 use super::super::functions::{Algebra, Timers};
-use super::super::plan::{Calls, Defined, Emit, Join, JoinType, Op, Promise, Window, Windows};
+use super::super::plan::{Calls, Contract, Defined, Emit, Join, JoinType, Op, Window, Windows};
 use super::Generator;
 
 /// Appends an operator, and any conversions that it needs, to a node. Returns the index of the last new node.
@@ -31,13 +31,13 @@ pub(in super::super) const OPERATORS: [(&str, Add); 36] = [
     ("timers", |g, at| g.timers(at)),
     ("async", |g, at| g.calls(at)),
     ("rolling", |g, at| g.rolling(at)),
-    ("deduplicate", |g, at| { let within = g.duration(); g.keyed(Op::Deduplicate { within }, at) }),
+    ("deduplicate", |g, at| { let within = g.duration(); g.add_keyed(Op::Deduplicate { within }, at) }),
     ("collections", |g, at| g.collections(at)),
-    ("to_table", |g, at| g.keyed(Op::ToTable { ttl: None }, at)),
-    ("table with TTL", |g, at| { let ttl = Some(g.duration()); g.keyed(Op::ToTable { ttl }, at) }),
-    ("aggregate", |g, at| g.keyed(Op::Aggregate { ttl: None }, at)),
-    ("aggregate with TTL", |g, at| { let ttl = Some(g.duration()); g.keyed(Op::Aggregate { ttl }, at) }),
-    ("cogroup", |g, at| { let ttl = g.ttl(); g.of_streams(Op::Aggregate { ttl }, at) }),
+    ("to_table", |g, at| g.add_keyed(Op::ToTable { ttl: None }, at)),
+    ("table with TTL", |g, at| { let ttl = Some(g.duration()); g.add_keyed(Op::ToTable { ttl }, at) }),
+    ("aggregate", |g, at| g.add_keyed(Op::Aggregate { ttl: None }, at)),
+    ("aggregate with TTL", |g, at| { let ttl = Some(g.duration()); g.add_keyed(Op::Aggregate { ttl }, at) }),
+    ("cogroup", |g, at| { let ttl = g.ttl(); g.add_on_streams(Op::Aggregate { ttl }, at) }),
     ("tumbling", |g, at| g.window(TUMBLING, Emit::Updates, at)),
     ("tumbling on close", |g, at| g.window(TUMBLING, Emit::OnClose, at)),
     ("hopping", |g, at| g.window(HOPPING, Emit::Updates, at)),
@@ -53,13 +53,13 @@ pub(in super::super) const OPERATORS: [(&str, Add); 36] = [
     ("outer stream join", |g, at| g.join(JoinType::Outer, at)),
     ("stream-table join", |g, at| g.lookup(None, at)),
     ("join with grace", |g, at| { let grace = Some(g.duration()); g.lookup(grace, at) }),
-    ("suppress with limit", |g, at| { let limit = g.duration(); g.of_table(Op::TimeLimit(limit), at) }),
-    ("table filter", |g, at| g.of_table(Op::TableFilter { modulus: 3 }, at)),
-    ("table map", |g, at| { let ttl = g.ttl(); g.of_table(Op::TableMap { ttl }, at) }),
+    ("suppress with limit", |g, at| { let limit = g.duration(); g.add_on_table(Op::TimeLimit(limit), at) }),
+    ("table filter", |g, at| g.add_on_table(Op::TableFilter { modulus: 3 }, at)),
+    ("table map", |g, at| { let ttl = g.ttl(); g.add_on_table(Op::TableMap { ttl }, at) }),
     ("table join", |g, at| g.table_join(at)),
     ("table aggregation", |g, at| g.regroup(at)),
     ("top_n", |g, at| g.top_n(at)),
-    ("foreign-key join", |g, at| { let left = g.one_in(2); g.of_tables(Op::ForeignKey { left }, at) }),
+    ("foreign-key join", |g, at| { let left = g.one_in(2); g.add_on_tables(Op::ForeignKey { left }, at) }),
 ];
 
 impl Generator<'_> {
@@ -72,10 +72,10 @@ impl Generator<'_> {
     }
 
     fn grace(&mut self, at: usize) -> i64 {
-        match self.plan.promise {
-            Promise::Ordered => self.pick(&[0, 0, 10, 40]),
+        match self.plan.contract {
+            Contract::Ordered => self.pick(&[0, 0, 10, 40]),
             // Without ordering, the grace period must exceed the time for which upstream operators delay records.
-            Promise::Unordered if self.node(at).defined != Defined::Sequence => {
+            Contract::Unordered if self.node(at).defined != Defined::Sequence => {
                 self.node(at).hold + self.node(at).op.span() + 100
             }
             _ => self.pick(&[10, 70]),
@@ -90,7 +90,7 @@ impl Generator<'_> {
     fn rekey(&mut self, at: usize) -> Option<usize> {
         let stream = self.stream(at)?;
         let rekeyed = self.select_key(stream)?;
-        self.partitioned(rekeyed, true)
+        self.repartition_if_rekeyed(rekeyed, true)
     }
 
     fn merge(&mut self, at: usize) -> Option<usize> {
@@ -107,7 +107,7 @@ impl Generator<'_> {
             sets_past: self.one_in(3),
             burst: self.pick(&[0, 0, 0, 3, 20]),
         };
-        self.keyed(Op::Timers(timers), at)
+        self.add_keyed(Op::Timers(timers), at)
     }
 
     fn calls(&mut self, at: usize) -> Option<usize> {
@@ -117,7 +117,7 @@ impl Generator<'_> {
             capacity: self.pick(&[2, 8, 1_000]),
         };
         if calls == Calls::Stateful {
-            self.local(op, at)
+            self.add_local(op, at)
         } else {
             self.stateless(op, at)
         }
@@ -127,7 +127,7 @@ impl Generator<'_> {
         let (horizon, grace) = (self.duration(), self.grace(at));
         // This is not a random choice, because one more random number would change the topologies of recorded seeds.
         let filters = at % 3 == 2;
-        self.keyed(
+        self.add_keyed(
             Op::Rolling {
                 horizon,
                 grace,
@@ -139,7 +139,7 @@ impl Generator<'_> {
 
     fn collections(&mut self, at: usize) -> Option<usize> {
         let (ttl, fixed_key) = (self.duration(), self.one_in(2));
-        self.local(Op::Collections { ttl, fixed_key }, at)
+        self.add_local(Op::Collections { ttl, fixed_key }, at)
     }
 
     fn any_windows(&mut self) -> &'static [Windows] {
@@ -151,24 +151,24 @@ impl Generator<'_> {
             windows: self.pick(of),
             grace: self.grace(at),
             emit,
-            keeps_late: self.plan.promise == Promise::NoLoss || !self.one_in(3),
+            keeps_late: self.plan.contract == Contract::NoLoss || !self.one_in(3),
         })
     }
 
     fn window(&mut self, of: &[Windows], emit: Emit, at: usize) -> Option<usize> {
         let op = self.window_op(of, emit, at);
-        self.keyed(op, at)
+        self.add_keyed(op, at)
     }
 
     fn windowed_cogroup(&mut self, at: usize) -> Option<usize> {
         let (windows, emit) = (self.any_windows(), self.pick(&[Emit::Updates, Emit::Suppressed]));
         let op = self.window_op(windows, emit, at);
-        self.of_streams(op, at)
+        self.add_on_streams(op, at)
     }
 
     fn join(&mut self, join: JoinType, at: usize) -> Option<usize> {
         let (before, after, grace) = (self.pick(&[0, 10, 30]), self.pick(&[10, 30]), self.grace(at));
-        self.of_streams(
+        self.add_on_streams(
             Op::Join(Join {
                 join,
                 before,
@@ -182,24 +182,24 @@ impl Generator<'_> {
     fn lookup(&mut self, grace: Option<i64>, at: usize) -> Option<usize> {
         let [stream, table] = self.two_inputs(at)?;
         let table = match grace.is_some() || self.one_in(8) {
-            true => self.keyed(Op::Versioned, table)?,
+            true => self.add_keyed(Op::Versioned, table)?,
             false => self.table(table, false)?,
         };
         let stream = self.stream(stream)?;
-        let stream = self.partitioned(stream, false)?;
+        let stream = self.repartition_if_rekeyed(stream, false)?;
         // An inner join could drop one of the records that close the last windows.
-        let left = self.plan.promise != Promise::Ordered || !self.one_in(3);
+        let left = self.plan.contract != Contract::Ordered || !self.one_in(3);
         self.add(Op::Lookup { left, grace }, &[stream, table])
     }
 
     fn table_join(&mut self, at: usize) -> Option<usize> {
         let join = self.pick(&[JoinType::Inner, JoinType::Left, JoinType::Outer]);
-        self.of_tables(Op::TableJoin(join), at)
+        self.add_on_tables(Op::TableJoin(join), at)
     }
 
     fn regroup(&mut self, at: usize) -> Option<usize> {
         let groups = self.pick(&[1, 2, 3]);
-        let sums = self.of_table(Op::Regroup { groups }, at)?;
+        let sums = self.add_on_table(Op::Regroup { groups }, at)?;
         if self.node(sums).algebra != Algebra::Sum {
             return Some(sums);
         }
@@ -209,6 +209,6 @@ impl Generator<'_> {
 
     fn top_n(&mut self, at: usize) -> Option<usize> {
         let (n, groups) = (self.pick(&[1, 2, 4]), self.pick(&[1, 2, 3]));
-        self.of_table(Op::TopN { n, groups }, at)
+        self.add_on_table(Op::TopN { n, groups }, at)
     }
 }

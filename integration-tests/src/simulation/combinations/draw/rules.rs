@@ -1,8 +1,10 @@
 //! Decides which properties of an operator's output are *defined*, that is, guaranteed and therefore compared with the
-//! model. This depends on the operator's inputs and on the application's settings (the plan's `Promise`).
+//! model. This depends on the operator's inputs and on the application's settings (the plan's `Contract`).
 
 use super::super::functions::Algebra;
-use super::super::plan::{Calls, Defined, Emit, Join, JoinType, Node, Op, Plan, Promise, Shape, Window, Windows};
+use super::super::plan::{
+    Calls, Contract, Defined, Emit, Join, JoinType, Node, Op, OutputShape, Plan, Window, Windows,
+};
 
 /// The names of the operators that may be downstream of a foreign-key join. They are those of [`converges`].
 pub(in super::super) const FOLLOW_FOREIGN_KEYS: [&str; 6] = [
@@ -32,27 +34,27 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
     let parents = || inputs.iter().map(|n| &plan.nodes[*n]);
     let input = parents().map(|node| node.defined).max().unwrap_or(Defined::Sequence);
     let shape = match op {
-        Op::Window(_) => Shape::Windowed,
+        Op::Window(_) => OutputShape::Windowed,
         Op::TableFilter { .. } | Op::TimeLimit(_) => plan.nodes[inputs[0]].shape,
         Op::SourceTable { .. } | Op::ToTable { .. } | Op::Versioned | Op::Aggregate { .. } | Op::TableMap { .. } => {
-            Shape::Table
+            OutputShape::Table
         }
-        _ if converges(op) => Shape::Table,
-        _ => Shape::Stream,
+        _ if converges(op) => OutputShape::Table,
+        _ => OutputShape::Stream,
     };
-    let defined = match plan.promise {
-        Promise::NoLoss => keeps_ids(plan, op, inputs).then_some(Defined::Ids)?,
-        Promise::Convergence => is_idempotent(plan, op).then_some(Defined::LastValues)?,
-        Promise::Backfill => {
+    let defined = match plan.contract {
+        Contract::NoLoss => keeps_ids(plan, op, inputs).then_some(Defined::Ids)?,
+        Contract::Convergence => is_idempotent(plan, op).then_some(Defined::LastValues)?,
+        Contract::Backfill => {
             (is_idempotent(plan, op) || matches!(op, Op::Regroup { .. })).then_some(Defined::LastValues)?
         }
         _ if input == Defined::LastValues || matches!(op, Op::ForeignKey { .. }) => {
             converges(op).then_some(Defined::LastValues)?
         }
-        Promise::Ordered => Defined::Sequence,
-        Promise::Unordered => without_ordering(plan, op, inputs, (input, shape))?,
+        Contract::Ordered => Defined::Sequence,
+        Contract::Unordered => without_ordering(plan, op, inputs, (input, shape))?,
     };
-    if plan.promise == Promise::Unordered && is_documented_exception(plan, op) {
+    if plan.contract == Contract::Unordered && is_documented_exception(plan, op) {
         return None;
     }
     let algebra = match op {
@@ -66,7 +68,7 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
             calls: Calls::Records, ..
         }
         | Op::Collections { fixed_key: false, .. } => true,
-        Op::ToStream => parents().any(|node| node.shape == Shape::Windowed),
+        Op::ToStream => parents().any(|node| node.shape == OutputShape::Windowed),
         Op::Repartition { .. } => false,
         Op::Deduplicate { .. } => parents().any(|node| node.op == Op::Repartition { explicit: false }),
         _ => parents().any(|node| node.rekeyed),
@@ -130,12 +132,12 @@ fn is_session(op: Op) -> bool {
 /// Returns what is defined about an operator's output in a topology without ordering. There, each operator derives its
 /// stream time from the records that it receives. Timers, closed windows and expiries therefore emit at other moments
 /// than in the model. Only operators that do not depend on the order of their input may be downstream of such results.
-fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defined, Shape)) -> Option<Defined> {
+fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defined, OutputShape)) -> Option<Defined> {
     let entry = |n: &usize| ancestors(plan, *n).find(|n| plan.nodes[*n].op.repartitions());
     let is_in_sequence = input == Defined::Sequence && inputs.iter().all(|n| entry(n) == entry(&inputs[0]));
     let is_final = matches!(op, Op::Window(window) if window.emit != Emit::Updates);
     let is_delayed = op.span() > 0 || op.ttl().is_some() || matches!(op, Op::Timers(_) | Op::Async { .. });
-    let is_cached = plan.caches && shape != Shape::Stream && op != Op::Versioned && !is_final;
+    let is_cached = plan.caches && shape != OutputShape::Stream && op != Op::Versioned && !is_final;
     match op {
         Op::TimeLimit(_) => Some(Defined::LastValues),
         _ if is_in_sequence && is_cached => Some(Defined::LastValues),

@@ -2,11 +2,11 @@
 
 use super::super::functions::foreign_key;
 use super::super::plan::{Join, JoinType, Key, Op, partition};
-use super::{Model, Record, Work};
+use super::{Model, Record, WorkKind};
 
 impl Model<'_> {
     /// Returns the joined value for `[left, right]`, or `None` if this type of join has no result for them.
-    fn joined(&self, n: usize, join: JoinType, sides: [Option<i64>; 2]) -> Option<i64> {
+    fn joined_value(&self, n: usize, join: JoinType, sides: [Option<i64>; 2]) -> Option<i64> {
         let algebra = self.plan.nodes[n].algebra;
         match (join, sides) {
             (JoinType::Left, [Some(left), right]) => Some(algebra.tag(left, right.unwrap_or(0))),
@@ -20,7 +20,7 @@ impl Model<'_> {
         let [behind, ahead] = by_side(side, join.before, join.after);
         let time = match join.join {
             JoinType::Inner => self.observe(n, record.time),
-            _ => self.time(n, Work::Emit),
+            _ => self.time(n, WorkKind::Emit),
         };
         if record.time + ahead + join.grace < time {
             return self.late(n, record);
@@ -35,18 +35,18 @@ impl Model<'_> {
             let due_time = other.time + behind + join.grace + 1;
             let queue = &mut self.states[n].due;
             queue.retain(|due, held| (due.time, due.key, held.time) != (due_time, other.key, other.time));
-            let value = self.joined(n, join.join, by_side(side, record.new, other.new));
+            let value = self.joined_value(n, join.join, by_side(side, record.new, other.new));
             self.forward(
                 n,
                 Record::of(record.key, value.unwrap_or(0), record.time.max(other.time)),
             );
         }
-        if let Some(value) = self.joined(n, join.join, by_side(side, record.new, None))
+        if let Some(value) = self.joined_value(n, join.join, by_side(side, record.new, None))
             && matches.is_empty()
         {
             let mut due = self.due(
                 record.time + ahead + join.grace + 1,
-                Work::Emit,
+                WorkKind::Emit,
                 record.key,
                 self.steps as i64,
             );
@@ -58,7 +58,7 @@ impl Model<'_> {
 
     pub(super) fn join_table(&mut self, n: usize, left: bool, grace: Option<i64>, record: Record) {
         match grace.map(|grace| record.time + grace) {
-            Some(due) if due >= self.time(n, Work::Emit) => self.hold_until(n, due, record),
+            Some(due) if due >= self.time(n, WorkKind::Emit) => self.hold_until(n, due, record),
             _ => self.look_up(n, left, record),
         }
     }
@@ -72,14 +72,14 @@ impl Model<'_> {
         } else {
             self.row(table, record.key)
         };
-        if let Some(value) = self.joined(n, join_type(left), [record.new, row.and_then(|row| row.new)]) {
+        if let Some(value) = self.joined_value(n, join_type(left), [record.new, row.and_then(|row| row.new)]) {
             self.forward(n, record.with(value));
         }
     }
 
     pub(super) fn join_tables(&mut self, n: usize, join: JoinType, side: usize, update: Record) {
         let other = self.row(self.plan.nodes[n].inputs[1 - side], update.key);
-        let new = self.joined(n, join, by_side(side, update.new, other.and_then(|row| row.new)));
+        let new = self.joined_value(n, join, by_side(side, update.new, other.and_then(|row| row.new)));
         let old = self.row(n, update.key).and_then(|row| row.new);
         if other.is_some() || new.or(old).is_some() {
             let time = other.map_or(update.time, |row| row.time.max(update.time));
@@ -110,7 +110,7 @@ impl Model<'_> {
             let other = self.states[n].logs[1]
                 .iter()
                 .find(|other| Some(other.key) == target(&row));
-            let new = self.joined(n, join_type(left), [row.new, other.and_then(|other| other.new)]);
+            let new = self.joined_value(n, join_type(left), [row.new, other.and_then(|other| other.new)]);
             self.send(n, Record { new, ..row });
         }
         self.partition = cause;

@@ -52,16 +52,16 @@ impl Record {
 
 /// The kind of due work. An operator's timers and results precede its expiries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Work {
+enum WorkKind {
     Emit,
     Expire,
 }
 
 /// One item of due work. The derived `Ord` is the order in which an operator runs these items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Due {
+struct DueWork {
     time: i64,
-    work: Work,
+    work: WorkKind,
     partition: i32,
     /// Breaks ties as Kafka Streams does. For a window that is emitted on close, it is `(window start, false)`. For an
     /// unmatched join record, it is `(timestamp, is_left_side)`, so the right side comes first.
@@ -77,7 +77,7 @@ struct State {
     rows: BTreeMap<Key, Record>,
     /// Two lists of records in arrival order, such as the sides of a join.
     logs: [Vec<Record>; 2],
-    due: BTreeMap<Due, Record>,
+    due: BTreeMap<DueWork, Record>,
     /// The highest timestamp that has reached the node, by partition.
     highest: BTreeMap<i32, i64>,
     /// The unread records of the node's repartition topic, each with the partition of the task that wrote it.
@@ -90,7 +90,7 @@ pub(super) struct Results {
     /// The late records, each with the node that rejected it.
     pub(super) late: Vec<(usize, Record)>,
     /// The number of records that were late for at least one window or row.
-    pub(super) missed: usize,
+    pub(super) late_updates: usize,
 }
 
 struct Model<'a> {
@@ -101,7 +101,7 @@ struct Model<'a> {
     /// The stamp of the current source record, or the time on the clock at which the current due work runs.
     clock: i64,
     /// The node and the kind of the due work that is being run; `None` while a source record is processed.
-    cause: Option<(usize, Work)>,
+    cause: Option<(usize, WorkKind)>,
     /// The partition of the current task.
     partition: i32,
     steps: usize,
@@ -110,7 +110,7 @@ struct Model<'a> {
 }
 
 /// Returns the input in stamp order, as `(stamp, partition, record)`.
-pub(super) fn stamped(plan: &Plan) -> Vec<(i64, i32, Input)> {
+pub(super) fn stamped_input(plan: &Plan) -> Vec<(i64, i32, Input)> {
     let mut highest = BTreeMap::new();
     let stamp = |input: &Input| {
         let partition = partition(input.key, plan.partitions_of(input.source));
@@ -118,9 +118,9 @@ pub(super) fn stamped(plan: &Plan) -> Vec<(i64, i32, Input)> {
         *time = input.time.max(*time);
         (*time, partition, *input)
     };
-    let mut stamped: Vec<_> = plan.input.iter().map(stamp).collect();
-    stamped.sort_by_key(|(time, partition, input)| (*time, input.source, *partition));
-    stamped
+    let mut stamped_input: Vec<_> = plan.input.iter().map(stamp).collect();
+    stamped_input.sort_by_key(|(time, partition, input)| (*time, input.source, *partition));
+    stamped_input
 }
 
 /// Computes the expected results. Returns `None` if the documentation leaves them undefined, or after `MAX_STEPS`.
@@ -141,7 +141,7 @@ pub(super) fn run(plan: &Plan) -> Option<Results> {
             model.children[*input].push((n, side));
         }
     }
-    for (time, partition, input) in stamped(plan) {
+    for (time, partition, input) in stamped_input(plan) {
         model.run_due_work(time);
         (model.clock, model.cause, model.partition) = (time, None, partition);
         model.receive(
@@ -183,12 +183,12 @@ impl Model<'_> {
     }
 
     fn run_overdue_of(&mut self, n: usize) {
-        for work in [Work::Emit, Work::Expire] {
+        for work in [WorkKind::Emit, WorkKind::Expire] {
             while !self.states[n].due.is_empty() && self.run_one(n, work, self.time(n, work)) {}
         }
     }
 
-    fn run_one(&mut self, n: usize, work: Work, until: i64) -> bool {
+    fn run_one(&mut self, n: usize, work: WorkKind, until: i64) -> bool {
         let reached = self.states[n].due.iter().take_while(|(due, _)| due.time <= until);
         let mut own = reached.filter(|(due, _)| due.work == work && due.partition == self.partition);
         let Some((&due, &record)) = own.next() else {
@@ -196,7 +196,7 @@ impl Model<'_> {
         };
         self.states[n].due.remove(&due);
         match (work, self.plan.nodes[n].op) {
-            (Work::Expire, _) => self.expire(n, due),
+            (WorkKind::Expire, _) => self.expire(n, due),
             (_, Op::Timers(timers)) => self.fire_timer(n, timers, due),
             (_, Op::Lookup { left, .. }) => self.look_up(n, left, record),
             _ => self.forward(n, record),
@@ -224,7 +224,7 @@ impl Model<'_> {
 
     /// Returns the current time of an operator that has due work. Work with equal due times runs in node order. While
     /// the work of an earlier node runs, this operator has not reached that time yet and is one millisecond behind.
-    fn time(&self, n: usize, work: Work) -> i64 {
+    fn time(&self, n: usize, work: WorkKind) -> i64 {
         let has_not_run = self.cause.is_some_and(|cause| cause < (n, work));
         self.clock - self.plan.nodes[n].hold - i64::from(has_not_run)
     }
@@ -236,8 +236,8 @@ impl Model<'_> {
         *highest - self.plan.nodes[n].hold
     }
 
-    fn due(&self, time: i64, work: Work, key: Key, name: i64) -> Due {
-        Due {
+    fn due(&self, time: i64, work: WorkKind, key: Key, name: i64) -> DueWork {
+        DueWork {
             time,
             work,
             partition: self.partition,
@@ -249,7 +249,7 @@ impl Model<'_> {
 
     /// Holds a record back until `time`. Records of a key that are due at the same time keep their order.
     fn hold_until(&mut self, n: usize, time: i64, record: Record) {
-        let due = self.due(time, Work::Emit, record.key, self.steps as i64);
+        let due = self.due(time, WorkKind::Emit, record.key, self.steps as i64);
         self.states[n].due.insert(due, record);
     }
 
@@ -258,7 +258,7 @@ impl Model<'_> {
     }
 
     fn late(&mut self, n: usize, record: Record) {
-        self.results.missed += 1;
+        self.results.late_updates += 1;
         if self.plan.writes(self.clock, false) {
             self.results.late.push((n, record));
         }

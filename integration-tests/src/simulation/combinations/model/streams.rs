@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::functions::{Event, LIST_LENGTH, Timers, map_field};
 use super::super::plan::Calls;
-use super::{Due, Model, Record, Work};
+use super::{DueWork, Model, Record, WorkKind};
 
 impl Model<'_> {
     pub(super) fn process_keyed(&mut self, n: usize, timers: Timers, record: Record) {
         self.call_keyed(n, timers, record, Event::Record(record.value()));
     }
 
-    pub(super) fn fire_timer(&mut self, n: usize, timers: Timers, due: Due) {
+    pub(super) fn fire_timer(&mut self, n: usize, timers: Timers, due: DueWork) {
         self.call_keyed(n, timers, Record::of(due.key, 0, due.time), Event::Timer(due.name));
     }
 
@@ -33,9 +33,9 @@ impl Model<'_> {
         }
         for (name, delay) in changes {
             let queue = &mut self.states[n].due;
-            queue.retain(|due, _| (due.work, due.key, due.name) != (Work::Emit, key, name));
+            queue.retain(|due, _| (due.work, due.key, due.name) != (WorkKind::Emit, key, name));
             if let Some(delay) = delay {
-                let due = self.due(record.time + delay, Work::Emit, key, name);
+                let due = self.due(record.time + delay, WorkKind::Emit, key, name);
                 self.states[n].due.insert(due, record);
             }
         }
@@ -114,7 +114,7 @@ impl Model<'_> {
 
     /// Adds the value to a list store and a map store, and forwards a hash of both. Expired elements emit nothing.
     pub(super) fn collect(&mut self, n: usize, ttl: i64, record: Record) {
-        let (time, algebra) = (self.time(n, Work::Expire), self.plan.nodes[n].algebra);
+        let (time, algebra) = (self.time(n, WorkKind::Expire), self.plan.nodes[n].algebra);
         let [list, map] = &mut self.states[n].logs;
         let is_own = |r: &&Record| r.key == record.key;
         let after = |last: Option<&Record>| Record {

@@ -3,8 +3,8 @@
 
 use std::cmp::Reverse;
 
-use super::super::plan::{Key, Op, Shape};
-use super::{Due, Model, NEVER, Record, Work};
+use super::super::plan::{Key, Op, OutputShape};
+use super::{DueWork, Model, NEVER, Record, WorkKind};
 
 impl Model<'_> {
     /// Returns the row of `key` in the table of node `n`, as a join would see it.
@@ -29,22 +29,22 @@ impl Model<'_> {
         let before = self.states[n].rows.remove(&row.key);
         if let Some(ttl) = self.plan.nodes[n].op.ttl() {
             if let Some(before) = before {
-                let due = self.due(before.time + ttl, Work::Expire, row.key, 0);
+                let due = self.due(before.time + ttl, WorkKind::Expire, row.key, 0);
                 self.states[n].due.remove(&due);
-            } else if row.new.is_some() && row.time + ttl <= self.time(n, Work::Expire) {
-                self.results.missed += 1;
+            } else if row.new.is_some() && row.time + ttl <= self.time(n, WorkKind::Expire) {
+                self.results.late_updates += 1;
                 return false;
             }
-            let due = self.due(row.time + ttl, Work::Expire, row.key, 0);
+            let due = self.due(row.time + ttl, WorkKind::Expire, row.key, 0);
             self.states[n].due.extend(row.new.map(|_| (due, row)));
         }
         self.states[n].rows.extend(row.new.map(|_| (row.key, row)));
         true
     }
 
-    pub(super) fn expire(&mut self, n: usize, due: Due) {
+    pub(super) fn expire(&mut self, n: usize, due: DueWork) {
         let old = self.states[n].rows.remove(&due.key).and_then(|row| row.new);
-        if self.plan.nodes[n].shape != Shape::Stream {
+        if self.plan.nodes[n].shape != OutputShape::Stream {
             self.forward(
                 n,
                 Record {

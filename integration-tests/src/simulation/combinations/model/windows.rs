@@ -2,7 +2,7 @@
 //! alike. They differ only in the order in which they emit windows that close at the same time.
 
 use super::super::plan::{Emit, Key, Window, Windows};
-use super::{Model, Record, Work};
+use super::{Model, Record, WorkKind};
 
 /// A record that has arrived at the windowed aggregation of node `n`.
 #[derive(Clone, Copy)]
@@ -41,7 +41,7 @@ impl Model<'_> {
     pub(super) fn aggregate_windows(&mut self, n: usize, window: Window, record: Record) {
         let time = match window.emit {
             Emit::Updates => self.observe(n, record.time),
-            _ => self.time(n, Work::Emit),
+            _ => self.time(n, WorkKind::Emit),
         };
         let arrival = Arrival {
             n,
@@ -70,7 +70,7 @@ impl Model<'_> {
         if arrival.window.emit == Emit::Updates {
             return self.forward(arrival.n, update);
         }
-        let mut due = self.due(arrival.closes_at(update.key), Work::Emit, update.key, 0);
+        let mut due = self.due(arrival.closes_at(update.key), WorkKind::Emit, update.key, 0);
         if arrival.window.emit == Emit::OnClose {
             due.rank.0 = update.key.start;
         }
@@ -83,7 +83,7 @@ impl Model<'_> {
     /// nothing, if that window has closed.
     fn add(&mut self, arrival: Arrival, key: Key, before: Option<Record>) -> bool {
         if !arrival.is_open(key) {
-            self.results.missed += 1;
+            self.results.late_updates += 1;
             return false;
         }
         let mut update = self.fold(arrival.n, before, Record { key, ..arrival.record });
@@ -104,15 +104,15 @@ impl Model<'_> {
 
     fn extend_session(&mut self, arrival: Arrival, gap: i64) -> bool {
         let (time, algebra) = (arrival.record.time, self.plan.nodes[arrival.n].algebra);
-        let mut near = self.windows(arrival);
-        near.retain(|row| arrival.is_open(row.key) && row.key.end >= time - gap && row.key.start <= time + gap);
-        let start = near.iter().map(|row| row.key.start).fold(time, i64::min);
-        let end = near.iter().map(|row| row.key.end).fold(time, i64::max);
+        let mut neighbours = self.windows(arrival);
+        neighbours.retain(|row| arrival.is_open(row.key) && row.key.end >= time - gap && row.key.start <= time + gap);
+        let start = neighbours.iter().map(|row| row.key.start).fold(time, i64::min);
+        let end = neighbours.iter().map(|row| row.key.end).fold(time, i64::max);
         let key = arrival.key(start, end);
         if !arrival.is_open(key) {
             return false;
         }
-        for row in near.iter().filter(|_| start < end) {
+        for row in neighbours.iter().filter(|_| start < end) {
             self.write(
                 arrival,
                 Record {
@@ -122,10 +122,10 @@ impl Model<'_> {
                 },
             );
         }
-        let values = near.iter().chain([&arrival.record]).map(|row| row.value());
+        let values = neighbours.iter().chain([&arrival.record]).map(|row| row.value());
         let mut update = Record::of(key, values.fold(0, |all, value| algebra.add(all, value)), end);
         // If the session starts and ends at one timestamp, its window is unchanged. It is updated without a tombstone.
-        update.old = near.first().filter(|_| start == end).and_then(|row| row.new);
+        update.old = neighbours.first().filter(|_| start == end).and_then(|row| row.new);
         self.write(arrival, update);
         true
     }

@@ -25,7 +25,7 @@ const EVENT_HUBS: &str = r#"bootstrap.servers={HUBS}
     request.timeout.ms=60000
     group.protocol=classic"#;
 
-fn works(settings: &str) -> std::sync::Arc<Broker> {
+fn assert_settings_work(settings: &str) -> std::sync::Arc<Broker> {
     let broker = Broker::shared();
     broker.count(settings, |_| ());
     broker
@@ -46,7 +46,7 @@ fn assert_extensions(broker: &Broker, pool: &str) {
 
 #[test]
 fn confluent_cloud_api_key_for_java() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={SASL}
         security.protocol=SASL_SSL
         sasl.mechanism=PLAIN
@@ -60,7 +60,7 @@ fn confluent_cloud_api_key_for_java() {
 
 #[test]
 fn confluent_cloud_api_key_for_librdkafka() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={SASL}
         security.protocol=SASL_SSL
         sasl.mechanisms=PLAIN
@@ -72,7 +72,7 @@ fn confluent_cloud_api_key_for_librdkafka() {
 
 #[test]
 fn confluent_cloud_oauth_for_java() {
-    let broker = works(
+    let broker = assert_settings_work(
         r"bootstrap.servers={GATEWAY}
         security.protocol=SASL_SSL
         sasl.mechanism=OAUTHBEARER
@@ -88,7 +88,7 @@ fn confluent_cloud_oauth_for_java() {
 
 #[test]
 fn confluent_cloud_oauth_for_librdkafka() {
-    let broker = works(
+    let broker = assert_settings_work(
         r"bootstrap.servers={GATEWAY}
         security.protocol=SASL_SSL
         sasl.mechanisms=OAUTHBEARER
@@ -109,7 +109,7 @@ fn msk_iam() {
         sasl.mechanism=AWS_MSK_IAM
         sasl.jaas.config = software.amazon.msk.auth.iam.IAMLoginModule required;
         sasl.client.callback.handler.class = software.amazon.msk.auth.iam.IAMClientCallbackHandler";
-    works(&format!("{settings}\n{AWS}"));
+    assert_settings_work(&format!("{settings}\n{AWS}"));
 }
 
 #[test]
@@ -120,12 +120,12 @@ fn msk_iam_through_oauthbearer() {
         sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;
         sasl.login.callback.handler.class=software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler
         sasl.client.callback.handler.class=software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
-    works(&format!("{settings}\n{AWS}"));
+    assert_settings_work(&format!("{settings}\n{AWS}"));
 }
 
 #[test]
 fn msk_scram() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={SASL}
         security.protocol=SASL_SSL
         sasl.mechanism=SCRAM-SHA-512
@@ -137,7 +137,7 @@ fn msk_scram() {
 
 #[test]
 fn msk_mutual_tls() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={MTLS}
         security.protocol=SSL
         ssl.truststore.location={FILES}/trust.jks
@@ -149,7 +149,7 @@ fn msk_mutual_tls() {
 
 #[test]
 fn event_hubs_with_entra_id() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={HUBS}
         security.protocol=SASL_SSL
         sasl.mechanism=OAUTHBEARER
@@ -165,7 +165,7 @@ fn event_hubs_with_entra_id() {
 
 #[test]
 fn google_with_its_local_auth_server() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={SASL}
         security.protocol=SASL_SSL
         sasl.mechanisms=OAUTHBEARER
@@ -178,7 +178,7 @@ fn google_with_its_local_auth_server() {
 
 #[test]
 fn aiven_for_java() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={MTLS}
         security.protocol=SSL
         ssl.keystore.type=PKCS12
@@ -192,7 +192,7 @@ fn aiven_for_java() {
 
 #[test]
 fn aiven_for_librdkafka() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={MTLS}
         security.protocol=SSL
         ssl.ca.location={FILES}/ca.pem
@@ -203,7 +203,7 @@ fn aiven_for_librdkafka() {
 
 #[test]
 fn strimzi_oauth() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={SASL}
         security.protocol=SASL_SSL
         sasl.mechanism=OAUTHBEARER
@@ -220,7 +220,7 @@ fn strimzi_oauth() {
 
 #[test]
 fn apache_kafka_with_a_token_file() {
-    works(
+    assert_settings_work(
         r"bootstrap.servers={SASL}
         security.protocol=SASL_SSL
         sasl.mechanism=OAUTHBEARER
@@ -232,7 +232,7 @@ fn apache_kafka_with_a_token_file() {
 
 #[test]
 fn event_hubs_with_a_connection_string() {
-    let broker = works(EVENT_HUBS);
+    let broker = assert_settings_work(EVENT_HUBS);
     // Write enough data to fill the Produce requests up to `max.request.size`.
     let (cluster, topic) = (broker.cluster(EVENT_HUBS), unique("large"));
     cluster.create_topics(&[&topic], 8).unwrap();

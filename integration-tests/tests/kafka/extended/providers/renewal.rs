@@ -60,7 +60,7 @@ fn a_first_login_that_is_rejected_fails_with_the_reason() {
 }
 
 #[test]
-fn a_replaced_client_certificate_is_used_even_in_version_1() {
+fn a_replaced_client_certificate_is_used_even_if_it_is_x509_v1() {
     let broker = Broker::shared();
     let keystore = broker.dir.path().join("renewed.pem");
     let foreign = rcgen::generate_simple_self_signed(["client".to_owned()]).unwrap();
