@@ -1,14 +1,14 @@
 //! Keeps the ID of the current application in a thread-local variable.
 //!
-//! Serdes are created before their application, and custom serdes wrap others, so no argument could carry its ID to
-//! all of them. Schema registry serdes read it once, to derive the subject names for state stores.
+//! Schema registry serdes read the ID once, to derive the subject names for state stores. The ID cannot be passed as an
+//! argument: serdes are created before their application, and a custom serde may hide another serde inside it.
 use std::cell::RefCell;
 
 thread_local! {
     static CURRENT: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Returns the application ID on the threads of an instance and during its interactive queries.
+/// Returns the application ID if called on a thread of an instance or during an interactive query, otherwise `None`.
 pub fn current_application_id() -> Option<String> {
     CURRENT.with_borrow(Clone::clone)
 }

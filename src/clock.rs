@@ -1,4 +1,4 @@
-//! The only place that reads the machine's clock for an application.
+//! The system clock. An application reads the time only through `Clock`, so that a simulation can replace it.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

@@ -21,8 +21,8 @@ use crate::{
     },
 };
 
-/// The timeout for committed results to become visible. Only a slow disk or another producer's open transaction takes
-/// longer, and neither is waited for.
+/// How long `caught_up` waits for committed results to become readable. It takes longer only with a slow disk or with
+/// another producer's open transaction. In those cases `caught_up` returns anyway.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between lag checks while waiting for the application.
 const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -96,9 +96,9 @@ impl StreamsHandle {
         self.0.get().map_or(State::Created, |running| running.state.state())
     }
 
-    /// Returns `false` if the instance needs a restart: it has stopped, is stopping after an error, or has been stuck in
-    /// a function of the topology for the commit interval plus 30 s. Use it for liveness probes. Waiting for brokers or
-    /// partitions does not count, because a restart would not help; [`stall`](Self::stall) reports that.
+    /// Returns `false` if the instance needs a restart: it has stopped, is stopping after an error, or has been stuck
+    /// in user code for the commit interval plus 30 s. Use it for liveness probes. An instance that waits for brokers
+    /// or partitions is still live, because a restart would not help; [`stall`](Self::stall) reports such waits.
     pub fn is_live(&self) -> bool {
         self.liveness_failure().is_none()
     }
@@ -123,8 +123,8 @@ impl StreamsHandle {
         self.liveness_failure()
     }
 
-    /// Returns whether every thread is processing its tasks; `false` during restoration, and until the application has
-    /// processed its [history](crate::KafkaStreamsBuilder::history).
+    /// Returns whether every thread is processing its tasks. Returns `false` during restoration, and until the
+    /// application has processed its [historical input](crate::KafkaStreamsBuilder::history).
     pub fn is_ready(&self) -> bool {
         self.state() == State::Running && !self.awaits_history()
     }
@@ -188,8 +188,8 @@ impl StreamsHandle {
     }
 
     /// Waits until the whole application has processed and committed all input, for example after a backfill or in a
-    /// test. That includes what its sources have now, and publishing the results to its sinks. Instances in this process
-    /// commit early. Requires a tokio runtime with time enabled.
+    /// test. This includes the messages now waiting in external sources, and the delivery of the results to external
+    /// sinks. Instances in this process commit early to shorten the wait. Requires a tokio runtime with time enabled.
     ///
     /// # Errors
     /// The error that stopped the application, or `Timeout` with the remaining lag.
@@ -202,12 +202,13 @@ impl StreamsHandle {
             tokio::time::sleep(LAG_CHECK_INTERVAL).await;
         }
         self.until_connectors_caught_up(Role::Source, start, timeout).await?;
-        // The event time that the clock must reach. It is fixed when the lag is first zero, because live input would
-        // otherwise keep the clock behind the newest record forever.
+        // A topology with ordered repartition may still have timers or windows to fire when the lag is zero. Wait for
+        // those that are due by `target_time_ms`, the highest input timestamp when the lag is first zero. It is not
+        // updated afterwards, because live input would raise it forever.
         let mut target = None;
         loop {
             self.until_open(timeout.saturating_sub(start.elapsed())).await?;
-            // Check the history before the lag, which must include what the tasks emit until the cut-over.
+            // Check for unfinished historical input first, so that the lag includes all records that it has caused.
             let (progress, awaits_history) = (self.running()?.progress.clone(), self.awaits_history());
             let remaining = blocking(move || progress.remaining()).await?;
             let left = remaining.records.max(awaits_history.into());
@@ -240,8 +241,8 @@ impl StreamsHandle {
         }
     }
 
-    /// Waits until all sources have stored the current messages of their systems, or until all sinks have published the
-    /// current records of their topics.
+    /// Waits until all sources have copied the current messages of their external systems to Kafka, or until all sinks
+    /// have published the current records of their topics. `role` selects which.
     async fn until_connectors_caught_up(&self, role: Role, start: Instant, timeout: Duration) -> Result<()> {
         let running = self.running()?;
         let (connectors, statuses) = (running.connectors.clone(), running.metrics.registry.connectors.clone());
@@ -273,13 +274,13 @@ impl StreamsHandle {
         Ok(())
     }
 
-    /// Waits until other consumers can read the results. Brokers acknowledge a commit before they have written its
-    /// marker to every partition.
+    /// Waits until `read_committed` consumers can read the results. Brokers acknowledge a commit before they have
+    /// written the transaction marker to every partition.
     async fn until_output_is_visible(&self) -> Result<()> {
         let (start, progress) = (Instant::now(), self.running()?.progress.clone());
         let shared_progress = progress.clone();
         let results = Arc::new(blocking(move || shared_progress.output_end_offsets()).await?);
-        // The end offsets may include uncommitted results of newer records.
+        // The end offsets may include uncommitted results of newer records, which need another commit.
         self.running()?.controls.request_commit();
         loop {
             let (shared_progress, results) = (progress.clone(), results.clone());
@@ -357,8 +358,8 @@ impl StreamsHandle {
     /// See [`KafkaStreams::remote`](crate::KafkaStreams::remote).
     ///
     /// # Errors
-    /// `Topology` if there is no such store. Before start-up this method succeeds, so that a web server can keep the
-    /// result. Its queries then fail with `Retry` until the start, and report a missing store afterwards.
+    /// `Topology` if there is no such store. Before start-up this method always succeeds, so that a web server can keep
+    /// the `Remote`. Its queries fail with `Retry` until the instance starts, and only then report a missing store.
     #[cfg(feature = "http")]
     #[cfg_attr(docsrs, doc(cfg(feature = "http")))]
     pub fn remote<K: 'static, V: 'static>(&self, store: &Queryable<K, V>) -> Result<crate::queries::Remote<K, V>> {

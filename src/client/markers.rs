@@ -1,5 +1,5 @@
-//! Distinguishes ordering markers from data records at the end of ordered repartition topics. A *marker* only reports
-//! how far its writer has come in event time. Markers can arrive indefinitely and do not count as lag.
+//! Checks whether the unprocessed records of ordered repartition topics are all markers. A *marker* is a record without
+//! data that reports the event time of the upstream task. Markers keep arriving, so they must not count as lag.
 
 use std::{
     ops::Range,
@@ -15,13 +15,13 @@ use crate::{
     task::order::is_marker,
 };
 
-/// Offsets that cannot be read within this time count as lag.
+/// The timeout for reading the unprocessed records. If it expires, their offsets count as lag.
 const READ_LIMIT: Duration = Duration::from_secs(2);
 
-/// A longer range counts as a backlog without being read.
+/// An offset range that is longer than this counts as lag without being read.
 const MAX_MARKERS: i64 = 100_000;
 
-/// Reads the unprocessed ends of repartition topics. Its consumer is created on first use.
+/// Reads the unprocessed records of repartition topics. Its consumer is created on first use.
 #[derive(Default)]
 pub(super) struct MarkerReader {
     consumer: Option<Box<dyn Consumer>>,

@@ -15,8 +15,8 @@
 //! # Ok::<(), millstream::Error>(())
 //! ```
 //!
-//! The calls block: for milliseconds on the in-memory cluster, and up to 30 s on an unresponsive one. An application in
-//! the same process has its own threads and is not affected. In async code, write large inputs from
+//! The calls block: for milliseconds on the in-memory cluster, and up to 30 s if a real cluster does not respond. An
+//! application in the same process has its own threads and is not affected. In async code, write large inputs from
 //! `tokio::task::spawn_blocking`.
 mod markers;
 mod progress;
@@ -43,7 +43,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait between polls, in case a client misses a wake-up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Topics and typed records, for every [`Cluster`].
+/// Adds methods to every [`Cluster`] that create topics, and write and read typed records.
 pub trait ClusterExt: Cluster {
     /// Creates any missing topics with this partition count and the default replication factor, and waits until they
     /// are usable.
@@ -128,8 +128,8 @@ pub trait ClusterExt: Cluster {
         Reader::open(self, topic, key.into_serde(), value.into_serde(), start)
     }
 
-    /// Creates a client that sends [requests](crate::prelude::StreamsBuilder::requests) to one topic and reads their
-    /// replies from another, with the default serdes of keys, values and replies.
+    /// Creates a client that sends [requests](crate::prelude::StreamsBuilder::requests) to the topic `requests` and
+    /// reads the replies from the topic `replies`. It uses the default serdes of `K`, `V` and `R`.
     ///
     /// # Errors
     /// `MissingSourceTopic` if either topic does not exist.

@@ -1,4 +1,7 @@
-//! Measures an application's lag from the cluster, so that the result covers all instances.
+//! Measures an application's lag from committed offsets and end offsets, so that the result covers all instances.
+//!
+//! In an *ordered* topology, tasks process repartition topics in event-time order. Upstream tasks write *ordering
+//! markers* to those topics, which report event time and carry no data.
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
@@ -32,9 +35,9 @@ pub(crate) struct Progress {
     topics: BTreeMap<String, u32>,
     /// The input topics that only this application writes.
     repartition_topics: BTreeSet<String>,
-    /// The sub-topologies that have operators with a clock, and the topics that they read by name.
+    /// Maps each sub-topology with time-based operators, such as windows, to the topics that it reads by name.
     timed: BTreeMap<u32, Vec<String>>,
-    /// Whether the repartition topics contain markers.
+    /// Whether the topology is ordered, so that its repartition topics contain ordering markers.
     is_ordered: bool,
     /// Pattern subscriptions, whose topics change at run time.
     patterns: Arc<Patterns>,
@@ -42,7 +45,7 @@ pub(crate) struct Progress {
     outputs: BTreeSet<String>,
     /// The topics that this instance has written to, including those chosen per record.
     written: Arc<KnownCounts>,
-    /// The start offsets of partitions that do not reset to earliest. They apply until an offset is committed.
+    /// The start offsets of partitions whose reset policy is not `earliest`. They apply until an offset is committed.
     start_offsets: BTreeMap<TopicPartition, i64>,
     /// Created on first use.
     clients: Mutex<Option<Clients>>,
@@ -59,7 +62,7 @@ struct Clients {
 }
 
 impl Progress {
-    /// Looks up the end offsets of topics that reset to latest. Must be called before the application starts.
+    /// Looks up where topics that reset to latest or by duration will start. Call it before the application starts.
     pub(crate) fn new(
         cluster: Arc<dyn Cluster>,
         admin: &mut dyn Admin,
@@ -133,8 +136,8 @@ impl Progress {
         self.with_clients(|clients| self.measure_remaining(clients))
     }
 
-    /// Returns the window results that the task of this input has yet to emit, or `None` if it has no operator with a
-    /// clock. Until the task has reported them, its windows count as open.
+    /// Returns the window results that a task has yet to emit, from the metadata of its committed offset. Returns
+    /// `None` if the task has no time-based operator. If the metadata has no such entry yet, the windows count as open.
     fn pending(&self, offset: &OffsetToCommit) -> Option<Pending> {
         let topic = &*offset.partition.topic;
         let is_timed = self.timed.values().flatten().any(|timed| timed == topic)
@@ -170,13 +173,13 @@ impl Progress {
             topics.extend(all.filter(|topic| self.patterns.matching_source(topic).is_some()));
         }
         let partitions = clients.admin.partitions(&topics, TIMEOUT)?;
-        // Read the committed offsets before the end offsets. The ends then include all output of those commits, so zero
-        // lag on a topic and its downstream repartition topic means that both are fully processed.
+        // Read the committed offsets before the end offsets, so that the end offsets include all output of those
+        // commits. Zero lag on a topic and its downstream repartition topic then means that both are processed.
         let offsets = clients.committed(&partitions)?;
         let committed = clients.positions(offsets.clone())?;
-        // Brokers write transaction markers one partition at a time, and the offsets may become visible first. Records
-        // in repartition topics therefore count without their marker. In other topics, an open transaction may belong
-        // to another producer and may be aborted.
+        // Brokers write transaction markers one partition at a time, so a transaction's offsets may become visible
+        // before its output. Repartition topics are therefore measured with `read_uncommitted`. Other topics are
+        // measured with `read_committed`, because an open transaction there may belong to another producer and abort.
         let (own, others): (Vec<_>, Vec<_>) = partitions
             .into_iter()
             .partition(|p| self.repartition_topics.contains(&*p.topic));
@@ -250,12 +253,12 @@ fn length(offsets: &Range<i64>) -> u64 {
 
 /// The work that the application has left.
 pub(crate) struct Remaining {
-    /// The number of unprocessed records, including those that async operators hold. At least one while the results of
-    /// closed windows are being emitted.
+    /// The number of unprocessed records, including records that async operators still hold. It is at least 1 while the
+    /// results of closed windows are being emitted.
     pub(crate) records: u64,
-    /// The first stage that has an open window, or `u32::MAX`. `streams/finish.rs` defines stages.
+    /// The lowest stage with an open window, or `u32::MAX`. A stage is the number of topics between input and operator.
     pub(crate) open_stage: u32,
-    /// The highest input timestamp, if the topology is ordered.
+    /// The highest input timestamp that any task has fetched, if the topology is ordered.
     pub(crate) seen: Option<i64>,
     /// A lower bound for the time of the next timer, expiry or window close, if the topology is ordered.
     pub(crate) next_due: Option<i64>,
@@ -267,7 +270,7 @@ pub(crate) struct OutputEndOffsets {
     ends: Vec<i64>,
 }
 
-/// Returns the start offsets of partitions, omitting topics that reset to earliest.
+/// Returns the offset at which each partition of `topic` starts under `reset`. Empty if the topic resets to earliest.
 fn start_offsets_of(
     admin: &mut dyn Admin,
     topic: &str,

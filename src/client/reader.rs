@@ -41,7 +41,7 @@ pub struct ReceivedRecord<K, V> {
 /// Reads the committed records of all partitions of one topic. Created by
 /// [`ClusterExt::reader`](super::ClusterExt::reader).
 ///
-/// Records are ordered within a partition. An error discards the other fetched records, so create a new reader.
+/// Records are ordered within a partition. After an error, fetched records may be lost, so create a new reader.
 pub struct Reader<K, V> {
     consumer: Box<dyn Consumer>,
     admin: Box<dyn Admin>,
@@ -71,7 +71,7 @@ impl<K, V> Reader<K, V> {
             return Err(no_topic(topic));
         }
         let mut positions = vec![-1; partitions.len()];
-        // Resolve the end offsets now, so that later records are read however late the consumer starts fetching.
+        // Resolve the end offsets now. Otherwise records written before the consumer's first fetch would be skipped.
         if start == StartOffset::Latest {
             let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, TIMEOUT)?;
             positions = bounds.into_iter().map(|(_, end)| end).collect();

@@ -28,6 +28,7 @@ pub struct Writer<K, V> {
     partitions: i32,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
+    /// The sticky partitioner for records with a null key.
     without_key: Sticky,
     buffers: (Vec<u8>, Vec<u8>),
     in_flight: bool,

@@ -91,33 +91,34 @@ impl GroupSettings {
 }
 
 impl StreamsConfig {
-    /// Sets the group protocol. Default: that of the existing group, or else streams groups if the cluster has them.
-    /// To switch, stop all instances and restart them with the other protocol. Offsets and state are kept.
+    /// Sets the group protocol. By default an existing group keeps its protocol, and a new group is a streams group if
+    /// the cluster supports that. To switch, stop all instances and restart them with the other protocol. Offsets and
+    /// state are kept.
     #[doc(alias = "group.protocol")]
     pub fn group_protocol(mut self, protocol: GroupProtocol) -> Self {
         self.group.protocol = Some(protocol);
         self
     }
 
-    /// Names this instance, for example after its pod. It replaces an earlier instance of that name without waiting for
-    /// the session timeout, even if the state directory was lost. If both are running, one is fenced and stops with a
-    /// `Configuration` error. Default: the state directory alone identifies the instance.
+    /// Names this instance, for example after its pod. A new instance replaces an earlier instance of the same name
+    /// without waiting for the session timeout, even if the state directory was lost. If both instances are running,
+    /// one is fenced and stops with a `Configuration` error. Default: only the state directory identifies an instance.
     #[doc(alias = "group.instance.id")]
     pub fn instance_name(mut self, name: impl Into<String>) -> Self {
         self.group.instance_name = Some(name.into());
         self
     }
 
-    /// Allows instances to join a running Kafka Streams application with the same topology and share its tasks, offsets
-    /// and internal topics, to migrate without downtime. Classic groups only. Off by default, so that a wrong
-    /// application ID is rejected.
+    /// Allows instances to join a running Kafka Streams application that has the same topology, for a migration without
+    /// downtime. Both then share tasks, offsets and internal topics. Classic groups only. Default: `false`, so that an
+    /// instance with a wrong application ID cannot join another application by accident.
     pub fn join_kafka_streams(mut self, yes: bool) -> Self {
         self.group.with_kafka_streams = yes;
         self
     }
 
-    /// Sets the number of standby replicas per task, which other instances maintain for fast failover. Default: none,
-    /// or the streams group's configured value. For a streams group, start-up changes that value if the principal has
+    /// Sets the number of standby replicas per task, which other instances maintain for fast failover. Default: 0, or a
+    /// streams group's `streams.num.standby.replicas` config. Start-up changes that group config if the principal has
     /// the `ALTER_CONFIGS` ACL on the group.
     #[doc(alias = "num.standby.replicas")]
     pub fn standby_replicas(mut self, replicas: usize) -> Self {

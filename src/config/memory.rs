@@ -1,4 +1,5 @@
-//! Divides `memory_bytes` among the budgets that are not set individually.
+//! Divides `memory_bytes` among the *budgets*: the limits for state stores, the record cache, uncommitted writes, and
+//! the consumer and producer buffers. A budget that the application sets explicitly keeps its value.
 
 use super::StreamsConfig;
 
@@ -22,14 +23,14 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// Returns the bytes to divide among the budgets. The other half is for per-task memory and allocator overhead.
+    /// Returns the bytes for all budgets: half of `memory_bytes - BASE_BYTES`. The rest is for tasks and the allocator.
     fn divisible(&self) -> Option<usize> {
         self.total.map(|total| total.saturating_sub(BASE_BYTES) / 2)
     }
 }
 
 impl StreamsConfig {
-    /// Returns `1 / divisor` of the divisible bytes within the given limits, or `None` if `memory_bytes` is not set.
+    /// Returns `1 / divisor` of the bytes for all budgets, clamped to the bounds. `None` if `memory_bytes` is not set.
     fn share(&self, divisor: usize, (least, most): (usize, usize)) -> Option<usize> {
         Some((self.memory.divisible()? / divisor.max(1)).clamp(least, most))
     }
@@ -58,7 +59,7 @@ impl StreamsConfig {
         self.stream_threads.saturating_add(1)
     }
 
-    /// Returns the value of a client's buffer property in bytes, and whether the application has set it.
+    /// Returns the size of a client buffer in bytes, and whether the application set it. `None` without `memory_bytes`.
     fn buffer(&self, name: &str) -> Option<(usize, bool)> {
         let given = self.properties.iter().rev().find_map(|property| {
             let unit = match &property.key {
@@ -66,7 +67,7 @@ impl StreamsConfig {
                 key if key.ends_with("buffer.memory") && name == PRODUCE => 1,
                 _ => return None,
             };
-            // The client rejects an invalid number.
+            // An invalid number counts as 0 here. The client rejects it later.
             Some(property.value.trim().parse::<usize>().unwrap_or(0).saturating_mul(unit))
         });
         let share = match name {
@@ -97,7 +98,8 @@ impl StreamsConfig {
         self.other_budgets().saturating_add(self.state_memory_limit())
     }
 
-    /// Returns the lowest `memory_bytes`, in MiB, that holds the budgets. Budgets that are not set grow with it.
+    /// Returns the lowest `memory_bytes`, in MiB, into which all budgets fit. This needs a binary search, because the
+    /// budgets that are not set explicitly grow with `memory_bytes`.
     fn sufficient_mib(&self) -> usize {
         let mut config = self.clone();
         let (mut low, mut high) = (MIN_BYTES / MIB, usize::MAX / MIB);
@@ -112,7 +114,7 @@ impl StreamsConfig {
         high
     }
 
-    /// Describes the budgets if they do not fit into `memory_bytes`.
+    /// Returns an error message if the budgets do not fit into `memory_bytes`.
     pub(super) fn excess_of_budgets(&self) -> Option<String> {
         let all = self.all_budgets();
         let available = self.memory.divisible().filter(|available| *available < all)?;
@@ -134,7 +136,7 @@ impl StreamsConfig {
         ))
     }
 
-    /// Returns the `memory_bytes` that this many tasks need, if the setting is lower.
+    /// Returns the `memory_bytes` that this many tasks need, or `None` if the setting is high enough or is not set.
     pub(crate) fn memory_needed_for(&self, tasks: usize) -> Option<usize> {
         let needed = BASE_BYTES + 2 * tasks * TASK_BYTES;
         self.memory.total.filter(|total| *total < needed).map(|_| needed)

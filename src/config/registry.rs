@@ -21,8 +21,8 @@ pub(super) fn is_setting(name: &str) -> bool {
     name.starts_with(PREFIX) || UNPREFIXED.split(' ').any(|known| known == name)
 }
 
-/// Sets a registry setting, replacing an earlier value. Returns a warning for the URL only, so that there is just one
-/// for a registry that the application may never use.
+/// Sets a registry setting, replacing an earlier value. Registry settings have no effect unless the application calls
+/// `SchemaRegistry::from_config`. To warn of that only once, a warning is returned only for the URL.
 pub(super) fn set(config: &mut StreamsConfig, name: &str, value: &str) -> Option<String> {
     let name = dotted(name);
     let unprefixed = name.trim_start_matches(PREFIX);

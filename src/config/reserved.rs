@@ -1,5 +1,5 @@
-//! Properties that cannot be set directly, their alternatives, and the values that a Java application's file may still
-//! have.
+//! The *reserved* Kafka properties, which an application cannot set directly. Each has an alternative. A properties
+//! file from a Java application may still contain them, as long as ignoring the value changes no result.
 use super::{StreamsConfig, load::SETTINGS};
 use crate::cluster::connection::same;
 
@@ -7,7 +7,7 @@ use crate::cluster::connection::same;
 pub(crate) struct Reserved {
     /// The property names, separated by spaces.
     pub(crate) names: &'static str,
-    /// The alternative, or `nothing: ` followed by the reason.
+    /// What to use instead, for messages. If there is no alternative, this is `nothing: ` followed by the reason.
     pub(crate) instead: &'static str,
     /// Whether a loaded value is acceptable, because it matches Millstream's behaviour or cannot affect results.
     pub(crate) accepts: ValueCheck,
@@ -38,7 +38,7 @@ fn is(value: &str, default: &str) -> bool {
     class.eq_ignore_ascii_case(default)
 }
 
-/// The reserved properties, other than the names in [`SETTINGS`].
+/// The reserved properties. The names in [`SETTINGS`] cannot be set as client properties either.
 #[rustfmt::skip]
 pub(crate) const RESERVED: &[Reserved] = &[
     row("group.id", "the application id, which is the group id", ANY_VALUE),
@@ -116,7 +116,7 @@ pub(super) fn is_input_isolation(key: &str) -> bool {
 /// Returns the alternative to a reserved property, with or without a client prefix.
 pub(crate) fn instead_of(key: &str) -> Option<&'static str> {
     let unprefixed = PREFIXES.iter().find_map(|p| key.strip_prefix(p)).unwrap_or(key);
-    // The clients have a separate property of this name.
+    // This name is both a setting and a separate client property, so it is not reserved.
     if unprefixed == "metadata.max.age.ms" {
         return None;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{StreamsConfig, reserved};
 use crate::error::{Error, ErrorKind, Result};
 
-/// A requirement on a setting, and its check.
+/// A requirement on a setting. `must` is the text of the error, and `holds` returns whether the requirement is met.
 struct Rule {
     setting: &'static str,
     must: &'static str,
@@ -200,8 +200,8 @@ const RULES: &[Rule] = &[
     },
 ];
 
-/// Returns the first violated rule of one setting. The rules of `spread_standbys_over` and `move_state_from` are
-/// skipped, because they depend on other settings.
+/// Returns the error text of the first rule of `setting` that is violated. The rules of `spread_standbys_over` and
+/// `move_state_from` are skipped, because they depend on other settings.
 pub(super) fn first_violation(config: &StreamsConfig, setting: &str) -> Option<&'static str> {
     let mut rules = RULES
         .iter()
@@ -248,7 +248,7 @@ pub(super) fn check(config: &StreamsConfig, needs_bootstrap: bool) -> Result<()>
 }
 
 impl StreamsConfig {
-    /// Appends where the settings that a message names were loaded from.
+    /// For each setting that `message` mentions, appends the file and line or the variable that it was loaded from.
     pub(super) fn with_origins(&self, message: String) -> String {
         let words = || message.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '.'));
         let named = self

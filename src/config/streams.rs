@@ -27,11 +27,11 @@ pub enum ProcessingGuarantee {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TopologyChanges {
-    /// Like the default, and also rejects changed internal topics and any change for which a streams group must be
-    /// recreated. The [`TopologyChanged`](crate::ErrorKind::TopologyChanged) error lists the differences.
+    /// Rejects what `WhenNothingIsLost` rejects, and also changed internal topics and any change that requires a new
+    /// streams group. The [`TopologyChanged`](crate::ErrorKind::TopologyChanged) error lists the differences.
     Never,
-    /// Allows changes that neither misread nor abandon data. Name stores and repartition topics: generated names change with
-    /// upstream operators, and a renamed store starts empty.
+    /// Allows changes that neither misread nor abandon data. Give stores and repartition topics explicit names, because
+    /// generated names change when upstream operators change, and a renamed store starts empty.
     #[default]
     WhenNothingIsLost,
     /// Allows changes even if they abandon state or records. Without this setting, the error lists what would be lost.
@@ -78,7 +78,7 @@ pub struct StreamsConfig {
     /// The schema registry settings, which contain secrets.
     pub(crate) registry: Vec<(String, String)>,
     pub(crate) http_token: Option<String>,
-    /// The loaded entries that had no effect.
+    /// The warnings about loaded settings that have no effect.
     pub(crate) notes: Vec<String>,
     /// The file and line, or the variable, from which each setting or client property was last loaded.
     pub(super) origins: std::collections::BTreeMap<&'static str, String>,
@@ -157,8 +157,8 @@ impl StreamsConfig {
         self
     }
 
-    /// Under at-least-once, skips input from aborted transactions and waits for open ones. Exactly-once always does.
-    /// Default: `false`.
+    /// Reads input with `isolation.level=read_committed` under at-least-once. Aborted records are then skipped, and
+    /// open transactions are awaited. Exactly-once always reads in this way. Default: `false`.
     #[doc(alias = "isolation.level")]
     pub fn read_committed(mut self, yes: bool) -> Self {
         self.read_committed = yes;
@@ -172,10 +172,10 @@ impl StreamsConfig {
         self
     }
 
-    /// Also commits as soon as a thread has processed records and has no more input, which makes their results visible
-    /// sooner. A thread commits at most 200 times a second, and less often if commits are slow. Without input, or on a
-    /// backlog, only the [commit interval](Self::commit_interval) applies. Record caches merge fewer updates, and brokers
-    /// do more work per record. Default: `false`.
+    /// Commits whenever a thread has processed all available input, so that results become visible sooner. A thread
+    /// commits at most 200 times a second, and less often if commits are slow. While a thread has no input or has a
+    /// backlog, only the [commit interval](Self::commit_interval) applies. The cost is that record caches merge fewer
+    /// updates, and brokers do more work per record. Default: `false`.
     pub fn commit_when_idle(mut self, yes: bool) -> Self {
         self.commit_when_idle = yes;
         self
@@ -204,16 +204,17 @@ impl StreamsConfig {
         self
     }
 
-    /// Bounds the memory of the instance, at least 64 MiB. It is divided among persistent stores, the record cache,
-    /// uncommitted writes and the clients' buffers; a budget that is also set individually keeps its value. In-memory
-    /// stores and the application's own data are not included. Default: none, and each budget has its own default.
+    /// Limits the memory of the instance. The minimum is 64 MiB. The memory is divided into budgets for persistent
+    /// stores, the record cache, uncommitted writes and the clients' buffers. A budget that is set explicitly keeps its
+    /// value. In-memory stores and the application's own data are not included. Default: no limit, and each budget has
+    /// its own default.
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.memory.total = Some(bytes);
         self
     }
 
-    /// Sets the process's memory budget for persistent stores: cached rows (a quarter), write buffers and block cache.
-    /// Default: 64 MiB.
+    /// Sets the memory for all persistent stores of the process. A quarter caches rows, and the rest is for RocksDB's
+    /// write buffers and block cache. Default: 64 MiB.
     #[doc(alias = "rocksdb.config.setter")]
     pub fn state_memory_bytes(mut self, bytes: usize) -> Self {
         self.memory.state = Some(bytes);
@@ -244,8 +245,8 @@ impl StreamsConfig {
     }
 
     /// Sets how long a task with several inputs waits for new records on an empty partition. With zero (the default),
-    /// it waits only for records known to be on the broker; with `None`, it never waits. It waits for several empty
-    /// partitions in turn.
+    /// the task waits only for records known to be on the broker. With `None`, it never waits. If several partitions
+    /// are empty, it waits for one after another, so the waits add up.
     #[doc(alias = "max.task.idle.ms")]
     pub fn max_task_idle(mut self, idle: impl Into<Option<Duration>>) -> Self {
         self.max_task_idle = idle.into();
@@ -286,24 +287,26 @@ impl StreamsConfig {
         self
     }
 
-    /// Recovers from a timestamp in the future. A task whose stream time is more than a minute ahead of the wall clock when it
-    /// is opened goes back to this time, in milliseconds since the epoch, and deletes its windows that are in the future. Each
-    /// value takes effect once per task. Default: none.
+    /// Recovers from a record with a timestamp in the future. When a task is opened and its stream time is more than a
+    /// minute ahead of the wall clock, its stream time is reset to `timestamp_ms` (since the epoch), and its future
+    /// windows are deleted. A task applies each value of this setting only once. Default: none.
     pub fn rewind_stream_time(mut self, timestamp_ms: i64) -> Self {
         self.rewind_stream_time = Some(timestamp_ms);
         self
     }
 
-    /// Continues a stopped application with more partitions. The first start copies its state and offsets, which takes time
-    /// proportional to its changelogs, and leaves them unchanged. Later starts ignore the setting. If the state cannot move,
-    /// start-up fails with `TopologyChanged`. Default: none.
+    /// Takes over the state of the stopped application `application_id`, in order to run with more partitions. The
+    /// first start copies that application's state and offsets without changing them, in time proportional to its
+    /// changelogs. Later starts ignore the setting. If the state cannot be moved, start-up fails with
+    /// `TopologyChanged`. Default: none.
     pub fn move_state_from(mut self, application_id: impl Into<String>) -> Self {
         self.move_state_from = Some(application_id.into());
         self
     }
 
-    /// Only checks [`move_state_from`](Self::move_state_from), and logs the size of each store. If the state can move, `run`
-    /// returns `Ok`, and `start` fails with `ShutdownRequested` and that report. Default: false.
+    /// Only checks [`move_state_from`](Self::move_state_from), and logs the size of each store. If the state can be
+    /// moved, `run` returns `Ok`, and `start` fails with a `ShutdownRequested` error that lists the sizes.
+    /// Default: `false`.
     pub fn move_dry_run(mut self, yes: bool) -> Self {
         self.move_dry_run = yes;
         self

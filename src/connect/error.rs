@@ -8,7 +8,7 @@ use std::fmt;
 pub enum ConnectErrorKind {
     /// The runtime drops the reader or writer, and opens another after a backoff.
     Unavailable,
-    /// The runtime finds the record of the batch that the target rejects, and passes it to the production handler.
+    /// The runtime finds out which record of the batch was rejected, and passes it to the production exception handler.
     Rejected,
     /// The runtime stops the instance.
     Fatal,
@@ -22,12 +22,12 @@ pub struct ConnectError {
 }
 
 impl ConnectError {
-    /// A failure that a retry can resolve, such as a lost connection or a write by another owner.
+    /// A failure that a retry can resolve, such as a lost connection, or a conflict with another instance's writer.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(ConnectErrorKind::Unavailable, message.into())
     }
 
-    /// The target will never accept one of the records of a write. The writer remains usable.
+    /// A failure because the target system will never accept one record of the batch. The writer remains usable.
     pub fn rejected(message: impl Into<String>) -> Self {
         Self::new(ConnectErrorKind::Rejected, message.into())
     }

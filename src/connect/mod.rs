@@ -1,7 +1,8 @@
-//! Sources and sinks, which copy between topics and other systems. The crate `millstream-connectors` has adapters.
+//! Sources and sinks, which copy data between Kafka topics and external systems.
 //!
-//! A topology reads and writes only topics. A [`Source`] fills one, and a [`Sink`] publishes one. An adapter only talks to
-//! its system: the runtime decides which instance runs it, commits its progress and retries after a failure.
+//! A topology reads and writes only topics. A [`Source`] copies messages into a topic, and a [`Sink`] copies a topic to
+//! an external system. An *adapter* implements one of these traits; `millstream-connectors` has several. It only talks
+//! to its system. The runtime decides which instance runs it, commits its progress and retries after a failure.
 
 mod error;
 mod options;

@@ -1,4 +1,5 @@
-//! The settings that all sources or all sinks have, whatever their adapter.
+//! The options that apply to every source or sink. An *adapter* is the `Source` or `Sink` for one external system. A
+//! *split* is a part of a source that is read independently. An *invalid* message cannot become a record.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,8 +9,8 @@ type KeyOf = Arc<dyn Fn(&Message) -> Option<Vec<u8>> + Send + Sync>;
 /// Computes the timestamp of a message. The second argument is its arrival time.
 type TimeOf = Arc<dyn Fn(&Message, i64) -> Option<i64> + Send + Sync>;
 
-/// A [`Source`] with options for [`KafkaStreamsBuilder::source`](crate::KafkaStreamsBuilder::source). An adapter converts
-/// into one with the defaults.
+/// A [`Source`] with options for [`KafkaStreamsBuilder::source`](crate::KafkaStreamsBuilder::source). Every `Source`
+/// converts into `SourceOptions` with the default options.
 #[derive(Clone)]
 #[must_use]
 pub struct SourceOptions {
@@ -42,8 +43,8 @@ impl SourceOptions {
         }
     }
 
-    /// Sets the name under which the source's positions are stored, so another name starts without them. Two sources of
-    /// one topic need different names. Default: the topic.
+    /// Sets the name under which the source's read positions are stored. A renamed source starts without stored
+    /// positions. Two sources of one topic need different names. Default: the topic name.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
@@ -82,7 +83,7 @@ impl SourceOptions {
         self
     }
 
-    /// Takes the timestamp from a header that has the milliseconds since the epoch as decimal text.
+    /// Takes the timestamp from a header whose value is the milliseconds since the epoch as decimal text.
     pub fn time_header(self, name: impl Into<String>) -> Self {
         let name = name.into();
         self.time(move |message| str::from_utf8(header(message, &name)?).ok()?.parse().ok())
@@ -94,29 +95,29 @@ impl SourceOptions {
         self
     }
 
-    /// Sets how much older a message may be than an earlier one of its split, or than the clock once the source has caught
-    /// up. Event time stays this far behind the source. Default: 1 s.
+    /// Sets how far out of order messages may arrive. A message may be this much older than an earlier message of its
+    /// split or, once the source has caught up, than the wall clock. Event time is held back this long. Default: 1 s.
     pub fn max_disorder(mut self, disorder: Duration) -> Self {
         self.max_disorder = disorder;
         self
     }
 
-    /// Accepts messages without an ID from a system that [redelivers](super::Recovery::Redelivery). A failure can store
-    /// them twice. By default they are invalid.
+    /// Accepts messages without an ID from a system that [redelivers](super::Recovery::Redelivery). Such messages
+    /// cannot be deduplicated, so a failure can write them to the topic twice. By default they are invalid.
     pub fn at_least_once(mut self) -> Self {
         self.at_least_once = true;
         self
     }
 
-    /// Writes invalid messages, and those that Kafka rejects, to this topic and acknowledges them. By default such a message
-    /// stops the instance.
+    /// Writes invalid messages, and messages that Kafka rejects, to this topic and acknowledges them. By default such a
+    /// message stops the instance.
     pub fn dead_letter_topic(mut self, topic: impl Into<String>) -> Self {
         self.dead_letter_topic = Some(topic.into());
         self
     }
 
-    /// Pauses reading while the topic has more than this many records that the application has not processed. It is checked
-    /// twice a second. Default: no limit.
+    /// Pauses the source while the application's lag on the source's topic exceeds this many records. The lag is
+    /// checked twice a second. Default: no limit.
     pub fn max_lag(mut self, records: u64) -> Self {
         self.max_lag = Some(records);
         self
@@ -133,8 +134,8 @@ fn header<'a>(message: &'a Message, name: &str) -> Option<&'a [u8]> {
     message.headers.iter().rfind(|(key, _)| key == name)?.1.as_deref()
 }
 
-/// A [`Sink`] with options for [`KafkaStreamsBuilder::sink`](crate::KafkaStreamsBuilder::sink). An adapter converts into
-/// one with the defaults.
+/// A [`Sink`] with options for [`KafkaStreamsBuilder::sink`](crate::KafkaStreamsBuilder::sink). Every `Sink` converts
+/// into `SinkOptions` with the default options.
 #[derive(Clone)]
 #[must_use]
 pub struct SinkOptions {
@@ -151,8 +152,8 @@ impl SinkOptions {
         }
     }
 
-    /// Sets the name under which the sink's offsets are stored, so another name publishes the topic from its beginning. Two
-    /// sinks of one topic need different names. Default: the topic.
+    /// Sets the name under which the sink's offsets are stored. A renamed sink publishes the topic again from its
+    /// beginning. Two sinks of one topic need different names. Default: the topic name.
     pub fn named(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self

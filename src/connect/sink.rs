@@ -1,4 +1,4 @@
-//! The traits that an adapter implements to publish a topic.
+//! The traits that an adapter implements to copy a topic to an external *target*, such as a database table or a queue.
 
 use super::ConnectError;
 use crate::dsl::prelude::async_trait;
@@ -9,24 +9,26 @@ pub trait Sink: Send + Sync + 'static {
     /// Names the system and the target for logs and the web UI, without credentials.
     fn describe(&self) -> String;
 
-    /// Checks the settings against the system. Every instance calls this at start-up, and it must not write records.
+    /// Checks the settings against the external system without writing records. Every instance calls this at start-up.
     async fn check(&self) -> Result<(), ConnectError>;
 
-    /// Connects for one partition.
+    /// Opens a writer for one partition of the topic.
     async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError>;
 }
 
-/// A connection for one partition. The runtime drops it after any error but a rejection, and may drop it during a call.
+/// Writes one partition to the target. The runtime drops the writer after any error other than `Rejected`, and may also
+/// drop it during a call.
 #[async_trait]
 pub trait SinkWriter: Send {
-    /// Returns the offset after the last record in the target, if the target stores it atomically with the records. The
-    /// runtime resumes there, so each record is applied once. Otherwise it resumes from its last commit, and may repeat records.
+    /// Returns the offset after the last record in the target, if the target stores offsets atomically with the
+    /// records. The runtime resumes at this offset, so each record is applied once. With `None`, the runtime resumes
+    /// from its last commit and may repeat records.
     fn next_offset(&self) -> Option<i64> {
         None
     }
 
-    /// Writes at least one record, in order, and returns once they are durable. A writer that stores the offset must fail
-    /// as [unavailable](ConnectError::unavailable), and write nothing, if another writer has changed it.
+    /// Writes a non-empty batch in order, and returns once the records are durable. If the target stores the offset and
+    /// another writer has changed it, this must write nothing and fail as [unavailable](ConnectError::unavailable).
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError>;
 }
 
@@ -38,7 +40,7 @@ pub struct SinkPartition {
     pub name: String,
     /// The topic.
     pub topic: String,
-    /// The ID of the topic. An offset stored with another ID is invalid, because the topic was recreated.
+    /// The ID of the topic. An offset that was stored with a different ID is invalid, because the topic was recreated.
     pub topic_id: String,
     /// The partition.
     pub partition: i32,

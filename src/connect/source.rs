@@ -1,4 +1,4 @@
-//! The traits that an adapter implements to copy messages to a topic.
+//! The traits that an adapter implements to copy messages from an external system to a topic.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ pub trait Source: Send + Sync + 'static {
     /// Returns how a new reader avoids storing a message twice.
     fn recovery(&self) -> Recovery;
 
-    /// Checks the settings against the system, and returns the names of its splits: the parts that can be read
-    /// independently. A name is stored with the position of its split, so it must not change. Every instance calls this
-    /// at start-up, and it must not consume anything.
+    /// Checks the settings against the system, and returns the names of its *splits*: the parts that can be read
+    /// independently. Read positions are stored by split name, so the names must not change. Every instance calls this
+    /// at start-up, and the call must not consume any message.
     async fn splits(&self) -> Result<Vec<String>, ConnectError>;
 
-    /// Connects to a split. `position` is that of the last stored batch, if it had one.
+    /// Connects to a split. `position` is the `Batch::position` of the last batch that was committed to Kafka, if any.
     async fn open(&self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn SourceReader>, ConnectError>;
 }
 
@@ -27,20 +27,21 @@ pub trait Source: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Recovery {
-    /// A reader starts after the [position](Batch::position) that it is opened with.
+    /// The runtime stores a [position](Batch::position) with each batch, and a new reader starts after that position.
     Position,
-    /// The system delivers unacknowledged messages again. The runtime drops those whose [ID](Message::id) it has stored.
+    /// The system delivers unacknowledged messages again. The runtime drops duplicates by their [ID](Message::id).
     Redelivery {
         /// How long after an acknowledgement the system may still deliver the message.
         window: Duration,
     },
 }
 
-/// A connection to one split. The runtime drops it after any error, and may drop it during a call. The system must then
-/// deliver again what was not acknowledged.
+/// A connection to one split. The runtime drops the reader after any error, and may drop it during a call. The system
+/// must then redeliver all unacknowledged messages.
 #[async_trait]
 pub trait SourceReader: Send {
-    /// Returns the next messages, or an empty batch after [`Limit::wait`]. At most one earlier batch is unacknowledged.
+    /// Returns the next messages, or an empty batch after [`Limit::wait`]. When the runtime calls this, at most one
+    /// earlier batch is still unacknowledged.
     async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError>;
 
     /// Acknowledges the oldest unacknowledged batch that had messages. Called after Kafka has committed that batch.
@@ -60,7 +61,7 @@ pub struct Limit {
     pub messages: usize,
     /// The total size of the values at which the reader must stop adding messages.
     pub bytes: usize,
-    /// How long to wait for the first message. After it, return what is available without waiting.
+    /// How long to wait for the first message. Once a message has arrived, return what is available without waiting.
     pub wait: Duration,
 }
 
@@ -75,12 +76,12 @@ impl Limit {
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Batch {
-    /// The messages in the order of the system.
+    /// The messages, in the order in which the system delivered them.
     pub messages: Vec<Message>,
-    /// Where to continue after these messages. A batch with messages needs it under [`Recovery::Position`].
+    /// The position after these messages. With [`Recovery::Position`], it is required unless the batch is empty.
     pub position: Option<Vec<u8>>,
-    /// Whether every message that the system had when the read began is in this batch or an earlier one. Event time
-    /// advances without input only then.
+    /// Whether the reader has now returned every message that the system had when this read began. While no messages
+    /// arrive, event time advances only if this is true.
     pub caught_up: bool,
     /// The number of messages that are still waiting, if the system reports it.
     pub backlog: Option<u64>,
@@ -100,6 +101,6 @@ pub struct Message {
     pub timestamp: Option<i64>,
     /// The headers or attributes. Numbers are decimal text.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
-    /// Why the adapter could not convert the message, without its content. The message then counts as invalid.
+    /// Why the adapter could not convert the message, which makes it invalid. The text must not quote the message.
     pub error: Option<String>,
 }

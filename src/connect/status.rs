@@ -1,4 +1,4 @@
-//! The status of each source split and sink partition that runs in this instance.
+//! The status of each sink partition and each source *split* (independently read part) that runs in this instance.
 
 use std::{
     collections::BTreeMap,
@@ -51,7 +51,7 @@ impl Activity {
 pub(crate) struct StatusKey {
     pub(crate) role: Role,
     pub(crate) name: String,
-    /// The split, or the partition number.
+    /// The split name of a source, or the partition number of a sink.
     pub(crate) part: String,
 }
 
@@ -87,25 +87,26 @@ pub(crate) struct Status {
     pub(crate) rejected: u64,
     /// The redelivered messages that were dropped.
     pub(crate) duplicates: u64,
-    /// The messages that wait in the source's system, or the offsets that the sink has yet to publish.
+    /// The number of messages waiting in the source's external system, or of offsets that the sink has yet to publish.
     pub(crate) lag: Option<u64>,
     /// The time of the last progress on the instance's monotonic clock. Starting, copying records, finding none and
     /// pausing all count as progress.
     pub(crate) progress_at: Duration,
-    /// The wall-clock time up to which all messages of the split are committed.
+    /// All messages that the split had at this wall-clock time are committed to the topic.
     pub(crate) caught_up_ms: Option<i64>,
-    /// The event time up to which the split is committed.
+    /// The watermark: all messages of the split up to this event time are committed to the topic.
     pub(crate) complete_to_ms: Option<i64>,
 }
 
-/// The split, on any instance, that limits the event time of its source.
+/// The split whose event time is lowest, and so holds back its whole source. It may run on another instance.
 #[derive(Debug)]
 pub(crate) struct SlowestSplit {
     pub(crate) key: StatusKey,
-    /// When its time last advanced, on the instance's monotonic clock.
+    /// When the split's event time last advanced, on this instance's monotonic clock.
     pub(crate) since: Duration,
 }
 
+/// The statuses of all local splits and partitions. Clones share the same data.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Statuses {
     local: Arc<Mutex<BTreeMap<StatusKey, Status>>>,
@@ -123,8 +124,8 @@ impl Statuses {
         all.insert(split.key.name.clone(), split);
     }
 
-    /// Describes the longest stall of a source or sink that exceeds the threshold. A stalled split or partition of this
-    /// instance takes precedence over stalled event time, because its error is known.
+    /// Returns the duration and a description of the longest stall above `threshold`. A local split or partition
+    /// without progress is preferred over a split that only holds back event time, because the local error is known.
     pub(crate) fn stall(&self, now: Duration, threshold: Duration) -> Option<(Duration, String)> {
         let lasting = |since: Duration| Some(now.saturating_sub(since)).filter(|lasting| *lasting > threshold);
         let local = self.lock();

@@ -1,8 +1,11 @@
 //! The tasks assigned to this instance, and whether a rebalance may still add to them.
 //!
-//! Each stream thread is a group member of its own. A task that moves between two of them is briefly assigned to
-//! neither, and the receiver learns of it only from its next heartbeat. After a change, the assignment is therefore
-//! stable only when every member has settled and a heartbeat sent after that has brought nothing new.
+//! Each stream thread is a separate group member. A member has *settled* when it owns its whole assignment and has no
+//! handover pending.
+//!
+//! A task that moves between two threads is briefly assigned to neither, and the receiving thread learns of the task
+//! only from its next heartbeat. After a change, the assignment is therefore *stable* only when all members have
+//! settled, and each has then completed another heartbeat without a change. A single member only has to settle.
 use std::collections::BTreeMap;
 
 use crate::cluster::{TaskId, TaskLists};
@@ -11,8 +14,9 @@ use crate::cluster::{TaskId, TaskLists};
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Heartbeats {
     sent: u64,
+    /// The value of `sent` when a heartbeat last succeeded.
     succeeded: u64,
-    /// The send times of the last request and of the last successful one, in milliseconds since the epoch.
+    /// When the last heartbeat and the last successful heartbeat were sent, in milliseconds since the epoch.
     pub(crate) sent_ms: i64,
     confirmed_ms: i64,
 }
@@ -32,6 +36,7 @@ impl Heartbeats {
 /// A group member as the control thread sees it.
 pub(crate) struct MemberStatus<'a> {
     pub(crate) member: u64,
+    /// The tasks that the group has assigned to the member.
     pub(crate) tasks: &'a TaskLists,
     pub(crate) settled: bool,
     pub(crate) heartbeats: Heartbeats,
@@ -41,7 +46,7 @@ pub(crate) struct MemberStatus<'a> {
 enum Phase {
     #[default]
     Changing,
-    /// The number of heartbeats that each member had sent when all had settled.
+    /// All members have settled, and each must complete another heartbeat. Holds how many each had sent at that point.
     Confirming(Vec<u64>),
     /// The assignment stays stable until the next change, so that an unreachable coordinator does not fail scans.
     Stable,
@@ -51,6 +56,7 @@ enum Phase {
 #[derive(Debug, Default)]
 pub(crate) struct Assignment {
     members: BTreeMap<u64, TaskLists>,
+    /// Each member's ID, and the send time of its last successful heartbeat.
     confirmed_ms: Vec<(u64, i64)>,
     phase: Phase,
     /// Whether the current change involves more than one member.
@@ -85,14 +91,14 @@ impl Assignment {
         self.phase == Phase::Stable
     }
 
-    /// Returns whether the group has accepted a request that the member sent at this time or later.
+    /// Returns whether a heartbeat that the member sent at `since_ms` or later has succeeded.
     pub(crate) fn is_confirmed_since(&self, member: u64, since_ms: i64) -> bool {
         self.confirmed_ms
             .iter()
             .any(|(id, at_ms)| *id == member && *at_ms >= since_ms)
     }
 
-    /// Returns whether the task is active on this instance, as confirmed by a request sent at this time or later.
+    /// Returns whether the task is active on this instance, as confirmed by a heartbeat sent at `since_ms` or later.
     pub(crate) fn is_active_since(&self, task: TaskId, since_ms: i64) -> bool {
         let mut members = self.members.keys();
         members.any(|member| self.is_active_on(task, *member) && self.is_confirmed_since(*member, since_ms))

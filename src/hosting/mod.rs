@@ -1,5 +1,5 @@
-//! Tracks which tasks are readable on this instance, and which instances host the others. The runtime publishes this,
-//! and queries and metrics read it.
+//! Tracks which tasks are readable on this instance, and which instances host the other tasks. The runtime writes this
+//! information, and queries and metrics read it.
 pub(crate) mod assignment;
 pub(crate) mod owners;
 pub(crate) mod views;

@@ -49,8 +49,8 @@ impl PartitionOwners {
         self.endpoints.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns the hosts of a partition of any of `topics`: that of the active task first, then, if requested, the
-    /// standbys.
+    /// Returns the instances that host `partition` of any of `topics`. The host of the active task comes first. If
+    /// `standbys` is true, the hosts of standby replicas follow.
     #[cfg(any(feature = "http", test))]
     pub(crate) fn of(&self, topics: &[String], partition: i32, standbys: bool) -> Vec<Address> {
         let is_wanted =

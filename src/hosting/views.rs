@@ -12,7 +12,7 @@ use crate::{
 /// Whether this instance has a task as an active task or as a standby replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// The task runs on the stream thread of this group member.
+    /// An active task. The field is the ID of the group member (stream thread) that runs it.
     Active(u64),
     /// A standby replica, with the time when it was last caught up, in milliseconds since the epoch.
     Standby(Option<i64>),
@@ -23,7 +23,7 @@ pub(crate) enum Role {
 pub(crate) struct TaskView {
     pub(crate) view: CommittedView,
     pub(crate) role: Role,
-    /// The value of [`CommittedView::wipes`] for which `role` holds.
+    /// The value of [`CommittedView::wipes`] when `role` was set. If it has changed, a store was emptied since then.
     pub(crate) wipes: u64,
 }
 
@@ -42,7 +42,7 @@ impl Views {
         self.put(task, Role::Active(member), view);
     }
 
-    /// Withdraws a task that the member no longer runs. Its database may stay open for a while, but becomes stale.
+    /// Removes a task that the member no longer runs. The task's database may stay open for a while, but becomes stale.
     pub(crate) fn withdraw_active(&self, task: TaskId, member: u64) {
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
         if tasks.get(&task).is_some_and(|rows| rows.role == Role::Active(member)) {
@@ -91,7 +91,7 @@ impl Views {
     /// Returns the store sizes of each local task.
     pub(crate) fn sizes(&self) -> Vec<(TaskId, Vec<StoreSize>)> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner).clone();
-        // A task that closes meanwhile has no sizes.
+        // A task that has closed since the map was cloned is left out.
         let sizes = |(task, rows): (TaskId, TaskView)| Some((task, rows.view.sizes().ok()?));
         tasks.into_iter().filter_map(sizes).collect()
     }

@@ -1,4 +1,4 @@
-//! Serves key lookups from other instances, with serialized keys and rows.
+//! Serves key lookups from other instances, with serialized keys and rows. `queries/rpc.rs` defines the protocol.
 use std::time::Duration;
 
 use axum::{
@@ -20,9 +20,11 @@ use crate::{
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct LookupParams {
     partition: i32,
+    /// Whether standby replicas may serve the lookup.
     #[serde(default)]
     copies: bool,
     max_staleness_ms: Option<u64>,
+    /// The kind of lookup, such as `latest` or `history`.
     ask: String,
     #[serde(default)]
     from: i64,

@@ -1,4 +1,4 @@
-//! JSON responses that are safe to embed in HTML. Rows appear byte for byte as their serde wrote them.
+//! Builds JSON responses that are safe to embed in HTML. The JSON of a store row is copied unchanged from its serde.
 use std::io;
 
 use serde::Serialize;

@@ -1,4 +1,4 @@
-//! Request and reply as JSON: `POST /requests/TOPIC/KEY`.
+//! `POST /requests/TOPIC/KEY`: sends the body as a request to the topology, and returns the reply as JSON.
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use axum::{
@@ -24,7 +24,7 @@ use crate::{
 };
 
 const ID_HEADER: &str = "idempotency-key";
-/// The time allowed for sending a body.
+/// How long a client may take to send the request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest `timeout_ms`. It is limited because a waiting request occupies one of the service's connections.
 const MAX_TIMEOUT_MS: u64 = 30_000;
@@ -38,6 +38,7 @@ struct Call<'a> {
 }
 
 type Reply = BoxFuture<'static, Result<String, RequestError>>;
+/// Parses a request for one topic and sends it. The future returns the reply as JSON.
 type Endpoint = Arc<dyn Fn(Call<'_>) -> Result<Reply, RequestError> + Send + Sync>;
 
 /// The request topics that the service offers.
@@ -152,15 +153,15 @@ impl Endpoints {
     }
 }
 
-/// Returns whether the content type is JSON. This prevents cross-site request forgery: a form on another site cannot
-/// send this type, so it cannot use the password that a browser keeps for the web UI.
+/// Returns whether the content type is JSON. Requiring JSON prevents cross-site request forgery: a form on another site
+/// cannot send this content type, so it cannot exploit the password that a browser has saved for the web UI.
 fn is_json(headers: &HeaderMap) -> bool {
     let given = headers.get(header::CONTENT_TYPE).and_then(|given| given.to_str().ok());
     let given = given.and_then(|given| given.split(';').next());
     given.is_some_and(|given| given.trim().eq_ignore_ascii_case("application/json"))
 }
 
-/// Renders a reply as a query would render a row.
+/// Renders a reply as JSON, in the same way as an interactive query renders a store value.
 fn to_json<R: 'static>(serde: SharedSerde<R>, reply: &R) -> Result<String, SerdeError> {
     if serde.is_null(reply) {
         return Ok("null".to_owned());

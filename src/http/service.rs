@@ -37,8 +37,8 @@ use crate::{
 const MAX_CONNECTIONS: usize = 1024;
 /// The time allowed for sending a request's headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection is closed between two requests after this time. A client that does not read its response is
-/// disconnected after a further grace period.
+/// A connection of this age is closed once its current request is complete. If the client does not read the response,
+/// the connection is dropped after a further `CLOSE_TIMEOUT`.
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(300);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of a queried key.
@@ -200,7 +200,7 @@ impl HttpService {
                         drop(permit);
                     });
                 }
-                // For example, file descriptors are exhausted until other connections close.
+                // For example, the process has run out of file descriptors. Wait for other connections to close.
                 Err(error) => {
                     tracing::warn!(%error, "could not accept an HTTP connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -235,7 +235,7 @@ async fn require_token(
     request: Request,
     next: Next,
 ) -> std::result::Result<Response, ErrorResponse> {
-    // This fails before start-up, when it is unknown whether a token is required.
+    // Before start-up it is unknown whether a token is required, so `running()` fails the request.
     let token = shared.handle.running()?.queries.token.clone();
     if token.is_none_or(|token| has_token(request.headers(), &token)) {
         return Ok(next.run(request).await);

@@ -26,9 +26,9 @@ use crate::{
 /// The default and the maximum number of rows in a scan.
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 10_000;
-/// Lists the partitions that a scan omits because this instance does not host them.
+/// The response header that lists the partitions that a scan omits because this instance does not host them.
 const MISSING_PARTITIONS: &str = "millstream-missing-partitions";
-/// Reports whether this instance has more rows than the limit allowed.
+/// The response header that reports whether the scan stopped at `limit` although there are more rows.
 const TRUNCATED: &str = "millstream-truncated";
 /// The timeout of a lookup across instances.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,6 +44,7 @@ pub(super) async fn list_stores(State(shared): State<Shared>) -> Result<impl Int
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct Scope {
     partition: Option<i32>,
+    /// Whether standby replicas may serve the query.
     #[serde(default)]
     copies: bool,
     max_staleness_ms: Option<u64>,
@@ -62,7 +63,7 @@ impl Scope {
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct Selection {
     limit: Option<usize>,
-    /// The key to look up, for keys that a path cannot express.
+    /// The key to look up. This parameter is for keys that cannot be part of a URL path, such as the empty key.
     key: Option<String>,
 }
 
@@ -89,7 +90,7 @@ pub(super) async fn missing_key() -> ErrorResponse {
     ErrorResponse(StatusCode::NOT_FOUND, what.into())
 }
 
-/// Scans the first rows on this instance.
+/// Returns the first `limit` rows of the partitions on this instance.
 async fn scan_rows(
     shared: Shared,
     store: String,
@@ -115,7 +116,7 @@ async fn scan_rows(
         let truncated = scan.next_row(&source)?.is_some();
         let missing = match scan.missing_partitions(&source) {
             Ok(partitions) => json::text(&partitions)?,
-            // The source topics are found by a pattern.
+            // The source topics are subscribed by a pattern, so the number of partitions is unknown.
             Err(_) => "unknown".to_owned(),
         };
         let headers = [(MISSING_PARTITIONS, missing), (TRUNCATED, truncated.to_string())];
@@ -133,7 +134,7 @@ async fn scan_rows(
 pub(super) struct Times {
     /// The time at which to read a versioned table.
     as_of: Option<i64>,
-    /// The earliest window start.
+    /// The earliest window start. `to` is the latest.
     from: Option<i64>,
     to: Option<i64>,
 }

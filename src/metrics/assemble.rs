@@ -65,7 +65,7 @@ impl Metrics {
         self.tasks().filter_map(|task| task.blocked).collect()
     }
 
-    /// Returns the longest current pause of a task for its database.
+    /// Returns the longest time for which any task is currently paused, waiting for store flushes or compactions.
     pub(crate) fn longest_pause(&self) -> std::time::Duration {
         self.tasks().map(|task| task.paused_for).max().unwrap_or_default()
     }

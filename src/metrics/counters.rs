@@ -25,7 +25,7 @@ pub(crate) struct Metrics {
     pub(crate) standby_takeovers: AtomicU64,
     pub(crate) standby_misfits: AtomicU64,
     pub(crate) failed_threads: AtomicU64,
-    /// One bit per stream thread, set during a commit. Queries see the committed rows only once it is cleared.
+    /// A bit mask of the stream threads that are committing. Queries see a commit's rows once the bit is cleared.
     pub(crate) committing: AtomicU64,
     pub(crate) registry: Registry,
 }
@@ -65,7 +65,7 @@ pub struct MetricsSnapshot {
     pub standby_records: u64,
     /// Standby replicas that were promoted to active tasks.
     pub standby_takeovers: u64,
-    /// Promotions that had to reread records that the standby replica had already applied.
+    /// Promotions of a standby replica after which changelog records that it had already applied were read again.
     pub standby_misfits: u64,
     /// Stream threads that ended with an error.
     #[doc(alias = "failed-stream-threads")]
@@ -84,6 +84,7 @@ impl MetricsHandle {
 }
 
 impl Metrics {
+    /// Adds the numbers of timers that have fired and of rows that a TTL has deleted.
     pub(crate) fn count_deadlines(&self, (fired, expired): (u64, u64)) {
         add(&self.timers_fired, fired);
         add(&self.rows_expired, expired);

@@ -7,7 +7,7 @@ const BOUNDS_MS: [u32; 17] = [
     1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 60_000, 300_000, 3_600_000,
 ];
 
-/// The mutable form of a [`Histogram`]. The last count is for samples above all bounds.
+/// The mutable form of a [`Histogram`]. `counts` has one entry per bound, and a last entry for larger samples.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Samples {
     counts: [u64; BOUNDS_MS.len() + 1],
@@ -56,7 +56,8 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Returns the bucket bound, in seconds, for a quantile such as 0.99, or `None` if there are no samples.
+    /// Returns the upper bound, in seconds, of the bucket that contains the given quantile, such as 0.99. Returns
+    /// `None` if there are no samples.
     pub fn quantile(&self, part: f64) -> Option<f64> {
         let wanted = self.count as f64 * part.clamp(0.0, 1.0);
         let reached = |(_, count): &&(f64, u64)| *count > 0 && *count as f64 >= wanted;

@@ -14,32 +14,33 @@ use crate::clock::Now;
 /// The sampling interval and the number of intervals. `history.js` of the web UI has the same two values.
 const STEP_SECONDS: u64 = 5;
 const STEPS: usize = 60;
-/// A stream thread whose metrics are overdue by this much counts as blocked.
+/// A stream thread counts as blocked if it is this late in publishing its metrics.
 const BLOCKED_AFTER: Duration = Duration::from_secs(5);
 
-/// The metrics of an instance at one time. Counters run from its start.
+/// The metrics of an instance at one time. The counters are totals since the start of the instance.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub(crate) struct Sample {
-    /// The uptime in seconds. Samples are aligned by their age, so the clocks of the instances need not agree.
+    /// The uptime in seconds. The UI aligns the samples of instances by age, so their wall clocks need not agree.
     uptime: f64,
     processed: u64,
-    /// The dropped records, except superseded ones, whose loss changes no result.
+    /// The dropped records, without `DropReason::Superseded`, because dropping a superseded record changes no result.
     dropped: u64,
     dead_letters: u64,
     commits: u64,
     commit_seconds: f64,
     aborts: u64,
     failed_threads: u64,
-    /// The number of input partitions of the running tasks. A sum over instances is complete only if it covers all
-    /// partitions.
+    /// The number of input partitions of the running tasks. It lets the UI check whether a sum over instances covers
+    /// all partitions.
     partitions: usize,
-    /// The number of partitions whose lag is current. Only these count in the next two fields.
+    /// The number of partitions whose lag is up to date. `lag` and `lag_seconds` cover only these partitions.
     measured: usize,
     lag: u64,
     lag_seconds: f64,
 }
 
 #[derive(Debug, Default)]
+/// The samples, each with the number of its sampling interval since the start of the instance.
 pub(crate) struct History(Mutex<VecDeque<(u64, Sample)>>);
 
 impl History {
@@ -79,7 +80,7 @@ impl Metrics {
             sample.commits += commits.count;
             sample.commit_seconds += commits.sum_seconds;
             dropped.add(&thread.dropped);
-            // A thread learns end offsets from its fetches.
+            // A thread learns end offsets from fetch responses, so the lag of a paused or blocked thread is stale.
             let is_fetching = !is_paused && blocked_for(&thread, now.elapsed).is_none();
             let running = thread.tasks.values().filter(|task| task.is_running);
             for input in running.flat_map(|task| &task.inputs) {
@@ -99,7 +100,7 @@ impl Metrics {
 }
 
 impl Registry {
-    /// Returns the number of each stream thread whose metrics are stale, and their age.
+    /// Returns each blocked stream thread as (thread number from 1, how long its metrics are overdue).
     pub(crate) fn blocked_threads(&self, uptime: Duration) -> Vec<(usize, Duration)> {
         let blocked = |(index, thread): (usize, ThreadSnapshot)| Some((index + 1, blocked_for(&thread, uptime)?));
         self.threads().into_iter().filter_map(blocked).collect()

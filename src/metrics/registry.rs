@@ -1,4 +1,4 @@
-//! The registry in which threads publish their metrics. Each thread has its own cell, which only it writes.
+//! The registry in which threads publish metrics. Each stream thread writes only to its own *cell*, a locked snapshot.
 
 use std::{
     collections::BTreeMap,
@@ -15,6 +15,7 @@ use crate::{cluster::ReadFailures, dsl::engine::DroppedRecords, hosting::views::
 /// All metrics other than the instance-wide counters.
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
+    /// The cell of each stream thread, by thread index from 0.
     threads: Mutex<BTreeMap<usize, ThreadCell>>,
     pub(crate) stores: RestoreProgress,
     #[cfg(feature = "http")]
@@ -24,7 +25,7 @@ pub(crate) struct Registry {
     /// The records dropped by the global thread.
     globals_dropped: Mutex<DroppedRecords>,
     pub(crate) limits: OnceLock<MemoryReport>,
-    /// The source of store sizes.
+    /// The read views of the local tasks, which report the sizes of their stores.
     pub(crate) views: OnceLock<Arc<Views>>,
     pub(crate) calls: OnceLock<Arc<crate::dsl::engine::calls::CallRuntime>>,
 }

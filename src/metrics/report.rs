@@ -22,7 +22,7 @@ pub struct MetricsReport {
     pub stores: Vec<StoreReport>,
     /// Async operators that have run on this instance, by name.
     pub calls: Vec<super::CallMetrics>,
-    /// The splits of sources and the partitions of sinks that run on this instance.
+    /// The source splits (independently read parts) and sink partitions that run on this instance.
     pub connectors: Vec<ConnectorReport>,
     /// State memory usage and limits.
     pub memory: MemoryReport,
@@ -70,7 +70,7 @@ pub struct TaskReport {
     pub paused_seconds: f64,
     /// The input partitions.
     pub partitions: Vec<PartitionReport>,
-    /// The input that blocks the task's records, in a topology with ordered repartition.
+    /// With ordered repartition, the input that the task must wait for before it can process its buffered records.
     pub holdup: Option<super::BlockedTask>,
 }
 
@@ -95,7 +95,7 @@ pub struct PartitionReport {
     pub lag_records: Option<u64>,
     /// Age of the next record to process, in seconds; 0 when caught up.
     pub lag_seconds: Option<f64>,
-    /// The age of this partition's newest record at each commit that includes any.
+    /// The age of this partition's newest processed record, sampled at each commit that includes new records.
     #[doc(alias = "record-e2e-latency-avg")]
     pub end_to_end_latency: Histogram,
 }
@@ -129,7 +129,7 @@ pub struct StoreReport {
     pub remaining_seconds: Option<f64>,
 }
 
-/// A split of a source, or a partition of a sink. Its counts begin when it moves to this instance.
+/// The metrics of one source split or sink partition. The counters start at 0 when it moves to this instance.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConnectorReport {
@@ -139,7 +139,7 @@ pub struct ConnectorReport {
     pub name: String,
     /// The split, or the partition number.
     pub part: String,
-    /// The system, as the adapter describes it.
+    /// The external system, as its adapter describes it.
     pub system: String,
     /// `starting`, `running`, `paused` by `max_lag`, or `retrying`.
     pub state: &'static str,
@@ -153,9 +153,9 @@ pub struct ConnectorReport {
     pub errors: u64,
     /// The last of those errors.
     pub last_error: Option<String>,
-    /// Messages that wait in the system of a source, if it reports them, or offsets that a sink has yet to publish.
+    /// The number of messages waiting in a source's external system, if known, or of offsets a sink has yet to publish.
     pub lag_records: Option<u64>,
-    /// The event time up to which a split is stored, in milliseconds since the epoch.
+    /// The event time up to which all messages of a split are in the topic, in milliseconds since the epoch.
     pub complete_to_ms: Option<i64>,
 }
 

@@ -16,6 +16,7 @@ pub(crate) struct RestoreProgress(Mutex<BTreeMap<(Arc<str>, StoreIndex), StorePr
 #[derive(Debug)]
 struct StoreProgress {
     report: StoreReport,
+    /// The time and the changelog offset at which this restoration began. They give the restoration rate.
     began: Duration,
     from: i64,
 }
@@ -27,7 +28,7 @@ impl RestoreProgress {
         for store in task.standings(consumer) {
             let key = (task.task().clone(), store.index);
             let known = stores.get_mut(&key);
-            // A restarted restoration resets the rate estimate.
+            // If the role has changed or the count has decreased, restoration has restarted. Reset the rate estimate.
             let known =
                 known.filter(|n| n.report.is_copy == store.is_copy && n.report.restored_records <= store.restored);
             match known {

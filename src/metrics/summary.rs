@@ -1,4 +1,4 @@
-//! Summaries in the log, after a rebalance and periodically, for deployments without a metrics system.
+//! Logs a summary of the metrics after each rebalance and periodically, for deployments without a metrics system.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -6,7 +6,7 @@ use super::MetricsReport;
 use crate::{clock::Now, metrics::counters::Metrics};
 
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(120);
-/// How long an instance must have run before its assignment is logged. Tasks arrive in several steps.
+/// How long an instance must be `Running` before its assignment is logged, because tasks arrive in several steps.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Logs the activity of the last two minutes, if there was any.

@@ -30,7 +30,7 @@ pub(crate) type ThreadCell = Arc<Mutex<ThreadSnapshot>>;
 /// The metrics snapshot that other threads read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ThreadSnapshot {
-    /// The latest time of the next update, even if the thread is idle; `None` unless the thread is running.
+    /// The uptime by which the thread will publish again, even if it is idle. `None` unless the thread is running.
     #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the web UI reads it"))]
     pub(super) next_update: Option<Duration>,
     pub(super) processed: u64,
@@ -61,7 +61,7 @@ pub(crate) struct InputSnapshot {
     pub(super) position: Option<i64>,
     pub(super) committed: Option<i64>,
     pub(super) end: Option<i64>,
-    /// The time of the next record, or an estimate if it has not been fetched.
+    /// The timestamp of the next record to process, or an estimate if that record has not been fetched.
     pub(super) next_ms: Option<i64>,
     pub(super) latency: Samples,
 }
@@ -84,12 +84,12 @@ impl InputSnapshot {
         let has_skipped = self.position.is_some() && self.position != input.position;
         let is_at_end = input.position.zip(end).is_some_and(|(position, end)| position >= end);
         self.next_ms = input.next_ms.or(if is_at_end {
-            // The next record has not been written yet, so the age of the last one is irrelevant.
+            // The next record has not been written yet, so its timestamp will be about the current time or later.
             Some(now_ms)
         } else if self.processed != input.processed {
             input.newest_ms
         } else if has_skipped {
-            // The position has advanced without records, so the partition has only markers at present.
+            // The position has advanced without data records. The consumer has only skipped markers, which are not lag.
             Some(now_ms)
         } else {
             self.next_ms.or(input.newest_ms)
@@ -146,9 +146,9 @@ pub(crate) struct MetricsRecorder {
     commit_began: Duration,
     processed: u64,
     dropped: DroppedRecords,
-    /// The span of the commit in flight.
+    /// The tracing span of the commit in flight.
     pub(crate) commit_span: Span,
-    /// The span from the first assignment or revocation until all tasks are running.
+    /// The tracing span that lasts from the first assignment or revocation until all tasks are running.
     rebalance: Option<Span>,
 }
 
@@ -198,7 +198,7 @@ impl MetricsRecorder {
         }
     }
 
-    /// Adds the counts of one round.
+    /// Adds the records that one pass over the thread's tasks has processed and dropped.
     pub(crate) fn record_round(&mut self, processed: u64, dropped: &DroppedRecords) {
         self.processed += processed;
         self.dropped.add(dropped);
@@ -234,7 +234,7 @@ impl MetricsRecorder {
                 }
             }
         }
-        // Release the lock first, because a subscriber to the event may request a report.
+        // Release the lock before logging, because a `tracing` subscriber may request a metrics report.
         drop(snapshot);
         // Publish the committed offsets promptly.
         self.due = Duration::ZERO;

@@ -1,4 +1,5 @@
-//! Lookups and scans in stores that keep several rows per key: rolling features, maps and lists.
+//! Lookups and scans in stores that keep several rows per key: rolling features, maps and lists. The topology's
+//! `Assemble` implementation for the store combines the rows of a key into the one value that a query returns.
 use std::{ops::Bound, rc::Rc, sync::Arc};
 
 use super::{
@@ -12,7 +13,7 @@ use crate::{
     state::{CommittedStore, KeyValueStore},
 };
 
-/// One partition of such a store.
+/// One partition of a store whose values are assembled from several rows.
 pub(super) struct Assembled {
     source: Source,
     assembler: Arc<dyn Assemble>,

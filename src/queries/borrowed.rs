@@ -1,4 +1,4 @@
-//! Lookups by a borrowed key. `get` cannot be generic, because `get(&"a".into())` relies on its exact key type.
+//! Lookups by a borrowed key. They are separate from `get`, because `get(&"a".into())` needs a concrete key type.
 use super::{Local, QueryResult};
 use crate::error::Result;
 

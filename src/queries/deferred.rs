@@ -7,7 +7,7 @@ use std::{
 use super::Local;
 use crate::error::Result;
 
-/// An option of [`Local`].
+/// An option of [`Local`] that is remembered until the handle is opened.
 #[derive(Clone, Copy)]
 pub(super) enum Setting {
     Standbys,
@@ -22,7 +22,7 @@ pub(super) struct Deferred<K, V> {
     pub(super) store: Arc<str>,
     open: Open<K, V>,
     settings: Vec<Setting>,
-    /// The opened handle. It is shared, because a web server clones its state for each request.
+    /// The opened handle. Clones share it, because a web server clones its state for each request.
     opened: Arc<OnceLock<Local<K, V>>>,
 }
 

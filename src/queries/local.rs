@@ -82,9 +82,9 @@ impl<K, V> Local<K, V> {
         self.with_standbys()
     }
 
-    /// Allows standby replicas that are at most this stale to serve queries; otherwise the query fails with `Retry`. A
-    /// healthy replica is less than a second stale. An active task counts as too stale once the group has not
-    /// confirmed its ownership for this long, and for at least 5 s.
+    /// Allows standby replicas that are at most `bound` stale to serve queries. If the replica is staler, the query
+    /// fails with `Retry`. A healthy replica is less than a second stale. The bound also applies to an active task: it
+    /// is too stale if no heartbeat has confirmed its assignment for `bound`, or for 5 s if that is longer.
     #[must_use]
     pub fn max_staleness(mut self, bound: Duration) -> Self {
         self.source.max_staleness = Some(bound);
@@ -93,9 +93,9 @@ impl<K, V> Local<K, V> {
 
     /// Looks a key up only in the partition that Java's default partitioner (murmur2) selects, as Kafka Streams does.
     ///
-    /// The instance that hosts that partition can then report a key as absent on its own. Use this only if every
-    /// producer of the input uses that partitioner, as automatic repartitioning does. librdkafka and Sarama do not by
-    /// default, and most of their keys would be reported as absent.
+    /// A key can then be reported as absent without searching the other partitions. Use this only if every producer of
+    /// the input uses murmur2, as automatic repartitioning does. By default librdkafka and Sarama use other hash
+    /// functions, so most of their keys would be reported as absent.
     #[must_use]
     pub fn assume_default_partitioner(mut self) -> Self {
         self.source.default_partitioner = true;
@@ -122,8 +122,8 @@ impl<K, V> Local<K, V> {
 
     /// Returns the latest value of a key, or of a key and window in a windowed table.
     ///
-    /// If the partition that murmur2 selects does not have the key, the others are searched. `None` means that no
-    /// partition has it; see also [`assume_default_partitioner`](Self::assume_default_partitioner).
+    /// If the partition that murmur2 selects does not have the key, the other partitions are searched. `None` means
+    /// that no partition has the key; see also [`assume_default_partitioner`](Self::assume_default_partitioner).
     ///
     /// # Errors
     /// `NotHere`: another instance may have the key. `Retry`: a task is moving or being restored. `Processing`: the
@@ -140,7 +140,7 @@ impl<K, V> Local<K, V> {
         self.decode_timestamped(self.find(self.key(key)?, KeyQuery::Latest)?)
     }
 
-    /// Returns a key's rolling features, or its value in a versioned table, as of a time in milliseconds since the epoch.
+    /// Returns a key's value at `time_ms` (since the epoch), in a versioned table or a table of `rolling` features.
     ///
     /// # Errors
     /// Same as [`get`](Self::get), and `Topology` if the table is not versioned.
@@ -158,8 +158,8 @@ impl<K, V> Local<K, V> {
         self.decode_versions(found)
     }
 
-    /// Scans all local rows, partition by partition, in key byte order. Rows are read in pages, so a slow reader blocks
-    /// nothing but may see later updates.
+    /// Scans all local rows, partition by partition, in key byte order. Rows are read in pages, so a slow reader never
+    /// blocks processing, but it may see updates that were committed after the scan began.
     pub fn all(&self) -> Scan<K, V> {
         self.scan(Range::default(), Order::Forward)
     }
@@ -217,8 +217,8 @@ impl<K: 'static, V> Local<Windowed<K>, V> {
         key.map_err(|error| invalid_key(&self.source.store, &error))
     }
 
-    /// Returns a key's windows that start in an inclusive time range, or its sessions that overlap it, oldest first.
-    /// Times are milliseconds since the epoch.
+    /// Returns a key's windows that start between `from_ms` and `to_ms` inclusive, oldest first. In a session store,
+    /// returns the sessions that overlap this range. Times are milliseconds since the epoch.
     ///
     /// # Errors
     /// Same as [`get`](Self::get).

@@ -7,7 +7,7 @@ use crate::{
 /// The kind of a key lookup. Times are milliseconds since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum KeyQuery {
-    /// The latest row, or that of the key's window.
+    /// The latest value of the key. In a window or session store, the value in the window that `QueryKey` names.
     Latest,
     /// The version that was valid at this time.
     AsOf(i64),
@@ -15,15 +15,15 @@ pub(crate) enum KeyQuery {
     History(i64, i64),
     /// The windows that start in an inclusive time range, or the sessions that overlap it.
     Windows(i64, i64),
-    /// The rolling features of a record at this time. The key bytes include the record. With `or_new`, a key without rows
-    /// has a result too.
+    /// The rolling features (aggregates over recent records) that a hypothetical record would get at `time`. The key
+    /// bytes also contain that record. If `or_new` is true, a key without rows gets a result too.
     Preview { time: i64, or_new: bool },
 }
 
 /// A serialized row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FoundRow {
-    /// The timestamp, the window start or the start of the version's validity; -1 if the store keeps none.
+    /// The row's timestamp, its window start, or a version's `valid_from`. It is -1 if the store keeps no timestamps.
     pub(crate) from_ms: i64,
     /// The end of the window, or when the version was superseded.
     pub(crate) to_ms: Option<i64>,

@@ -66,7 +66,7 @@ pub(crate) struct Queries {
 }
 
 impl Queries {
-    /// `progress` is optional because local queries do no network I/O, which lets a simulated instance serve them.
+    /// `progress` is `None` in a simulation, which serves only local queries and so needs no cluster client.
     pub(crate) fn new(
         instance: &Blueprint,
         progress: Option<Arc<Progress>>,

@@ -1,4 +1,5 @@
-//! Previews: the rolling features that a record would get.
+//! A *preview* computes the features (aggregates over a key's recent records) that the `rolling` operator would attach
+//! to a hypothetical record.
 use std::any::Any;
 
 use super::{
@@ -13,10 +14,10 @@ use crate::{
 };
 
 impl<K> Local<K, Features> {
-    /// Returns the features that `rolling` would give this record if it were the key's next one, without writing anything.
-    /// `record` has the type of the `Rolling`, and its time is in milliseconds since the epoch.
+    /// Returns the features that `rolling` would compute if `record` were the key's next record. Nothing is written.
+    /// `record` must have the value type of the `Rolling` definition. `time_ms` is its timestamp, since the epoch.
     ///
-    /// A preview sees only committed records. Take it before you send the record, which could otherwise count twice.
+    /// A preview sees only committed records. Request it before you send the record, or the record could count twice.
     ///
     /// # Errors
     /// Same as [`get`](Self::get). `Processing`: the operator would reject the record. `Topology`: the record has another
@@ -31,7 +32,7 @@ impl<K> Local<K, Features> {
         self.read_preview(found)
     }
 
-    /// Returns the bytes that select the first partition, and the key of the query.
+    /// Returns the key bytes for the partitioner, and the `QueryKey`, which contains both the key and the record.
     pub(super) fn preview_request(&self, key: &K, record: &dyn Any) -> Result<(Vec<u8>, QueryKey)> {
         let source = &self.source;
         let key = self.key(key)?;
@@ -47,7 +48,8 @@ impl<K> Local<K, Features> {
     }
 
     /// Returns the two lookups of a preview. The first searches all partitions, because any of them may hold the key.
-    /// If the key is new, the second queries only its default partition, which knows which features are complete.
+    /// The second runs only if the key has no rows. It queries the key's murmur2 partition, whose task knows which
+    /// features have a complete history.
     pub(super) fn preview_steps(&self, time: i64) -> [(Source, KeyQuery); 2] {
         [false, true].map(|or_new| {
             let mut source = self.source.clone();

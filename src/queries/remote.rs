@@ -30,8 +30,8 @@ const CONCURRENT_REQUESTS: usize = 16;
 
 /// Interactive queries across all instances. Created by [`KafkaStreams::remote`](crate::KafkaStreams::remote).
 ///
-/// Local keys are read directly. Other queries go over HTTP to the instance that hosts the key, and follow a task that
-/// is moving.
+/// Keys on this instance are read directly. Other queries go over HTTP to the instance that hosts the key. If the key's
+/// task is moving between instances, the query is retried until it reaches the new owner.
 pub struct Remote<K, V> {
     local: Deferred<K, V>,
     timeout: Duration,
@@ -177,7 +177,7 @@ impl<K> Remote<K, Features> {
 }
 
 impl Source {
-    /// Looks a key up on all instances. Retries until the deadline, because a moving task is briefly on none of them.
+    /// Looks a key up on all instances. Retries until the deadline, because a moving task briefly has no owner.
     pub(crate) async fn find_anywhere(
         &self,
         partition_bytes: &[u8],
@@ -209,7 +209,7 @@ impl Source {
             while let Some((partition, result)) = results.next().await {
                 search.add(partition, result)?;
             }
-            // A last attempt without time for a response would replace the real cause with a timeout.
+            // Stop shortly before the deadline. Another attempt would time out and hide the real error.
             if search.is_decided() || Instant::now() + 3 * RETRY_BACKOFF >= deadline {
                 return search
                     .finish()
@@ -220,7 +220,7 @@ impl Source {
         }
     }
 
-    /// Fetches the partition counts if this instance has had no task of the sub-topology.
+    /// Fetches the partition counts of `inputs` if they are unknown, because no task of this instance has read them.
     async fn count_partitions(&self, inputs: &[String]) -> Result<()> {
         if self.partition.is_none()
             && !inputs.is_empty()

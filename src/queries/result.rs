@@ -15,8 +15,8 @@ use super::{Local, lookup::FoundRow};
 pub enum Freshness {
     /// The result comes from the active task and reflects everything committed.
     Current,
-    /// The result comes from a standby replica that has every update that was readable in its changelog this long
-    /// ago; `None` if it has not caught up yet.
+    /// The result comes from a standby replica. The duration is the time since the replica was last at the end of its
+    /// changelog, or `None` if it has never caught up.
     Copy(Option<Duration>),
 }
 

@@ -1,7 +1,7 @@
 //! Chooses the instance that serves one partition of a lookup.
 //!
-//! A frozen host neither responds nor rejects a connection. The next replica is therefore queried after a short delay,
-//! while the first request stays in flight, and the first result wins.
+//! A frozen host neither responds nor rejects a connection. Requests are therefore hedged: after `HEDGE_DELAY` the next
+//! replica is queried too, while the first request stays in flight. The first result wins.
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{Mutex, PoisonError},
@@ -28,7 +28,7 @@ const HEDGE_DELAY: Duration = Duration::from_millis(100);
 /// How long a slow host stays at the end of the query order.
 const SLOW_HOST_PENALTY: Duration = Duration::from_secs(2);
 
-/// The hosts that were slow recently, each with the time when it last was.
+/// The hosts that recently exceeded `HEDGE_DELAY`, each with the last time that this happened.
 #[derive(Default)]
 pub(super) struct SlowHosts(Mutex<BTreeMap<Address, Instant>>);
 
@@ -47,7 +47,7 @@ impl SlowHosts {
 }
 
 impl Source {
-    /// Queries one partition: on this instance, then on those that host it, until all have failed.
+    /// Queries one partition. Tries this instance first, then each host of the partition, until one succeeds.
     pub(super) async fn find_on_hosts(
         &self,
         inputs: &[String],
@@ -72,7 +72,7 @@ impl Source {
                 token: self.queries.token.as_deref(),
             };
             let result = rpc::lookup(&call, key, query, deadline.saturating_duration_since(Instant::now())).await;
-            // Check the staleness again: the response has aged in transit, and an older version ignores the bound.
+            // Check the staleness again: the response has aged in transit, and an older peer ignores `max_staleness`.
             let result = result.and_then(|found| self.check_staleness(partition, found.1).map(|()| found));
             (address, require_conclusive(&self.store, partition, result))
         };

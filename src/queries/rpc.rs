@@ -1,7 +1,8 @@
 //! The HTTP protocol for looking up one key on another instance.
 //!
 //! The request is `POST /instance/rows/STORE?partition=3&ask=latest`, with the key as its body. The response is a list
-//! of rows, each `from(8) ++ to(8) ++ length(4) ++ value`, where a `to` of `i64::MAX` means no end.
+//! of rows. Each row is `from_ms` (8 bytes), `to_ms` (8), the value's length (4) and the value. The numbers are
+//! big-endian, and a `to_ms` of `i64::MAX` means no end.
 use std::{
     sync::OnceLock,
     time::{Duration, Instant},
@@ -98,7 +99,7 @@ pub(crate) async fn lookup(call: &Call<'_>, key: &QueryKey, query: KeyQuery, lim
             ),
         )
         .advised("give all instances the same http_token, and do not call hide_state() on their HTTP services")),
-        // An unrelated server at that address can return these statuses too, but not this body.
+        // An unrelated server at that address can return these statuses too. The JSON body identifies Millstream.
         StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST if body.starts_with(b"{\"error\":") => {
             let kind = match head.status {
                 StatusCode::NOT_FOUND => ErrorKind::Topology,
@@ -118,7 +119,7 @@ pub(crate) async fn lookup(call: &Call<'_>, key: &QueryKey, query: KeyQuery, lim
     }
 }
 
-/// Returns the message of an error response, without its advice.
+/// Returns the message of an error response, without the advice that follows "what to do".
 fn cause(body: &[u8]) -> String {
     let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     match json.get("error").and_then(|error| error.as_str()) {
@@ -251,6 +252,7 @@ mod tests {
         assert_eq!(decode(&bytes), Some(rows));
         assert!(
             (1..bytes.len())
+                // The first 20 bytes are the complete first row.
                 .filter(|n| *n != 20)
                 .all(|n| decode(&bytes[..n]).is_none())
         );

@@ -29,16 +29,16 @@ pub(super) enum Order {
     Backward,
 }
 
-/// Key, window and value.
+/// A serialized row: the key, its window in a window or session store, and the value.
 pub(crate) type RawRow = (Vec<u8>, Option<Window>, Vec<u8>);
 type CheckedRows = Box<dyn Iterator<Item = Result<RawRow>>>;
 type RawRows = Box<dyn Iterator<Item = std::result::Result<RawRow, StateError>>>;
 
 /// The rows of every partition of a table that this instance hosts, read on demand.
 ///
-/// A scan that ends without an error has read all of these partitions. An error ends it: earlier rows are valid, and
-/// the rest is missing. It fails with `Retry` during start, restoration and rebalance, and with `NotHere` if the
-/// instance hosts no partition of the table or is closed.
+/// A scan that ends without an error has read all of these partitions. An error ends the scan: the rows returned so far
+/// are valid, but the remaining rows are missing. The error is `Retry` during start-up, restoration or a rebalance, and
+/// `NotHere` if the instance is closed or hosts no partition of the table.
 pub struct Scan<K, V> {
     local: Local<K, V>,
     raw: RawScan,
@@ -88,7 +88,7 @@ impl<K, V> Iterator for Scan<K, V> {
     }
 }
 
-/// A scan that yields serialized rows. By default it reads all of them, forward.
+/// A scan that yields serialized rows. The default scan reads all rows in ascending key order.
 #[derive(Default)]
 pub(crate) struct RawScan {
     range: Range,

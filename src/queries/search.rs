@@ -1,7 +1,8 @@
 //! Combines the results of one key lookup in several partitions.
 //!
-//! Producers choose partitions, and processors choose store keys, so any partition may hold a key. A row in the
-//! partition that murmur2 selects ends the search. A key is absent only if it is absent from every partition.
+//! Any partition may hold a key, because a producer can use any partitioner, and a processor can store any key. The
+//! partition that murmur2 selects is queried first, and a row there ends the search. Otherwise all other partitions are
+//! queried. A key is absent only if it is absent from every partition.
 use super::{
     result::{Found, Freshness},
     source::not_caught_up,
@@ -11,10 +12,11 @@ use crate::error::{Error, ErrorKind, Result};
 /// The results for one key so far.
 pub(super) struct Search<'a> {
     store: &'a str,
+    /// The first partition that had the key, and its rows.
     found: Option<(i32, Found)>,
-    /// The stalest of the results without a row.
+    /// The worst freshness among the partitions that did not have the key.
     freshness: Freshness,
-    /// Partitions that gave no result, with the reason.
+    /// The partitions that could not be read, each with its error.
     unavailable: Vec<(i32, Error)>,
 }
 
@@ -28,7 +30,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Adds the result of a partition. Fails if neither another partition nor a retry can help.
+    /// Adds the result of a partition. Fails on a permanent error, or if two partitions have different rows.
     pub(super) fn add(&mut self, partition: i32, result: Result<Found>) -> Result<()> {
         match require_conclusive(self.store, partition, result) {
             Err(error) if is_unavailable(&error) => self.unavailable.push((partition, error)),
@@ -53,7 +55,7 @@ impl<'a> Search<'a> {
         self.has_found() || self.unavailable.is_empty()
     }
 
-    /// Removes the partitions that gave no result. The caller must add each of them again.
+    /// Removes and returns the partitions that could not be read. The caller must query each again and call `add`.
     #[cfg(feature = "http")]
     pub(super) fn take_unavailable(&mut self) -> Vec<i32> {
         self.unavailable.drain(..).map(|(partition, _)| partition).collect()
@@ -77,7 +79,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Rejects an empty result from a standby replica that has never caught up.
+/// Turns an empty result into a `Retry` error if it comes from a standby replica that has never caught up.
 pub(super) fn require_conclusive(store: &str, partition: i32, result: Result<Found>) -> Result<Found> {
     match result {
         Ok((rows, Freshness::Copy(None))) if rows.is_empty() => Err(not_caught_up(store, partition)),

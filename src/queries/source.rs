@@ -21,19 +21,20 @@ use crate::{
     task::partition_of,
 };
 
-/// The shortest time after which an unconfirmed active task counts as stale. It spans several heartbeat intervals.
+/// With `max_staleness`, an active task counts as stale only if no heartbeat has succeeded for at least this long. The
+/// time spans several heartbeat intervals.
 const MIN_OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where the rows are stored.
 #[derive(Clone, Debug)]
 pub(super) enum StoreLocation {
-    /// On every instance. Queries treat the store as a single partition.
+    /// A global store, which is complete on every instance. Queries treat it as a single partition.
     Global,
     Tasks {
         subtopology: u32,
-        /// The topics upstream of the store, or `None` if they are found by a pattern.
+        /// The topics upstream of the store, or `None` if one of them is a pattern subscription.
         topics: Option<Vec<String>>,
-        /// All topics that the sub-topology reads by name. The largest determines the number of tasks.
+        /// All topics that the sub-topology reads by name. Their highest partition count is the number of tasks.
         inputs: Vec<String>,
         /// Whether standby replicas have the store too.
         in_standbys: bool,
@@ -46,6 +47,7 @@ pub(super) struct OpenStore {
     pub(super) store: CommittedStore,
     pub(super) freshness: Freshness,
     view: CommittedView,
+    /// How often the task's stores had been emptied when this was opened. `check_intact` compares it.
     wipes: u64,
 }
 
@@ -58,7 +60,7 @@ pub(crate) struct Source {
     /// Whether standby replicas may serve the query.
     pub(crate) allows_standbys: bool,
     pub(crate) max_staleness: Option<Duration>,
-    /// The only partition to read, for example that of a custom partitioner.
+    /// The only partition to read, for example the one that a custom partitioner selects.
     pub(crate) partition: Option<i32>,
     /// Whether the caller guarantees that every key is in the partition that murmur2 selects.
     pub(super) default_partitioner: bool,
@@ -98,7 +100,8 @@ impl Source {
         })
     }
 
-    /// Runs `serialize` with the application ID set, because a query may use a serde before any task does.
+    /// Runs `serialize` with the thread-local application ID set. Schema registry serdes need the ID on first use, and
+    /// that use may be a query instead of a task.
     pub(crate) fn in_application<T>(&self, serialize: impl FnOnce() -> T) -> T {
         crate::application_scope::within(Some(self.queries.application_id.clone()), serialize)
     }
@@ -126,7 +129,7 @@ impl Source {
         }
     }
 
-    /// Returns the partitions that may hold a key that is not in the first one.
+    /// Returns the partitions to search if the key is not in the partition `first`.
     pub(super) fn other_partitions(&self, first: i32) -> Result<Vec<i32>> {
         if self.default_partitioner {
             return Ok(Vec::new());
@@ -186,8 +189,8 @@ impl Source {
         Ok((rows, open.freshness))
     }
 
-    /// Fails if the store was closed or wiped since it was opened. Call it after a read, because such a store can
-    /// appear to have no more rows.
+    /// Fails if the store was closed or emptied since it was opened. Call this after a read, because the read may then
+    /// have missed rows without returning an error.
     pub(super) fn check_intact(&self, open: &OpenStore) -> Result<()> {
         match open.view.is_open() && open.view.wipes() == open.wipes {
             true => Ok(()),
@@ -253,8 +256,8 @@ impl Source {
         }
     }
 
-    /// Bounds the staleness of an active task. A frozen or partitioned instance does not know that its task was
-    /// reassigned.
+    /// Applies `max_staleness` to an active task, by requiring a recent successful heartbeat. Without this check, an
+    /// instance that is frozen or cut off from the brokers would keep serving a task that was reassigned.
     fn check_ownership(&self, partition: i32, member: u64) -> Result<()> {
         let Some(bound) = self.max_staleness.map(|bound| bound.max(MIN_OWNERSHIP_TIMEOUT)) else {
             return Ok(());
@@ -269,7 +272,7 @@ impl Source {
         )))
     }
 
-    /// Rejects a store or partition that no instance could serve.
+    /// Fails if no instance could serve the query, because the store is not queryable or the partition does not exist.
     #[cfg(feature = "http")]
     pub(crate) fn check_exists(&self) -> Result<()> {
         if self.kind().is_some_and(retains_duplicates) {
@@ -296,8 +299,8 @@ impl Source {
         self.allows_standbys && matches!(self.location, StoreLocation::Tasks { in_standbys: true, .. })
     }
 
-    /// Opens the partitions of a scan in order: all partitions of the store if they are readable, or else those that a
-    /// stable assignment gives to this instance.
+    /// Opens the partitions for a scan, in ascending order. If every partition of the store is readable here, opens all
+    /// of them. Otherwise opens the partitions assigned to this instance, which fails during a rebalance.
     pub(super) fn open_all(&self) -> Result<Vec<OpenStore>> {
         let complete = |partition| match self.open(partition)? {
             open if open.freshness == Freshness::Copy(None) => Err(not_caught_up(&self.store, partition)),
@@ -365,7 +368,7 @@ impl Source {
         self.closed().unwrap_or_else(|| Error::new(ErrorKind::Retry, what))
     }
 
-    /// Returns the error that replaces all temporary ones once the instance shuts down.
+    /// Returns a `NotHere` error if the instance is stopping or has stopped. It replaces any temporary error.
     fn closed(&self) -> Option<Error> {
         let open = matches!(
             self.queries.state.state(),

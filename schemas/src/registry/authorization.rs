@@ -1,4 +1,4 @@
-//! The `Authorization` header: fixed, from a callback, or from an OAuth token endpoint.
+//! Builds the `Authorization` header of registry requests from a fixed value, a callback or an OAuth token endpoint.
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millstream::prelude::BoxError;
@@ -15,7 +15,7 @@ pub(super) enum Authorization {
     OAuth(Arc<OAuth>),
 }
 
-/// The client credentials grant.
+/// The settings of the OAuth client credentials grant, and the cached access token.
 #[derive(Default)]
 pub(super) struct OAuth {
     pub(super) endpoint: String,
@@ -39,7 +39,7 @@ impl Authorization {
         Ok(format!("Bearer {}", token.trim()))
     }
 
-    /// Discards a rejected token. Returns whether the next header may differ.
+    /// Discards the cached token after the registry has rejected it. Returns whether a retry may send a new token.
     pub(super) fn renew(&self) -> bool {
         if let Self::OAuth(oauth) = self {
             *oauth.token.lock().unwrap_or_else(PoisonError::into_inner) = None;
@@ -60,7 +60,7 @@ fn no_token(address: &str, cause: &dyn std::fmt::Display) -> RegistryError {
 }
 
 impl OAuth {
-    /// Validates the settings. `chosen` is whether they name OAuth as the source of credentials.
+    /// Validates the OAuth settings. `is_selected` is true if `bearer.auth.credentials.source` is `OAUTHBEARER`.
     pub(super) fn checked(self, chosen: bool) -> Result<Option<Authorization>> {
         let given = [&self.endpoint, &self.client_id, &self.client_secret].map(|value| !value.is_empty());
         if !chosen && given.contains(&true) {

@@ -26,6 +26,7 @@ pub struct RegistryBuilder {
     headers: Vec<(&'static str, String)>,
     serializer: SerializerSettings,
     ca_pem: Option<Vec<u8>>,
+    /// The PEM-encoded client certificate chain and private key.
     identity: Option<(Vec<u8>, Vec<u8>)>,
     retry_timeout: Duration,
     timeout: Duration,
@@ -59,8 +60,8 @@ impl RegistryBuilder {
         self
     }
 
-    /// Calls `provide` for the token of each request, so that tokens can be renewed. Its errors are logged and
-    /// retried like those of an unreachable registry.
+    /// Calls `provide` before each request to obtain the bearer token, so that tokens can be renewed. If `provide`
+    /// fails, the error is logged and the request is retried, as for an unreachable registry.
     #[must_use]
     pub fn bearer_token_provider(
         mut self,
@@ -70,7 +71,7 @@ impl RegistryBuilder {
         self
     }
 
-    /// Sets the first part of the subjects of state, `APPLICATION-TYPE-state`. Default: the ID of the running application.
+    /// Sets `APPLICATION` in the subjects of state stores, `APPLICATION-TYPE-state`. Default: the running application.
     #[must_use]
     pub fn application_id(mut self, id: &str) -> Self {
         self.serializer.application_id = Some(id.to_owned());
@@ -98,8 +99,8 @@ impl RegistryBuilder {
         self
     }
 
-    /// Sets how long to retry an unreachable registry, which blocks processing. After that, the task stops without
-    /// calling a handler, so that a valid record is never skipped. Default: 1 min.
+    /// Sets how long to retry an unreachable registry. Processing is blocked meanwhile. After the timeout, the task
+    /// stops without calling an exception handler, so that a valid record is never skipped. Default: 1 min.
     #[must_use]
     pub fn retry_timeout(mut self, retry_timeout: Duration) -> Self {
         self.retry_timeout = retry_timeout;
@@ -275,7 +276,7 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<Certificate<'static>>> {
     Ok(found)
 }
 
-/// Splits a URL into its base, without a trailing slash, and the `Authorization` header for its user info.
+/// Splits a URL into the base URL without a trailing slash, and the `Authorization` header for its `user:password@`.
 pub(super) fn split_user(address: &str) -> Result<(String, Option<String>)> {
     let plain = address.trim_end_matches('/');
     let Some((scheme, rest)) = plain

@@ -19,7 +19,7 @@ pub enum RegistryError {
     /// The registry rejected the request.
     #[error("the schema registry refuses {what}: {message} (HTTP {status}, code {code}){hint}")]
     Refused {
-        /// The request.
+        /// A description of the request.
         what: String,
         /// HTTP status.
         status: u16,
@@ -52,7 +52,7 @@ impl RegistryError {
     }
 }
 
-/// Only a missing or invalid schema is attributed to the record. Other errors mean that the registry is unavailable.
+/// A missing or invalid schema is an error of the record. All other errors are reported as an unavailable registry.
 impl From<RegistryError> for SerdeError {
     fn from(error: RegistryError) -> Self {
         match error {

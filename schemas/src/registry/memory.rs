@@ -11,7 +11,7 @@ pub(super) struct Memory(Mutex<Contents>);
 struct Contents {
     /// A schema's ID is its index plus one.
     schemas: Vec<Schema>,
-    /// Subjects and schema IDs, in registration order.
+    /// One (subject, schema ID) pair for each registered version, in registration order.
     versions: Vec<(String, u32)>,
 }
 
@@ -27,7 +27,7 @@ impl Contents {
         let of_subject = self.versions.iter().filter(move |(known, _)| known == subject);
         of_subject.map(|(_, number)| *number)
     }
-    /// Describes a schema as a version of the subject. Fails if `number` is `None`, or is not one of its versions.
+    /// Returns the registration of a schema ID under `subject`. Fails if the ID is `None` or is not in that subject.
     fn registered(&self, subject: &str, number: Option<u32>) -> Result<Registered> {
         let number = number.ok_or_else(|| missing(subject))?;
         let place = self.numbers(subject).position(|known| known == number);

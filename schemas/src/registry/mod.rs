@@ -26,15 +26,15 @@ use serializer::SerializerSettings;
 
 pub(crate) type Result<T> = std::result::Result<T, RegistryError>;
 
-/// How long an unknown schema ID is cached. Otherwise, every record that only looks like the wire format would cost a
-/// request.
+/// How long the client remembers that a schema ID is unknown. Without this cache, every record that happens to start
+/// with the magic byte would cause a registry request.
 const MISSING_ID_TTL: Duration = Duration::from_secs(10);
 /// The maximum number of cached unknown IDs.
 const MAX_MISSING_IDS: usize = 10_000;
 /// The bounds of the retry backoff.
 const RETRY_BACKOFF: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(5);
 
-/// The registry operations. Each call makes one attempt.
+/// The operations of a remote or in-memory registry. Each call makes one attempt; `with_retries` repeats it.
 trait Backend: Send + Sync {
     fn address(&self) -> String;
     fn by_id(&self, id: SchemaId, subject: &str) -> Result<Schema>;
@@ -56,12 +56,13 @@ struct Inner {
     settings: SerializerSettings,
     /// The cached schemas, by ID and schema context.
     schemas: RwLock<HashMap<(SchemaId, String), Arc<Schema>>>,
+    /// The IDs that the registry does not know, each with the time of its last lookup.
     missing: RwLock<HashMap<(SchemaId, String), Instant>>,
 }
 
 impl SchemaRegistry {
-    /// Creates a client for a URL such as `http://localhost:8081`. Several comma-separated URLs are tried in turn. It
-    /// connects when a serde first needs it. Use [`builder`](Self::builder) for credentials, certificates and timeouts.
+    /// Creates a client for a URL such as `http://localhost:8081`. Several comma-separated URLs are tried in turn. The
+    /// client connects on first use. Use [`builder`](Self::builder) for credentials, certificates and timeouts.
     ///
     /// # Errors
     /// Fails if a URL is invalid.
@@ -93,8 +94,8 @@ impl SchemaRegistry {
         RegistryBuilder::from_properties(settings)?.build()
     }
 
-    /// Applies the settings of [`from_properties`](Self::from_properties) that the application's configuration has read
-    /// from files and environment variables.
+    /// Creates a client from the registry properties that `config` has loaded from files and environment variables. See
+    /// [`from_properties`](Self::from_properties) for the properties.
     ///
     /// # Errors
     /// Fails if `schema.registry.url` is missing, or a setting is invalid or unsupported.
@@ -172,7 +173,7 @@ impl SchemaRegistry {
         &self.0.settings
     }
 
-    /// Returns the schema with this ID, which is scoped to the schema context of `subject`.
+    /// Returns the schema with this ID. IDs are unique only within a schema context, so `subject` selects the context.
     pub(crate) fn by_id(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
         let key = (id, context_of(subject).unwrap_or_default().to_owned());
         if let Some(known) = get(&self.0.schemas, &key) {
@@ -198,7 +199,7 @@ impl SchemaRegistry {
         }
     }
 
-    /// Returns the transitive references of a schema, each once, dependencies first.
+    /// Returns the direct and indirect references of a schema as (reference name, schema), dependencies first.
     pub(crate) fn references(&self, schema: &Schema, subject: &str) -> Result<Vec<(String, Schema)>> {
         let mut found = Vec::new();
         self.add_references(schema, subject, &mut found)?;
@@ -219,8 +220,8 @@ impl SchemaRegistry {
         Ok(())
     }
 
-    /// Retries transient errors until the timeout. Blocks the caller, which cannot read or write a record without its
-    /// schema.
+    /// Retries transient errors until `retry_timeout` has passed. This blocks the calling thread, which could not read
+    /// or write the record without its schema anyway.
     fn with_retries<T>(&self, request: impl Fn(&dyn Backend) -> Result<T>) -> Result<T> {
         let (start, mut backoff) = (Instant::now(), RETRY_BACKOFF.start);
         loop {
@@ -254,7 +255,7 @@ where
     map.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
 }
 
-/// Caches a value and returns the cached one, which is the first if two threads race.
+/// Caches `value` unless the key has a value, and returns the cached value. If two threads race, the first one wins.
 pub(crate) fn put<K: Hash + Eq, V: Clone>(map: &RwLock<HashMap<K, V>>, key: K, value: V) -> V {
     let mut map = map.write().unwrap_or_else(PoisonError::into_inner);
     map.entry(key).or_insert(value).clone()

@@ -11,7 +11,7 @@ use crate::framing::{self, SchemaId};
 use crate::subject::context_of;
 
 const CONTENT: &str = "application/vnd.schemaregistry.v1+json";
-/// No valid registry response is larger.
+/// The size limit of a response body. No valid registry response is larger.
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 /// The error codes for an unknown subject, version and schema.
 const NOT_FOUND_CODES: [u64; 3] = [40401, 40402, 40403];
@@ -22,9 +22,9 @@ pub(super) struct Rest {
     pub(super) addresses: Vec<String>,
     /// The source of the `Authorization` header.
     pub(super) authorization: Option<Authorization>,
-    /// Further headers of each request.
+    /// Additional headers that are sent with each request, as (name, value).
     pub(super) headers: Vec<(&'static str, String)>,
-    /// The index of the URL that responded last.
+    /// The index in `addresses` of the URL that responded last.
     pub(super) current: AtomicUsize,
 }
 
@@ -126,7 +126,7 @@ fn body(schema: &Schema) -> Value {
         .iter()
         .map(|reference| json!({"name": reference.name, "subject": reference.subject, "version": reference.version}));
     let mut body = json!({"schema": schema.text});
-    // Old registries support neither field, and Avro needs neither.
+    // Old registries support neither `schemaType` nor `references`, so each field is sent only if it is needed.
     if schema.kind != SchemaKind::Avro {
         body["schemaType"] = schema.kind.name().into();
     }
@@ -209,7 +209,7 @@ impl Backend for Rest {
         )?)
     }
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered> {
-        // Include soft-deleted versions: records outlive the versions that their schemas reference.
+        // Include soft-deleted versions, because the schema of an old record may still reference a deleted version.
         let query = if version.is_some() { "?deleted=true" } else { "" };
         let version = version.map_or_else(|| "latest".to_owned(), |version| version.to_string());
         let what = format!("version {version} of the subject `{subject}`");

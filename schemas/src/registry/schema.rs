@@ -58,8 +58,8 @@ pub(crate) struct Registered {
     pub(crate) number: u32,
     /// The GUID, which older registries omit.
     pub(crate) guid: Option<[u8; 16]>,
-    /// Absent from the response to a registration.
+    /// The version within the subject. `None` in the response to a registration.
     pub(crate) version: Option<u32>,
-    /// Absent from the response to a registration, where it equals the schema sent.
+    /// The schema. `None` in the response to a registration, because the caller has just sent the schema.
     pub(crate) schema: Option<Schema>,
 }

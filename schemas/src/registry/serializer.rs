@@ -1,9 +1,9 @@
-//! The settings of Confluent's serializers. Each one that affects a record is applied, rejected or logged.
+//! The settings of Confluent's serializers. A setting that affects records is applied, rejected or logged as ignored.
 use super::Result;
 use super::builder::setting_error;
 use crate::subject::SubjectName;
 
-/// Settings for features that are not implemented, with the value that turns each off.
+/// The settings for unimplemented features, each with the value that disables the feature. That value is accepted.
 const UNSUPPORTED: [(&str, &str); 10] = [
     ("use.schema.id", "-1"),
     ("use.schema.guid", ""),
@@ -25,7 +25,7 @@ const WARN_ONLY: [&str; 4] = [
     "skip.known.types",
 ];
 
-/// Defaults for all serdes of a registry. Arrays are indexed by `is_key`.
+/// The default settings of all serdes of a registry. In the arrays, index 0 is for values and index 1 is for keys.
 #[derive(Clone, Default)]
 pub(crate) struct SerializerSettings {
     pub(crate) application_id: Option<String>,

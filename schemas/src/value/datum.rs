@@ -5,7 +5,7 @@ use super::{Mismatch, Result, non_finite};
 
 type Name = &'static str;
 
-/// The name of a newtype around a sequence or map that did not announce its length.
+/// The name of a `Datum::Newtype` that wraps a sequence or map whose `Serialize` implementation passed no length.
 pub(crate) const UNSIZED: Name = "(unsized)";
 
 /// Serde's data model. Unlike `serde_json::Value`, it keeps type names, field order, bytes and non-finite numbers.
@@ -35,6 +35,7 @@ pub(crate) enum Datum {
 
 #[derive(Clone, Copy)]
 pub(crate) struct Variant {
+    /// The name of the enum that the variant belongs to.
     pub(crate) of: Name,
     pub(crate) index: u32,
     pub(crate) name: Name,
@@ -46,7 +47,7 @@ impl Datum {
         millstream::dsl::serde::sorted(value).serialize(Capture { human_readable })
     }
 
-    /// Bytes, or a sequence of integers that fit a byte, which is how `Vec<u8>` serializes.
+    /// Returns the content of `Bytes`, or of a sequence of integers from 0 to 255, which is how `Vec<u8>` serializes.
     pub(crate) fn to_bytes(&self) -> Option<Vec<u8>> {
         let byte = |item: &Self| match item {
             Self::Int(number, _) => u8::try_from(*number).ok(),
@@ -60,7 +61,7 @@ impl Datum {
     }
 }
 
-/// Gives the JSON of the captured value, except that non-finite numbers are strings instead of null.
+/// Serializes to the same JSON as the captured value, except that non-finite numbers become strings instead of null.
 impl Serialize for Datum {
     fn serialize<S: Serializer>(&self, to: S) -> std::result::Result<S::Ok, S::Error> {
         match self {
@@ -92,12 +93,13 @@ impl Serialize for Datum {
     }
 }
 
+/// The `Serializer` that builds a `Datum`.
 #[derive(Clone, Copy)]
 struct Capture {
     human_readable: bool,
 }
 
-/// Collects the parts of a compound value.
+/// Collects the elements, fields or entries of a compound value.
 struct Parts<T> {
     capture: Capture,
     name: Name,

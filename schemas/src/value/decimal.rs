@@ -1,9 +1,9 @@
-//! Decimals as an unscaled big-endian integer and a scale. No conversion rounds.
+//! Converts decimals to and from an unscaled big-endian integer and a scale. Excess digits fail instead of rounding.
 use bigdecimal::{BigDecimal, ToPrimitive, num_bigint::BigInt};
 
 use super::{Datum, Mismatch, Result};
 
-/// The scale limit, which is above PostgreSQL's. A larger exponent would turn a short record into a huge number.
+/// The largest scale, which exceeds PostgreSQL's limit. Without it, `1e999999999` would expand to a huge number.
 const MAX_SCALE: u64 = 200_000;
 
 fn checked(scale: i64) -> Result<i64> {
@@ -27,7 +27,7 @@ pub(crate) fn parse(text: &str) -> Result<BigDecimal> {
     Ok(decimal)
 }
 
-/// Converts a string or a number. A float becomes the shortest decimal that identifies it.
+/// Converts a string or a number to a decimal. A float becomes the shortest decimal that parses to the same float.
 pub(crate) fn from_datum(datum: &Datum) -> Result<BigDecimal> {
     match datum {
         Datum::Str(text) => parse(text),
@@ -63,7 +63,7 @@ pub(crate) fn to_float(decimal: &BigDecimal) -> Result<f64> {
     float.ok_or_else(|| Mismatch::new("the decimal does not fit a float"))
 }
 
-/// Passes an integer in the narrowest form, because most visitors do not accept 128 bits.
+/// Passes an integer to the visitor as `u64` or `i64` if it fits, because most visitors do not accept `i128`.
 pub(crate) fn visit_integer<'de, V: serde::de::Visitor<'de>>(number: i128, visitor: V) -> Result<V::Value> {
     match (u64::try_from(number), i64::try_from(number)) {
         (Ok(number), _) => visitor.visit_u64(number),

@@ -1,4 +1,4 @@
-//! An error that names the field and never quotes its value.
+//! The error for a value that cannot be converted. Its message names the field, but never contains the field's value.
 use std::fmt::{self, Display};
 
 use serde::de::{self, Expected, Unexpected};

@@ -18,7 +18,7 @@ pub(crate) fn is_json<T>() -> bool {
     std::any::type_name::<T>() == std::any::type_name::<serde_json::Value>()
 }
 
-/// Java's spelling of a number that JSON cannot represent.
+/// Returns Java's spelling of NaN or an infinity, which JSON cannot represent. Returns `None` for a finite number.
 pub(crate) fn non_finite(number: f64) -> Option<&'static str> {
     match number {
         f64::INFINITY => Some("Infinity"),
@@ -32,7 +32,7 @@ pub(crate) fn parse_non_finite(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number| non_finite(*number) == Some(text))
 }
 
-/// Implements methods of `Deserializer` by calling another one.
+/// Implements each listed `$method` of `Deserializer` as a call to the method `$target`.
 macro_rules! forward {
     ($($target:ident: $($method:ident)*;)*) => {
         $($(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {

@@ -1,6 +1,7 @@
-//! Dates and times as ISO 8601 text, over the whole range of their integer encodings.
+//! Converts dates and times between integers and ISO 8601 text, over the whole range of the integers.
 //!
-//! `jiff` ends in the year 9999. The calendar repeats every 400 years, so values are shifted into its range and back.
+//! The `jiff` crate supports years only up to 9999. The calendar repeats every 400 years, so a value is shifted into
+//! `jiff`'s range by a multiple of 400 years, and the year is corrected afterwards.
 use jiff::{Timestamp, civil, tz::Offset};
 
 use super::{Mismatch, Result};
@@ -10,11 +11,12 @@ pub(crate) const NANOS: i64 = 1;
 pub(crate) const MICROS: i64 = 1_000;
 pub(crate) const MILLIS: i64 = 1_000_000;
 const DAY: i128 = 86_400_000_000_000;
+/// The length of 400 years.
 const CYCLE: i128 = 146_097 * DAY;
-/// PostgreSQL allows this time of day.
+/// PostgreSQL allows this time of day, although `jiff` does not.
 const END_OF_DAY: &str = "24:00:00";
 
-/// The meaning of an integer, with its unit.
+/// What an integer represents: a date in days, a time of day, or a timestamp. The `i64` is the unit in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Temporal {
     Date,
@@ -58,7 +60,7 @@ impl Temporal {
         i64::try_from(nanos / self.unit()).map_err(|_| Mismatch::new("the time is out of range for its type"))
     }
 
-    /// Nanoseconds since the epoch or since midnight. Text without an offset is in UTC.
+    /// Parses text into nanoseconds since the epoch, or since midnight for a time. Text without an offset is in UTC.
     pub(crate) fn nanos(self, text: &str) -> Result<i128> {
         let nanos = match self {
             Self::Time(_) if text == END_OF_DAY => Some(DAY),

@@ -1,4 +1,4 @@
-//! Avro records whose writer has another schema.
+//! Tests Avro schema resolution, where the writer's schema differs from the reader's schema.
 use millstream::dsl::serde::SerdeContext;
 use millstream::prelude::*;
 use millstream_schemas::SchemaRegistry;
@@ -45,7 +45,7 @@ fn union_branch_is_preserved_when_producer_adds_a_field() -> Outcome {
     Ok(())
 }
 
-/// Each event has a schema of its own (RecordNameStrategy); the reader has the union of them.
+/// Each event type has its own schema (RecordNameStrategy). The reader's schema is the union of these schemas.
 #[test]
 fn event_types_in_one_topic_are_distinguished() -> Outcome {
     let written =
@@ -57,7 +57,7 @@ fn event_types_in_one_topic_are_distinguished() -> Outcome {
     Ok(())
 }
 
-/// The variants have another order than the branches of the union.
+/// The Rust enum lists its variants in a different order than the Avro union lists its branches.
 #[test]
 fn branches_are_written_by_name() -> Outcome {
     let own = r#"{"type":"record","name":"Booking","namespace":"shop","fields":[{"name":"kind","type":[
@@ -90,7 +90,7 @@ fn a_renamed_field_is_found_by_its_alias() -> Outcome {
     Ok(())
 }
 
-/// `own` is what `#[derive(AvroSchema)]` gives for an `i64`.
+/// The reader's schema has a plain `long`, which `#[derive(AvroSchema)]` generates for an `i64`.
 #[test]
 fn a_timestamp_is_read_by_a_derived_schema() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

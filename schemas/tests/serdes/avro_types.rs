@@ -16,7 +16,7 @@ struct Order {
 const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
         {"name":"total","type":{"type":"bytes","logicalType":"decimal","precision":12,"scale":2}}]}"#;
 
-/// This matches how `connect_json` reads a decimal.
+/// `connect_json` reads a decimal into a `String` in the same way.
 #[test]
 fn an_avro_decimal_is_read_as_text() -> Outcome {
     let read = avro::<Order>(ORDER, ORDER, &[4, 4, 226]);
@@ -79,6 +79,7 @@ fn a_record_without_a_type_is_written() -> Outcome {
     Ok(())
 }
 
+/// Asserts that `x`, in a record field of the Avro type `field`, serializes to `payload` and deserializes unchanged.
 #[track_caller]
 fn check(field: &str, x: impl Tested, payload: &[u8]) {
     let (serde, value) = (
@@ -142,7 +143,8 @@ enum Color {
     Blue,
 }
 
-/// Earlier releases wrote with `apache-avro`. Keys in their state are found only if the bytes stay the same.
+/// Asserts that our bytes equal those of `apache-avro`. Earlier releases wrote their state with that crate, so their
+/// keys would not be found if the bytes differed.
 #[track_caller]
 fn same_bytes<T: AvroSchema + Tested>(value: T) {
     let (schema, mut expected) = (T::get_schema(), Vec::new());
@@ -190,7 +192,7 @@ fn derived_structs_keep_their_bytes() {
         },
         note: None,
     });
-    // One entry each: `apache-avro` writes a `HashMap` in iteration order.
+    // Each map has only one entry, because `apache-avro` writes a `HashMap` in its random iteration order.
     let leaf = |color| Tree {
         children: Vec::new(),
         tags: [("a".into(), color)].into(),

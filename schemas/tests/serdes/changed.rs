@@ -15,7 +15,7 @@ struct Old {
 const OLD: &str = r#"{"type": "record", "name": "Order", "namespace": "old", "fields": [
     {"name": "cents", "type": "int"}, {"name": "colour", "type": "string"}]}"#;
 
-/// One field was removed, one widened and one added.
+/// Compared with `Old`, `colour` was removed, `cents` was widened and `tip` was added.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct New {
     tip: i64,
@@ -43,7 +43,7 @@ fn avro_record_is_read_with_its_writer_schema() {
     let bytes = written(&registry.avro_of::<Old>(OLD).unwrap(), &old());
     let read = registry.avro_of::<New>(NEW).unwrap().deserialize(&bytes).unwrap();
     assert_eq!(read, New { tip: 7, cents: 5 });
-    // A type without a colour cannot write records for a reader that requires one.
+    // `New` has no `colour`, so a reader that requires `colour` cannot read its records.
     let back = written(&registry.avro_of::<New>(NEW).unwrap(), &read);
     let error = registry.avro_of::<Old>(OLD).unwrap().deserialize(&back).unwrap_err();
     assert!(error.to_string().starts_with("the record does not fit"), "{error}");

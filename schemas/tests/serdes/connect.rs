@@ -1,5 +1,5 @@
 //! Tests on `files/connect.tsv`: events built by Debezium 3.3.1 and written by Kafka Connect's `JsonConverter` 4.1.1.
-//! Each line has a kind and a record.
+//! Each line has a name and a record. In a name, `with` and `without` say whether the record embeds its schema.
 use millstream::dsl::serde::Serde;
 use millstream::prelude::*;
 use millstream::testing::TopologyTestDriver;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::*;
 
-/// Reads the row of a change event that has its schema.
+/// Builds a change event with an embedded schema of these `fields`, and deserializes its `after` row.
 fn row<R: Serialize + DeserializeOwned>(fields: &str, after: &str) -> Outcome<R> {
     let event = format!(
         r#"{{"schema":{{"type":"struct","fields":[{{"type":"struct","fields":{fields},"optional":true,"field":"after"}}]}},
@@ -32,7 +32,7 @@ fn the_error_names_the_column_that_is_wrong() -> Outcome {
     Ok(())
 }
 
-/// `timestamp '9999-12-31 23:59:59'`, the usual value for "no end".
+/// Databases commonly use `timestamp '9999-12-31 23:59:59'` to mean "no end".
 #[test]
 fn the_last_day_of_9999_is_a_timestamp() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ fn the_last_day_of_9999_is_a_timestamp() -> Outcome {
     Ok(())
 }
 
-/// This matches how a `timestamp` column is read.
+/// A `timestamp` column is read into an `i64` in the same way.
 #[test]
 fn a_timestamptz_is_read_as_milliseconds() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -127,7 +127,7 @@ fn a_row_whose_only_column_is_called_payload_is_read() -> Outcome {
     Ok(())
 }
 
-/// Reads one column of a recorded event.
+/// Reads the column `name` from the recorded event in this line of `files/postgres.jsonl`.
 fn column<T: Serialize + DeserializeOwned>(line: usize, name: &str) -> T {
     let event = postgres(line).replace(&format!("\"{name}\""), "\"x\"");
     debezium::<One<T>>()

@@ -1,4 +1,4 @@
-//! Records for sink connectors.
+//! Tests the records that `connect_json` writes for Kafka Connect's sink connectors.
 use std::collections::BTreeMap;
 
 use apache_avro::{BigDecimal, Uuid};
@@ -74,7 +74,7 @@ fn a_value_that_connect_would_misread_is_an_error() {
     }
 }
 
-/// Keys in existing state contain this text.
+/// Keys in existing state stores contain the schema text, so their rows would not be found if the text changed.
 #[test]
 fn the_text_of_a_schema_is_stable() -> Outcome {
     let expected = concat!(
@@ -85,7 +85,7 @@ fn the_text_of_a_schema_is_stable() -> Outcome {
     Ok(())
 }
 
-/// Connect could not use these records, but stores may hold them.
+/// These records have a logical type, but an unconverted value. Connect could not use them, but stores may hold them.
 #[test]
 fn values_that_were_stored_without_conversion_are_read() -> Outcome {
     fn check<T: Serialize + DeserializeOwned>(kind: &str, name: &str, x: &Value) -> Outcome {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::*;
 
-/// A change event without its schema.
+/// Builds a change event that has no embedded schema.
 fn event(op: &str, after: &str, ms: i64) -> String {
     format!(
         r#"{{"before":null,"after":{after},"source":{{"connector":"postgresql","ts_ms":{ms},"table":"t"}},"op":"{op}"}}"#
@@ -67,7 +67,7 @@ fn a_row_without_a_primary_key_is_an_error() -> Outcome {
     Ok(())
 }
 
-/// The connector is an hour behind the database.
+/// The connector is an hour behind the database, so record timestamps are an hour later than the events' `ts_ms`.
 #[test]
 fn a_tombstone_does_not_move_time_to_that_of_the_connector() -> Outcome {
     let driver = driver_of_rows()?;
@@ -92,7 +92,7 @@ fn table<R: Clone + Serialize + DeserializeOwned + 'static>() -> DebeziumTable<i
     DebeziumTable::new("t", I64Serde)
 }
 
-/// The updates of the table for these values of one key.
+/// Sends these record values under one key, and returns the updates that the table emits.
 fn updates<R: Clone + Serialize + DeserializeOwned + 'static>(
     table: DebeziumTable<i64, R>,
     values: &[impl AsRef<[u8]>],
@@ -111,7 +111,7 @@ fn updates<R: Clone + Serialize + DeserializeOwned + 'static>(
 
 #[test]
 fn unchanged_large_columns_keep_their_values() -> Outcome {
-    // An insert, an update, and a deletion, with replays.
+    // Event 4 is an insert, 5 an update and 6 a deletion. The update and the deletion are redelivered.
     let rows = updates::<Value>(table().keep_unchanged_columns(), &[4, 5, 5, 6, 5, 6].map(postgres))?;
     let mut updated = rows[0].clone().ok_or("no row")?;
     updated["n"] = 2.into();
@@ -208,7 +208,7 @@ fn avro_events_have_the_same_columns_as_json() -> Outcome {
     Ok(())
 }
 
-/// Generated names are part of internal topics, so existing applications depend on this shape.
+/// Internal topic names contain generated operator names, so existing applications depend on this exact topology.
 #[test]
 fn the_default_topology_is_stable() -> Outcome {
     let (ours, expected) = (StreamsBuilder::new(), StreamsBuilder::new());

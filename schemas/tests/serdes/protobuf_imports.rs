@@ -24,7 +24,7 @@ fn file(name: &str, body: &str) -> FileDescriptorProto {
     protox_parse::parse(name, &format!("syntax = \"proto3\"; {body}")).unwrap()
 }
 
-/// Returns a file that imports `import`, followed by the imported file.
+/// Returns the descriptors of two files: `price.proto`, which imports the file `import`, and the imported file.
 fn files(import: &str) -> Vec<FileDescriptorProto> {
     let price = format!("import \"{import}\"; message Price {{ string item = 1; }}");
     vec![file("price.proto", &price), file(import, "message Imported {}")]

@@ -1,6 +1,6 @@
-//! Compares with the output of Apicurio's Java serializer (2.3.1, in Confluent's wire format) and Confluent's Python
-//! serializer (2.16.2). These differ only in their schema IDs, which are zeroed here. Equal bytes mean that their
-//! consumers can read our records.
+//! Compares our bytes with recorded output of Apicurio's Java serializer (2.3.1, in Confluent's wire format) and
+//! Confluent's Python serializer (2.16.2). The two outputs differ only in their schema IDs, which are not compared.
+//! If our bytes are equal, then Java and Python consumers can read our records.
 use std::fmt::{Debug, Write as _};
 
 use millstream::dsl::serde::{Serde, SerdeContext};

@@ -1,4 +1,4 @@
-//! Serializer settings, credentials, contexts, and the subjects of state.
+//! Tests serializer settings, credentials, schema contexts, and the subjects under which state stores register schemas.
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use millstream::dsl::serde::SerdeContext;
@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::support::*;
 
-/// Starts a registry on loopback. The callback receives the head of each request, in lower case.
+/// Starts a mock registry on loopback and returns its URL. `respond` maps a lower-case request head to status and body.
 fn serve(respond: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) -> Outcome<String> {
     let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
     let address = format!("http://{}", listener.local_addr()?);
@@ -48,7 +48,7 @@ fn a_table_needs_no_further_subject_with_never_register() -> Outcome {
     Ok(())
 }
 
-/// With RecordNameStrategy the full name of the type is the subject of the producer. The application reads one field of two.
+/// With RecordNameStrategy, the producer's subject is the type's full name. The application's type lacks `note`.
 #[test]
 fn reading_a_table_leaves_the_subject_of_the_producer_alone() -> Outcome {
     let registry = SchemaRegistry::in_memory();
@@ -61,7 +61,7 @@ fn reading_a_table_leaves_the_subject_of_the_producer_alone() -> Outcome {
     Ok(())
 }
 
-/// Confluent's clients send these two settings as headers.
+/// Confluent's clients send the logical cluster and the identity pool as HTTP headers.
 #[test]
 fn a_token_is_sent_with_its_cluster_and_pool() -> Outcome {
     let url = serve(|head| {
@@ -82,7 +82,7 @@ fn a_token_is_sent_with_its_cluster_and_pool() -> Outcome {
     Ok(())
 }
 
-/// Old records outlive the versions of their schemas. Confluent's clients ask for references with `deleted=true`.
+/// An old record's schema may reference a deleted version. Confluent's clients fetch references with `deleted=true`.
 #[test]
 fn a_reference_that_was_soft_deleted_is_still_read() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -131,7 +131,8 @@ fn schema_request_includes_the_subject() -> Outcome {
     Ok(())
 }
 
-/// The requests for one write, to a topic or to state. Lookups succeed only for subjects that contain `known`.
+/// Serializes one value for `topic`, or for a store if it is `None`, and returns the paths of the registry requests.
+/// The mock registry finds a schema only under subjects that contain `known_subject`.
 fn requests(setting: (&str, &str), topic: Option<&str>, known: &'static str) -> Outcome<Vec<String>> {
     let (sender, receiver) = std::sync::mpsc::channel();
     let url = serve(move |head| {

@@ -1,4 +1,4 @@
-//! Compares bytes, schemas and values with `files/released.txt`, the output of `transcript` with release cd8736c.
+//! Checks compatibility with release cd8736c. `files/released.txt` is the output of `transcript` in that release.
 use std::collections::{BTreeMap, HashMap};
 
 use apache_avro::{AvroSchema, Uuid};
@@ -36,7 +36,7 @@ fn without_length<S: serde::Serializer>(items: &[String], to: S) -> Result<S::Ok
     to.collect_seq(items.iter().filter(|item| !item.is_empty()))
 }
 
-/// The bytes in a store, which must read back as the value.
+/// Serializes a value as a store would. Returns a line with whether the value round-trips, followed by its bytes.
 fn stored<T: Tested>(serde: &impl Serde<T>, value: &T) -> Outcome<String> {
     let mut bytes = Vec::new();
     serde.serialize(value, &mut bytes)?;
@@ -44,6 +44,7 @@ fn stored<T: Tested>(serde: &impl Serde<T>, value: &T) -> Outcome<String> {
     Ok(format!("{same} {}", bytes.escape_ascii()).replace("\\\"", "\""))
 }
 
+/// Returns the transcript line for a value with a derived Avro schema: its bytes and the registered schema.
 fn derived<T: Tested + AvroSchema>(x: T) -> Outcome<String> {
     let (registry, schema) = (SchemaRegistry::in_memory(), T::get_schema());
     let bytes = stored(&registry.avro()?, &x)?;
@@ -60,6 +61,7 @@ fn explicit(field: &str, x: impl Tested) -> Outcome<String> {
     stored(&SchemaRegistry::in_memory().avro_of(&record_of(field))?, &One { x })
 }
 
+/// Returns the transcript line for an Avro payload that is read with a different schema than it was written with.
 fn resolved<T: Tested>(written: &str, own: &str, payload: &[u8]) -> Outcome<String> {
     Ok(format!("{:?}", avro::<T>(written, own, payload)?))
 }
@@ -192,6 +194,7 @@ fn connect_cases() -> Vec<Outcome<String>> {
     ]
 }
 
+/// Returns one line of text for each case.
 fn transcript() -> Vec<String> {
     let cases = avro_cases().into_iter().chain(connect_cases());
     cases

@@ -12,7 +12,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::support::{read_request, write_response};
 
-/// Serves these responses in order and records the requests. `secure` wraps each accepted connection.
+/// Serves these (status, body) responses in order and records the requests. `secure` can wrap a connection in TLS.
 fn serve_responses<S: Read + Write>(
     responses: Vec<(u16, &'static str)>,
     secure: impl Fn(TcpStream) -> S + Send + 'static,

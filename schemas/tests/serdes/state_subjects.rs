@@ -4,7 +4,7 @@ use millstream_schemas::SchemaRegistry;
 
 use crate::support::*;
 
-/// Counts in a store whose Avro key serde never reads a topic, and queries one key.
+/// Runs the application `id`, and returns its count of key 7. Only the store, not the topic, has Avro keys.
 async fn count(
     id: &str,
     registry: &SchemaRegistry,

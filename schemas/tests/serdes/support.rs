@@ -1,4 +1,4 @@
-//! Helpers for records of other programs.
+//! Shared test helpers: records as other programs write them, and the HTTP handling of mock registries.
 use std::fmt::Debug;
 use std::io::{self, Read, Write};
 
@@ -19,18 +19,19 @@ pub(crate) fn schema(text: &str) -> Schema {
     }
 }
 
+/// Returns a record in Confluent's wire format: the magic byte, the schema ID and the payload.
 pub(crate) fn framed(id: u32, payload: &[u8]) -> Vec<u8> {
     [&[0][..], &id.to_be_bytes(), payload].concat()
 }
 
-/// Reads what another program wrote with the schema `written`, as a type with the schema `own`.
+/// Deserializes an Avro payload that was written with `writer_schema` into a type with `reader_schema`.
 pub(crate) fn avro<T: Serialize + DeserializeOwned + 'static>(written: &str, own: &str, payload: &[u8]) -> Outcome<T> {
     let registry = SchemaRegistry::in_memory();
     let id = registry.register("in-value", &schema(written))?;
     Ok(registry.avro_of::<T>(own)?.deserialize(&framed(id, payload))?)
 }
 
-/// The bytes of a value in the topic `out`.
+/// Serializes a record value for the topic `out`.
 pub(crate) fn write<T>(serde: &impl Serde<T>, value: &T) -> Outcome<Vec<u8>> {
     let mut bytes = Vec::new();
     serde.serialize_at(value, &SerdeContext::value("out", &Headers::new()), &mut bytes)?;
@@ -45,12 +46,12 @@ pub(crate) struct Key {
 pub(crate) const KEY: &str =
     r#"{"type":"record","name":"Key","namespace":"shop","fields":[{"name":"id","type":"long"}]}"#;
 
-/// Real change events, from the statements in `files/postgres.sql`.
+/// Returns one line of `files/postgres.jsonl`: a real change event, caused by the statements in `files/postgres.sql`.
 pub(crate) fn postgres(line: usize) -> &'static str {
     include_str!("../files/postgres.jsonl").lines().nth(line).unwrap()
 }
 
-/// The schema of a record with one field, `x`.
+/// Returns the Avro schema of `One`: a record whose only field, `x`, has the type `field`.
 pub(crate) fn record_of(field: &str) -> String {
     format!(r#"{{"type":"record","name":"One","fields":[{{"name":"x","type":{field}}}]}}"#)
 }
@@ -83,6 +84,7 @@ pub(crate) fn write_response(stream: &mut impl Write, status: u16, body: &str) -
     stream.flush()
 }
 
+/// Asserts that the error contains the given text, and does not quote the test value `secret`.
 #[track_caller]
 pub(crate) fn assert_fails<T, E: ToString>(result: Result<T, E>, says: &str) {
     let error = result.err().map_or("no error".to_owned(), |error| error.to_string());

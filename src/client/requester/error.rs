@@ -7,14 +7,15 @@ use std::fmt;
 pub enum RequestError {
     /// The client has reached its limit of pending requests or bytes. The request was not sent.
     Overloaded,
-    /// The timeout passed before the request left the client. This attempt will never be processed.
+    /// The timeout expired before the request left the client. This attempt will never be processed.
     NotSent(String),
-    /// The timeout passed after the request was sent. It may have been processed, or may still be. To get its reply,
-    /// send it again with the same key and ID.
+    /// The timeout expired after the request was sent. The request may have been processed, or may be processed later.
+    /// To get its reply, send it again with the same key and ID.
     Unknown(String),
     /// The request is invalid or too large, and was not processed.
     Rejected(String),
-    /// The request was processed, and may have changed the state, but an operator has dropped it. A retry fails likewise.
+    /// The request was processed and may have changed state, but an operator dropped it, so there is no reply. A retry
+    /// fails in the same way.
     NoResult(String),
     /// The request was processed, but the client's serde cannot read its reply.
     UnreadableReply(String),

@@ -1,4 +1,4 @@
-//! The thread of a requester: it produces requests, consumes replies, and replaces a client that has failed.
+//! The I/O thread of a `Requester`. It produces requests, consumes replies, and replaces a failed producer or consumer.
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -20,12 +20,12 @@ use crate::{
     runtime::wake::Park,
 };
 
-/// A partition that acknowledges nothing for this long gets no further requests. They can then fail as not sent, and
-/// are not processed long after their callers have stopped waiting.
+/// If a partition acknowledges nothing for this long, its further requests are not passed to the producer. They can
+/// then fail with `NotSent`, instead of being processed long after their callers have stopped waiting.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 /// The backoff before a failed client is replaced.
 const BACKOFF: Duration = Duration::from_secs(1);
-/// The minimum time between flushes, which bounds the rate of produce requests and of the fetches that they complete.
+/// The minimum time between flushes. It limits the rate of produce requests, and so of the application's fetches.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(4);
 /// The backoff between metadata lookups for a partition that the producer does not know.
 const REFRESH_BACKOFF: Duration = Duration::from_millis(100);
@@ -62,6 +62,7 @@ impl Sender {
     }
 
     fn step(&mut self, pending: &Pending) -> Polled<()> {
+        // After a producer error, fail the requests that are known to have caused it.
         self.send_all(pending).inspect_err(|_| {
             for refused in self
                 .producer
@@ -119,8 +120,8 @@ impl Sender {
         if has_unflushed {
             self.next_flush = now + FLUSH_INTERVAL;
         }
-        // The flush ends the linger. If the broker recognized a batch as a duplicate, there is no offset to
-        // acknowledge, so only a completed flush confirms it.
+        // A flush sends lingering batches immediately. A completed flush also acknowledges all partitions. This matters
+        // if a broker recognized a batch as a duplicate: `take_acknowledged` then reports no offset for it.
         if (has_unflushed || !self.unacknowledged_since.is_empty())
             && matches!(self.producer.poll_flush()?, Step::Done(()))
         {
@@ -129,8 +130,8 @@ impl Sender {
         Ok(())
     }
 
-    /// Refreshes the partition count with a backoff, because the lookup blocks the other requests and the missing
-    /// partition may no longer exist.
+    /// Refreshes the partition count after a request named an unknown partition. Lookups are `REFRESH_BACKOFF` apart,
+    /// because each one blocks the other requests, and the partition may no longer exist.
     fn refresh_partitions(&mut self, now: Instant) -> Polled<()> {
         if now >= self.next_refresh {
             self.next_refresh = now + REFRESH_BACKOFF;
@@ -169,7 +170,7 @@ impl Listener {
         if partitions.is_empty() {
             return Err(no_topic(name));
         }
-        // The end is resolved before the first request, so that no reply can precede it.
+        // Resolve the end offsets before the first request is sent, so that no reply is skipped.
         let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, TIMEOUT)?;
         for (partition, (_, end)) in partitions.iter().zip(bounds) {
             consumer.assign(partition, StartOffset::At(end))?;
@@ -182,7 +183,7 @@ impl Listener {
         })
     }
 
-    /// Returns whether records have arrived.
+    /// Fetches replies and completes their requests. Returns whether any records have arrived.
     fn step(&mut self, pending: &Pending) -> Polled<bool> {
         let count = pending.reply_partitions.get();
         while let Some(deleted) = self.partitions.pop_if(|last| last.partition >= count) {
@@ -232,11 +233,11 @@ struct Io {
     replies: Arc<str>,
     sender: Option<Sender>,
     listener: Option<Listener>,
-    /// No client is replaced before this time.
+    /// The end of the backoff. A failed producer or consumer is not replaced before this time.
     open_at: Instant,
 }
 
-/// Connects, and starts the threads.
+/// Creates the clients, and starts the I/O thread and the metadata thread.
 pub(super) fn start(
     cluster: Box<dyn Cluster>,
     (requests, replies): (Arc<str>, Arc<str>),
@@ -294,7 +295,7 @@ impl Io {
 
     fn idle_timeout(&self) -> Duration {
         match (&self.sender, &self.listener) {
-            // Never zero: a flush stays due while the producer returns a retriable error.
+            // Never wait for zero time. The flush stays overdue during retriable errors, so the thread would spin.
             (Some(sender), Some(_)) if sender.has_unflushed => {
                 (sender.next_flush.checked_duration_since(Instant::now())).unwrap_or(FLUSH_INTERVAL / 4)
             }
@@ -307,7 +308,7 @@ impl Io {
         if self.listener.is_none() && may_open {
             self.listener = Some(Listener::open(&*self.cluster, &self.replies, &self.pending)?);
         }
-        // No request is sent while its reply would be missed.
+        // Without a consumer, replies would be missed, so no request is sent.
         if self.listener.is_none() {
             return Ok(false);
         }

@@ -7,7 +7,7 @@ use std::sync::{
 use super::pending::Pending;
 use crate::{client::TIMEOUT, cluster::Admin, dsl::operators::request_headers::METADATA_MAX_AGE};
 
-/// A lower count in this many consecutive responses means that the topic was recreated.
+/// If this many consecutive responses report fewer partitions, the topic was recreated and the lower count is accepted.
 const CONFIRMATIONS: u32 = 5;
 
 #[derive(Default)]
@@ -26,6 +26,7 @@ impl PartitionCount {
 
 pub(super) fn refresh_counts(mut admin: Box<dyn Admin>, [requests, replies]: [Arc<str>; 2], pending: &Pending) {
     let topics = [requests.to_string(), replies.to_string()];
+    // For each topic: its partition count, and how many consecutive responses have reported a lower count.
     let mut counts = [(&pending.request_partitions, 0), (&pending.reply_partitions, 0)];
     while !pending.is_closed() {
         // Errors are ignored here, because the producer and the consumer report an outage.

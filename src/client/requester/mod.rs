@@ -21,8 +21,8 @@ use crate::{
     task::partition_of,
 };
 
-/// Calls a topology that reads [requests](crate::prelude::StreamsBuilder::requests) with keys `K` and values `V`, and
-/// replies with `R`. Created by [`ClusterExt::requester`](super::ClusterExt::requester).
+/// A client that sends [requests](crate::prelude::StreamsBuilder::requests) with keys `K` and values `V` to an
+/// application, and receives replies `R`. Created by [`ClusterExt::requester`](super::ClusterExt::requester).
 ///
 /// It has a thread, a producer and a consumer, so create one per process and clone it. It joins no group.
 ///
@@ -104,29 +104,29 @@ impl<K, V, R> Requester<K, V, R> {
         Ok(Self { inner, limits })
     }
 
-    /// Sets how many requests may await their replies, counting those of all clones. A further one fails with
-    /// [`Overloaded`](RequestError::Overloaded). Default: 10,000.
+    /// Sets how many requests may await their replies, counted over all clones of this requester. A request beyond the
+    /// limit fails with [`Overloaded`](RequestError::Overloaded). Default: 10,000.
     #[must_use]
     pub fn max_pending(mut self, requests: usize) -> Self {
         self.limits.requests = requests;
         self
     }
 
-    /// Like [`max_pending`](Self::max_pending), for the size of their keys, values and headers. Default: 16 MiB.
+    /// Like [`max_pending`](Self::max_pending), but limits the total size of keys, values and headers. Default: 16 MiB.
     #[must_use]
     pub fn max_pending_bytes(mut self, bytes: usize) -> Self {
         self.limits.bytes = bytes;
         self
     }
 
-    /// Sets the timeout of requests that have [none of their own](Request::timeout). Default: 5 s.
+    /// Sets the default timeout of requests. A request can [override it](Request::timeout). Default: 5 s.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.limits.timeout = timeout;
         self
     }
 
-    /// Prepares a request. Awaiting it, in a Tokio runtime, sends it and returns the reply or a [`RequestError`].
+    /// Prepares a request. Await it in a Tokio runtime to send it and to receive the reply or a [`RequestError`].
     pub fn request(&self, key: impl Into<K>, value: impl Borrow<V>) -> Request<K, V, R> {
         Request {
             message: self.serialize(&key.into(), value.borrow()),
@@ -160,8 +160,8 @@ pub struct Request<K, V, R> {
 }
 
 impl<K, V, R> Request<K, V, R> {
-    /// Identifies the request, with 1 to 256 bytes. Any process can then repeat it with the same key and ID: it is
-    /// processed once, and every attempt gets the same reply. Default: each attempt is a new request.
+    /// Sets an idempotency ID of 1 to 256 bytes. Any process can then repeat the request with the same key and ID: it
+    /// is processed once, and every attempt gets the same reply. Default: no ID, so each attempt is a new request.
     pub fn id(mut self, id: impl AsRef<[u8]>) -> Self {
         self.id = Some(id.as_ref().to_vec());
         self

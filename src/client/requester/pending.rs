@@ -1,4 +1,4 @@
-//! The requests that await a reply, shared by the callers and the I/O thread.
+//! The requests that await a reply, shared by the callers and the I/O thread. Each call is one numbered *attempt*.
 use std::{
     collections::BTreeMap,
     sync::{
@@ -60,7 +60,7 @@ pub(super) struct Limits {
 struct Attempt {
     bytes: usize,
     caller: oneshot::Sender<Outcome>,
-    /// The fingerprint of the record, set once the producer has accepted it.
+    /// The hash of the record, which matches a rejection to this attempt. Set once the producer accepts the record.
     fingerprint: Option<RecordPrint>,
 }
 
@@ -72,11 +72,11 @@ pub(super) struct Table {
     bytes: usize,
     /// The requests that the producer has not accepted yet, by partition and attempt number.
     pub(super) unsent: BTreeMap<(i32, u64), Message>,
-    /// The last error of the producer or the consumer, until a reply arrives.
+    /// The last error of the producer or the consumer. It is cleared when a reply arrives.
     pub(super) last_error: Option<String>,
     /// Whether the producer has failed because a broker rejected a request.
     pub(super) has_rejected: bool,
-    /// Whether the I/O thread will send the unsent requests before its next flush, so that callers need not wake it.
+    /// Whether the I/O thread will soon wake up to flush. It then sends new requests, so callers need not wake it.
     pub(super) is_flush_scheduled: bool,
 }
 
@@ -93,8 +93,8 @@ impl Table {
             .and_modify(|attempt| attempt.fingerprint = Some(fingerprint));
     }
 
-    /// Fails the attempt that a broker has rejected. If several attempts have this fingerprint, none is failed, because
-    /// some may have been written.
+    /// Fails the attempt whose record a broker has rejected. If several attempts have this fingerprint, none of them is
+    /// failed: it is unknown which one was rejected, and the others may have been written.
     pub(super) fn reject(&mut self, fingerprint: RecordPrint, why: String) {
         self.has_rejected = true;
         let equal = self
@@ -141,7 +141,7 @@ impl Pending {
         [&self.client[..], &number.to_be_bytes()].concat()
     }
 
-    /// Returns `None` for the correlation ID of another client.
+    /// Returns the attempt number in a correlation ID, or `None` if the ID belongs to another client.
     pub(super) fn number_of(&self, correlation_id: &[u8]) -> Option<u64> {
         let number = correlation_id.strip_prefix(&self.client)?;
         number.try_into().ok().map(u64::from_be_bytes)
@@ -164,6 +164,7 @@ impl Pending {
             return outcome;
         }
         let error = slot.expire(limits.timeout);
+        // The reply may have arrived just after the timeout.
         reply.try_recv().unwrap_or(Err(error))
     }
 
@@ -216,8 +217,8 @@ struct Slot<'a> {
 }
 
 impl Slot<'_> {
-    /// Withdraws a timed-out request and returns its error. The I/O thread holds the lock while it passes a request to
-    /// the producer, so a request that is unsent here will never be sent.
+    /// Withdraws a timed-out request and returns its error. The I/O thread holds the table's lock while it passes a
+    /// request to the producer. So if the request is still in `unsent` here, it will never be sent.
     fn expire(&self, timeout: Duration) -> RequestError {
         let mut table = self.pending.table();
         let is_unsent = table.unsent.remove(&(self.partition, self.number)).is_some();

@@ -1,4 +1,4 @@
-//! Applies loaded entries to a configuration, collecting warnings and reporting all problems in one error.
+//! Applies the entries (name and value) of a file or the environment to a configuration. One error lists all problems.
 use super::{
     names::{Meaning, meaning, rank},
     values::RawValue,
@@ -14,35 +14,35 @@ pub(super) struct Source {
     pub(super) entries: Vec<Entry>,
     /// Syntax errors, with the line numbers by which they are sorted.
     pub(super) errors: Vec<(usize, String)>,
-    /// Whether every entry is meant for Millstream, which makes an unknown name an error.
+    /// Whether an unknown name is an error. This is the case if no other program reads its settings from this source.
     pub(super) rejects_unknown_names: bool,
     /// Formats a setting's name as this source would spell it.
     pub(super) spelling: Box<dyn Fn(&str) -> String>,
 }
 
 pub(super) struct Entry {
-    /// 0 for an environment variable.
+    /// The line number in the file, or 0 for an environment variable.
     pub(super) line: usize,
-    /// The location for messages, including the name if it is safe to show.
+    /// The location for messages, such as `shop.properties:3: poll.ms`. The name is omitted if it could be a secret.
     pub(super) place: String,
     pub(super) name: String,
     /// The value, or the error message if a `${NAME}` reference in it cannot be expanded.
     pub(super) value: std::result::Result<String, String>,
 }
 
-/// Bounds the time spent searching for similar names. A larger input is certainly a mistake.
+/// The limit on entries, which bounds the time for "did you mean" suggestions. A larger input is certainly a mistake.
 const MAX_ENTRIES: usize = 1000;
 /// The maximum number of problems listed in an error.
 const MAX_SHOWN: usize = 50;
 
-/// The result of applying an entry: a note if it has no effect, or a problem.
+/// The result of applying an entry: `Ok(None)`, `Ok(Some(warning))` if it has no effect, or `Err(error message)`.
 type Outcome = std::result::Result<Option<String>, String>;
 
 /// Applies the entries on top of `config`.
 ///
 /// # Errors
 ///
-/// One `Configuration` error that lists the problems, and never contains a value.
+/// One `Configuration` error that lists all problems. It never contains a setting's value.
 pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<StreamsConfig> {
     let count = source.entries.len();
     if count > MAX_ENTRIES {
@@ -75,21 +75,22 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
     let is_used = match &meaning {
         Meaning::Unknown(_) => registry::is_setting(&entry.name),
         Meaning::Unsupported(..) => false,
-        // A reserved name that accepts even this placeholder accepts any value, so its value is not used.
+        // Probe with an invalid value. If the reserved property accepts it, the property ignores its value.
         Meaning::Reserved(found) => !(found.accepts)(config, "${}"),
         _ => true,
     };
     let text = match &entry.value {
         Ok(text) => text.as_str(),
         Err(problem) if is_used => return Err(problem.clone()),
-        // The entry may be meant for another library, with its own references.
+        // The reference cannot be expanded, but the value is unused. It may be in another library's syntax.
         Err(_) => "${}",
     };
     match meaning {
         Meaning::Setting(setting, name) => {
             let given = RawValue { name, text };
             (setting.apply)(config, &given).ok_or_else(|| format!("expected {}", setting.expected))?;
-            // Rules that involve other settings must wait for `validate`, because later sources may change those.
+            // Check the value alone, on a default configuration. Rules that involve several settings must wait for
+            // `validate`, because a later file or variable may still change the other settings.
             let mut alone = StreamsConfig::new("application");
             (setting.apply)(&mut alone, &given);
             let own = setting.names.first().copied().unwrap_or(name);

@@ -9,7 +9,7 @@ use super::{
 
 const UNEXPANDED: &str = "is a `${NAME}` that was not expanded: set the variable to the value itself";
 
-/// Returns the variables that start with `prefix`, sorted by name. Empty ones count as unset.
+/// Returns the variables that start with `prefix`, sorted by name. An empty variable counts as unset.
 pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsString)>) -> Source {
     let mut entries = Vec::new();
     let mut errors = Vec::new();
@@ -19,7 +19,7 @@ pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsSt
             continue;
         };
         match value.to_str().map(str::trim) {
-            // A secret that failed to expand must not switch authentication off.
+            // An empty `HTTP_TOKEN` is kept, and rejected later. Skipping it would silently disable authentication.
             Some("") if !own.eq_ignore_ascii_case(HTTP_TOKEN) => {}
             Some(value) => entries.push(Entry {
                 line: 0,

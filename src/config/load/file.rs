@@ -42,7 +42,8 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
     })
 }
 
-/// Returns whether a name is safe to log. After a missing line continuation, it may be part of a key or a password.
+/// Returns whether a name is safe to log. If a multi-line password or private key lacks a `\` at the end of a line, its
+/// next line is parsed as a name.
 fn can_be_shown(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '_' | '-');
     let is_known = || !matches!(meaning(name), Meaning::Unknown(_));

@@ -23,7 +23,7 @@ pub(crate) use settings::SETTINGS;
 use super::StreamsConfig;
 use crate::error::{Error, ErrorKind, Result};
 
-/// The entries and the syntax errors of a file, each with its line number.
+/// The content of a file: entries as (line number, name, value), and syntax errors as (line number, message).
 #[derive(Default)]
 struct ParsedFile {
     pairs: Vec<(usize, String, String)>,
@@ -33,10 +33,10 @@ struct ParsedFile {
 /// Loading from files and the environment. Later sources override earlier ones, typically in the order file,
 /// environment, code.
 ///
-/// Names are those of the methods (`stream_threads`), of Kafka Streams (`num.stream.threads`), or of client properties
-/// (`security.protocol`, `producer.linger.ms`). Durations and sizes have a unit, as in `1.5s`, `PT5M` or `512Mi`.
-/// Names that end in `.ms` also take plain milliseconds, and all sizes plain bytes. [`notes`](Self::notes) lists the
-/// entries that had no effect.
+/// A setting can be named like its method (`stream_threads`), as in Kafka Streams (`num.stream.threads`), or as a
+/// client property (`security.protocol`, `producer.linger.ms`). Durations and sizes have a unit, as in `1.5s`, `PT5M`
+/// or `512Mi`. A plain number means bytes for a size, and milliseconds if the name ends in `.ms`.
+/// [`notes`](Self::notes) lists the entries that had no effect.
 impl StreamsConfig {
     /// Loads a file on top of the defaults; see [`read_file`](Self::read_file).
     ///
@@ -66,14 +66,14 @@ impl StreamsConfig {
         Self::new("").read_env("MILLSTREAM_")
     }
 
-    /// Overrides these settings from a file of at most 1 MiB. A `.toml` file (Cargo feature `toml`) is read from its
-    /// `[millstream]` table, or whole if it has none, with nested table names joined by dots. Any other file is read as
-    /// Java properties, and quotes around a value are removed. `${NAME}` and `${NAME:-default}` in a value are replaced
-    /// from the environment, and `$${` is a literal `${`.
+    /// Overrides these settings from a file of at most 1 MiB. In a `.toml` file (Cargo feature `toml`), only the
+    /// `[millstream]` table is read, or the whole file if it has no such table. Nested table names are joined by dots.
+    /// Any other file is read as Java properties, and quotes around a value are removed. `${NAME}` and
+    /// `${NAME:-default}` in a value are replaced from the environment, and `$${` is a literal `${`.
     ///
     /// # Errors
-    /// One `Configuration` error lists every problem with its line and remedy, but never a value: an unreadable file,
-    /// an invalid value, a misspelled name, or an unsupported Kafka Streams setting that affects results.
+    /// One `Configuration` error lists every problem: an unreadable file, an invalid value, a misspelled name, or an
+    /// unsupported Kafka Streams setting that affects results. It gives the line and the remedy, but never a value.
     pub fn read_file(self, path: impl AsRef<Path>) -> Result<Self> {
         let source = file::read(path.as_ref()).map_err(|message| Error::new(ErrorKind::Configuration, message))?;
         apply::apply(self, source)
@@ -90,8 +90,8 @@ impl StreamsConfig {
         apply::apply(self, environment::read(prefix, std::env::vars_os()))
     }
 
-    /// Returns the loaded settings that have no effect, each with its source and the reason: it is unknown or specific
-    /// to Java. They are also logged once as warnings.
+    /// Returns a warning for each loaded setting that has no effect because it is unknown or specific to Java. A
+    /// warning names the file or variable and the reason. The warnings are also logged once.
     pub fn notes(&self) -> &[String] {
         &self.notes
     }

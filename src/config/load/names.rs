@@ -8,18 +8,19 @@ use crate::{
 pub(super) enum Meaning {
     /// A setting, and which of its names was used.
     Setting(&'static Setting, &'static str),
-    /// The value of this client tag.
+    /// A name of the form `client.tag.KEY`. The field is `KEY`.
     Tag(String),
+    /// A property that Millstream sets itself, or that does not apply to it.
     Reserved(&'static Reserved),
     /// A client property: its prefix and its name.
     Client(&'static str, &'static str),
-    /// A Kafka Streams name that has no effect here: the alternative, and whether using the name is an error.
+    /// A Kafka Streams name that has no effect here. The fields are what to use instead, and whether it is an error.
     Unsupported(&'static str, bool),
-    /// An unknown name, with the closest known one.
+    /// An unknown name, with the most similar known name as a suggestion.
     Unknown(Option<String>),
 }
 
-/// Settings that are properties of individual clients in Java.
+/// The settings that are client properties in Java, and may therefore have a `producer.` or `consumer.` prefix.
 const JAVA_CLIENT_SETTINGS: [&str; 4] = [
     "session.timeout.ms",
     "max.poll.interval.ms",
@@ -40,7 +41,7 @@ pub(super) fn meaning(name: &str) -> Meaning {
     }
     let (prefix, unprefixed) = split(name);
     if strip_prefix(unprefixed, HTTP_TOKEN).is_some() {
-        // Such as `http_token_file`: ignoring it would serve state without authentication.
+        // Reject a name such as `http_token_file`. If it were ignored, state would be served without authentication.
         return Meaning::Unknown(Some(HTTP_TOKEN.into()));
     }
     if let Some((setting, known)) = setting(unprefixed) {
@@ -48,7 +49,8 @@ pub(super) fn meaning(name: &str) -> Meaning {
         if for_all && JAVA_CLIENT_SETTINGS.contains(&known) {
             return Meaning::Setting(setting, known);
         }
-        // There is only one cluster. Other settings with a client prefix have no effect in Kafka Streams either.
+        // A prefixed `bootstrap.servers` is an error, because all clients use the same cluster. Any other prefixed
+        // setting only causes a warning, because it has no effect in Kafka Streams either.
         return Meaning::Unsupported(setting.method, same(known, "bootstrap.servers"));
     }
     if let Some(reserved) = RESERVED
@@ -71,7 +73,7 @@ pub(super) fn meaning(name: &str) -> Meaning {
     Meaning::Unknown(closest(prefix, unprefixed))
 }
 
-/// Returns the precedence of a name. A client prefix overrides a general property, regardless of their order.
+/// Returns the precedence of a name. For example, `consumer.a` overrides `a`, whichever comes first in the file.
 pub(super) fn rank(name: &str) -> usize {
     let (prefix, _) = split(name);
     PREFIXES

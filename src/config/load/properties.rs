@@ -1,4 +1,4 @@
-//! Parses Java properties files.
+//! Parses Java properties files. As in Java, a *logical* line consists of *natural* lines that are joined by `\`.
 use std::iter::Peekable;
 use std::str::Chars;
 
@@ -56,9 +56,9 @@ fn pair(line: &str) -> Result<(String, String), &'static str> {
     Ok((name, value.trim().to_owned()))
 }
 
-/// Reads and unescapes text up to, but excluding, the first character for which `ends` is true.
+/// Reads and unescapes text until `ends` is true for an unescaped character. That character is not consumed.
 fn unescaped(rest: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Result<String, &'static str> {
-    // Escapes are UTF-16 code units, so two of them may form one character.
+    // A `\uXXXX` escape is one UTF-16 code unit, so a surrogate pair of two escapes forms one character.
     let mut units = Vec::new();
     while let Some(c) = rest.next_if(|c| !ends(*c)) {
         let plain = match c {

@@ -13,7 +13,7 @@ pub(super) fn expand(mut text: &str, variable: impl Fn(&str) -> Option<String>) 
             text = rest;
             continue;
         }
-        // A `${` without a valid name is kept, because a generated password can contain it.
+        // A `${` without a valid name is kept as text, because a generated password can contain these characters.
         let has_name = |(inner, _): &(&str, &str)| inner.split(':').next().is_some_and(is_name);
         let Some((reference, rest)) = rest.split_once('}').filter(has_name) else {
             expanded.push_str("${");

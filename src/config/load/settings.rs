@@ -1,4 +1,4 @@
-//! Every application setting and its effect. The tables in `docs/configuration.md` are generated from this one.
+//! The table of all loadable settings. The tables in `docs/configuration.md` are generated from it.
 use std::sync::Arc;
 
 use super::values::{DURATION, NUMBER, RawValue, SIZE, YES_OR_NO};
@@ -10,7 +10,7 @@ use crate::{
 
 /// A setting of [`StreamsConfig`].
 pub(crate) struct Setting {
-    /// Millstream's name, followed by those of Kafka Streams and its clients.
+    /// Millstream's name for the setting, followed by its names in Kafka Streams and the Kafka clients.
     pub(crate) names: &'static [&'static str],
     /// The method that sets it in code.
     pub(crate) method: &'static str,
@@ -18,7 +18,7 @@ pub(crate) struct Setting {
     pub(super) expected: &'static str,
     /// Applies a value, or returns `None` if it is invalid.
     pub(super) apply: fn(&mut StreamsConfig, &RawValue<'_>) -> Option<()>,
-    /// Section, default and description in the manual.
+    /// The section heading, the default and the description for `docs/configuration.md`.
     #[cfg(test)]
     pub(super) manual: [&'static str; 3],
 }
@@ -45,7 +45,8 @@ macro_rules! settings {
 pub(super) const HTTP_TOKEN: &str = "http_token";
 const HANDLER: &str = "fail or continue, or the class of Kafka Streams that does so; for others use handlers(..)";
 
-// name [aliases] in method = default, expected value => effect of the value `v` on the configuration `c`
+// Each row is: name [Kafka names] in "setter method" = "default", "expected value" => assignment. The `in` part is
+// optional. In the assignment, `c` is the configuration and `v` is the raw value. The doc comments go into the manual.
 settings! { |c, v|
     "Main settings" {
         /// Names the group, internal topics, transactional IDs and state subdirectory.

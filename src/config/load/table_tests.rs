@@ -64,7 +64,7 @@ fn every_setting_has_its_default_and_an_effect_from_a_file_and_the_environment()
                 "{name}"
             );
             if name.ends_with("handler") {
-                // Handlers cannot be compared, but they must have been replaced.
+                // Handlers have no `PartialEq`, so check only that the setting has replaced the `Arc`.
                 let before = StreamsConfig::new("app");
                 let mut after = before.clone();
                 (setting.apply)(&mut after, &super::values::RawValue { name, text: "continue" }).unwrap();
@@ -109,7 +109,7 @@ fn every_other_name_is_rejected_or_logged_as_a_warning() {
             );
         }
     }
-    // Settings that have no effect because of other settings or a limit.
+    // These valid properties are ignored because of another setting or a limit. Each must log one warning.
     let plain = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=canary\nsasl.password=canary";
     let tls = "security.protocol=SSL\nssl.ca.location=client/kafka/testdata/ca.pem";
     for (base, entry) in [

@@ -4,8 +4,8 @@ use std::{fs::File, io::Read, path::Path};
 /// The size limit of a configuration file.
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Returns the text with `\n` line endings. With `latin1`, invalid UTF-8 is decoded as Latin-1. An error message omits
-/// the file name.
+/// Returns the text of a file with `\n` line endings. If `latin1` is true, a file that is not valid UTF-8 is decoded as
+/// Latin-1. The caller must put the file name in front of an error message.
 pub(super) fn read(path: &Path, latin1: bool) -> Result<String, String> {
     let cannot = |error| format!("cannot be read: {error}");
     let mut bytes = Vec::new();

@@ -3,11 +3,11 @@ use toml::de::{DeTable, DeValue};
 
 use super::ParsedFile;
 
-/// Millstream's table in a file that is shared with other programs.
+/// The name of Millstream's table in a file that is shared with other programs.
 const OWN: &str = "millstream";
 
-/// Returns the entries of the `[millstream]` table, or of the whole file if it has none. Table names are joined by
-/// dots.
+/// Returns the entries of the `[millstream]` table, or of the whole file if there is no such table. The names of nested
+/// tables are joined by dots, so `mechanism` in `[sasl]` becomes `sasl.mechanism`.
 pub(super) fn read(text: &str) -> ParsedFile {
     let mut found = ParsedFile::default();
     let line = |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
@@ -39,7 +39,7 @@ pub(super) fn read(text: &str) -> ParsedFile {
     found
 }
 
-/// The byte offset of a key, its full name, and its value as text.
+/// The byte offset of a key, its full name, and its value as text. The value is `None` if its type is unsupported.
 type Place = (usize, String, Option<String>);
 
 fn collect(table: &DeTable<'_>, prefix: &str, places: &mut Vec<Place>) {

@@ -62,7 +62,7 @@ pub(super) fn bytes(text: &str) -> Option<usize> {
     }
 }
 
-/// Adds one or more quantities, whose units must descend.
+/// Adds up one or more quantities, as in `1h 30min`. Each unit must be smaller than the previous one.
 fn sum(mut text: &str, unit: impl Fn(&str) -> Option<u128> + Copy) -> Option<u128> {
     let (mut total, mut previous) = (0_u128, u128::MAX);
     loop {
@@ -74,7 +74,7 @@ fn sum(mut text: &str, unit: impl Fn(&str) -> Option<u128> + Copy) -> Option<u12
     }
 }
 
-/// Reads a decimal number and its unit. Returns their product, the factor of the unit, and the remaining text.
+/// Reads a number and its unit, such as `1.5 kB`. Returns the amount (1,500), the unit's factor (1,000) and the rest.
 fn quantity(text: &str, unit: impl Fn(&str) -> Option<u128>) -> Option<(u128, u128, &str)> {
     let (number, rest) = split_while(text, |c| c.is_ascii_digit() || matches!(c, '_' | '.'));
     let (name, rest) = split_while(rest.trim_start(), char::is_alphabetic);

@@ -3,12 +3,13 @@ use std::{str::FromStr, time::Duration};
 
 use super::units;
 
-/// A raw value and the name under which it was set, which in Java may imply a unit.
+/// The unparsed value of a setting, and the name that was used for it. A name that ends in `.ms` implies the unit.
 pub(super) struct RawValue<'a> {
     pub(super) name: &'a str,
     pub(super) text: &'a str,
 }
 
+/// These four texts describe the expected values in error messages.
 pub(super) const DURATION: &str = "a duration like 100ms, 1.5s, 5min, 1h 30m or PT5M; under a name that ends in .ms \
      also a plain number of milliseconds";
 pub(super) const SIZE: &str = "a size: a number of bytes, or one like 512Mi, 64 MiB, 1.5 GB";

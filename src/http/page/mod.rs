@@ -1,7 +1,7 @@
 //! The web UI: static files, and the JSON that they display.
 //!
 //! - `status`: the state of this instance.
-//! - `overview`: the status of every instance, and the brokers' view of the input.
+//! - `overview`: the status of every instance, and the lag according to the brokers.
 //! - `topology`: operators and stores.
 mod overview;
 mod status;
@@ -19,7 +19,7 @@ use axum::{
 
 use super::service::Shared;
 
-/// Blocks external resources and inline scripts, whatever a key or name contains.
+/// The Content Security Policy. It blocks external resources and inline scripts, so a key or name cannot inject code.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; \
                       frame-ancestors 'none'; form-action 'none'; base-uri 'none'";
 

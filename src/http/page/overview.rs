@@ -1,7 +1,7 @@
-//! `/page/overview`: the status of every instance, and the brokers' view of the input.
+//! `/page/overview`: the status of every instance, and the lag of every input partition according to the brokers.
 //!
-//! The server collects them because a browser can often reach only one instance. The brokers' view shows which
-//! partitions the instances leave out, and gives the lag of those whose owner is blocked or unreachable.
+//! The server collects this data, because a browser can often reach only one instance. The brokers' offsets reveal
+//! partitions that no instance reports, and give the lag of partitions whose owner is blocked or unreachable.
 use std::{
     collections::BTreeSet,
     error::Error,
@@ -42,7 +42,7 @@ const MAX_STATUS_BYTES: usize = 16 << 20;
 
 type Outcome = Result<Value, Box<dyn Error + Send + Sync>>;
 
-/// The connections to other instances, and the last response of the brokers.
+/// The HTTP client for other instances, and the cached lag from the brokers with the time when it was fetched.
 pub(super) struct Sources {
     client: Client<HttpConnector, Empty<Bytes>>,
     offsets: Arc<Mutex<Option<(Instant, Value)>>>,
@@ -115,7 +115,7 @@ impl Sources {
         }
         let body = Limited::new(response.into_body(), MAX_STATUS_BYTES).collect().await?;
         let status: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-        // Check who responded. Behind a load balancer, one instance could otherwise be counted twice.
+        // Check which instance responded. Behind a load balancer, one instance could otherwise be counted twice.
         if status["application"] != *queries.application_id || status["address"] != *address {
             return Err("another server responds at this address; check application_server".into());
         }
@@ -132,8 +132,8 @@ impl Sources {
         {
             return Ok(input.clone());
         }
-        // The thread keeps the lock after a timeout, so lookups do not pile up during an outage. It is not one of
-        // tokio's blocking threads, because those delay the shutdown of the runtime.
+        // The thread holds the cache lock even after the caller times out, so lookups do not pile up during an outage.
+        // It is a plain thread, because a task from `spawn_blocking` would delay the shutdown of the tokio runtime.
         let (sender, receiver) = oneshot::channel();
         std::thread::Builder::new()
             .name("millstream-ui".into())

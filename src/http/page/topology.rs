@@ -1,4 +1,4 @@
-//! `/page/topology`: the topology's description, and the details that make its labels readable.
+//! `/page/topology`: the topology description, plus the store kinds and topic names that the web UI needs for labels.
 use axum::{extract::State, response::IntoResponse};
 use serde_json::{Value, json};
 

@@ -4,8 +4,8 @@ use ::metrics::{Label, counter, gauge};
 use super::{super::MetricsHandle, MetricKind, scalars};
 
 impl MetricsHandle {
-    /// Publishes all metrics to the recorder of the `metrics` crate. Call it periodically, for example every 10 s. That
-    /// crate's counters are integers, so sums of seconds are published as gauges.
+    /// Publishes all metrics to the recorder of the `metrics` crate. Call it periodically, for example every 10 s. The
+    /// counters of that crate are integers, so counters that measure seconds are published as gauges.
     #[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
     pub fn record(&self) {
         for scalar in scalars(self.report().families()) {

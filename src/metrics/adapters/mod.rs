@@ -6,8 +6,8 @@ mod otel;
 
 use super::{Histogram, Labels, MetricFamily, MetricKind, MetricValue};
 
-/// A metric with scalar values. Neither library accepts histogram buckets, so a histogram's count and sum become
-/// counters.
+/// A metric with one number per label set. Neither `metrics` nor OpenTelemetry accepts precomputed histogram buckets,
+/// so a histogram is exported as two counters: its count and its sum.
 struct ScalarMetric {
     name: String,
     kind: MetricKind,

@@ -14,7 +14,7 @@ use super::{
     MetricKind, ScalarMetric, scalars,
 };
 
-/// A collection calls each instrument separately, in quick succession, so they share a report up to this age.
+/// How long a report is cached. OpenTelemetry reads the instruments one by one, and they should share one report.
 const REPORT_MAX_AGE: Duration = Duration::from_millis(500);
 
 /// Caches the last report.
@@ -38,8 +38,8 @@ impl ReportCache {
 }
 
 impl MetricsHandle {
-    /// Registers an observable instrument on `meter` for each metric. They are read at each collection for the lifetime
-    /// of the meter's provider.
+    /// Registers an observable instrument on `meter` for each metric. The instruments are read at each collection, for
+    /// the lifetime of the meter's provider.
     #[cfg_attr(docsrs, doc(cfg(feature = "opentelemetry")))]
     pub fn observe_with(&self, meter: &Meter) {
         let cache = Arc::new(ReportCache {

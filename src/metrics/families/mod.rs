@@ -24,7 +24,7 @@ pub enum MetricKind {
     Histogram,
 }
 
-/// All samples of one name.
+/// All samples of one metric name.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MetricFamily {
@@ -83,7 +83,7 @@ impl MetricsReport {
     }
 }
 
-/// The definition of a metric. `value` extracts it from a part of the report, or returns `None` if it is unknown.
+/// The definition of a metric. `value` extracts the value from a `T`, such as a `TaskReport`. `None` omits the sample.
 struct Metric<T> {
     kind: MetricKind,
     name: &'static str,

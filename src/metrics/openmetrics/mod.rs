@@ -62,7 +62,7 @@ fn write_histogram(text: &mut String, name: &str, labels: &str, histogram: &Hist
     writeln!(text, "{name}_sum{labels} {}", real(histogram.sum_seconds))
 }
 
-/// Formats a number with a decimal point even if it is whole, as bucket bounds require.
+/// Formats a float with a decimal point even if it is an integer (`1.0`), as OpenMetrics requires for bucket bounds.
 fn real(value: f64) -> String {
     match value.is_infinite() {
         true if value > 0.0 => "+Inf".to_owned(),

@@ -99,7 +99,7 @@ fn parse(text: &str) -> Parsed {
     parsed
 }
 
-/// Returns a report with one of everything, and a name that needs escaping.
+/// Returns a report with one thread, task, partition and store. The store's name needs escaping.
 fn report() -> MetricsReport {
     let mut samples = Samples::default();
     samples.add(std::time::Duration::from_millis(7));

@@ -11,14 +11,14 @@ use millstream::cluster::{
     memory::MemoryCluster,
 };
 
-/// Triggers the simulated crash once a budget of records and commits is used up.
+/// Decides when the simulated crash happens. Each record and each commit uses up one unit of `remaining_requests`.
 #[derive(Default)]
 pub(super) struct Fuse {
     pub(super) left: AtomicI64,
-    /// Whether requests count against the budget. The first row that is sent to another partition of `counts` sets
-    /// this.
+    /// Whether requests count against the budget. It is set when the key migration starts to move rows of the store
+    /// `counts` to other partitions.
     pub(super) is_armed: AtomicBool,
-    /// If not 0, the crash happens as soon as a task of the clicks has committed this phase of its move.
+    /// If not 0, the crash happens once a task that reads `clicks` has committed this phase of moving its rows.
     pub(super) phase: AtomicI64,
 }
 

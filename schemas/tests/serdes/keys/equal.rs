@@ -1,4 +1,4 @@
-//! Equal keys and values with different encodings, in a new application.
+//! Tests that a new application treats equal keys and values as equal, although their bytes differ.
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Rows that cannot move stay where an earlier release put them, and records still reach them.
+//! Tests store rows that the key migration cannot move to other partitions. The rows stay where an earlier release put
+//! them, and new records must still be routed to them.
 use std::collections::BTreeMap;
 
 use millstream::prelude::*;
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::support::Outcome;
 
-/// Fails unless the latest result of each kind is the same for all keys, and as expected after `round` further records.
+/// Asserts that every key has the expected results after `round` rounds of input, and that its customer is `name`.
 fn check(cluster: &MemoryCluster, round: usize, name: &str) -> Outcome {
     let mut results = BTreeMap::<String, Vec<String>>::new();
     for (key, value) in cluster.read("out", StringSerde, StringSerde)? {
@@ -40,7 +41,7 @@ async fn joins_with_another_producers_topic_continue_after_the_upgrade_and_after
     let (snapshot, [(_, format), _]) = (recorded("tied")?, Format::all());
     for guarantee in [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce] {
         let (cluster, dir) = (snapshot.cluster(), directory("tied", true)?);
-        // The first run has no input, so that only its key migration records the decision.
+        // The first run has no input, so only the key migration can store the decision that the rows stay.
         for (round, name) in ["Ann", "Bea", "Cat", "Dot"].into_iter().enumerate() {
             let builder = instance(dir.path()).processing_guarantee(guarantee);
             let app = builder.start_on(cluster.clone(), topology(&format)).await?;
@@ -84,7 +85,7 @@ async fn joins_downstream_of_a_store_or_topic_continue_after_the_upgrade() -> Ou
     Ok(())
 }
 
-/// Fails unless every result has found its name, and continues the state from before the upgrade.
+/// Asserts that every result was joined with its row in `names`, and builds on the state from before the upgrade.
 fn check_named(cluster: &MemoryCluster, minute: i64, customer: &str) -> Outcome {
     let results = cluster.read("out", StringSerde, StringSerde)?;
     assert!(
@@ -114,7 +115,7 @@ fn check_named(cluster: &MemoryCluster, minute: i64, customer: &str) -> Outcome 
 async fn a_new_application_partitions_by_its_own_encoding_also_after_a_restart() -> Outcome {
     let ([(_, format), _], cluster, dir) = (Format::all(), MemoryCluster::new(), tempfile::tempdir()?);
     cluster.create_topics(&[&STREAMS[..], &["names", "prices", "customers", "out"]].concat(), 3)?;
-    // One key, so that the other tasks commit only their start positions.
+    // Only one key is sent, so the other tasks process nothing and commit only their start offsets.
     for encoding in 1..6 {
         let app = instance(dir.path())
             .start_on(cluster.clone(), topology(&format))

@@ -1,4 +1,5 @@
-//! This version continues from the state that commit cd8736c wrote with keys from other producers.
+//! Tests the upgrade from state that commit cd8736c wrote. That release stored keys as other producers had encoded
+//! them, so this version must migrate them. `recording.rs` defines the application and its key encodings.
 use std::path::{Path, PathBuf};
 
 use millstream::{ErrorKind, prelude::*};
@@ -37,6 +38,7 @@ const AGGREGATES: [&str; 7] = [
     "sessions",
 ];
 
+/// Builds the topology with a function that sums the rows of equal keys, for all aggregates but the store `except`.
 fn summing(format: &Format, except: &str) -> Topology {
     let stores = AGGREGATES.into_iter().filter(|store| *store != except);
     stores.fold(format.topology(), |topology, store| {
@@ -51,6 +53,7 @@ async fn start(builder: KafkaStreamsBuilder, cluster: &MemoryCluster, format: &F
     Ok(app)
 }
 
+/// Returns the number of clicks of a key in the recording.
 fn old_clicks(id: i64) -> i64 {
     if id == 0 { 3 } else { 1 }
 }
@@ -59,7 +62,7 @@ fn get<V: 'static>(app: &KafkaStreams, store: &str, id: i64) -> Outcome<Option<V
     Ok(app.local(&app.store::<Key, V>(store)?)?.get(&Key { id })?.value)
 }
 
-/// Sends a click and a view for each key in an encoding that only key 0 has had, and checks all stores and results.
+/// Sends a click and a view for each key in encoding 2, which is new to all keys but 0. Checks all stores and results.
 async fn continues(app: &KafkaStreams, cluster: &MemoryCluster, format: &Format) -> Outcome {
     rename_customer(cluster, "Bea");
     for id in IDS {
@@ -88,7 +91,7 @@ async fn continues(app: &KafkaStreams, cluster: &MemoryCluster, format: &Format)
             "{store}"
         );
     }
-    // Releases the buffered records in both partitions.
+    // Advance stream time in both partitions, so that the buffered records are emitted.
     (10..12).for_each(|id| format.send(cluster, "clicks", (id, 1), "click", 40_000));
     app.until_caught_up(seconds(60)).await?;
     let output = cluster.read("out", StringSerde, StringSerde)?;
@@ -183,7 +186,7 @@ async fn migrated(name: &str, format: &Format) -> Outcome<Snapshot> {
     Ok(Snapshot::of(&cluster))
 }
 
-/// Keeps the last record of each key, unless it is a tombstone.
+/// Simulates log compaction: keeps the last record of each key, unless that record is a tombstone.
 fn compact(rows: &mut Vec<Row>) {
     for index in 0..rows.len() {
         if rows[index].1.is_none() || rows[index + 1..].iter().any(|later| later.0 == rows[index].0) {
@@ -193,7 +196,7 @@ fn compact(rows: &mut Vec<Row>) {
     rows.retain(|row| row.0.is_some());
 }
 
-/// Without transactions, a killed process leaves any prefix of what it would have written to each changelog.
+/// Without transactions, a killed process may have written any prefix of its records to each changelog.
 #[tokio::test]
 async fn a_migration_may_be_killed_after_any_changelog_record() -> Outcome {
     let [(name, format), _] = Format::all();
@@ -257,7 +260,7 @@ async fn standby_replicas_are_migrated_and_take_over() -> Outcome {
     );
     std::fs::remove_file(dirs[1].path().join("keys/kafka-streams-process-metadata"))?;
     let first = start(application(dirs[0].path()).standby_replicas(1), &cluster, &format).await?;
-    // The other directory still has this row of an optimised table under its old key.
+    // Delete two rows of an optimised source table. The second directory still has them under their old key bytes.
     format.send(&cluster, "names", (1, 2), "", -1);
     format.send(&cluster, "names", (2, 2), "", -1);
     first.until_caught_up(seconds(60)).await?;

@@ -1,4 +1,4 @@
-//! Equal keys match, whichever program encoded them.
+//! Tests that equal keys match, even if different programs have serialized them to different bytes.
 mod crashing;
 mod equal;
 mod kept;

@@ -1,5 +1,5 @@
-//! If a new key encoding requires store rows to move to other partitions, but they cannot, start-up names the cause and
-//! changes nothing.
+//! After a change of the key encoding, start-up *moves* store rows to the partitions of their new key bytes. These
+//! tests cover rows that cannot move: start-up must then report the cause and change nothing.
 use std::path::Path;
 
 use millstream::{ErrorKind, partition_of, prelude::*};
@@ -17,7 +17,7 @@ fn source(topic: &str, keys: &SharedSerde<Key>) -> Consumed<Key, String> {
     Consumed::topic(topic).with(keys.clone(), StringSerde)
 }
 
-/// Counts repartitioned clicks, and whatever `build` adds.
+/// Builds a topology that counts repartitioned clicks. `build` adds further operators to it.
 fn counting(keys: &SharedSerde<Key>, build: Build) -> Topology {
     let builder = StreamsBuilder::new();
     let clicks = builder
@@ -28,6 +28,7 @@ fn counting(keys: &SharedSerde<Key>, build: Build) -> Topology {
     builder.build().unwrap()
 }
 
+/// Sends one click for each key, and returns the counts without consecutive duplicates: `[2]` if all counts are 2.
 async fn count_clicks(cluster: &MemoryCluster, format: &Format, app: &KafkaStreams) -> Outcome<Vec<i64>> {
     app.until_running(seconds(120)).await?;
     Input::new(cluster, format, 2).send("clicks", IDS, "click", 0);
@@ -128,7 +129,7 @@ async fn a_move_waits_until_the_previous_version_has_stopped() -> Outcome {
 async fn equal_keys_from_several_partitions_are_kept_until_they_can_be_merged() -> Outcome {
     let previous = Previous::release()?;
     let (cluster, dir, key) = (previous.snapshot.cluster(), previous.directory(false)?, Key { id: 99 });
-    // Each partition has a count, under the first encoding that leads there.
+    // Store a count of the same key in every partition, each under the first encoding that hashes to the partition.
     for partition in 0..PARTITIONS {
         let mut encodings = (0..100).map(|encoding| previous.format.key(key.id, encoding));
         let bytes = encodings.find(|bytes| partition_of(bytes, PARTITIONS) == partition);

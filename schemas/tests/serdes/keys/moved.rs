@@ -1,8 +1,5 @@
-//! Rows follow their keys to other partitions, and the results equal those of an application whose encoding never
-//! changed.
-//!
-//! A *move* is this transfer of store rows at start-up, after the encoding of the keys has changed (see
-//! `docs/keys.md`).
+//! Tests the *move*: after the key encoding has changed, start-up transfers store rows to the partitions of their new
+//! key bytes (see `docs/keys.md`). The results must equal those of an application whose encoding never changed.
 use std::{
     collections::BTreeMap,
     path::Path,
@@ -23,7 +20,7 @@ use crate::support::Outcome;
 const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce];
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 
-/// The sorted values of each kind of result and key.
+/// Maps each output key, such as `count 7` (operator label and key ID), to its sorted values.
 type Results = BTreeMap<String, Vec<String>>;
 
 /// The topics and the state directory that the previous version left behind.
@@ -34,7 +31,7 @@ pub(super) struct Previous {
 }
 
 impl Previous {
-    /// The earlier release, which repartitioned the JSON keys of another producer.
+    /// Loads the recording of the earlier release, which repartitioned by the JSON key bytes of another producer.
     pub(super) fn release() -> Outcome<Self> {
         let [(_, format), _] = Format::all();
         Ok(Self {
@@ -44,7 +41,7 @@ impl Previous {
         })
     }
 
-    /// A previous version with another Avro key schema.
+    /// Runs a previous version of the application that has a different Avro key schema.
     async fn schema() -> Outcome<Self> {
         let ([_, (_, format)], state) = (Format::all(), tempfile::tempdir()?);
         let snapshot = before_upgrade(&format, &format.serde(1), state.path()).await;
@@ -64,7 +61,7 @@ impl Previous {
         Ok(dir)
     }
 
-    /// Returns two state directories of the previous version, and an empty one.
+    /// Returns two copies of the previous version's state directory, and one empty directory.
     fn three_directories(&self) -> Outcome<[TempDir; 3]> {
         Ok([self.directory(true)?, self.directory(true)?, self.directory(false)?])
     }
@@ -73,7 +70,7 @@ impl Previous {
         topology(&self.format.serde(0))
     }
 
-    /// Returns the results of both versions, after further input in a third encoding.
+    /// Sends the last input in a third key encoding, and returns the results of the previous and the current version.
     async fn finish(&self, app: &KafkaStreams, cluster: &MemoryCluster) -> Outcome<Results> {
         app.until_running(seconds(120)).await?;
         last_part(&Input::new(cluster, &self.format, 2), app).await;
@@ -120,7 +117,8 @@ fn sorted(records: impl IntoIterator<Item = (String, String)>) -> Results {
     for (key, value) in records {
         results.entry(key).or_default().push(value);
     }
-    // Whether the last click precedes the release of its key's update depends on the other keys of the partition.
+    // Ignore the values that `suppress` emits. Whether they include the last click depends on the timestamps of the
+    // other keys in the same partition.
     results
         .iter_mut()
         .filter(|(key, _)| key.starts_with("held"))
@@ -216,7 +214,7 @@ async fn input_that_waits_during_the_move_finds_its_rows() -> Outcome {
     let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(true)?);
     Input::new(&cluster, &previous.format, 2).send("visits", IDS, "visit", 26);
     rename_customer(&cluster, "Cat");
-    // With a thread for each task, upstream tasks do not wait.
+    // Each task has its own thread, so upstream tasks keep producing while downstream tasks move their rows.
     let builder = instance(dir.path()).stream_threads(8);
     let app = builder.start_on(cluster.clone(), previous.topology()).await?;
     app.until_running(seconds(120)).await?;
@@ -276,12 +274,12 @@ async fn a_move_resumes_after_a_crash_in_each_phase() -> Outcome {
     Ok(())
 }
 
-/// Each run gets a little further before it crashes. The runs alternate between three state directories.
+/// Crashes an instance repeatedly during the move, a little later each time. The runs rotate over three directories.
 async fn survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtocol) -> Outcome {
     let previous = Previous::release()?;
     let (cluster, fuse) = (previous.snapshot.cluster(), Arc::new(Fuse::default()));
     let dirs = previous.three_directories()?;
-    // Without transactions, a crash repeats the processing of input, so only the move itself can be compared.
+    // Without transactions, a crash causes duplicate results. So at-least-once runs crash only once rows are moving.
     fuse.is_armed
         .store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
     let builder = |run: usize| {
@@ -300,7 +298,7 @@ async fn survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtoco
     let app = builder(run + 1).start_on(cluster.clone(), previous.topology()).await?;
     let mut found = previous.finish(&app, &cluster).await?;
     if guarantee == ProcessingGuarantee::AtLeastOnce {
-        // The sub-topology of the orders may still have been processing its backlog.
+        // The sub-topology of the orders may have crashed while it processed its backlog, which duplicates results.
         found
             .iter_mut()
             .filter(|(key, _)| key.starts_with("order"))
@@ -333,7 +331,7 @@ async fn a_later_start_moves_nothing_and_another_schema_moves_the_rows_again() -
     let first = start(dir.path(), 2).await?;
     first.until_running(seconds(120)).await?;
     settle(&first).await;
-    // A move would have to wait for the first instance to stop.
+    // The second instance starts, which shows that it needs no move. A move would wait for the first instance to stop.
     start(other.path(), 2).await?.close(CloseOptions::default()).await?;
     first.close(CloseOptions::default()).await?;
     cluster.clean_logs();
@@ -348,7 +346,7 @@ async fn a_later_start_moves_nothing_and_another_schema_moves_the_rows_again() -
     Ok(app.close(CloseOptions::default()).await?)
 }
 
-/// Keeps the value and the headers of each click in a store with duplicates, and reports all that its key has had.
+/// Stores each click with a header in a store that retains duplicates, and forwards all stored clicks of the key.
 struct Remember;
 
 impl Processor<Key, String, Key, String> for Remember {

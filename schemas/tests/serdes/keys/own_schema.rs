@@ -30,6 +30,7 @@ fn send(cluster: &MemoryCluster, keys: i64) -> Outcome {
     Ok(())
 }
 
+/// Runs the topology until it has caught up, and returns the counts of the keys, without consecutive duplicates.
 async fn counts(
     cluster: &MemoryCluster,
     builder: KafkaStreamsBuilder,
@@ -60,7 +61,7 @@ async fn failure(
         .unwrap_err())
 }
 
-/// A serde that fails after a number of keys, which stops the application without a commit.
+/// A serde that fails after it has serialized the given number of keys. This stops the application without a commit.
 struct Failing(SharedSerde<Key>, AtomicI64);
 impl Serde<Key> for Failing {
     fn serialize(&self, key: &Key, out: &mut Vec<u8>) -> Result<(), SerdeError> {
@@ -99,7 +100,8 @@ async fn counts_continue_after_an_interrupted_migration_over_several_commits() -
                 .len()
         };
         let before = logged();
-        // The check serializes each key three times. The new schema ID sorts first, so a sample sees only moved rows.
+        // The migration first checks the keys, which serializes each key three times. The serde fails after that check.
+        // The new schema ID sorts first, so a check that only sampled the first rows would see only migrated rows.
         let failing = Arc::new(Failing(avro.serde(0), AtomicI64::new(3 * KEYS + 700)));
         assert!(
             failure(&cluster, app(dir.path()), counting(failing))

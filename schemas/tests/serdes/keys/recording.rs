@@ -1,4 +1,5 @@
-//! An application with every kind of store, and its state after commit cd8736c had processed keys from other producers.
+//! An application with every kind of store. A *recording* is its topics, offsets and local state, saved after commit
+//! cd8736c had processed keys from other producers. An *encoding* is one way to serialize a key; see `Format`.
 //!
 //! `files/keys-cd8736c/` is never changed. It was written by calling [`record`] in a checkout of that commit.
 use std::{
@@ -37,13 +38,14 @@ struct Order {
     attributes: HashMap<String, i64>,
 }
 
-/// The key format. Encoding 0 is that of the application; 1 and 2 are those of other producers.
+/// The key format: Avro if there is a registry, otherwise JSON. Its numbered encodings differ in schema ID or in
+/// whitespace. The application writes encoding 0, and other producers write encodings 1 and 2.
 pub(super) struct Format(Option<SchemaRegistry>);
 
 impl Format {
     pub(super) fn all() -> [(&'static str, Self); 2] {
         let avro = Self(Some(SchemaRegistry::in_memory()));
-        // Fixes the schema IDs.
+        // Register the schemas in a fixed order, so that their IDs are the same in every run.
         for encoding in 0..3 {
             avro.key(0, encoding);
         }
@@ -68,7 +70,7 @@ impl Format {
         bytes
     }
 
-    /// With Avro, the source-table optimisation is on.
+    /// Builds the application's topology. With Avro keys, tables reuse their source topics as changelogs.
     pub(super) fn topology(&self) -> Topology {
         let mut config = TopologyConfig::default();
         config.optimizations.reuse_table_source_topics = self.0.is_some();
@@ -112,13 +114,14 @@ impl Format {
         builder.build().unwrap()
     }
 
+    /// Sends one record. `key` is (key ID, encoding), and an empty `value` stands for a tombstone.
     pub(super) fn send(&self, cluster: &MemoryCluster, topic: &str, key: (i64, usize), value: &str, after_ms: i64) {
         let value = (!value.is_empty()).then(|| value.into());
         let row = (Some(self.key(key.0, key.1)), value, T0 + after_ms, Vec::new());
         append(cluster, topic, i32::try_from(key.0).unwrap() % PARTITIONS, &[row]);
     }
 
-    /// Sends each key in encoding 1, to the partition that another producer chooses for these bytes.
+    /// Sends a record for each ID, with its key in encoding 1, to the partition that these key bytes hash to.
     pub(super) fn send_each(&self, cluster: &MemoryCluster, topic: &str, ids: Range<i64>, value: &str, after_ms: i64) {
         for key in ids.map(|id| self.key(id, 1)) {
             let partition = millstream::partition_of(&key, partition_count(cluster, topic));
@@ -128,6 +131,7 @@ impl Format {
     }
 }
 
+/// Writes a stream to the topic `out` as text, with keys such as `count 7`: the label and the key ID.
 pub(super) fn report<V: std::fmt::Debug + 'static>(label: &'static str, stream: &KStream<Key, V>) {
     let text = stream.map(move |key, value| (format!("{label} {}", key.id), format!("{value:?}").replace('"', "")));
     text.to("out");
@@ -148,7 +152,7 @@ pub(super) fn application(dir: &Path) -> KafkaStreamsBuilder {
     KafkaStreams::builder(APP).commit_interval(millis(10)).state_dir(dir)
 }
 
-/// Key, value, timestamp and headers.
+/// A record: key, value, timestamp and headers.
 pub(super) type Row = (Option<Vec<u8>>, Option<Vec<u8>>, i64, Vec<(String, Option<Vec<u8>>)>);
 
 struct NoWaker;
@@ -229,6 +233,7 @@ pub(super) struct Topic {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Snapshot {
     pub(super) topics: BTreeMap<String, Topic>,
+    /// The committed offsets, as (topic, partition, offset, metadata).
     pub(super) committed: Vec<(String, i32, i64, String)>,
 }
 
@@ -249,7 +254,7 @@ impl Snapshot {
                 o.metadata,
             )
         };
-        // Recordings stand for earlier releases, which have no manifest.
+        // A snapshot represents an earlier release, and those releases had no manifest topic.
         let recorded = cluster.topics().into_iter().filter(|name| !name.ends_with("-manifest"));
         Self {
             topics: recorded.map(topic).collect(),
@@ -299,7 +304,7 @@ impl Snapshot {
     }
 }
 
-/// Copies a state directory without logs, locks and the name of its host.
+/// Copies a state directory, except for RocksDB's logs and options, lock files, and the file with the host name.
 pub(super) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
@@ -315,7 +320,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Each key gets one click in encoding 1. Key 0 also gets one in each other encoding, with the same timestamp.
+/// Writes the recordings. Each key gets a click in encoding 1. Key 0 also gets clicks in encodings 0 and 2.
 #[expect(dead_code, reason = "only a checkout of the earlier release calls it")]
 pub(super) async fn record(folder: &Path) {
     for (name, format) in Format::all() {

@@ -11,7 +11,7 @@ pub(super) const PARTITIONS: i32 = 3;
 pub(super) const IDS: std::ops::Range<i64> = 0..12;
 const SOURCES: [&str; 7] = ["clicks", "views", "names", "prices", "visits", "orders", "customers"];
 
-/// Counts the records of each key. It reads its whole store at the start, as a processor with a cache does.
+/// Counts the records of each key in the named store. `init` scans the whole store, as a caching processor would.
 pub(super) struct Count(pub(super) &'static str);
 
 impl Processor<Key, String, Key, i64> for Count {
@@ -60,7 +60,7 @@ fn aggregate(clicks: &KStream<Key, String>) {
     report_windows("session", &sessions);
 }
 
-/// Has three sub-topologies with rows to move: those of the clicks, the visits and the orders.
+/// Builds a topology in which the stores of three sub-topologies must be repartitioned: clicks, visits and orders.
 pub(super) fn topology(keys: &SharedSerde<Key>) -> Topology {
     let builder = StreamsBuilder::new();
     let by_key = |topic: &str| {
@@ -99,7 +99,7 @@ pub(super) fn instance(dir: &Path) -> KafkaStreamsBuilder {
     builder.processing_guarantee(ProcessingGuarantee::AtLeastOnce)
 }
 
-/// A producer. It writes to one partition, so that no record overtakes another.
+/// Produces test input in one key encoding. It writes only to partition 0, so that the records stay in order.
 pub(super) struct Input<'a> {
     pub(super) cluster: &'a MemoryCluster,
     format: &'a Format,
@@ -137,7 +137,7 @@ impl<'a> Input<'a> {
         settle(app).await;
     }
 
-    /// Closes the first windows only in the first of the previous partitions.
+    /// Sends more records. They close the first windows only for the keys that encoding 1 hashes to partition 0.
     pub(super) async fn second_part(&self, app: &KafkaStreams) {
         let ahead = || IDS.filter(|id| is_ahead(self.format, *id));
         rename_customer(self.cluster, "Bea");
@@ -154,6 +154,7 @@ pub(super) async fn settle(app: &KafkaStreams) {
     app.until_caught_up(seconds(120)).await.unwrap();
 }
 
+/// Returns whether a key belongs to partition 0, whose task is ahead of the other tasks in `before_upgrade`.
 fn is_ahead(format: &Format, id: i64) -> bool {
     partition_of(&format.key(id, 1), PARTITIONS) == 0
 }
@@ -165,10 +166,11 @@ pub(super) fn new_cluster() -> MemoryCluster {
     cluster
 }
 
-/// Runs a version that partitions by encoding 1, and returns what it leaves if it stops with a backlog.
+/// Runs a version that partitions by encoding 1, and returns a snapshot as if that version had stopped with a backlog.
 ///
-/// The first task of the clicks has processed the second part of the input, and the others have not. Responses of the
-/// foreign-key join are also unread. Tasks are independent, so this is assembled from the state after each part.
+/// In the snapshot, only the clicks task of partition 0 has processed `second_part`. The responses of the foreign-key
+/// join are also unread. Tasks are independent of each other, so the snapshot can be assembled from two real snapshots,
+/// taken after `first_part` and after `second_part`.
 pub(super) async fn before_upgrade(format: &Format, keys: &SharedSerde<Key>, state: &Path) -> Snapshot {
     let (cluster, dir) = (new_cluster(), tempfile::tempdir().unwrap());
     let input = Input::new(&cluster, format, 1);

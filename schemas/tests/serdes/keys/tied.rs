@@ -1,4 +1,5 @@
-//! An application whose repartitioned rows cannot move, because they depend on the partitions of another producer.
+//! An application whose rows cannot move to other partitions after a change of the key encoding. For example, they are
+//! joined with a topic that another producer partitions.
 //!
 //! `files/keys-cd8736c/tied/` is never changed. It was written by calling [`record`] in a checkout of that commit.
 use std::path::Path;
@@ -40,7 +41,7 @@ pub(super) fn topology(format: &Format) -> Topology {
     builder.build().unwrap()
 }
 
-/// Sends each key in the encoding of the other producer, to the partition of these bytes.
+/// Sends each key to each topic in another producer's encoding, to the partition that the key bytes hash to.
 pub(super) fn send(cluster: &MemoryCluster, format: &Format, topics: &[&str], value: &str) {
     for topic in topics {
         format.send_each(cluster, topic, IDS, value, 0);

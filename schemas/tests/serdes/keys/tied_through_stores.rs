@@ -1,4 +1,4 @@
-//! An application whose records pass a store or another repartition topic before a join with another producer's topic.
+//! An application that joins with another producer's topic, downstream of a store or of a second repartition topic.
 //!
 //! `files/keys-cd8736c/tied-through-stores/` is never changed. It was written by calling [`record`] in a checkout of that commit.
 use std::path::Path;
@@ -8,7 +8,7 @@ use millstream::{cluster::memory::MemoryCluster, prelude::*};
 use super::recording::{Format, Key, Snapshot, application, copy, rename_customer, report};
 
 pub(super) const IDS: std::ops::Range<i64> = 0..8;
-/// The joined topic has 3 partitions, so that a source partition does not show where a key belongs.
+/// The joined topic `names` has 3 partitions, so a key's source partition does not reveal its partition in `names`.
 const SOURCE_PARTITIONS: i32 = 2;
 
 pub(super) fn topology(format: &Format) -> Topology {
@@ -55,7 +55,7 @@ pub(super) fn topology(format: &Format) -> Topology {
     builder.build().unwrap()
 }
 
-/// Sends a click and a visit for each key. A click releases what the buffers hold from the previous minute.
+/// Sends a click and a visit for each key. The clicks advance stream time, which emits the previous minute's results.
 pub(super) fn send_minute(cluster: &MemoryCluster, format: &Format, minute: i64) {
     for topic in ["clicks", "visits"] {
         format.send_each(cluster, topic, IDS, &minute.to_string(), minute * 60_000);
