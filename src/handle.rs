@@ -203,7 +203,7 @@ impl StreamsHandle {
         }
         self.until_connectors_caught_up(Role::Source, start, timeout).await?;
         // A topology with ordered repartition may still have timers or windows to fire when the lag is zero. Wait for
-        // those that are due by `target_time_ms`, the highest input timestamp when the lag is first zero. It is not
+        // those that are due by `target`, the highest input timestamp when the lag is first zero. It is not
         // updated afterwards, because live input would raise it forever.
         let mut target = None;
         loop {
