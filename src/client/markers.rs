@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The timeout for reading the unprocessed records. If it expires, their offsets count as lag.
-const READ_LIMIT: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An offset range that is longer than this counts as lag without being read.
 const MAX_MARKERS: i64 = 100_000;
@@ -47,7 +47,7 @@ impl MarkerReader {
         let assigned = unread
             .iter()
             .try_for_each(|(partition, range)| consumer.assign(partition, StartOffset::At(range.start)));
-        let deadline = Instant::now() + READ_LIMIT;
+        let deadline = Instant::now() + READ_TIMEOUT;
         let found = assigned.map(|()| {
             unread
                 .iter()

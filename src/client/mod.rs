@@ -51,9 +51,9 @@ pub trait ClusterExt: Cluster {
     /// # Errors
     /// Fails if the cluster rejects a topic or does not respond within 30 s.
     fn create_topics(&self, names: &[&str], partitions: i32) -> Result<()> {
-        let wanted: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
+        let topic_names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut admin = self.admin("millstream-topics")?;
-        let missing = missing(admin.as_mut(), &wanted)?;
+        let missing = missing(admin.as_mut(), &topic_names)?;
         if missing.is_empty() {
             return Ok(());
         }
@@ -62,7 +62,7 @@ pub trait ClusterExt: Cluster {
         admin.create_topics(&topics, TIMEOUT)?;
         // Brokers learn of a topic shortly after the controller has created it.
         let start = Instant::now();
-        while !self::missing(admin.as_mut(), &wanted)?.is_empty() {
+        while !self::missing(admin.as_mut(), &topic_names)?.is_empty() {
             if start.elapsed() > TIMEOUT {
                 return Err(timed_out(
                     "has created the topics, but does not list them in its metadata",
@@ -166,10 +166,10 @@ pub trait ClusterExt: Cluster {
 
 impl<C: Cluster + ?Sized> ClusterExt for C {}
 
-fn missing(admin: &mut dyn Admin, wanted: &[String]) -> Result<Vec<String>> {
-    let present = admin.partition_counts(wanted, TIMEOUT)?;
+fn missing(admin: &mut dyn Admin, topic_names: &[String]) -> Result<Vec<String>> {
+    let present = admin.partition_counts(topic_names, TIMEOUT)?;
     let is_missing = |name: &&String| !present.iter().any(|(known, _)| known == *name);
-    Ok(wanted.iter().filter(is_missing).cloned().collect())
+    Ok(topic_names.iter().filter(is_missing).cloned().collect())
 }
 
 fn no_topic(topic: &str) -> Error {

@@ -36,7 +36,7 @@ pub(crate) struct Progress {
     /// The input topics that only this application writes.
     repartition_topics: BTreeSet<String>,
     /// Maps each sub-topology with time-based operators, such as windows, to the topics that it reads by name.
-    timed: BTreeMap<u32, Vec<String>>,
+    timed_inputs: BTreeMap<u32, Vec<String>>,
     /// Whether the topology is ordered, so that its repartition topics contain ordering markers.
     is_ordered: bool,
     /// Pattern subscriptions, whose topics change at run time.
@@ -44,7 +44,7 @@ pub(crate) struct Progress {
     /// The static output topics of the topology.
     outputs: BTreeSet<String>,
     /// The topics that this instance has written to, including those chosen per record.
-    written: Arc<KnownCounts>,
+    written_topics: Arc<KnownCounts>,
     /// The start offsets of partitions whose reset policy is not `earliest`. They apply until an offset is committed.
     start_offsets: BTreeMap<TopicPartition, i64>,
     /// Created on first use.
@@ -68,7 +68,7 @@ impl Progress {
         admin: &mut dyn Admin,
         topology: &Topology,
         patterns: Arc<Patterns>,
-        written: Arc<KnownCounts>,
+        written_topics: Arc<KnownCounts>,
         application_id: &str,
         now_ms: i64,
     ) -> Result<Self> {
@@ -89,10 +89,11 @@ impl Progress {
         for (topic, reset) in &resets {
             start_offsets.extend(start_offsets_of(admin, topic, *reset, now_ms)?);
         }
-        let timed = topology.subtopologies().iter().filter(|s| topology.has_clocks(s));
-        let timed = timed.map(|s| (s.id, s.sources.iter().map(|t| t.full_name(application_id)).collect()));
+        let timed_inputs = topology.subtopologies().iter().filter(|s| topology.has_clocks(s));
+        let timed_inputs =
+            timed_inputs.map(|s| (s.id, s.sources.iter().map(|t| t.full_name(application_id)).collect()));
         Ok(Self {
-            timed: timed.collect(),
+            timed_inputs: timed_inputs.collect(),
             cluster,
             application_id: application_id.to_owned(),
             topics,
@@ -100,7 +101,7 @@ impl Progress {
             is_ordered: topology.event_time().ordering_slack().is_some(),
             patterns,
             outputs,
-            written,
+            written_topics,
             start_offsets,
             clients: Mutex::new(None),
             #[cfg(feature = "http")]
@@ -115,10 +116,14 @@ impl Progress {
 
     /// Runs `call` with the shared clients, which are connected on first use.
     fn with_clients<T>(&self, call: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
-        self.with(&self.clients, call)
+        self.with_clients_in(&self.clients, call)
     }
 
-    fn with<T>(&self, clients: &Mutex<Option<Clients>>, call: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
+    fn with_clients_in<T>(
+        &self,
+        clients: &Mutex<Option<Clients>>,
+        call: impl FnOnce(&mut Clients) -> Result<T>,
+    ) -> Result<T> {
         let mut clients = clients.lock().unwrap_or_else(PoisonError::into_inner);
         call(match &mut *clients {
             Some(clients) => clients,
@@ -140,11 +145,11 @@ impl Progress {
     /// `None` if the task has no time-based operator. If the metadata has no such entry yet, the windows count as open.
     fn pending(&self, offset: &OffsetToCommit) -> Option<Pending> {
         let topic = &*offset.partition.topic;
-        let is_timed = self.timed.values().flatten().any(|timed| timed == topic)
+        let is_timed = self.timed_inputs.values().flatten().any(|input| input == topic)
             || self
                 .patterns
                 .matching_source(topic)
-                .is_some_and(|(id, _)| self.timed.contains_key(&id));
+                .is_some_and(|(id, _)| self.timed_inputs.contains_key(&id));
         is_timed.then(|| {
             Pending::of_offset(&offset.metadata).unwrap_or(Pending {
                 is_due: false,
@@ -156,7 +161,7 @@ impl Progress {
     /// Returns every input partition with its sub-topology and the number of offsets after the committed one.
     #[cfg(feature = "http")]
     pub(crate) fn partition_lags(&self) -> Result<Vec<(u32, TopicPartition, u64)>> {
-        let (uncommitted, ..) = self.with(&self.ui_clients, |clients| self.uncommitted(clients))?;
+        let (uncommitted, ..) = self.with_clients_in(&self.ui_clients, |clients| self.uncommitted(clients))?;
         let lags = uncommitted.into_iter().filter_map(|(partition, offsets)| {
             let by_name = self.topics.get(&*partition.topic).copied();
             let subtopology = by_name.or_else(|| Some(self.patterns.matching_source(&partition.topic)?.0))?;
@@ -225,7 +230,7 @@ impl Progress {
     /// Returns the end offsets of the application's output topics, including open transactions.
     pub(crate) fn output_end_offsets(&self) -> Result<OutputEndOffsets> {
         let mut topics = self.outputs.clone();
-        topics.extend(self.written.topics());
+        topics.extend(self.written_topics.topics());
         let topics: Vec<String> = topics.into_iter().collect();
         self.with_clients(|clients| {
             let partitions = clients.admin.partitions(&topics, TIMEOUT)?;

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The maximum number of records per fetch and partition.
-const BATCH: usize = 500;
+const MAX_FETCH_RECORDS: usize = 500;
 
 /// A record that was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub struct Reader<K, V> {
     positions: Vec<i64>,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
-    arrived: VecDeque<ReceivedRecord<K, V>>,
+    fetched_records: VecDeque<ReceivedRecord<K, V>>,
 }
 
 impl<K, V> Reader<K, V> {
@@ -92,7 +92,7 @@ impl<K, V> Reader<K, V> {
             positions,
             key,
             value,
-            arrived: VecDeque::new(),
+            fetched_records: VecDeque::new(),
         })
     }
 
@@ -103,7 +103,7 @@ impl<K, V> Reader<K, V> {
     pub fn next(&mut self, within: Duration) -> Result<Option<ReceivedRecord<K, V>>> {
         let start = Instant::now();
         loop {
-            if let Some(record) = self.arrived.pop_front() {
+            if let Some(record) = self.fetched_records.pop_front() {
                 return Ok(Some(record));
             }
             self.consumer.serve()?;
@@ -111,7 +111,7 @@ impl<K, V> Reader<K, V> {
                 self.fetch(index)?;
             }
             let left = within.saturating_sub(start.elapsed());
-            if self.arrived.is_empty() {
+            if self.fetched_records.is_empty() {
                 if left.is_zero() {
                     return Ok(None);
                 }
@@ -130,7 +130,7 @@ impl<K, V> Reader<K, V> {
             .offsets(&self.partitions, Isolation::ReadCommitted, TIMEOUT)?;
         let mut progressed_at = Instant::now();
         loop {
-            self.arrived.drain(..).for_each(&mut each);
+            self.fetched_records.drain(..).for_each(&mut each);
             let before = self.positions.clone();
             self.consumer.serve()?;
             let mut at_end = true;
@@ -142,7 +142,7 @@ impl<K, V> Reader<K, V> {
                 at_end &= is_at_end(&self.positions);
             }
             if at_end {
-                self.arrived.drain(..).for_each(&mut each);
+                self.fetched_records.drain(..).for_each(&mut each);
                 return Ok(());
             }
             if self.positions != before {
@@ -160,13 +160,13 @@ impl<K, V> Reader<K, V> {
         let (Some(partition), Some(next)) = (self.partitions.get(index), self.positions.get_mut(index)) else {
             return Ok(());
         };
-        match self.consumer.fetch(partition, BATCH)? {
+        match self.consumer.fetch(partition, MAX_FETCH_RECORDS)? {
             Fetched::Records(batch) => {
                 for index in 0..batch.len() {
                     let record = batch.get(index);
                     *next = record.offset + 1;
                     let received = received(&self.key, &self.value, partition, &record);
-                    self.arrived.push_back(
+                    self.fetched_records.push_back(
                         received
                             .map_err(|e| e.at(partition.topic.clone(), partition.partition).offset(record.offset))?,
                     );

@@ -29,7 +29,7 @@ pub struct Writer<K, V> {
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     /// The sticky partitioner for records with a null key.
-    without_key: Sticky,
+    sticky_partitioner: Sticky,
     buffers: (Vec<u8>, Vec<u8>),
     in_flight: bool,
 }
@@ -53,7 +53,7 @@ impl<K, V> Writer<K, V> {
             partitions,
             key,
             value,
-            without_key: Sticky::starting_at(0),
+            sticky_partitioner: Sticky::starting_at(0),
             buffers: Default::default(),
             in_flight: false,
         })
@@ -121,7 +121,7 @@ impl<K, V> Writer<K, V> {
         let partition = match key_bytes {
             Some(bytes) => partition_of(self.key.partition_bytes(bytes).unwrap_or(bytes), self.partitions),
             None => self
-                .without_key
+                .sticky_partitioner
                 .next(value_bytes.map_or(0, <[u8]>::len), self.partitions),
         };
         let record = ProducerRecord {

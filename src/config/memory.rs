@@ -24,30 +24,30 @@ pub(crate) struct Memory {
 
 impl Memory {
     /// Returns the bytes for all budgets: half of `memory_bytes - BASE_BYTES`. The rest is for tasks and the allocator.
-    fn divisible(&self) -> Option<usize> {
+    fn budget_pool(&self) -> Option<usize> {
         self.total.map(|total| total.saturating_sub(BASE_BYTES) / 2)
     }
 }
 
 impl StreamsConfig {
     /// Returns `1 / divisor` of the bytes for all budgets, clamped to the bounds. `None` if `memory_bytes` is not set.
-    fn share(&self, divisor: usize, (least, most): (usize, usize)) -> Option<usize> {
-        Some((self.memory.divisible()? / divisor.max(1)).clamp(least, most))
+    fn fraction(&self, divisor: usize, (least, most): (usize, usize)) -> Option<usize> {
+        Some((self.memory.budget_pool()? / divisor.max(1)).clamp(least, most))
     }
 
     pub(crate) fn record_cache_limit(&self) -> usize {
-        let share = || self.share(16, (0, usize::MAX));
-        self.memory.record_cache.or_else(share).unwrap_or(10 * MIB)
+        let fraction = || self.fraction(16, (0, usize::MAX));
+        self.memory.record_cache.or_else(fraction).unwrap_or(10 * MIB)
     }
 
     /// Returns the limit per stream thread.
     pub(crate) fn uncommitted_limit(&self) -> usize {
-        let share = || self.share(self.stream_threads.saturating_mul(8), (64 << 10, 256 * MIB));
-        self.memory.uncommitted.or_else(share).unwrap_or(16 * MIB)
+        let fraction = || self.fraction(self.stream_threads.saturating_mul(8), (64 << 10, 256 * MIB));
+        self.memory.uncommitted.or_else(fraction).unwrap_or(16 * MIB)
     }
 
     pub(crate) fn state_memory_limit(&self) -> usize {
-        let rest = || Some(self.memory.divisible()?.saturating_sub(self.other_budgets()).max(MIB));
+        let rest = || Some(self.memory.budget_pool()?.saturating_sub(self.other_budgets()).max(MIB));
         self.memory
             .state
             .or_else(rest)
@@ -70,18 +70,18 @@ impl StreamsConfig {
             // An invalid number counts as 0 here. The client rejects it later.
             Some(property.value.trim().parse::<usize>().unwrap_or(0).saturating_mul(unit))
         });
-        let share = match name {
-            FETCH => self.share(self.consumers().saturating_mul(4), (MIB, 256 * MIB))?,
-            _ => self.share(self.stream_threads.saturating_mul(16), (MIB, 32 * MIB))?,
+        let fraction = match name {
+            FETCH => self.fraction(self.consumers().saturating_mul(4), (MIB, 256 * MIB))?,
+            _ => self.fraction(self.stream_threads.saturating_mul(16), (MIB, 32 * MIB))?,
         };
-        Some((given.unwrap_or(share), given.is_some()))
+        Some((given.unwrap_or(fraction), given.is_some()))
     }
 
     /// Returns the client properties that follow from `memory_bytes`.
     pub(super) fn buffer_properties(&self) -> impl Iterator<Item = (String, String)> {
         [FETCH, PRODUCE].into_iter().filter_map(|name| {
-            let (bytes, is_given) = self.buffer(name)?;
-            (!is_given).then(|| (name.to_owned(), (bytes >> 10).to_string()))
+            let (bytes, is_explicit) = self.buffer(name)?;
+            (!is_explicit).then(|| (name.to_owned(), (bytes >> 10).to_string()))
         })
     }
 
@@ -106,7 +106,7 @@ impl StreamsConfig {
         while low < high {
             let middle = low.midpoint(high);
             config.memory.total = Some(middle * MIB);
-            match config.memory.divisible() >= Some(config.all_budgets()) {
+            match config.memory.budget_pool() >= Some(config.all_budgets()) {
                 true => high = middle,
                 false => low = middle + 1,
             }
@@ -117,7 +117,7 @@ impl StreamsConfig {
     /// Returns an error message if the budgets do not fit into `memory_bytes`.
     pub(super) fn excess_of_budgets(&self) -> Option<String> {
         let all = self.all_budgets();
-        let available = self.memory.divisible().filter(|available| *available < all)?;
+        let available = self.memory.budget_pool().filter(|available| *available < all)?;
         // A separate rule reports a `memory_bytes` below the minimum.
         self.memory.total.filter(|total| *total >= MIN_BYTES)?;
         let mib = |bytes: usize| bytes.div_ceil(MIB);
@@ -164,12 +164,12 @@ mod tests {
     }
 
     #[test]
-    fn without_a_bound_each_budget_has_its_default() {
+    fn without_memory_bytes_each_budget_has_its_default() {
         assert_eq!(budgets(&StreamsConfig::new("a")), ([64, 10, 16], vec![]));
     }
 
     #[test]
-    fn a_bound_is_divided_among_threads_and_clients() {
+    fn memory_bytes_is_divided_among_threads_and_clients() {
         let (limits, properties) = budgets(&config(1056).stream_threads(3));
         assert_eq!(limits, [256, 32, 21]);
         assert_eq!(properties, [format!("{FETCH}=32768"), format!("{PRODUCE}=10922")]);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_that_cannot_hold_is_rejected() {
+    fn budgets_that_exceed_memory_bytes_are_rejected() {
         let too_much = [
             config(63),
             config(256).state_memory_bytes(200 * MIB),

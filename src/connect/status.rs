@@ -129,7 +129,7 @@ impl Statuses {
     pub(crate) fn stall(&self, now: Duration, threshold: Duration) -> Option<(Duration, String)> {
         let lasting = |since: Duration| Some(now.saturating_sub(since)).filter(|lasting| *lasting > threshold);
         let local = self.lock();
-        let stuck = local.iter().filter_map(|(key, status)| {
+        let local_stalls = local.iter().filter_map(|(key, status)| {
             let lasting = lasting(status.progress_at)?;
             let error = status
                 .last_error
@@ -143,14 +143,14 @@ impl Statuses {
             Some((lasting, text))
         });
         let slowest = self.slowest.lock().unwrap_or_else(PoisonError::into_inner);
-        let holding = slowest.values().filter_map(|SlowestSplit { key, since }| {
+        let event_time_stalls = slowest.values().filter_map(|SlowestSplit { key, since }| {
             let lasting = lasting(*since)?;
             Some((
                 lasting,
                 format!("{key} has held back event time for {} s", lasting.as_secs()),
             ))
         });
-        stuck.max().or_else(|| holding.max())
+        local_stalls.max().or_else(|| event_time_stalls.max())
     }
 
     pub(crate) fn register(&self, key: StatusKey, description: &str, now: Duration) -> StatusEntry {

@@ -45,7 +45,7 @@ impl Views {
     /// Removes a task that the member no longer runs. The task's database may stay open for a while, but becomes stale.
     pub(crate) fn withdraw_active(&self, task: TaskId, member: u64) {
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
-        if tasks.get(&task).is_some_and(|rows| rows.role == Role::Active(member)) {
+        if tasks.get(&task).is_some_and(|entry| entry.role == Role::Active(member)) {
             tasks.remove(&task);
         }
     }
@@ -57,21 +57,21 @@ impl Views {
 
     fn put(&self, task: TaskId, role: Role, view: CommittedView) {
         let wipes = view.wipes();
-        let rows = TaskView { view, role, wipes };
+        let entry = TaskView { view, role, wipes };
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
         // Drop the views of closed tasks.
-        tasks.retain(|_, rows| rows.view.is_open());
-        tasks.insert(task, rows);
+        tasks.retain(|_, entry| entry.view.is_open());
+        tasks.insert(task, entry);
     }
 
     pub(crate) fn set_standby_caught_up(&self, task: TaskId, at_ms: i64) {
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(rows) = tasks
+        if let Some(entry) = tasks
             .get_mut(&task)
-            .filter(|rows| matches!(rows.role, Role::Standby(_)))
+            .filter(|entry| matches!(entry.role, Role::Standby(_)))
         {
-            rows.role = Role::Standby(Some(at_ms));
-            rows.wipes = rows.view.wipes();
+            entry.role = Role::Standby(Some(at_ms));
+            entry.wipes = entry.view.wipes();
         }
     }
 
@@ -85,14 +85,14 @@ impl Views {
 
     pub(crate) fn of(&self, task: TaskId) -> Option<TaskView> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner);
-        tasks.get(&task).filter(|rows| rows.view.is_open()).cloned()
+        tasks.get(&task).filter(|entry| entry.view.is_open()).cloned()
     }
 
     /// Returns the store sizes of each local task.
     pub(crate) fn sizes(&self) -> Vec<(TaskId, Vec<StoreSize>)> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner).clone();
         // A task that has closed since the map was cloned is left out.
-        let sizes = |(task, rows): (TaskId, TaskView)| Some((task, rows.view.sizes().ok()?));
+        let sizes = |(task, entry): (TaskId, TaskView)| Some((task, entry.view.sizes().ok()?));
         tasks.into_iter().filter_map(sizes).collect()
     }
 

@@ -30,7 +30,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TIMEOUT_MS: u64 = 30_000;
 
 /// A request in text form.
-struct Call<'a> {
+struct TextRequest<'a> {
     key: &'a str,
     value: &'a str,
     id: Option<&'a [u8]>,
@@ -39,7 +39,7 @@ struct Call<'a> {
 
 type Reply = BoxFuture<'static, Result<String, RequestError>>;
 /// Parses a request for one topic and sends it. The future returns the reply as JSON.
-type Endpoint = Arc<dyn Fn(Call<'_>) -> Result<Reply, RequestError> + Send + Sync>;
+type Endpoint = Arc<dyn Fn(TextRequest<'_>) -> Result<Reply, RequestError> + Send + Sync>;
 
 /// The request topics that the service offers.
 #[derive(Clone)]
@@ -72,7 +72,7 @@ struct Options {
 impl Endpoints {
     pub(super) fn add<K: 'static, V: 'static, R: 'static>(&mut self, client: Requester<K, V, R>) {
         let topic = client.parts().0.to_owned();
-        let endpoint = move |call: Call<'_>| -> Result<Reply, RequestError> {
+        let endpoint = move |call: TextRequest<'_>| -> Result<Reply, RequestError> {
             let (keys, values, replies) = client.parts().1;
             let invalid = |part, error| RequestError::Rejected(format!("the {part} cannot be parsed: {error}"));
             let key = keys.parse_text(call.key).map_err(|error| invalid("key", error))?;
@@ -125,7 +125,7 @@ impl Endpoints {
             return Err(Failure::invalid(StatusCode::BAD_REQUEST, why));
         }
         let value = self.read(body).await?;
-        let reply = endpoint(Call {
+        let reply = endpoint(TextRequest {
             key: &key,
             value: &value,
             id: headers.get(ID_HEADER).map(HeaderValue::as_bytes),
@@ -156,9 +156,11 @@ impl Endpoints {
 /// Returns whether the content type is JSON. Requiring JSON prevents cross-site request forgery: a form on another site
 /// cannot send this content type, so it cannot exploit the password that a browser has saved for the web UI.
 fn is_json(headers: &HeaderMap) -> bool {
-    let given = headers.get(header::CONTENT_TYPE).and_then(|given| given.to_str().ok());
-    let given = given.and_then(|given| given.split(';').next());
-    given.is_some_and(|given| given.trim().eq_ignore_ascii_case("application/json"))
+    let content_type = headers
+        .get(header::CONTENT_TYPE)
+        .and_then(|content_type| content_type.to_str().ok());
+    let content_type = content_type.and_then(|content_type| content_type.split(';').next());
+    content_type.is_some_and(|content_type| content_type.trim().eq_ignore_ascii_case("application/json"))
 }
 
 /// Renders a reply as JSON, in the same way as an interactive query renders a store value.

@@ -42,7 +42,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONNECTION_AGE: Duration = Duration::from_secs(300);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum size of a queried key.
-const KEY_BYTES: usize = 1 << 20;
+const MAX_KEY_BYTES: usize = 1 << 20;
 
 /// Serves HTTP endpoints for a running application:
 ///
@@ -141,7 +141,7 @@ impl HttpService {
             handle: self.handle.clone(),
             hides_state: self.hides_state,
         };
-        let guarded = page::routes()
+        let protected_routes = page::routes()
             .route("/metrics", get(health::metrics))
             .route("/topology", get(health::topology))
             .route("/tables", get(tables::list_stores))
@@ -151,14 +151,14 @@ impl HttpService {
             .route("/instance/rows/{store}", post(instances::rows))
             .route("/requests/{topic}/", self.endpoints.route())
             .route("/requests/{topic}/{*key}", self.endpoints.route())
-            .layer(DefaultBodyLimit::max(KEY_BYTES))
+            .layer(DefaultBodyLimit::max(MAX_KEY_BYTES))
             .layer(map_response(rejection_as_json))
             .layer(from_fn_with_state(shared.clone(), require_token));
         Router::new()
             .route("/live", get(health::live))
             .route("/ready", get(health::ready))
             .route("/serving", get(health::serving))
-            .merge(guarded)
+            .merge(protected_routes)
             .with_state(shared)
     }
 
@@ -273,14 +273,14 @@ mod tests {
 
     #[test]
     fn token_is_accepted_only_as_bearer_or_basic_password() {
-        let says = |text: &str| {
+        let accepts = |text: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::AUTHORIZATION, HeaderValue::try_from(text).unwrap());
             has_token(&headers, "s3:cret")
         };
         let basic = |text: &str| format!("Basic {}", BASE64_STANDARD.encode(text));
-        assert!(says("Bearer s3:cret") && says("bearer  s3:cret ") && says(&basic("anybody:s3:cret")));
-        assert!(!says("Bearer s3") && !says("s3:cret") && !says(&basic("s3:cret")) && !says("Basic ???"));
+        assert!(accepts("Bearer s3:cret") && accepts("bearer  s3:cret ") && accepts(&basic("anybody:s3:cret")));
+        assert!(!accepts("Bearer s3") && !accepts("s3:cret") && !accepts(&basic("s3:cret")) && !accepts("Basic ???"));
         assert!(!has_token(&HeaderMap::new(), "s3:cret"));
     }
 }

@@ -26,14 +26,14 @@ impl Samples {
     pub(crate) fn histogram(&self) -> Histogram {
         let bounds = BOUNDS_MS.iter().map(|ms| f64::from(*ms) / 1_000.0);
         let mut count = 0;
-        let so_far = |(bound, n): (f64, &u64)| {
+        let cumulative_bucket = |(bound, n): (f64, &u64)| {
             count += n;
             (bound, count)
         };
         let buckets = bounds
             .chain([f64::INFINITY])
             .zip(&self.counts)
-            .map(so_far)
+            .map(cumulative_bucket)
             .collect::<Vec<_>>();
         Histogram {
             count,

@@ -18,7 +18,7 @@ struct StoreProgress {
     report: StoreReport,
     /// The time and the changelog offset at which this restoration began. They give the restoration rate.
     began: Duration,
-    from: i64,
+    start_offset: i64,
 }
 
 impl RestoreProgress {
@@ -69,14 +69,14 @@ impl StoreProgress {
         Self {
             report,
             began: now,
-            from: store.position,
+            start_offset: store.position,
         }
     }
 
     fn update(&mut self, store: &StoreStanding<'_>, now: Duration) {
         let remaining = store.end.map(|end| u64::try_from(end - store.position).unwrap_or(0));
         let took = now.saturating_sub(self.began).as_secs_f64();
-        let done = (store.position - self.from) as f64;
+        let done = (store.position - self.start_offset) as f64;
         self.report.restored_records = store.restored;
         self.report.remaining_records = remaining;
         self.report.remaining_seconds = match remaining {

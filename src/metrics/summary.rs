@@ -12,14 +12,14 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// Logs the activity of the last two minutes, if there was any.
 pub(crate) struct Summary {
     due: Duration,
-    before: MetricsReport,
+    previous_report: MetricsReport,
     /// When to log the assignment, or `None` if it has been logged since the last rebalance.
     settled_at: Option<Duration>,
 }
 
 /// The fields of one summary.
 #[derive(Debug, PartialEq)]
-struct Line {
+struct SummaryFields {
     records: u64,
     per_second: f64,
     lag: u64,
@@ -32,7 +32,7 @@ impl Summary {
     pub(crate) fn new(metrics: &Metrics, now: Now) -> Self {
         Self {
             due: now.elapsed + SUMMARY_INTERVAL,
-            before: metrics.report(now.wall_ms),
+            previous_report: metrics.report(now.wall_ms),
             settled_at: Some(now.elapsed + SETTLE_TIME),
         }
     }
@@ -48,7 +48,7 @@ impl Summary {
         }
         self.due = now.elapsed + SUMMARY_INTERVAL;
         let report = metrics.report(now.wall_ms);
-        if let Some(line) = line(&self.before, &report) {
+        if let Some(line) = line(&self.previous_report, &report) {
             tracing::info!(
                 records = line.records,
                 per_second = line.per_second.round(),
@@ -59,7 +59,7 @@ impl Summary {
                 "summary of the last two minutes"
             );
         }
-        self.before = report;
+        self.previous_report = report;
     }
 }
 
@@ -74,12 +74,12 @@ fn log_assignment(report: &MetricsReport) {
     );
 }
 
-fn line(before: &MetricsReport, report: &MetricsReport) -> Option<Line> {
-    let (old, new) = (&before.counters, &report.counters);
+fn line(previous_report: &MetricsReport, report: &MetricsReport) -> Option<SummaryFields> {
+    let (old, new) = (&previous_report.counters, &report.counters);
     let restored = new.records_restored - old.records_restored;
-    let line = Line {
+    let line = SummaryFields {
         records: new.records_processed - old.records_processed,
-        per_second: report.records_per_second_since(before),
+        per_second: report.records_per_second_since(previous_report),
         lag: report.lag_records(),
         tasks: report.tasks.len(),
         restoring: report.tasks.iter().filter(|task| !task.is_running).count(),
@@ -102,8 +102,8 @@ mod tests {
         assert_eq!(line(&first, &metrics.report(121_000)), None, "nothing has happened");
         metrics.records_processed.store(340, Relaxed);
         metrics.commits.store(3, Relaxed);
-        let said = line(&first, &metrics.report(121_000)).map(|line| (line.records, line.per_second, line.commits));
-        assert_eq!(said, Some((240, 2.0, 3)));
+        let fields = line(&first, &metrics.report(121_000)).map(|line| (line.records, line.per_second, line.commits));
+        assert_eq!(fields, Some((240, 2.0, 3)));
     }
 
     #[test]

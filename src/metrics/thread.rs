@@ -141,7 +141,7 @@ impl TaskSnapshot {
 /// Collects the metrics of a stream thread, and publishes them periodically.
 pub(crate) struct MetricsRecorder {
     cell: ThreadCell,
-    due: Duration,
+    next_publish_at: Duration,
     poll_interval: Duration,
     commit_began: Duration,
     processed: u64,
@@ -163,7 +163,7 @@ impl MetricsRecorder {
         };
         Self {
             cell,
-            due: Duration::ZERO,
+            next_publish_at: Duration::ZERO,
             poll_interval: config.poll_interval,
             commit_began: Duration::ZERO,
             processed,
@@ -174,7 +174,7 @@ impl MetricsRecorder {
     }
 
     pub(crate) fn is_publish_due(&self, now: Now) -> bool {
-        now.elapsed >= self.due
+        now.elapsed >= self.next_publish_at
     }
 
     /// Publishes the metrics of all tasks of the thread. A task that is not yet running is `None`.
@@ -184,17 +184,17 @@ impl MetricsRecorder {
         consumer: &dyn Consumer,
         now: Now,
     ) {
-        self.due = now.elapsed + PUBLISH_INTERVAL;
+        self.next_publish_at = now.elapsed + PUBLISH_INTERVAL;
         let mut snapshot = lock(&self.cell);
         (snapshot.processed, snapshot.dropped) = (self.processed, self.dropped);
         snapshot.next_update = Some(now.elapsed + self.poll_interval);
         let mut before = std::mem::take(&mut snapshot.tasks);
         for (id, task) in tasks {
-            let mut known = before.remove(&id).unwrap_or_default();
-            known.update(task, consumer, now.wall_ms);
-            known.blocked = task.and_then(|task| task.describe_blocked(now.elapsed));
-            known.paused_for = task.and_then(|task| task.paused_for(now.elapsed)).unwrap_or_default();
-            snapshot.tasks.insert(id, known);
+            let mut task_snapshot = before.remove(&id).unwrap_or_default();
+            task_snapshot.update(task, consumer, now.wall_ms);
+            task_snapshot.blocked = task.and_then(|task| task.describe_blocked(now.elapsed));
+            task_snapshot.paused_for = task.and_then(|task| task.paused_for(now.elapsed)).unwrap_or_default();
+            snapshot.tasks.insert(id, task_snapshot);
         }
     }
 
@@ -227,9 +227,9 @@ impl MetricsRecorder {
         snapshot.committed_at_ms = Some(now.wall_ms);
         snapshot.commit_latency.add(took);
         for task in tasks {
-            let known = snapshot.tasks.entry(task.id()).or_default();
+            let task_snapshot = snapshot.tasks.entry(task.id()).or_default();
             for input in task.committing_progress() {
-                if let Some(partition) = known.input(input.partition) {
+                if let Some(partition) = task_snapshot.input(input.partition) {
                     partition.record_commit(&input, now.wall_ms);
                 }
             }
@@ -237,7 +237,7 @@ impl MetricsRecorder {
         // Release the lock before logging, because a `tracing` subscriber may request a metrics report.
         drop(snapshot);
         // Publish the committed offsets promptly.
-        self.due = Duration::ZERO;
+        self.next_publish_at = Duration::ZERO;
         tracing::debug!(?took, "committed");
     }
 }

@@ -24,7 +24,7 @@ impl Source {
     pub(super) fn assemble_error(&self, error: AssembleError) -> Error {
         let what = format!("store `{}` cannot serve the query: {error}", self.store);
         match error {
-            AssembleError::State(error) => self.failed(error),
+            AssembleError::State(error) => self.state_error(error),
             AssembleError::Changing => Error::new(ErrorKind::Retry, what),
             AssembleError::Unsupported(_) => Error::new(ErrorKind::Topology, what).advised("change the query"),
             AssembleError::Invalid(_) => {
@@ -70,7 +70,7 @@ impl Assembled {
         let mut next = move || -> Result<Option<RawRow>> {
             loop {
                 let key = self.assembler.next_key(&self.rows, &bounds, order == Order::Backward);
-                let key = key.map_err(|error| self.source.failed(error))?;
+                let key = key.map_err(|error| self.source.state_error(error))?;
                 let Some(key) = key.filter(|key| key.starts_with(&prefix)) else {
                     return Ok(None);
                 };

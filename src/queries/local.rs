@@ -203,10 +203,10 @@ impl<K, V> Local<K, V> {
     }
 
     pub(super) fn read(&self, key: &[u8], window: Option<Window>, value: &[u8]) -> Result<(K, V)> {
-        let wrong = |error| unreadable(&self.source.store, &error);
+        let decode_error = |error| unreadable(&self.source.store, &error);
         Ok((
-            self.format.read_key(key, window).map_err(wrong)?,
-            self.format.read_value(value).map_err(wrong)?,
+            self.format.read_key(key, window).map_err(decode_error)?,
+            self.format.read_value(value).map_err(decode_error)?,
         ))
     }
 }

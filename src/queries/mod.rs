@@ -98,7 +98,7 @@ impl Queries {
 
     /// Returns the names of the queryable stores.
     pub(crate) fn stores(&self) -> Vec<String> {
-        let is_open = |kind: &StoreKind| match kind {
+        let is_queryable = |kind: &StoreKind| match kind {
             StoreKind::Raw | StoreKind::Suppress | StoreKind::RecordBuffer => false,
             StoreKind::Window { retain_duplicates, .. } => !retain_duplicates,
             _ => true,
@@ -106,7 +106,7 @@ impl Queries {
         let mut names: Vec<String> = self
             .topology
             .all_stores()
-            .filter(|store| is_open(&store.spec.kind))
+            .filter(|store| is_queryable(&store.spec.kind))
             .map(|store| store.spec.name.to_string())
             .collect();
         names.sort();

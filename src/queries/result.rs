@@ -58,15 +58,15 @@ impl<K, V> Local<K, V> {
     fn decode_all<T>(
         &self,
         (rows, freshness): Found,
-        shape: impl Fn(V, &FoundRow) -> T,
+        make_result: impl Fn(V, &FoundRow) -> T,
     ) -> Result<QueryResult<Vec<T>>> {
-        let rows = rows.iter().map(|row| Ok(shape(self.decode(row)?, row)));
+        let rows = rows.iter().map(|row| Ok(make_result(self.decode(row)?, row)));
         let value = rows.collect::<Result<_>>()?;
         Ok(QueryResult { value, freshness })
     }
 
-    fn decode_one<T>(&self, found: Found, shape: impl Fn(V, &FoundRow) -> T) -> Result<QueryResult<Option<T>>> {
-        let QueryResult { mut value, freshness } = self.decode_all(found, shape)?;
+    fn decode_one<T>(&self, found: Found, make_result: impl Fn(V, &FoundRow) -> T) -> Result<QueryResult<Option<T>>> {
+        let QueryResult { mut value, freshness } = self.decode_all(found, make_result)?;
         Ok(QueryResult {
             value: value.pop(),
             freshness,

@@ -57,8 +57,8 @@ impl Source {
         deadline: Instant,
     ) -> Result<Found> {
         let local = || require_conclusive(&self.store, partition, self.find_in(partition, key, query));
-        let mut last = match local() {
-            Err(error) if error.kind() == ErrorKind::NotHere => no_host(self, partition),
+        let mut last_error = match local() {
+            Err(error) if error.kind() == ErrorKind::NotHere => no_host_error(self, partition),
             Err(error) if is_unavailable(&error) => error,
             result => return result,
         };
@@ -85,10 +85,10 @@ impl Source {
                 requests.push(remote(address));
             }
             match tokio::time::timeout(HEDGE_DELAY, requests.next()).await {
-                Ok(None) => return Err(last),
+                Ok(None) => return Err(last_error),
                 Ok(Some((address, Err(error)))) if is_unavailable(&error) => {
                     awaited.retain(|other| *other != address);
-                    last = error;
+                    last_error = error;
                 }
                 Ok(Some((_, result))) => return result,
                 Err(_) => {
@@ -107,7 +107,7 @@ impl Source {
     }
 }
 
-fn no_host(source: &Source, partition: i32) -> Error {
+fn no_host_error(source: &Source, partition: i32) -> Error {
     let what = format!(
         "no instance is known to host partition {partition} of store `{}`",
         source.store

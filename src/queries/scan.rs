@@ -147,13 +147,15 @@ fn open_rows(source: &Source, store: &CommittedStore, range: &Range, order: Orde
         return Ok(Box::new(assembled.scan(range, order)));
     }
     let (rows, source) = (
-        rows(store, range, order).ok_or_else(|| unsupported(source))?,
+        rows(store, range, order).ok_or_else(|| scan_error(source))?,
         source.clone(),
     );
-    Ok(Box::new(rows.map(move |row| row.map_err(|error| source.failed(error)))))
+    Ok(Box::new(
+        rows.map(move |row| row.map_err(|error| source.state_error(error))),
+    ))
 }
 
-fn unsupported(source: &Source) -> Error {
+fn scan_error(source: &Source) -> Error {
     let what = format!("store `{}` does not support this scan", source.store);
     Error::new(ErrorKind::Topology, what)
         .advised("query by key; window and session stores support only full scans, and versioned stores none")
@@ -162,7 +164,7 @@ fn unsupported(source: &Source) -> Error {
 /// Opens an iterator, or returns `None` if this kind of store does not support the range.
 fn rows(store: &CommittedStore, range: &Range, order: Order) -> Option<RawRows> {
     let backward = order == Order::Backward;
-    let of_windows = matches!(range, Range::Between(None, None));
+    let is_full_scan = matches!(range, Range::Between(None, None));
     Some(match (store, range) {
         (CommittedStore::KeyValue(store), Range::Between(lo, hi)) => {
             let rows = store.range(lo.as_deref(), hi.as_deref(), backward);
@@ -172,7 +174,7 @@ fn rows(store: &CommittedStore, range: &Range, order: Order) -> Option<RawRows> 
             let rows = store.prefix(prefix);
             Box::new(rows.map(|row| row.map(|row| (row.key.to_vec(), None, row.value.to_vec()))))
         }
-        (CommittedStore::Window(store), _) if of_windows => {
+        (CommittedStore::Window(store), _) if is_full_scan => {
             let size = store.window_size_ms();
             Box::new(store.all(backward).map(move |row| {
                 row.map(|row| {
@@ -181,7 +183,7 @@ fn rows(store: &CommittedStore, range: &Range, order: Order) -> Option<RawRows> 
                 })
             }))
         }
-        (CommittedStore::Session(store), _) if of_windows => {
+        (CommittedStore::Session(store), _) if is_full_scan => {
             let rows = store.find(None, None, 0, i64::MAX, backward);
             Box::new(rows.map(|row| {
                 row.map(|row| {

@@ -5,7 +5,7 @@
 //! queried. A key is absent only if it is absent from every partition.
 use super::{
     result::{Found, Freshness},
-    source::not_caught_up,
+    source::not_caught_up_error,
 };
 use crate::error::{Error, ErrorKind, Result};
 
@@ -37,7 +37,7 @@ impl<'a> Search<'a> {
             Err(error) => return Err(error),
             Ok((rows, freshness)) if rows.is_empty() => self.freshness = staler(self.freshness, freshness),
             Ok(found) => match &self.found {
-                Some((other, (rows, _))) if *rows != found.0 => return Err(self.ambiguous(*other, partition)),
+                Some((other, (rows, _))) if *rows != found.0 => return Err(self.conflict_error(*other, partition)),
                 Some(_) => {}
                 None => self.found = Some((partition, found)),
             },
@@ -69,7 +69,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn ambiguous(&self, a: i32, b: i32) -> Error {
+    fn conflict_error(&self, a: i32, b: i32) -> Error {
         let (store, a, b) = (self.store, a.min(b), a.max(b));
         let what = format!("partitions {a} and {b} of store `{store}` have different rows for the key");
         Error::new(ErrorKind::Processing, what).advised(
@@ -82,7 +82,7 @@ impl<'a> Search<'a> {
 /// Turns an empty result into a `Retry` error if it comes from a standby replica that has never caught up.
 pub(super) fn require_conclusive(store: &str, partition: i32, result: Result<Found>) -> Result<Found> {
     match result {
-        Ok((rows, Freshness::Copy(None))) if rows.is_empty() => Err(not_caught_up(store, partition)),
+        Ok((rows, Freshness::Copy(None))) if rows.is_empty() => Err(not_caught_up_error(store, partition)),
         result => result,
     }
 }

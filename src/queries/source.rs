@@ -70,7 +70,7 @@ impl Source {
     pub(crate) fn of(queries: &Arc<Queries>, store: &str) -> Result<Self> {
         let topology = &queries.topology;
         let location = match topology.store_origin(store) {
-            None => return Err(no_store(queries, store)),
+            None => return Err(no_store_error(queries, store)),
             Some(StoreOrigin::Tasks { subtopology, topics }) => {
                 let full_name = |topic: &TopicRef| topic.full_name(&queries.application_id);
                 let by_name = !topics.iter().any(TopicRef::is_pattern);
@@ -184,7 +184,7 @@ impl Source {
             return self.check_intact(&open).and(rows).map(|rows| (rows, open.freshness));
         }
         let rows = find(&open.store, key, query).ok_or_else(|| self.unsupported_query_error(query))?;
-        let rows = rows.map_err(|error| self.failed(error))?;
+        let rows = rows.map_err(|error| self.state_error(error))?;
         self.check_intact(&open)?;
         Ok((rows, open.freshness))
     }
@@ -194,21 +194,23 @@ impl Source {
     pub(super) fn check_intact(&self, open: &OpenStore) -> Result<()> {
         match open.view.is_open() && open.view.wipes() == open.wipes {
             true => Ok(()),
-            false => Err(self.failed(StateError::Closed)),
+            false => Err(self.state_error(StateError::Closed)),
         }
     }
 
     fn open(&self, partition: i32) -> Result<OpenStore> {
         let (view, wipes, freshness) = match self.location {
             StoreLocation::Global => {
-                let restoring = || self.retry(format!("the global store `{}` is being restored", self.store));
+                let restoring = || self.retry_error(format!("the global store `{}` is being restored", self.store));
                 let view = self.queries.views.globals().ok_or_else(restoring)?;
                 (view.clone(), view.wipes(), Freshness::Current)
             }
             StoreLocation::Tasks { subtopology, .. } => {
                 let task = TaskId { subtopology, partition };
-                let rows = self.queries.views.of(task).ok_or_else(|| self.unreadable(task))?;
-                let freshness = self.freshness(task, rows.role).ok_or_else(|| self.unreadable(task))?;
+                let rows = self.queries.views.of(task).ok_or_else(|| self.unreadable_error(task))?;
+                let freshness = self
+                    .freshness(task, rows.role)
+                    .ok_or_else(|| self.unreadable_error(task))?;
                 match rows.role {
                     Role::Active(member) => self.check_ownership(partition, member)?,
                     Role::Standby(_) => self.check_staleness(partition, freshness)?,
@@ -218,7 +220,7 @@ impl Source {
         };
         let store = view
             .store(&self.store)
-            .ok_or_else(|| no_store(&self.queries, &self.store))?;
+            .ok_or_else(|| no_store_error(&self.queries, &self.store))?;
         Ok(OpenStore {
             partition,
             store,
@@ -246,8 +248,8 @@ impl Source {
 
     pub(super) fn check_staleness(&self, partition: i32, freshness: Freshness) -> Result<()> {
         match (self.max_staleness, freshness) {
-            (Some(_), Freshness::Copy(None)) => Err(not_caught_up(&self.store, partition)),
-            (Some(bound), Freshness::Copy(Some(age))) if age > bound => Err(self.retry(format!(
+            (Some(_), Freshness::Copy(None)) => Err(not_caught_up_error(&self.store, partition)),
+            (Some(bound), Freshness::Copy(Some(age))) if age > bound => Err(self.retry_error(format!(
                 "the standby replica of partition {partition} of store `{}` is up to {age:.1?} stale, and the query \
                  allows {bound:?}",
                 self.store
@@ -266,7 +268,7 @@ impl Source {
         if self.queries.owners.assignment().is_confirmed_since(member, since_ms) {
             return Ok(());
         }
-        Err(self.retry(format!(
+        Err(self.retry_error(format!(
             "partition {partition} of store `{}` may be stale: the group has not confirmed its owner for {bound:?}",
             self.store
         )))
@@ -276,7 +278,7 @@ impl Source {
     #[cfg(feature = "http")]
     pub(crate) fn check_exists(&self) -> Result<()> {
         if self.kind().is_some_and(retains_duplicates) {
-            return Err(no_store(&self.queries, &self.store));
+            return Err(no_store_error(&self.queries, &self.store));
         }
         let Some(partition) = self
             .partition
@@ -302,19 +304,19 @@ impl Source {
     /// Opens the partitions for a scan, in ascending order. If every partition of the store is readable here, opens all
     /// of them. Otherwise opens the partitions assigned to this instance, which fails during a rebalance.
     pub(super) fn open_all(&self) -> Result<Vec<OpenStore>> {
-        let complete = |partition| match self.open(partition)? {
-            open if open.freshness == Freshness::Copy(None) => Err(not_caught_up(&self.store, partition)),
+        let open_for_scan = |partition| match self.open(partition)? {
+            open if open.freshness == Freshness::Copy(None) => Err(not_caught_up_error(&self.store, partition)),
             open => self.check_intact(&open).map(|()| open),
         };
         let all: Result<Vec<_>> = self
             .all_partitions()
-            .and_then(|all| all.into_iter().map(complete).collect());
+            .and_then(|all| all.into_iter().map(open_for_scan).collect());
         if all.is_ok() || self.partition.is_some() {
             return all;
         }
         match self.assigned_partitions()? {
             assigned if assigned.is_empty() => Err(self.no_local_partition_error()),
-            assigned => assigned.into_iter().map(complete).collect(),
+            assigned => assigned.into_iter().map(open_for_scan).collect(),
         }
     }
 
@@ -331,12 +333,12 @@ impl Source {
         }
         drop(assignment);
         let store = &self.store;
-        Err(self.retry(format!(
+        Err(self.retry_error(format!(
             "store `{store}` is incomplete while this instance rebalances or restores state"
         )))
     }
 
-    fn unreadable(&self, task: TaskId) -> Error {
+    fn unreadable_error(&self, task: TaskId) -> Error {
         let (store, partition) = (&self.store, task.partition);
         let assignment = self.queries.owners.assignment();
         let assigned = assignment
@@ -344,19 +346,19 @@ impl Source {
             .any(|own| own == partition);
         drop(assignment);
         match assigned {
-            true => self.retry(format!("partition {partition} of store `{store}` is being restored")),
-            false => self.not_here(format!(
+            true => self.retry_error(format!("partition {partition} of store `{store}` is being restored")),
+            false => self.not_here_error(format!(
                 "partition {partition} of store `{store}` is not on this instance"
             )),
         }
     }
 
     fn no_local_partition_error(&self) -> Error {
-        self.not_here(format!("no partition of store `{}` is on this instance", self.store))
+        self.not_here_error(format!("no partition of store `{}` is on this instance", self.store))
     }
 
-    fn not_here(&self, what: String) -> Error {
-        self.closed().unwrap_or_else(|| {
+    fn not_here_error(&self, what: String) -> Error {
+        self.closed_error().unwrap_or_else(|| {
             Error::new(ErrorKind::NotHere, what).advised(
                 "query the instance that hosts it, for example with remote(); in_partition and \
                  assume_default_partitioner limit a lookup to one partition",
@@ -364,12 +366,13 @@ impl Source {
         })
     }
 
-    fn retry(&self, what: String) -> Error {
-        self.closed().unwrap_or_else(|| Error::new(ErrorKind::Retry, what))
+    fn retry_error(&self, what: String) -> Error {
+        self.closed_error()
+            .unwrap_or_else(|| Error::new(ErrorKind::Retry, what))
     }
 
     /// Returns a `NotHere` error if the instance is stopping or has stopped. It replaces any temporary error.
-    fn closed(&self) -> Option<Error> {
+    fn closed_error(&self) -> Option<Error> {
         let open = matches!(
             self.queries.state.state(),
             State::Created | State::Rebalancing | State::Running
@@ -388,10 +391,12 @@ impl Source {
         Error::new(ErrorKind::Topology, what).advised("select a partition with in_partition")
     }
 
-    pub(super) fn failed(&self, error: StateError) -> Error {
+    pub(super) fn state_error(&self, error: StateError) -> Error {
         let store = self.store.clone();
         match error {
-            StateError::Closed => self.retry(format!("a partition of store `{store}` is moving or being restored")),
+            StateError::Closed => {
+                self.retry_error(format!("a partition of store `{store}` is moving or being restored"))
+            }
             error => Error::new(ErrorKind::State, format!("store `{store}` cannot be read: {error}")).caused_by(error),
         }
     }
@@ -408,7 +413,7 @@ impl Source {
     }
 }
 
-pub(super) fn not_caught_up(store: &str, partition: i32) -> Error {
+pub(super) fn not_caught_up_error(store: &str, partition: i32) -> Error {
     let what = format!("the standby replica of partition {partition} of store `{store}` has not caught up yet");
     Error::new(ErrorKind::Retry, what)
 }
@@ -417,7 +422,7 @@ fn retains_duplicates(kind: &StoreKind) -> bool {
     matches!(kind, StoreKind::Window { retain_duplicates, .. } if *retain_duplicates)
 }
 
-fn no_store(queries: &Queries, store: &str) -> Error {
+fn no_store_error(queries: &Queries, store: &str) -> Error {
     let mut stores = queries.topology.all_stores();
     if stores.any(|known| *known.spec.name == *store && retains_duplicates(&known.spec.kind)) {
         let what = format!("store `{store}` cannot be queried: it is a window store that retains duplicates");

@@ -5,7 +5,7 @@ use millstream::prelude::BoxError;
 use serde_json::Value;
 use ureq::Agent;
 
-use super::builder::{basic, setting_error, split_user};
+use super::builder::{basic_auth_header, setting_error, split_credentials};
 use super::{RegistryError, Result};
 
 #[derive(Clone)]
@@ -29,7 +29,7 @@ impl Authorization {
     pub(super) fn header(&self, agent: &Agent, address: &str) -> Result<String> {
         let token = match self {
             Self::Fixed(header) => return Ok(header.clone()),
-            Self::Provided(provide) => provide().map_err(|error| no_token(address, &error))?,
+            Self::Provided(provide) => provide().map_err(|error| token_error(address, &error))?,
             Self::OAuth(oauth) => {
                 let mut cached = oauth.token.lock().unwrap_or_else(PoisonError::into_inner);
                 let token = cached.take().map_or_else(|| oauth.request(agent, address), Ok)?;
@@ -52,7 +52,7 @@ impl Authorization {
     }
 }
 
-fn no_token(address: &str, cause: &dyn std::fmt::Display) -> RegistryError {
+fn token_error(address: &str, cause: &dyn std::fmt::Display) -> RegistryError {
     RegistryError::Unreachable {
         address: address.to_owned(),
         cause: format!("could not get a token: {cause}"),
@@ -61,27 +61,27 @@ fn no_token(address: &str, cause: &dyn std::fmt::Display) -> RegistryError {
 
 impl OAuth {
     /// Validates the OAuth settings. `is_selected` is true if `bearer.auth.credentials.source` is `OAUTHBEARER`.
-    pub(super) fn checked(self, chosen: bool) -> Result<Option<Authorization>> {
-        let given = [&self.endpoint, &self.client_id, &self.client_secret].map(|value| !value.is_empty());
-        if !chosen && given.contains(&true) {
+    pub(super) fn into_authorization(self, is_selected: bool) -> Result<Option<Authorization>> {
+        let is_set = [&self.endpoint, &self.client_id, &self.client_secret].map(|value| !value.is_empty());
+        if !is_selected && is_set.contains(&true) {
             tracing::warn!("the OAuth settings have no effect without bearer.auth.credentials.source=OAUTHBEARER");
         }
-        if chosen && given.contains(&false) {
+        if is_selected && is_set.contains(&false) {
             let message = "OAUTHBEARER, bearer.auth.issuer.endpoint.url, .client.id and .client.secret belong together";
             return Err(setting_error("bearer.auth.credentials.source", message));
         }
-        if chosen && split_user(&self.endpoint).is_err() {
+        if is_selected && split_credentials(&self.endpoint).is_err() {
             return Err(setting_error(
                 "bearer.auth.issuer.endpoint.url",
                 "expected an http:// or https:// URL",
             ));
         }
-        Ok(chosen.then(|| Authorization::OAuth(Arc::new(self))))
+        Ok(is_selected.then(|| Authorization::OAuth(Arc::new(self))))
     }
 
     fn request(&self, agent: &Agent, address: &str) -> Result<String> {
-        let failed = |error: ureq::Error| no_token(address, &error);
-        let client = basic(&format!("{}:{}", self.client_id, self.client_secret));
+        let failed = |error: ureq::Error| token_error(address, &error);
+        let client = basic_auth_header(&format!("{}:{}", self.client_id, self.client_secret));
         let scope = self.scope.as_deref().map(|scope| ("scope", scope));
         let form = [("grant_type", "client_credentials")].into_iter().chain(scope);
         let mut response = agent
@@ -93,7 +93,7 @@ impl OAuth {
         let body: Value = serde_json::from_str(&body).unwrap_or_default();
         match (response.status().as_u16(), body["access_token"].as_str()) {
             (200, Some(token)) => Ok(token.to_owned()),
-            (status @ (408 | 429 | 500..), _) => Err(no_token(address, &format!("HTTP {status}"))),
+            (status @ (408 | 429 | 500..), _) => Err(token_error(address, &format!("HTTP {status}"))),
             (status, _) => {
                 let message = format!("no token was issued (HTTP {status}); check the client ID, secret and scope");
                 Err(setting_error("bearer.auth.issuer.endpoint.url", &message))

@@ -49,7 +49,7 @@ impl RegistryBuilder {
     /// Uses HTTP Basic authentication, as does a URL of the form `https://user:password@host`.
     #[must_use]
     pub fn basic_auth(mut self, user: &str, password: &str) -> Self {
-        self.authorization = Some(Authorization::Fixed(basic(&format!("{user}:{password}"))));
+        self.authorization = Some(Authorization::Fixed(basic_auth_header(&format!("{user}:{password}"))));
         self
     }
 
@@ -129,7 +129,7 @@ impl RegistryBuilder {
         let mut authorization = self.authorization.clone();
         let mut addresses = Vec::new();
         for address in self.addresses.split(',').map(str::trim).filter(|a| !a.is_empty()) {
-            let (address, user) = split_user(address)?;
+            let (address, user) = split_credentials(address)?;
             authorization = authorization.or(user.map(Authorization::Fixed));
             addresses.push(address);
         }
@@ -197,7 +197,7 @@ impl RegistryBuilder {
             // Java registry clients accept the name with or without the prefix.
             match name.strip_prefix(PREFIX).unwrap_or(name) {
                 "url" if name == URL => value.clone_into(&mut builder.addresses),
-                "basic.auth.user.info" => builder.authorization = Some(Authorization::Fixed(basic(value))),
+                "basic.auth.user.info" => builder.authorization = Some(Authorization::Fixed(basic_auth_header(value))),
                 "bearer.auth.token" => builder = builder.bearer_token(value),
                 "bearer.auth.logical.cluster" => builder.headers.push(("target-sr-cluster", value.to_owned())),
                 "bearer.auth.identity.pool.id" => {
@@ -208,7 +208,9 @@ impl RegistryBuilder {
                 "bearer.auth.client.secret" => value.clone_into(&mut oauth.client_secret),
                 "bearer.auth.scope" => oauth.scope = Some(value.to_owned()),
                 "bearer.auth.credentials.source" if value == "OAUTHBEARER" => use_oauth = true,
-                "basic.auth.credentials.source" | "bearer.auth.credentials.source" => known_source(name, value)?,
+                "basic.auth.credentials.source" | "bearer.auth.credentials.source" => {
+                    check_credentials_source(name, value)?
+                }
                 "request.timeout.ms" if name.starts_with(PREFIX) => {
                     let time = value
                         .parse()
@@ -228,7 +230,7 @@ impl RegistryBuilder {
                 _ => {}
             }
         }
-        builder.authorization = oauth.checked(use_oauth)?.or(builder.authorization);
+        builder.authorization = oauth.into_authorization(use_oauth)?.or(builder.authorization);
         builder.identity = match (chain, key) {
             (Some(chain), Some(key)) => Some((chain, key)),
             (None, None) => None,
@@ -241,7 +243,7 @@ impl RegistryBuilder {
     }
 }
 
-fn known_source(name: &str, value: &str) -> Result<()> {
+fn check_credentials_source(name: &str, value: &str) -> Result<()> {
     if ["URL", "USER_INFO", "STATIC_TOKEN"].contains(&value) {
         return Ok(());
     }
@@ -259,7 +261,7 @@ fn read(name: &str, path: &str) -> Result<Vec<u8>> {
     fs::read(path).map_err(|error| setting_error(name, &format!("{path}: {error}")))
 }
 
-pub(super) fn basic(user: &str) -> String {
+pub(super) fn basic_auth_header(user: &str) -> String {
     format!("Basic {}", BASE64_STANDARD.encode(user))
 }
 
@@ -277,7 +279,7 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<Certificate<'static>>> {
 }
 
 /// Splits a URL into the base URL without a trailing slash, and the `Authorization` header for its `user:password@`.
-pub(super) fn split_user(address: &str) -> Result<(String, Option<String>)> {
+pub(super) fn split_credentials(address: &str) -> Result<(String, Option<String>)> {
     let plain = address.trim_end_matches('/');
     let Some((scheme, rest)) = plain
         .split_once("://")
@@ -295,7 +297,7 @@ pub(super) fn split_user(address: &str) -> Result<(String, Option<String>)> {
         return Ok((plain.to_owned(), None));
     };
     let user = percent_encoding::percent_decode_str(user).decode_utf8_lossy();
-    Ok((format!("{scheme}://{host}{path}"), Some(basic(&user))))
+    Ok((format!("{scheme}://{host}{path}"), Some(basic_auth_header(&user))))
 }
 
 #[cfg(test)]
@@ -304,12 +306,12 @@ mod tests {
 
     #[test]
     fn url_credentials_are_sent_and_never_displayed() {
-        let (address, user) = split_user("https://ann:p%40ss%2Fword@host:81/below/").unwrap_or_default();
+        let (address, user) = split_credentials("https://ann:p%40ss%2Fword@host:81/below/").unwrap_or_default();
         assert_eq!(address, "https://host:81/below");
-        assert_eq!(user, Some(basic("ann:p@ss/word")));
+        assert_eq!(user, Some(basic_auth_header("ann:p@ss/word")));
         let registry = SchemaRegistry::connect("http://ann:secret@one, http://two");
         assert_eq!(format!("{registry:?}"), "Ok(SchemaRegistry(\"http://one,http://two\"))");
-        let wrong = split_user("ann:secret@host").map_err(|error| error.to_string());
+        let wrong = split_credentials("ann:secret@host").map_err(|error| error.to_string());
         assert!(wrong.is_err_and(|error| !error.contains("secret")));
     }
 
@@ -317,8 +319,8 @@ mod tests {
     fn unknown_settings_are_reported_by_name() {
         let url = (URL, "http://localhost:1");
         let with_setting = |name, value| {
-            let made = SchemaRegistry::from_properties([url, (name, value)]);
-            made.map(|_| ()).map_err(|error| error.to_string())
+            let registry = SchemaRegistry::from_properties([url, (name, value)]);
+            registry.map(|_| ()).map_err(|error| error.to_string())
         };
         assert_eq!(with_setting("basic.auth.user.info", "ann:secret"), Ok(()));
         assert_eq!(
@@ -326,7 +328,7 @@ mod tests {
             Ok(())
         );
         assert_eq!(with_setting("ssl.truststore.location", "of the brokers"), Ok(()));
-        for (name, value, says) in [
+        for (name, value, expected_text) in [
             ("schema.registry.ssl.truststore.location", "a.jks", "as PEM"),
             ("schema.registry.colour", "red", "not known"),
             ("schema.registry.ssl.ca.location", "/not/there", "/not/there"),
@@ -334,7 +336,7 @@ mod tests {
             ("basic.auth.credentials.source", "SASL_INHERIT", "only URL"),
         ] {
             let error = with_setting(name, value).err().unwrap_or_default();
-            assert!(error.contains(says), "{error}");
+            assert!(error.contains(expected_text), "{error}");
         }
     }
 }

@@ -20,21 +20,21 @@ impl Contents {
         self.schemas.get(usize::try_from(number).ok()?.checked_sub(1)?)
     }
     fn number(&self, schema: &Schema) -> Option<u32> {
-        let place = self.schemas.iter().position(|known| known == schema)?;
-        u32::try_from(place + 1).ok()
+        let index = self.schemas.iter().position(|known| known == schema)?;
+        u32::try_from(index + 1).ok()
     }
-    fn numbers<'a>(&'a self, subject: &'a str) -> impl Iterator<Item = u32> + 'a {
+    fn schema_ids<'a>(&'a self, subject: &'a str) -> impl Iterator<Item = u32> + 'a {
         let of_subject = self.versions.iter().filter(move |(known, _)| known == subject);
         of_subject.map(|(_, number)| *number)
     }
     /// Returns the registration of a schema ID under `subject`. Fails if the ID is `None` or is not in that subject.
     fn registered(&self, subject: &str, number: Option<u32>) -> Result<Registered> {
-        let number = number.ok_or_else(|| missing(subject))?;
-        let place = self.numbers(subject).position(|known| known == number);
+        let number = number.ok_or_else(|| not_found_error(subject))?;
+        let index = self.schema_ids(subject).position(|known| known == number);
         Ok(Registered {
             number,
             guid: Some(guid(number)),
-            version: u32::try_from(place.ok_or_else(|| missing(subject))? + 1).ok(),
+            version: u32::try_from(index.ok_or_else(|| not_found_error(subject))? + 1).ok(),
             schema: self.schema(number).cloned(),
         })
     }
@@ -45,7 +45,7 @@ fn guid(number: u32) -> [u8; 16] {
     u128::from(number).to_be_bytes()
 }
 
-fn missing(subject: &str) -> RegistryError {
+fn not_found_error(subject: &str) -> RegistryError {
     RegistryError::Missing {
         what: format!("this schema under the subject `{subject}`"),
     }
@@ -66,34 +66,34 @@ impl Backend for Memory {
             SchemaId::Number(number) => Some(number),
             SchemaId::Guid(id) => u32::try_from(u128::from_be_bytes(id)).ok(),
         };
-        let kept = self.lock();
-        let found = number.and_then(|number| kept.schema(number));
-        found.cloned().ok_or_else(|| missing(""))
+        let contents = self.lock();
+        let found = number.and_then(|number| contents.schema(number));
+        found.cloned().ok_or_else(|| not_found_error(""))
     }
     fn register(&self, subject: &str, schema: &Schema, _: bool) -> Result<Registered> {
-        let mut kept = self.lock();
-        let number = match kept.number(schema) {
+        let mut contents = self.lock();
+        let number = match contents.number(schema) {
             Some(number) => number,
             None => {
-                kept.schemas.push(schema.clone());
-                u32::try_from(kept.schemas.len()).unwrap_or(u32::MAX)
+                contents.schemas.push(schema.clone());
+                u32::try_from(contents.schemas.len()).unwrap_or(u32::MAX)
             }
         };
-        if !kept.numbers(subject).any(|known| known == number) {
-            kept.versions.push((subject.to_owned(), number));
+        if !contents.schema_ids(subject).any(|known| known == number) {
+            contents.versions.push((subject.to_owned(), number));
         }
-        kept.registered(subject, Some(number))
+        contents.registered(subject, Some(number))
     }
     fn find(&self, subject: &str, schema: &Schema, _: bool) -> Result<Registered> {
-        let kept = self.lock();
-        kept.registered(subject, kept.number(schema))
+        let contents = self.lock();
+        contents.registered(subject, contents.number(schema))
     }
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered> {
-        let kept = self.lock();
+        let contents = self.lock();
         let number = match version.map(|version| usize::try_from(version).unwrap_or(0)) {
-            None => kept.numbers(subject).last(),
-            Some(version) => kept.numbers(subject).nth(version.wrapping_sub(1)),
+            None => contents.schema_ids(subject).last(),
+            Some(version) => contents.schema_ids(subject).nth(version.wrapping_sub(1)),
         };
-        kept.registered(subject, number)
+        contents.registered(subject, number)
     }
 }

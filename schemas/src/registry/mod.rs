@@ -213,9 +213,9 @@ impl SchemaRegistry {
             }
             let subject = in_context_of(subject, &reference.subject);
             let response = self.with_retries(|backend| backend.version(&subject, Some(reference.version)))?;
-            let referred = response.schema.unwrap_or_default();
-            self.add_references(&referred, &subject, found)?;
-            found.push((reference.name.clone(), referred));
+            let referenced_schema = response.schema.unwrap_or_default();
+            self.add_references(&referenced_schema, &subject, found)?;
+            found.push((reference.name.clone(), referenced_schema));
         }
         Ok(())
     }

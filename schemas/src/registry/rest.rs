@@ -10,7 +10,7 @@ use super::{Backend, Reference, Registered, RegistryError, Result, Schema, Schem
 use crate::framing::{self, SchemaId};
 use crate::subject::context_of;
 
-const CONTENT: &str = "application/vnd.schemaregistry.v1+json";
+const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// The size limit of a response body. No valid registry response is larger.
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 /// The error codes for an unknown subject, version and schema.
@@ -32,9 +32,9 @@ impl Rest {
     /// Tries each URL in turn, starting with the one that responded last.
     fn request_with_failover(&self, what: &str, path: &str, body: Option<&Value>) -> Result<Value> {
         let first = self.current.load(Ordering::Relaxed);
-        let mut last = None;
-        for place in (first..first + self.addresses.len()).map(|place| place % self.addresses.len()) {
-            let address = &self.addresses[place];
+        let mut last_error = None;
+        for index in (first..first + self.addresses.len()).map(|index| index % self.addresses.len()) {
+            let address = &self.addresses[index];
             let mut reply = self.request_from(address, what, path, body);
             if matches!(reply, Err(RegistryError::Refused { status: 401 | 403, .. }))
                 && self.authorization.as_ref().is_some_and(Authorization::renew)
@@ -42,14 +42,14 @@ impl Rest {
                 reply = self.request_from(address, what, path, body);
             }
             match reply {
-                Err(error) if error.is_temporary() => last = Some(error),
+                Err(error) if error.is_temporary() => last_error = Some(error),
                 reply => {
-                    self.current.store(place, Ordering::Relaxed);
+                    self.current.store(index, Ordering::Relaxed);
                     return reply;
                 }
             }
         }
-        Err(last.unwrap_or_else(|| RegistryError::Setting("a schema registry needs an address".to_owned())))
+        Err(last_error.unwrap_or_else(|| RegistryError::Setting("a schema registry needs an address".to_owned())))
     }
 
     fn request_from(&self, address: &str, what: &str, path: &str, body: Option<&Value>) -> Result<Value> {
@@ -63,7 +63,7 @@ impl Rest {
             Some(body) => {
                 let request = self
                     .authorized(self.agent.post(&url), address)?
-                    .header("Content-Type", CONTENT);
+                    .header("Content-Type", CONTENT_TYPE);
                 request.send(body.to_string())
             }
         }
@@ -78,7 +78,7 @@ impl Rest {
         let reply: Option<Value> = serde_json::from_str(&text).ok();
         match (status, reply) {
             (200..300, Some(reply)) => Ok(reply),
-            (status, reply) => Err(refused(what, status, reply.as_ref())),
+            (status, reply) => Err(response_error(what, status, reply.as_ref())),
         }
     }
 
@@ -89,15 +89,15 @@ impl Rest {
         if let Some(authorization) = &self.authorization {
             request = request.header("Authorization", authorization.header(&self.agent, address)?);
         }
-        Ok(request.header("Accept", CONTENT))
+        Ok(request.header("Accept", CONTENT_TYPE))
     }
 }
 
-fn normalized(path: String, normalize: bool) -> String {
+fn with_normalize(path: String, normalize: bool) -> String {
     if normalize { path + "?normalize=true" } else { path }
 }
 
-fn refused(what: &str, status: u16, reply: Option<&Value>) -> RegistryError {
+fn response_error(what: &str, status: u16, reply: Option<&Value>) -> RegistryError {
     let code = reply.and_then(|reply| reply["error_code"].as_u64());
     let message = reply.and_then(|reply| reply["message"].as_str());
     if status == 404 && code.is_some_and(|code| NOT_FOUND_CODES.contains(&code)) {
@@ -158,7 +158,7 @@ fn schema(reply: &Value) -> Result<Schema> {
     })
 }
 
-fn registered(reply: &Value) -> Result<Registered> {
+fn parse_registration(reply: &Value) -> Result<Registered> {
     Ok(Registered {
         number: number(&reply["id"]).ok_or_else(|| incomplete_response("the schema ID"))?,
         guid: reply["guid"].as_str().and_then(framing::guid),
@@ -198,13 +198,13 @@ impl Backend for Rest {
     fn register(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         let what = format!("to register this schema under the subject `{subject}`");
         let path = format!("{}/versions", subject_path(subject));
-        registered(&self.request_with_failover(&what, &normalized(path, normalize), Some(&body(schema)))?)
+        parse_registration(&self.request_with_failover(&what, &with_normalize(path, normalize), Some(&body(schema)))?)
     }
     fn find(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         let what = format!("this schema under the subject `{subject}`");
-        registered(&self.request_with_failover(
+        parse_registration(&self.request_with_failover(
             &what,
-            &normalized(subject_path(subject), normalize),
+            &with_normalize(subject_path(subject), normalize),
             Some(&body(schema)),
         )?)
     }
@@ -214,6 +214,6 @@ impl Backend for Rest {
         let version = version.map_or_else(|| "latest".to_owned(), |version| version.to_string());
         let what = format!("version {version} of the subject `{subject}`");
         let path = format!("{}/versions/{version}{query}", subject_path(subject));
-        registered(&self.request_with_failover(&what, &path, None)?)
+        parse_registration(&self.request_with_failover(&what, &path, None)?)
     }
 }

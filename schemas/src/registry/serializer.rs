@@ -70,7 +70,7 @@ impl SerializerSettings {
             }
             _ => match UNSUPPORTED.iter().find(|(known, _)| *known == name) {
                 None => return Ok(false),
-                Some((_, off)) if off.eq_ignore_ascii_case(class) => {}
+                Some((_, disabling_value)) if disabling_value.eq_ignore_ascii_case(class) => {}
                 Some(_) if WARN_ONLY.contains(&name) => {
                     tracing::warn!(
                         setting = name,

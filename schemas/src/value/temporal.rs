@@ -34,7 +34,7 @@ impl Temporal {
 
     pub(crate) fn format(self, count: i64) -> Result<String> {
         let nanos = i128::from(count) * self.unit();
-        let shifted = Timestamp::from_nanosecond(nanos.rem_euclid(CYCLE)).map_err(|_| self.invalid())?;
+        let shifted = Timestamp::from_nanosecond(nanos.rem_euclid(CYCLE)).map_err(|_| self.invalid_text_error())?;
         let civil = Offset::UTC.to_datetime(shifted);
         let year = match i128::from(civil.year()) + nanos.div_euclid(CYCLE) * 400 {
             year @ 0..=9999 => format!("{year:04}"),
@@ -67,10 +67,10 @@ impl Temporal {
             Self::Time(_) => since_epoch(&format!("1970-01-01T{text}")).map(|nanos| nanos.rem_euclid(DAY)),
             _ => since_epoch(text),
         };
-        nanos.ok_or_else(|| self.invalid())
+        nanos.ok_or_else(|| self.invalid_text_error())
     }
 
-    fn invalid(self) -> Mismatch {
+    fn invalid_text_error(self) -> Mismatch {
         Mismatch::new(match self {
             Self::Date => "not an ISO 8601 date",
             Self::Time(_) => "not an ISO 8601 time",

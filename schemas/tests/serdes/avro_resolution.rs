@@ -1,4 +1,4 @@
-//! Tests Avro schema resolution, where the writer's schema differs from the reader's schema.
+//! Tests Avro schema resolution, where the writer's schema (`written`) differs from the reader's schema (`own`).
 use millstream::dsl::serde::SerdeContext;
 use millstream::prelude::*;
 use millstream_schemas::SchemaRegistry;
@@ -201,16 +201,16 @@ fn state_that_was_written_by_position_is_never_swapped() -> Outcome {
     );
     let released = framed(registry.register("state", &schema(&own))?, &[0, 10]);
     let (serde, headers, mut read) = (registry.avro_of::<Kind>(&own)?, Headers::new(), None);
-    let (internal, way_out) = (
+    let (internal, advice) = (
         SerdeContext::value("app-x-repartition", &headers),
         "variants_by_position",
     );
-    assert_fails(serde.deserialize(&released), way_out);
-    assert_fails(registry.avro::<Kind>()?.deserialize(&released), way_out);
-    assert_fails(registry.avro()?.serialize(&deposit, &mut Vec::new()), way_out);
-    assert_fails(serde.serialize(&deposit, &mut Vec::new()), way_out);
-    assert_fails(serde.deserialize_at(&released, &internal, &mut read), way_out);
-    assert_fails(serde.serialize_at(&deposit, &internal, &mut Vec::new()), way_out);
+    assert_fails(serde.deserialize(&released), advice);
+    assert_fails(registry.avro::<Kind>()?.deserialize(&released), advice);
+    assert_fails(registry.avro()?.serialize(&deposit, &mut Vec::new()), advice);
+    assert_fails(serde.serialize(&deposit, &mut Vec::new()), advice);
+    assert_fails(serde.deserialize_at(&released, &internal, &mut read), advice);
+    assert_fails(serde.serialize_at(&deposit, &internal, &mut Vec::new()), advice);
     serde.deserialize_at(&released, &SerdeContext::value("in", &headers), &mut read)?;
     assert_eq!(read.as_ref(), Some(&withdrawal));
     for (serde, value) in [

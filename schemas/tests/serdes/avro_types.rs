@@ -32,7 +32,7 @@ fn an_avro_decimal_is_written_from_text() -> Outcome {
 }
 
 #[test]
-fn a_uuid_is_written_as_the_schema_says() -> Outcome {
+fn a_uuid_is_written_as_text_if_its_schema_is_a_string() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     struct Order {
         id: apache_avro::Uuid,
@@ -68,7 +68,7 @@ fn avro_bytes_are_read_into_a_vector() -> Outcome {
 }
 
 #[test]
-fn a_record_without_a_type_is_written() -> Outcome {
+fn a_json_value_is_written_as_an_avro_record() -> Outcome {
     let own = r#"{"type":"record","name":"Order","namespace":"shop","fields":[{"name":"id","type":"long"},
         {"name":"note","type":["null","string"],"default":null}]}"#;
     let serde = SchemaRegistry::in_memory().avro_of::<serde_json::Value>(own)?;
@@ -81,7 +81,7 @@ fn a_record_without_a_type_is_written() -> Outcome {
 
 /// Asserts that `x`, in a record field of the Avro type `field`, serializes to `payload` and deserializes unchanged.
 #[track_caller]
-fn check(field: &str, x: impl Tested, payload: &[u8]) {
+fn check(field: &str, x: impl TestValue, payload: &[u8]) {
     let (serde, value) = (
         SchemaRegistry::in_memory().avro_of(&record_of(field)).unwrap(),
         One { x },
@@ -99,9 +99,9 @@ fn logical_types_round_trip() -> Outcome {
     check(fixed, 1, &[0, 0, 100]);
     check(fixed, json!("12.50"), &[0, 4, 226]);
     check(fixed, apache_avro::Decimal::new([0, 4, 226])?, &[0, 4, 226]);
-    for wrong in ["0.001", "100", "secret"] {
+    for invalid in ["0.001", "100", "secret"] {
         let serde = SchemaRegistry::in_memory().avro_of(&record_of(fixed))?;
-        assert_fails(write(&serde, &One { x: wrong.to_owned() }), "field `x`");
+        assert_fails(write(&serde, &One { x: invalid.to_owned() }), "field `x`");
     }
     for (base, logical, text, payload) in [
         ("bytes", "big-decimal", "0.5", &[6, 2, 5, 2][..]),
@@ -146,7 +146,7 @@ enum Color {
 /// Asserts that our bytes equal those of `apache-avro`. Earlier releases wrote their state with that crate, so their
 /// keys would not be found if the bytes differed.
 #[track_caller]
-fn same_bytes<T: AvroSchema + Tested>(value: T) {
+fn same_bytes<T: AvroSchema + TestValue>(value: T) {
     let (schema, mut expected) = (T::get_schema(), Vec::new());
     GenericDatumWriter::builder(&schema)
         .build()

@@ -31,7 +31,7 @@ fn old() -> Old {
     }
 }
 
-fn written<T>(serde: &impl Serde<T>, value: &T) -> Vec<u8> {
+fn serialize_value<T>(serde: &impl Serde<T>, value: &T) -> Vec<u8> {
     let mut bytes = Vec::new();
     serde.serialize(value, &mut bytes).unwrap();
     bytes
@@ -40,11 +40,11 @@ fn written<T>(serde: &impl Serde<T>, value: &T) -> Vec<u8> {
 #[test]
 fn avro_record_is_read_with_its_writer_schema() {
     let registry = SchemaRegistry::in_memory();
-    let bytes = written(&registry.avro_of::<Old>(OLD).unwrap(), &old());
+    let bytes = serialize_value(&registry.avro_of::<Old>(OLD).unwrap(), &old());
     let read = registry.avro_of::<New>(NEW).unwrap().deserialize(&bytes).unwrap();
     assert_eq!(read, New { tip: 7, cents: 5 });
     // `New` has no `colour`, so a reader that requires `colour` cannot read its records.
-    let back = written(&registry.avro_of::<New>(NEW).unwrap(), &read);
+    let back = serialize_value(&registry.avro_of::<New>(NEW).unwrap(), &read);
     let error = registry.avro_of::<Old>(OLD).unwrap().deserialize(&back).unwrap_err();
     assert!(error.to_string().starts_with("the record does not fit"), "{error}");
     assert!(!error.is_unavailable());
@@ -53,16 +53,16 @@ fn avro_record_is_read_with_its_writer_schema() {
 #[test]
 fn use_latest_writes_with_the_latest_schema() {
     let registry = SchemaRegistry::in_memory();
-    let turned = r#"{"type": "record", "name": "Order", "fields": [
+    let reordered_schema = r#"{"type": "record", "name": "Order", "fields": [
         {"name": "cents", "type": "long"}, {"name": "tip", "type": "long"}]}"#;
     registry.register("orders-value", &schema(NEW)).unwrap();
-    let number = registry.register("orders-value", &schema(turned)).unwrap();
+    let schema_id = registry.register("orders-value", &schema(reordered_schema)).unwrap();
     let orders = registry.avro_of::<New>(NEW).unwrap().use_latest();
     let headers = Headers::new();
     let mut bytes = Vec::new();
     let at = SerdeContext::value("orders", &headers);
     orders.serialize_at(&New { tip: 1, cents: 2 }, &at, &mut bytes).unwrap();
-    assert_eq!((bytes[4], &bytes[5..]), (u8::try_from(number).unwrap(), &[4, 2][..]));
+    assert_eq!((bytes[4], &bytes[5..]), (u8::try_from(schema_id).unwrap(), &[4, 2][..]));
     assert_eq!(orders.deserialize(&bytes).unwrap(), New { tip: 1, cents: 2 });
 }
 
@@ -82,7 +82,7 @@ fn missing_required_schema_stops_the_task() {
         .unwrap()
         .never_register()
         .state_subject("state");
-    assert_eq!(written(&orders, &old())[..5], [0, 0, 0, 0, 1]);
+    assert_eq!(serialize_value(&orders, &old())[..5], [0, 0, 0, 0, 1]);
 }
 
 #[test]
@@ -111,8 +111,8 @@ fn record_name_subject_works_with_id_in_header() {
         let mut read = None;
         orders.deserialize_at(&bytes, &at, &mut read).unwrap();
         assert_eq!(read, Some(purchase()));
-        let looks = registry.protobuf::<Purchase>(PROTOBUF).unwrap().never_register();
-        let found = looks.subject(SubjectName::Named(name.to_owned()));
+        let lookup_only_serde = registry.protobuf::<Purchase>(PROTOBUF).unwrap().never_register();
+        let found = lookup_only_serde.subject(SubjectName::Named(name.to_owned()));
         assert!(found.serialize_at(&purchase(), &at, &mut bytes).is_ok(), "{name}");
     }
 }
@@ -124,7 +124,7 @@ fn other_protobuf_message_is_rejected_even_if_it_parses() {
         city: "Kraków".into(),
         floor: 0,
     };
-    let bytes = written(&registry.protobuf(PROTOBUF).unwrap(), &place);
+    let bytes = serialize_value(&registry.protobuf(PROTOBUF).unwrap(), &place);
     let customers = registry.protobuf::<Customer>(PROTOBUF).unwrap();
     let error: SerdeError = customers.deserialize(&bytes).unwrap_err();
     assert_eq!(
@@ -142,10 +142,10 @@ fn a_protobuf_schema_may_be_the_text_of_the_file() {
         text,
         references: Vec::new(),
     };
-    let number = registry.register("other", &schema).unwrap();
+    let schema_id = registry.register("other", &schema).unwrap();
     let purchases = registry.protobuf::<Purchase>(PROTOBUF).unwrap();
-    let mut bytes = written(&purchases, &purchase());
-    bytes[1..5].copy_from_slice(&number.to_be_bytes());
+    let mut bytes = serialize_value(&purchases, &purchase());
+    bytes[1..5].copy_from_slice(&schema_id.to_be_bytes());
     assert_eq!(purchases.deserialize(&bytes).unwrap(), purchase());
     let error = registry.avro_of::<Old>(OLD).unwrap().deserialize(&bytes).unwrap_err();
     assert!(
@@ -162,23 +162,23 @@ fn arbitrary_bytes_are_rejected_without_panic() {
         registry.avro_of::<Old>(OLD).unwrap(),
         registry.protobuf::<Purchase>(PROTOBUF).unwrap(),
     );
-    let whole = [written(&avro, &old()), written(&protobuf, &purchase())];
+    let valid_records = [serialize_value(&avro, &old()), serialize_value(&protobuf, &purchase())];
     assert!(
         avro.deserialize(&[0, 0, 0, 0, 99, 1])
             .unwrap_err()
             .to_string()
             .ends_with("with the number 99")
     );
-    for (of, bytes) in whole.iter().enumerate() {
+    for (format_index, bytes) in valid_records.iter().enumerate() {
         for length in 0..bytes.len() {
             let cut = &bytes[..length];
-            let read = if of == 0 {
+            let read = if format_index == 0 {
                 avro.deserialize(cut).is_ok()
             } else {
                 protobuf.deserialize(cut).is_ok()
             };
             // A truncated Protobuf record may be valid, because all its fields are optional.
-            assert!(!read || of == 1, "{length} bytes of an Avro record");
+            assert!(!read || format_index == 1, "{length} bytes of an Avro record");
         }
         for place in 5..bytes.len() {
             for value in [0, 1, 0x7f, 0x80, 0xff] {

@@ -115,7 +115,7 @@ fn unexpected_events_are_reported() {
     let read = |text: &str| debezium::<Row>().of_table("orders").deserialize(text.as_bytes());
     assert_eq!(read(recorded("delete with")).unwrap().before, Some(row()));
     assert_eq!(read(recorded("truncate with")).unwrap().op, Operation::Truncate);
-    for (text, says) in [
+    for (text, expected_text) in [
         (r#"{"id": 7, "customer": "Ann"}"#, "`connect_json`"),
         (r#"{"op": "x", "source": {"ts_ms": 1}, "after": {}}"#, "not known here"),
         (r#"{"op": "c", "source": {}, "after": {}}"#, "when the change was made"),
@@ -134,7 +134,7 @@ fn unexpected_events_are_reported() {
         ("Ann's secret", "no JSON"),
     ] {
         let error = read(text).unwrap_err().to_string();
-        assert!(error.contains(says) && !error.contains("secret"), "{error}");
+        assert!(error.contains(expected_text) && !error.contains("secret"), "{error}");
     }
 }
 

@@ -177,8 +177,8 @@ fn columns_are_read_over_their_whole_range() {
 fn corrupt_events_never_panic_and_errors_quote_no_payload() {
     let (serde, event) = (debezium::<Value>(), postgres(0).as_bytes());
     let after = postgres(0).find(r#""after":{"#).unwrap();
-    for place in after..after + 400 {
-        let _ = serde.deserialize(&[&event[..place], &[b"9-e\"["[place % 5]], &event[place + 1..]].concat());
+    for index in after..after + 400 {
+        let _ = serde.deserialize(&[&event[..index], &[b"9-e\"["[index % 5]], &event[index + 1..]].concat());
     }
     let deep = format!(r#"{{"x":{}{},"y":1}}"#, "[".repeat(500), "]".repeat(500));
     assert_fails(
@@ -191,7 +191,7 @@ fn corrupt_events_never_panic_and_errors_quote_no_payload() {
 
 /// Rows are stored as JSON, and the default parser of `serde_json` can change the last bit of a float.
 #[test]
-fn floats_return_from_json_state_unchanged() -> Outcome {
+fn floats_round_trip_through_the_json_serde_unchanged() -> Outcome {
     let serde = millstream::dsl::serde::json::<f64>();
     let numbers = (0..2_000_u64).map(|n| f64::from_bits(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
     for number in numbers.filter(|number| number.is_finite()) {

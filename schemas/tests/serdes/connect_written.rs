@@ -31,7 +31,7 @@ fn a_row_with_a_uuid_has_a_schema() -> Outcome {
 
 /// A store or a repartition topic with this serde must not change the value.
 #[test]
-fn microseconds_come_back_as_they_were_written() -> Outcome {
+fn a_micro_timestamp_round_trips_unchanged() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     struct Row {
         at: i64,
@@ -42,7 +42,7 @@ fn microseconds_come_back_as_they_were_written() -> Outcome {
     Ok(())
 }
 
-fn written<T: Serialize + DeserializeOwned>(x: T, name: Option<&str>) -> Outcome<Vec<u8>> {
+fn write_field<T: Serialize + DeserializeOwned>(x: T, name: Option<&str>) -> Outcome<Vec<u8>> {
     write(
         &connect_json().with_schema(name.map(|name| ("x", name)).as_slice())?,
         &One { x },
@@ -57,18 +57,18 @@ fn a_value_that_connect_would_misread_is_an_error() {
     }
     let unscaled = Some("org.apache.kafka.connect.data.Decimal");
     for result in [
-        written(12.5, unscaled),
-        written("12.50".to_owned(), unscaled),
-        written(0.125, Some(DECIMAL)),
-        written(1e30, Some(DECIMAL)),
-        written("secret".to_owned(), Some(DECIMAL)),
-        written("secret".to_owned(), Some(DATE)),
-        written(true, Some(DATE)),
-        written(i64::MAX, Some(DATE)),
-        written(u64::MAX, None),
-        written(Some(f64::NAN), None),
-        written(Ok::<i32, i32>(1), None),
-        written(List { next: None }, None),
+        write_field(12.5, unscaled),
+        write_field("12.50".to_owned(), unscaled),
+        write_field(0.125, Some(DECIMAL)),
+        write_field(1e30, Some(DECIMAL)),
+        write_field("secret".to_owned(), Some(DECIMAL)),
+        write_field("secret".to_owned(), Some(DATE)),
+        write_field(true, Some(DATE)),
+        write_field(i64::MAX, Some(DATE)),
+        write_field(u64::MAX, None),
+        write_field(Some(f64::NAN), None),
+        write_field(Ok::<i32, i32>(1), None),
+        write_field(List { next: None }, None),
     ] {
         assert_fails(result, "field `x");
     }
@@ -81,7 +81,7 @@ fn the_text_of_a_schema_is_stable() -> Outcome {
         r#"{"schema":{"fields":[{"field":"x","name":"org.apache.kafka.connect.data.Date","optional":true,"#,
         r#""type":"int32","version":1}],"name":"One","optional":false,"type":"struct"},"payload":{"x":7}}"#
     );
-    assert_eq!(String::from_utf8(written(Some(7), Some(DATE))?)?, expected);
+    assert_eq!(String::from_utf8(write_field(Some(7), Some(DATE))?)?, expected);
     Ok(())
 }
 
@@ -166,7 +166,7 @@ fn the_json_converter_reads_what_is_written() -> Outcome {
 }
 
 #[test]
-fn postgres_literals_go_to_sinks_and_leave_state_unchanged() -> Outcome {
+fn postgres_literals_are_written_to_topics_and_values_round_trip_in_stores() -> Outcome {
     fn check<T: Serialize + DeserializeOwned + std::fmt::Debug>(x: T, name: &str, expected: Value) -> Outcome {
         let (serde, row) = (connect_json().with_schema(&[("x", name)])?, One { x });
         let record: Value = serde_json::from_slice(&write(&serde, &row)?)?;
@@ -199,8 +199,8 @@ fn postgres_literals_go_to_sinks_and_leave_state_unchanged() -> Outcome {
     ] {
         check(iso.to_owned(), datetime, json!(postgres))?;
     }
-    assert_fails(written(vec![1_i64], Some(datetime)), "field `x`");
-    assert_fails(written(Key { id: 1 }, Some(literal)), "field `x`");
-    assert_fails(written("infinity".to_owned(), Some(DATE)), datetime);
+    assert_fails(write_field(vec![1_i64], Some(datetime)), "field `x`");
+    assert_fails(write_field(Key { id: 1 }, Some(literal)), "field `x`");
+    assert_fails(write_field("infinity".to_owned(), Some(DATE)), datetime);
     Ok(())
 }

@@ -17,7 +17,7 @@ fn event(op: &str, after: &str, ms: i64) -> String {
 
 /// ExtractNewRecordState with the JsonConverter writes a deletion as a null payload.
 #[test]
-fn a_deletion_of_a_flattened_row_deletes() -> Outcome {
+fn a_null_payload_deletes_a_flattened_row() -> Outcome {
     let builder = StreamsBuilder::new();
     builder
         .table(Consumed::topic("t").with(connect_json::<i64>(), connect_json::<Key>()))
@@ -69,7 +69,7 @@ fn a_row_without_a_primary_key_is_an_error() -> Outcome {
 
 /// The connector is an hour behind the database, so record timestamps are an hour later than the events' `ts_ms`.
 #[test]
-fn a_tombstone_does_not_move_time_to_that_of_the_connector() -> Outcome {
+fn a_tombstone_does_not_advance_stream_time_to_its_record_timestamp() -> Outcome {
     let driver = driver_of_rows()?;
     for value in [
         Some(event("c", r#"{"n":1}"#, 1_000)),
@@ -143,7 +143,7 @@ fn infinity_survives_the_repartition_topic() -> Outcome {
 
 #[test]
 fn flattened_rows_without_a_schema_use_declared_types() -> Outcome {
-    let typed = table()
+    let table_with_types = table()
         .flattened()
         .column_types(&[("x", "org.apache.kafka.connect.data.Decimal(12,2)")])?;
     let values = [
@@ -152,7 +152,7 @@ fn flattened_rows_without_a_schema_use_declared_types() -> Outcome {
         r#"{"schema":null,"payload":null}"#,
     ];
     assert_eq!(
-        updates(typed, &values)?,
+        updates(table_with_types, &values)?,
         [Some(One { x: "99.90".to_owned() }), None, None]
     );
     assert_fails(table::<Key>().column_types(&[("id", "money")]), "unknown type");

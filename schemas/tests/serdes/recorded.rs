@@ -31,7 +31,7 @@ fn check<T: PartialEq + Debug>(serde: &impl Serde<T>, value: &T, recorded: &str)
 }
 
 #[test]
-fn avro_records_have_the_bytes_of_java() {
+fn avro_bytes_match_the_java_serializer() {
     let recorded = "ff97dc9334085a6fc3ab020402610262000216666972737420666c6f6f720e4b72616bc3b37701000000000000d03f";
     check(&SchemaRegistry::in_memory().avro_of(AVRO).unwrap(), &order(), recorded);
 }

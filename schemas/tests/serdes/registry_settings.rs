@@ -25,7 +25,7 @@ fn serve(respond: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) ->
 }
 
 /// Joins the stream `in` with the table `owners`, whose values have this serde, and writes to `out`.
-fn joining_owners(owners: impl Serde<Key> + 'static) -> Outcome<TopologyTestDriver> {
+fn owner_join_driver(owners: impl Serde<Key> + 'static) -> Outcome<TopologyTestDriver> {
     let builder = StreamsBuilder::new();
     let table = builder.table(Consumed::<String, Key>::topic("owners").with(StringSerde, owners));
     builder
@@ -39,7 +39,7 @@ fn joining_owners(owners: impl Serde<Key> + 'static) -> Outcome<TopologyTestDriv
 #[test]
 fn a_table_needs_no_further_subject_with_never_register() -> Outcome {
     let registry = SchemaRegistry::in_memory();
-    let driver = joining_owners(registry.avro_of::<Key>(KEY)?.never_register())?;
+    let driver = owner_join_driver(registry.avro_of::<Key>(KEY)?.never_register())?;
     driver
         .input("owners", StringSerde, registry.avro_of::<Key>(KEY)?)?
         .pipe("a", Key { id: 7 })?;
@@ -52,12 +52,12 @@ fn a_table_needs_no_further_subject_with_never_register() -> Outcome {
 #[test]
 fn reading_a_table_leaves_the_subject_of_the_producer_alone() -> Outcome {
     let registry = SchemaRegistry::in_memory();
-    let theirs = r#"{"type":"record","name":"Key","namespace":"shop","fields":[{"name":"id","type":"long"},
+    let producer_schema = r#"{"type":"record","name":"Key","namespace":"shop","fields":[{"name":"id","type":"long"},
         {"name":"note","type":["null","string"],"default":null}]}"#;
-    let id = registry.register("shop.Key", &schema(theirs))?;
-    let driver = joining_owners(registry.avro_of::<Key>(KEY)?)?;
+    let id = registry.register("shop.Key", &schema(producer_schema))?;
+    let driver = owner_join_driver(registry.avro_of::<Key>(KEY)?)?;
     driver.pipe_bytes("owners", Some(b"a"), Some(&framed(id, &[14, 0])), 0, &Headers::new())?;
-    assert_eq!(registry.latest_version("shop.Key")?.text, theirs);
+    assert_eq!(registry.latest_version("shop.Key")?.text, producer_schema);
     Ok(())
 }
 
@@ -133,7 +133,7 @@ fn schema_request_includes_the_subject() -> Outcome {
 
 /// Serializes one value for `topic`, or for a store if it is `None`, and returns the paths of the registry requests.
 /// The mock registry finds a schema only under subjects that contain `known_subject`.
-fn requests(setting: (&str, &str), topic: Option<&str>, known: &'static str) -> Outcome<Vec<String>> {
+fn requests(setting: (&str, &str), topic: Option<&str>, known_subject: &'static str) -> Outcome<Vec<String>> {
     let (sender, receiver) = std::sync::mpsc::channel();
     let url = serve(move |head| {
         let path = head
@@ -143,7 +143,7 @@ fn requests(setting: (&str, &str), topic: Option<&str>, known: &'static str) -> 
             .replace("%2d", "-")
             .replace("%2e", ".")
             .replace("/subjects/", "");
-        let found = path.contains("/versions") || path.contains(known);
+        let found = path.contains("/versions") || path.contains(known_subject);
         sender.send(path).unwrap();
         if found {
             (200, json!({"id": 1, "version": 1, "schema": KEY}))
@@ -196,7 +196,7 @@ fn serializer_settings_are_applied_or_rejected() -> Outcome {
 }
 
 #[test]
-fn state_has_a_subject_of_the_application_and_keeps_its_schema_id() -> Outcome {
+fn stores_use_a_subject_per_application_and_ignore_use_latest_and_normalize() -> Outcome {
     let application = ("application.id", "app");
     assert_eq!(
         requests(application, None, "nothing")?,

@@ -37,7 +37,7 @@ fn without_length<S: serde::Serializer>(items: &[String], to: S) -> Result<S::Ok
 }
 
 /// Serializes a value as a store would. Returns a line with whether the value round-trips, followed by its bytes.
-fn stored<T: Tested>(serde: &impl Serde<T>, value: &T) -> Outcome<String> {
+fn stored_bytes_line<T: TestValue>(serde: &impl Serde<T>, value: &T) -> Outcome<String> {
     let mut bytes = Vec::new();
     serde.serialize(value, &mut bytes)?;
     let same = serde.deserialize(&bytes)? == *value;
@@ -45,9 +45,9 @@ fn stored<T: Tested>(serde: &impl Serde<T>, value: &T) -> Outcome<String> {
 }
 
 /// Returns the transcript line for a value with a derived Avro schema: its bytes and the registered schema.
-fn derived<T: Tested + AvroSchema>(x: T) -> Outcome<String> {
+fn derived_schema_case<T: TestValue + AvroSchema>(x: T) -> Outcome<String> {
     let (registry, schema) = (SchemaRegistry::in_memory(), T::get_schema());
-    let bytes = stored(&registry.avro()?, &x)?;
+    let bytes = stored_bytes_line(&registry.avro()?, &x)?;
     let subject = schema
         .name()
         .map_or(schema.canonical_form(), |name| name.fullname(None));
@@ -57,25 +57,25 @@ fn derived<T: Tested + AvroSchema>(x: T) -> Outcome<String> {
     ))
 }
 
-fn explicit(field: &str, x: impl Tested) -> Outcome<String> {
-    stored(&SchemaRegistry::in_memory().avro_of(&record_of(field))?, &One { x })
+fn explicit_schema_case(field: &str, x: impl TestValue) -> Outcome<String> {
+    stored_bytes_line(&SchemaRegistry::in_memory().avro_of(&record_of(field))?, &One { x })
 }
 
 /// Returns the transcript line for an Avro payload that is read with a different schema than it was written with.
-fn resolved<T: Tested>(written: &str, own: &str, payload: &[u8]) -> Outcome<String> {
+fn resolution_case<T: TestValue>(written: &str, own: &str, payload: &[u8]) -> Outcome<String> {
     Ok(format!("{:?}", avro::<T>(written, own, payload)?))
 }
 
-fn connect(name: Option<&str>, x: impl Tested) -> Outcome<String> {
+fn connect(name: Option<&str>, x: impl TestValue) -> Outcome<String> {
     let (value, name) = (
         One { x },
         name.map(|name| format!("org.apache.kafka.connect.data.{name}")),
     );
     let serde = connect_json().with_schema(name.as_deref().map(|name| ("x", name)).as_slice())?;
-    Ok(stored(&connect_json(), &value)? + " " + &stored(&serde, &value)?)
+    Ok(stored_bytes_line(&connect_json(), &value)? + " " + &stored_bytes_line(&serde, &value)?)
 }
 
-fn column<T: Tested>(name: &str, x: &Value) -> Outcome<String> {
+fn column<T: TestValue>(name: &str, x: &Value) -> Outcome<String> {
     let field = json!({"field": "x", "name": name, "parameters": {"scale": "2"}});
     let record = json!({"schema": {"type": "struct", "fields": [field]}, "payload": {"x": x}}).to_string();
     let row: One<T> = connect_json().deserialize(record.as_bytes())?;
@@ -85,14 +85,14 @@ fn column<T: Tested>(name: &str, x: &Value) -> Outcome<String> {
     ))
 }
 
-fn settings(given: &[(&str, &str)]) -> Outcome<String> {
+fn settings(properties: &[(&str, &str)]) -> Outcome<String> {
     SchemaRegistry::from_properties(
-        given
+        properties
             .iter()
             .copied()
             .chain([("schema.registry.url", "http://registry.invalid")]),
     )?;
-    Ok(format!("{given:?}"))
+    Ok(format!("{properties:?}"))
 }
 
 const COLOR: &str = r#"{"type":"enum","name":"Color","symbols":["BLUE","Red"],"default":"BLUE"}"#;
@@ -102,56 +102,56 @@ const MILLIS: &str = r#"{"type":"long","logicalType":"timestamp-millis"}"#;
 fn avro_cases() -> Vec<Outcome<String>> {
     let (text, blob) = (|| "é".to_owned(), || Blob { x: vec![0, 255] });
     vec![
-        derived(text()),
-        derived(Some(-1_i64)),
-        derived(Uuid::max()),
-        derived((u64::MAX, i128::MIN, u128::MAX, 0.1_f32, 0.1_f64)),
-        derived((Id(7), Unit, (), [1_u8, 2], [3], blob())),
-        derived(HashMap::from([(text(), vec![Some(Color::Blue), None])])),
-        derived(seconds(5)),
-        derived(Attributes {
+        derived_schema_case(text()),
+        derived_schema_case(Some(-1_i64)),
+        derived_schema_case(Uuid::max()),
+        derived_schema_case((u64::MAX, i128::MIN, u128::MAX, 0.1_f32, 0.1_f64)),
+        derived_schema_case((Id(7), Unit, (), [1_u8, 2], [3], blob())),
+        derived_schema_case(HashMap::from([(text(), vec![Some(Color::Blue), None])])),
+        derived_schema_case(seconds(5)),
+        derived_schema_case(Attributes {
             first_name: 'é',
             cache: 0,
             note: None,
         }),
-        derived(vec![
+        derived_schema_case(vec![
             Event::A(1),
             Event::B(2),
             Event::C { x: Some(Id(1)) },
             Event::D,
             Event::E(1, true),
         ]),
-        derived(vec![Bare::Color("Red".into()), Bare::Other(Color::Red), Bare::Nothing]),
-        derived(Lazy {
+        derived_schema_case(vec![Bare::Color("Red".into()), Bare::Other(Color::Red), Bare::Nothing]),
+        derived_schema_case(Lazy {
             x: vec!["a".repeat(31); 34],
         }),
-        derived((0..8).fold(List { next: None }, |next, _| List {
+        derived_schema_case((0..8).fold(List { next: None }, |next, _| List {
             next: Some(Box::new(next)),
         })),
-        explicit(COLOR, Color::Red),
-        explicit(MILLIS, 5_i64),
-        explicit(r#"["string","null"]"#, Some(text())),
-        explicit(r#"["null","long","int"]"#, 5),
-        explicit(r#"["long","string"]"#, Err::<i64, _>(text())),
-        explicit(r#"{"type":"string","logicalType":"uuid"}"#, Uuid::max().to_string()),
-        explicit(r#"{"type":"bytes","logicalType":"uuid"}"#, Uuid::max()),
-        explicit(r#""double","default":"INF""#, 0.5),
-        explicit(&record_of(FIXED).replace("One", "Other"), blob()),
-        explicit(KEY, BTreeMap::from([("id".to_owned(), 7_i64)])),
-        resolved::<i32>(r#""long""#, r#""int""#, &[9]),
-        resolved::<Option<i32>>(r#"["null","long"]"#, r#"["null","int"]"#, &[2, 9]),
-        resolved::<f32>(r#""double""#, r#""float""#, &(1.0_f64 / 3.0).to_le_bytes()),
-        resolved::<Color>(r#""string""#, COLOR, b"\x06Red"),
-        resolved::<Color>(r#""string""#, COLOR, b"\x06Tan"),
-        resolved::<String>(FIXED, r#""string""#, b"ab"),
-        resolved::<Blob>(&record_of(r#""bytes""#), &record_of(FIXED), b"\x04ab"),
-        resolved::<Blob>(
+        explicit_schema_case(COLOR, Color::Red),
+        explicit_schema_case(MILLIS, 5_i64),
+        explicit_schema_case(r#"["string","null"]"#, Some(text())),
+        explicit_schema_case(r#"["null","long","int"]"#, 5),
+        explicit_schema_case(r#"["long","string"]"#, Err::<i64, _>(text())),
+        explicit_schema_case(r#"{"type":"string","logicalType":"uuid"}"#, Uuid::max().to_string()),
+        explicit_schema_case(r#"{"type":"bytes","logicalType":"uuid"}"#, Uuid::max()),
+        explicit_schema_case(r#""double","default":"INF""#, 0.5),
+        explicit_schema_case(&record_of(FIXED).replace("One", "Other"), blob()),
+        explicit_schema_case(KEY, BTreeMap::from([("id".to_owned(), 7_i64)])),
+        resolution_case::<i32>(r#""long""#, r#""int""#, &[9]),
+        resolution_case::<Option<i32>>(r#"["null","long"]"#, r#"["null","int"]"#, &[2, 9]),
+        resolution_case::<f32>(r#""double""#, r#""float""#, &(1.0_f64 / 3.0).to_le_bytes()),
+        resolution_case::<Color>(r#""string""#, COLOR, b"\x06Red"),
+        resolution_case::<Color>(r#""string""#, COLOR, b"\x06Tan"),
+        resolution_case::<String>(FIXED, r#""string""#, b"ab"),
+        resolution_case::<Blob>(&record_of(r#""bytes""#), &record_of(FIXED), b"\x04ab"),
+        resolution_case::<Blob>(
             &record_of(r#"{"type":"array","items":"int"}"#),
             &record_of(r#""bytes""#),
             &[2, 8, 0],
         ),
-        resolved::<Key>(r#"{"type":"map","values":"long"}"#, KEY, b"\x04\x04id\x08\x02z\x02\0"),
-        resolved::<i64>(MILLIS, &MILLIS.replace("time", "local-time"), &[8]),
+        resolution_case::<Key>(r#"{"type":"map","values":"long"}"#, KEY, b"\x04\x04id\x08\x02z\x02\0"),
+        resolution_case::<i64>(MILLIS, &MILLIS.replace("time", "local-time"), &[8]),
     ]
 }
 
@@ -175,7 +175,7 @@ fn connect_cases() -> Vec<Outcome<String>> {
         connect(Some("Time"), Some(5_u32)),
         connect(Some("Timestamp"), 5_i32),
         connect(Some("Custom"), Key { id: 1 }),
-        stored(
+        stored_bytes_line(
             &connect_json(),
             &(Event::E(1, true), Event::C { x: None }, Unit, Uuid::max()),
         ),
@@ -187,7 +187,7 @@ fn connect_cases() -> Vec<Outcome<String>> {
         column::<i64>("io.debezium.time.MicroTimestamp", &json!(-1_500)),
         column::<String>("io.debezium.time.Time", &json!(1_500)),
         column::<String>("io.debezium.time.Date", &json!(-800_000)),
-        stored(&debezium(), &event),
+        stored_bytes_line(&debezium(), &event),
         Ok(format!("{:?}", builder.build().unwrap().describe())),
         settings(&[("auto.register.schemas", "true"), ("use.latest.version", "true")]),
         settings(&[("bearer.auth.client.id", "a"), ("avro.remove.java.properties", "true")]),
@@ -213,7 +213,7 @@ fn bytes_schemas_and_values_are_those_of_the_release() -> Outcome {
 }
 
 #[test]
-fn a_key_that_would_miss_its_released_row_is_rejected() {
+fn a_repartition_key_whose_bytes_differ_from_the_release_is_rejected() {
     use millstream::dsl::{prelude::Headers, serde::SerdeContext};
 
     #[derive(Serialize, Deserialize)]

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-pub(crate) trait Tested: Serialize + DeserializeOwned + PartialEq + Debug + 'static {}
-impl<T: Serialize + DeserializeOwned + PartialEq + Debug + 'static> Tested for T {}
+pub(crate) trait TestValue: Serialize + DeserializeOwned + PartialEq + Debug + 'static {}
+impl<T: Serialize + DeserializeOwned + PartialEq + Debug + 'static> TestValue for T {}
 
 pub(crate) fn schema(text: &str) -> Schema {
     Schema {
@@ -24,7 +24,7 @@ pub(crate) fn framed(id: u32, payload: &[u8]) -> Vec<u8> {
     [&[0][..], &id.to_be_bytes(), payload].concat()
 }
 
-/// Deserializes an Avro payload that was written with `writer_schema` into a type with `reader_schema`.
+/// Deserializes an Avro payload. `written` is the writer's schema, and `own` is the reader's schema.
 pub(crate) fn avro<T: Serialize + DeserializeOwned + 'static>(written: &str, own: &str, payload: &[u8]) -> Outcome<T> {
     let registry = SchemaRegistry::in_memory();
     let id = registry.register("in-value", &schema(written))?;
@@ -86,7 +86,7 @@ pub(crate) fn write_response(stream: &mut impl Write, status: u16, body: &str) -
 
 /// Asserts that the error contains the given text, and does not quote the test value `secret`.
 #[track_caller]
-pub(crate) fn assert_fails<T, E: ToString>(result: Result<T, E>, says: &str) {
+pub(crate) fn assert_fails<T, E: ToString>(result: Result<T, E>, expected_text: &str) {
     let error = result.err().map_or("no error".to_owned(), |error| error.to_string());
-    assert!(error.contains(says) && !error.contains("secret"), "{error}");
+    assert!(error.contains(expected_text) && !error.contains("secret"), "{error}");
 }

@@ -29,10 +29,10 @@ const BACKOFF: Duration = Duration::from_secs(1);
 const FLUSH_INTERVAL: Duration = Duration::from_millis(4);
 /// The backoff between metadata lookups for a partition that the producer does not know.
 const REFRESH_BACKOFF: Duration = Duration::from_millis(100);
-const BATCH: usize = 500;
+const MAX_FETCH_RECORDS: usize = 500;
 
 /// The producer of the requests.
-struct Sender {
+struct RequestProducer {
     producer: Box<dyn Producer>,
     topic: TopicHandle,
     /// The partition count of the request topic, as the producer knows it.
@@ -44,7 +44,7 @@ struct Sender {
     has_unflushed: bool,
 }
 
-impl Sender {
+impl RequestProducer {
     fn open(cluster: &dyn Cluster, name: &str, pending: &Pending) -> Result<Self> {
         let config = ProducerConfig::new(&format!("millstream-requester-{name}"), None, TIMEOUT);
         let mut producer = cluster.producer(&config, pending.waker.clone())?;
@@ -97,12 +97,12 @@ impl Sender {
                 from = partition + 1;
                 continue;
             }
-            let print = RecordPrint::of(request.key.as_deref(), request.value.as_deref(), Some(now_ms));
+            let fingerprint = RecordPrint::of(request.key.as_deref(), request.value.as_deref(), Some(now_ms));
             match self.send(partition, request, &pending.correlation_id(number), now_ms) {
                 Ok(Sent::Queued) => {
                     self.unacknowledged_since.entry(partition).or_insert(now);
                     self.has_unflushed = true;
-                    table.mark_sent(number, print);
+                    table.mark_sent(number, fingerprint);
                 }
                 Ok(Sent::Full) => break,
                 Err(error) if error.class == ErrorClass::Refused => {
@@ -155,13 +155,13 @@ impl Sender {
 }
 
 /// The consumer of the replies.
-struct Listener {
+struct ReplyConsumer {
     consumer: Box<dyn Consumer>,
     topic: Arc<str>,
     partitions: Vec<TopicPartition>,
 }
 
-impl Listener {
+impl ReplyConsumer {
     fn open(cluster: &dyn Cluster, name: &str, pending: &Pending) -> Result<Self> {
         let config = ConsumerConfig::new(format!("millstream-requester-{name}"), Isolation::ReadCommitted);
         let mut consumer = cluster.consumer(&config, pending.waker.clone())?;
@@ -197,7 +197,7 @@ impl Listener {
         self.consumer.serve()?;
         let (headers, mut has_records) = (Headers::new(), false);
         for partition in &self.partitions {
-            let Fetched::Records(batch) = self.consumer.fetch(partition, BATCH)? else {
+            let Fetched::Records(batch) = self.consumer.fetch(partition, MAX_FETCH_RECORDS)? else {
                 continue;
             };
             has_records = true;
@@ -213,7 +213,7 @@ impl Listener {
 /// Completes the request that a reply belongs to. Replies to other clients are ignored.
 fn deliver(pending: &Pending, value: Option<&[u8]>, headers: &Headers) {
     let header = |name| headers.last(name).and_then(|header| header.value);
-    let Some(number) = header(CORRELATION_ID).and_then(|id| pending.number_of(&id)) else {
+    let Some(number) = header(CORRELATION_ID).and_then(|id| pending.attempt_number(&id)) else {
         return;
     };
     let outcome = match header(ERROR).map(|why| String::from_utf8_lossy(&why).into_owned()) {
@@ -226,15 +226,15 @@ fn deliver(pending: &Pending, value: Option<&[u8]>, headers: &Headers) {
     table.complete(number, outcome);
 }
 
-struct Io {
+struct IoThread {
     cluster: Box<dyn Cluster>,
     pending: Arc<Pending>,
     requests: Arc<str>,
     replies: Arc<str>,
-    sender: Option<Sender>,
-    listener: Option<Listener>,
+    sender: Option<RequestProducer>,
+    listener: Option<ReplyConsumer>,
     /// The end of the backoff. A failed producer or consumer is not replaced before this time.
-    open_at: Instant,
+    reopen_at: Instant,
 }
 
 /// Creates the clients, and starts the I/O thread and the metadata thread.
@@ -243,22 +243,22 @@ pub(super) fn start(
     (requests, replies): (Arc<str>, Arc<str>),
     pending: Arc<Pending>,
 ) -> Result<()> {
-    let sender = Sender::open(&*cluster, &requests, &pending)?;
-    let io = Io {
-        listener: Some(Listener::open(&*cluster, &replies, &pending)?),
+    let sender = RequestProducer::open(&*cluster, &requests, &pending)?;
+    let io = IoThread {
+        listener: Some(ReplyConsumer::open(&*cluster, &replies, &pending)?),
         sender: Some(sender),
         cluster,
         pending,
         requests,
         replies,
-        open_at: Instant::now(),
+        reopen_at: Instant::now(),
     };
     let (topics, pending) = ([io.requests.clone(), io.replies.clone()], io.pending.clone());
     let admin = io.cluster.admin(&format!("millstream-requester-{}", io.requests))?;
     spawn("millstream-requester", move || io.run())?;
-    let follower = pending.clone();
+    let metadata_pending = pending.clone();
     spawn("millstream-metadata", move || {
-        metadata::refresh_counts(admin, topics, &follower)
+        metadata::refresh_counts(admin, topics, &metadata_pending)
     })
     .inspect_err(|_| pending.close())
 }
@@ -270,7 +270,7 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<()> {
     }
 }
 
-impl Io {
+impl IoThread {
     fn run(mut self) {
         while !self.pending.is_closed() {
             let has_records = self.step().unwrap_or_else(|error| {
@@ -284,7 +284,7 @@ impl Io {
                 } else {
                     BACKOFF
                 };
-                self.open_at = Instant::now() + backoff;
+                self.reopen_at = Instant::now() + backoff;
                 false
             });
             if !has_records {
@@ -304,9 +304,9 @@ impl Io {
     }
 
     fn step(&mut self) -> Result<bool> {
-        let may_open = Instant::now() >= self.open_at;
+        let may_open = Instant::now() >= self.reopen_at;
         if self.listener.is_none() && may_open {
-            self.listener = Some(Listener::open(&*self.cluster, &self.replies, &self.pending)?);
+            self.listener = Some(ReplyConsumer::open(&*self.cluster, &self.replies, &self.pending)?);
         }
         // Without a consumer, replies would be missed, so no request is sent.
         if self.listener.is_none() {
@@ -314,7 +314,7 @@ impl Io {
         }
         let has_records = use_or_drop(&mut self.listener, |listener| listener.step(&self.pending))?;
         if self.sender.is_none() && may_open {
-            self.sender = Some(Sender::open(&*self.cluster, &self.requests, &self.pending)?);
+            self.sender = Some(RequestProducer::open(&*self.cluster, &self.requests, &self.pending)?);
         }
         use_or_drop(&mut self.sender, |sender| sender.step(&self.pending))?;
         Ok(has_records)

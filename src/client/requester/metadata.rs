@@ -31,13 +31,13 @@ pub(super) fn refresh_counts(mut admin: Box<dyn Admin>, [requests, replies]: [Ar
     while !pending.is_closed() {
         // Errors are ignored here, because the producer and the consumer report an outage.
         for (topic, found) in admin.partition_counts(&topics, TIMEOUT).unwrap_or_default() {
-            let (count, lower) = &mut counts[usize::from(*topic != *requests)];
-            *lower = if (1..count.get()).contains(&found) {
-                *lower + 1
+            let (count, lower_responses) = &mut counts[usize::from(*topic != *requests)];
+            *lower_responses = if (1..count.get()).contains(&found) {
+                *lower_responses + 1
             } else {
                 0
             };
-            match *lower < CONFIRMATIONS {
+            match *lower_responses < CONFIRMATIONS {
                 true => count.raise(found),
                 false => count.0.store(found, Relaxed),
             }

@@ -66,7 +66,7 @@ struct Attempt {
 
 #[derive(Default)]
 pub(super) struct Table {
-    next: u64,
+    next_attempt_number: u64,
     /// The attempts that await a reply, by attempt number.
     waiting: FxHashMap<u64, Attempt>,
     bytes: usize,
@@ -97,11 +97,11 @@ impl Table {
     /// failed: it is unknown which one was rejected, and the others may have been written.
     pub(super) fn reject(&mut self, fingerprint: RecordPrint, why: String) {
         self.has_rejected = true;
-        let equal = self
+        let matching_attempts = self
             .waiting
             .iter()
             .filter(|(_, attempt)| attempt.fingerprint == Some(fingerprint));
-        if let [number] = equal.map(|(number, _)| *number).collect::<Vec<_>>()[..] {
+        if let [number] = matching_attempts.map(|(number, _)| *number).collect::<Vec<_>>()[..] {
             self.complete(number, Err(RequestError::Rejected(why)));
         }
     }
@@ -142,7 +142,7 @@ impl Pending {
     }
 
     /// Returns the attempt number in a correlation ID, or `None` if the ID belongs to another client.
-    pub(super) fn number_of(&self, correlation_id: &[u8]) -> Option<u64> {
+    pub(super) fn attempt_number(&self, correlation_id: &[u8]) -> Option<u64> {
         let number = correlation_id.strip_prefix(&self.client)?;
         number.try_into().ok().map(u64::from_be_bytes)
     }
@@ -159,11 +159,11 @@ impl Pending {
     /// Queues a request and waits for its reply. Dropping the future withdraws the request if it is still unsent.
     pub(super) async fn call(&self, partition: i32, request: Message, limits: Limits) -> Outcome {
         let (caller, mut reply) = oneshot::channel();
-        let slot = self.queue(partition, request, limits, caller)?;
+        let guard = self.queue(partition, request, limits, caller)?;
         if let Ok(Ok(outcome)) = tokio::time::timeout(limits.timeout, &mut reply).await {
             return outcome;
         }
-        let error = slot.expire(limits.timeout);
+        let error = guard.expire(limits.timeout);
         // The reply may have arrived just after the timeout.
         reply.try_recv().unwrap_or(Err(error))
     }
@@ -174,7 +174,7 @@ impl Pending {
         request: Message,
         limits: Limits,
         caller: oneshot::Sender<Outcome>,
-    ) -> Result<Slot<'_>, RequestError> {
+    ) -> Result<AttemptGuard<'_>, RequestError> {
         let bytes = request.bytes();
         if bytes > limits.bytes {
             let why = format!("it has {bytes} bytes, but max_pending_bytes is {}", limits.bytes);
@@ -184,8 +184,8 @@ impl Pending {
         if table.waiting.len() >= limits.requests || table.bytes + bytes > limits.bytes {
             return Err(RequestError::Overloaded);
         }
-        let number = table.next;
-        table.next += 1;
+        let number = table.next_attempt_number;
+        table.next_attempt_number += 1;
         table.bytes += bytes;
         let fingerprint = None;
         table.waiting.insert(
@@ -201,7 +201,7 @@ impl Pending {
             drop(table);
             self.waker.wake();
         }
-        Ok(Slot {
+        Ok(AttemptGuard {
             pending: self,
             partition,
             number,
@@ -210,13 +210,13 @@ impl Pending {
 }
 
 /// A guard that removes an attempt from the table when it is dropped.
-struct Slot<'a> {
+struct AttemptGuard<'a> {
     pending: &'a Pending,
     partition: i32,
     number: u64,
 }
 
-impl Slot<'_> {
+impl AttemptGuard<'_> {
     /// Withdraws a timed-out request and returns its error. The I/O thread holds the table's lock while it passes a
     /// request to the producer. So if the request is still in `unsent` here, it will never be sent.
     fn expire(&self, timeout: Duration) -> RequestError {
@@ -232,7 +232,7 @@ impl Slot<'_> {
     }
 }
 
-impl Drop for Slot<'_> {
+impl Drop for AttemptGuard<'_> {
     fn drop(&mut self) {
         let mut table = self.pending.table();
         table.unsent.remove(&(self.partition, self.number));

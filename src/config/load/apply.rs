@@ -1,6 +1,6 @@
 //! Applies the entries (name and value) of a file or the environment to a configuration. One error lists all problems.
 use super::{
-    names::{Meaning, meaning, rank},
+    names::{Meaning, meaning, precedence},
     values::RawValue,
 };
 use crate::{
@@ -51,7 +51,7 @@ pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<Streams
     }
     let mut entries: Vec<(&Entry, Meaning)> = source.entries.iter().map(|e| (e, meaning(&e.name))).collect();
     // Reserved names come last, because their valid values depend on the other settings.
-    entries.sort_by_key(|(entry, meaning)| (matches!(meaning, Meaning::Reserved(_)), rank(&entry.name)));
+    entries.sort_by_key(|(entry, meaning)| (matches!(meaning, Meaning::Reserved(_)), precedence(&entry.name)));
     let mut errors = source.errors.clone();
     let mut notes = Vec::new();
     for (entry, meaning) in entries {
@@ -87,15 +87,15 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
     };
     match meaning {
         Meaning::Setting(setting, name) => {
-            let given = RawValue { name, text };
-            (setting.apply)(config, &given).ok_or_else(|| format!("expected {}", setting.expected))?;
+            let raw_value = RawValue { name, text };
+            (setting.apply)(config, &raw_value).ok_or_else(|| format!("expected {}", setting.expected))?;
             // Check the value alone, on a default configuration. Rules that involve several settings must wait for
             // `validate`, because a later file or variable may still change the other settings.
-            let mut alone = StreamsConfig::new("application");
-            (setting.apply)(&mut alone, &given);
-            let own = setting.names.first().copied().unwrap_or(name);
-            config.origins.insert(own, entry.place.clone());
-            rules::first_violation(&alone, own).map_or(Ok(None), |must| Err(must.into()))
+            let mut default_config = StreamsConfig::new("application");
+            (setting.apply)(&mut default_config, &raw_value);
+            let canonical_name = setting.names.first().copied().unwrap_or(name);
+            config.origins.insert(canonical_name, entry.place.clone());
+            rules::first_violation(&default_config, canonical_name).map_or(Ok(None), |must| Err(must.into()))
         }
         Meaning::Tag(tag) => {
             config.client_tags.retain(|(known, _)| *known != tag);
@@ -104,7 +104,7 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
         }
         Meaning::Reserved(_) if text.is_empty() => Ok(None),
         Meaning::Reserved(_) if reserved::is_input_isolation(&entry.name) => isolation_level(config, text),
-        Meaning::Reserved(found) if (found.accepts)(config, text) => Ok(Some(without_effect(found.instead))),
+        Meaning::Reserved(found) if (found.accepts)(config, text) => Ok(Some(no_effect_warning(found.instead))),
         Meaning::Reserved(found) => {
             let instead = found.instead;
             let why = instead
@@ -123,13 +123,16 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
                 });
                 Ok(None)
             }
-            Verdict::Needless(instead) => Ok(Some(without_effect(&instead))),
+            Verdict::Needless(instead) => Ok(Some(no_effect_warning(&instead))),
             Verdict::Refused(why) => Err(why),
         },
         Meaning::Unsupported(instead, true) => Err(format!("use {instead}")),
-        Meaning::Unsupported(instead, false) => Ok(Some(without_effect(instead))),
+        Meaning::Unsupported(instead, false) => Ok(Some(no_effect_warning(instead))),
         Meaning::Unknown(_) if registry::is_setting(&entry.name) => Ok(registry::set(config, &entry.name, text)),
-        Meaning::Unknown(Some(meant)) => Err(format!("is not known; did you mean {}?", (source.spelling)(&meant))),
+        Meaning::Unknown(Some(suggestion)) => Err(format!(
+            "is not known; did you mean {}?",
+            (source.spelling)(&suggestion)
+        )),
         Meaning::Unknown(None) if source.rejects_unknown_names => Err("is not known".into()),
         // Not an error: the file or the environment may serve other libraries too.
         Meaning::Unknown(None) => Ok(Some("is not known and has no effect".into())),
@@ -149,7 +152,7 @@ fn isolation_level(config: &mut StreamsConfig, text: &str) -> Outcome {
     }
 }
 
-fn without_effect(instead: &str) -> String {
+fn no_effect_warning(instead: &str) -> String {
     match instead.strip_prefix("nothing: ") {
         Some(why) => format!("is not needed; {why}"),
         None => format!("has no effect; what counts is {instead}"),

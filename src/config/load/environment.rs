@@ -15,16 +15,16 @@ pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsSt
     let mut errors = Vec::new();
     for (name, value) in variables {
         let Some(name) = name.to_str() else { continue };
-        let Some(own) = name.strip_prefix(prefix).filter(|own| !own.is_empty()) else {
+        let Some(setting_name) = name.strip_prefix(prefix).filter(|rest| !rest.is_empty()) else {
             continue;
         };
         match value.to_str().map(str::trim) {
             // An empty `HTTP_TOKEN` is kept, and rejected later. Skipping it would silently disable authentication.
-            Some("") if !own.eq_ignore_ascii_case(HTTP_TOKEN) => {}
+            Some("") if !setting_name.eq_ignore_ascii_case(HTTP_TOKEN) => {}
             Some(value) => entries.push(Entry {
                 line: 0,
                 place: name.to_owned(),
-                name: own.to_ascii_lowercase(),
+                name: setting_name.to_ascii_lowercase(),
                 value: match super::unquoted(value) {
                     value if references::is_unexpanded(value) => Err(UNEXPANDED.into()),
                     value => Ok(value.to_owned()),

@@ -45,8 +45,8 @@ pub(super) fn meaning(name: &str) -> Meaning {
         return Meaning::Unknown(Some(HTTP_TOKEN.into()));
     }
     if let Some((setting, known)) = setting(unprefixed) {
-        let for_all = matches!(prefix, "producer." | "consumer." | "main.consumer.");
-        if for_all && JAVA_CLIENT_SETTINGS.contains(&known) {
+        let is_main_client = matches!(prefix, "producer." | "consumer." | "main.consumer.");
+        if is_main_client && JAVA_CLIENT_SETTINGS.contains(&known) {
             return Meaning::Setting(setting, known);
         }
         // A prefixed `bootstrap.servers` is an error, because all clients use the same cluster. Any other prefixed
@@ -70,11 +70,11 @@ pub(super) fn meaning(name: &str) -> Meaning {
     if strip_prefix(name, TOPICS).is_some() {
         return Meaning::Unsupported("topic_config(..) of the store, or defaults of the brokers", false);
     }
-    Meaning::Unknown(closest(prefix, unprefixed))
+    Meaning::Unknown(closest_known_name(prefix, unprefixed))
 }
 
 /// Returns the precedence of a name. For example, `consumer.a` overrides `a`, whichever comes first in the file.
-pub(super) fn rank(name: &str) -> usize {
+pub(super) fn precedence(name: &str) -> usize {
     let (prefix, _) = split(name);
     PREFIXES
         .iter()
@@ -101,7 +101,7 @@ fn strip_prefix<'a>(name: &'a str, prefix: &str) -> Option<&'a str> {
     same(start, prefix).then_some(rest)
 }
 
-fn closest(prefix: &str, unprefixed: &str) -> Option<String> {
+fn closest_known_name(prefix: &str, unprefixed: &str) -> Option<String> {
     let ours = SETTINGS.iter().flat_map(|setting| setting.names).copied();
     let reserved = RESERVED.iter().flat_map(Reserved::names);
     let known = closest_of(unprefixed, ours.chain(reserved).chain(connection::names()))?;
@@ -110,7 +110,7 @@ fn closest(prefix: &str, unprefixed: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Meaning, meaning, rank};
+    use super::{Meaning, meaning, precedence};
 
     fn describe(name: &str) -> String {
         match meaning(name) {
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn client_prefixes_take_precedence() {
         let mut names = ["main.consumer.a", "a", "consumer.a"];
-        names.sort_by_key(|name| rank(name));
+        names.sort_by_key(|name| precedence(name));
         assert_eq!(names, ["a", "consumer.a", "main.consumer.a"]);
     }
 }

@@ -29,7 +29,7 @@ pub(super) fn read(text: &str) -> ParsedFile {
             found.errors.push((number, what.into()));
             continue;
         }
-        match pair(&logical) {
+        match parse_entry(&logical) {
             Ok((name, value)) => found.pairs.push((number, name, value)),
             Err(what) => found.errors.push((number, what.into())),
         }
@@ -42,7 +42,7 @@ fn is_continued(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
-fn pair(line: &str) -> Result<(String, String), &'static str> {
+fn parse_entry(line: &str) -> Result<(String, String), &'static str> {
     let mut rest = line.chars().peekable();
     let name = unescaped(&mut rest, |c| matches!(c, '=' | ':') || BLANKS.contains(&c))?;
     let skip_blanks = |rest: &mut Peekable<Chars<'_>>| while rest.next_if(|c| BLANKS.contains(c)).is_some() {};

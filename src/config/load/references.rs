@@ -31,7 +31,7 @@ pub(super) fn expand(mut text: &str, variable: impl Fn(&str) -> Option<String>) 
         let name = name.ok_or(SYNTAX)?;
         // As in a shell, the default also replaces an empty value.
         let value = variable(name).filter(|value| !value.is_empty() || default.is_none());
-        expanded.push_str(value.as_deref().or(default).ok_or_else(|| unset(name))?);
+        expanded.push_str(value.as_deref().or(default).ok_or_else(|| unset_variable_error(name))?);
         text = rest;
     }
     Ok(expanded + text)
@@ -47,7 +47,7 @@ fn is_name(name: &str) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-fn unset(name: &str) -> String {
+fn unset_variable_error(name: &str) -> String {
     // A name with lower-case letters is not shown, because it may be part of a password.
     let shown = match name.contains(|c: char| c.is_ascii_lowercase()) {
         true => "an environment variable that".to_owned(),

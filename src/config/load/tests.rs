@@ -51,7 +51,7 @@ pub(super) fn shown(c: &StreamsConfig) -> String {
     )
 }
 
-fn in_code() -> StreamsConfig {
+fn java_config() -> StreamsConfig {
     let s = Duration::from_secs;
     StreamsConfig::new("shop")
         .bootstrap_servers("a:1,b:2")
@@ -133,7 +133,7 @@ fn a_java_file_means_the_same_as_code_in_every_encoding() {
         ("escapes", JAVA.replace('\u{fc}', "\\u00fc").into_bytes()),
     ] {
         let config = from("shop.properties", content).unwrap();
-        assert_eq!(shown(&config), shown(&in_code()), "{encoding}");
+        assert_eq!(shown(&config), shown(&java_config()), "{encoding}");
         assert!(config.notes().is_empty(), "{encoding}: {:?}", config.notes());
         config.validate().unwrap();
     }
@@ -177,8 +177,8 @@ const NATIVE_SETTINGS: [(&str, &str); 35] = [
     ("security.protocol", "SASL_SSL"),
 ];
 
-fn all_in_code() -> StreamsConfig {
-    in_code()
+fn native_config() -> StreamsConfig {
+    java_config()
         .commit_when_idle(true)
         .state_memory_bytes(7 << 20)
         .startup_timeout(Duration::from_secs(7))
@@ -195,13 +195,13 @@ fn our_names_mean_the_same_in_files_and_variables() {
         .map(|(name, value)| format!("{name} = \"{value}\"\n"))
         .collect();
     let file = from("shop.conf", format!("application_id = 'shop'\n{lines}")).unwrap();
-    assert_eq!(shown(&file), shown(&all_in_code()));
+    assert_eq!(shown(&file), shown(&native_config()));
 
     let variable = |name: &str| format!("SHOP_{}", name.replace('.', "_").to_uppercase());
     let owned = NATIVE_SETTINGS.map(|(name, value)| (variable(name), value));
     let variables: Vec<(&str, &str)> = owned.iter().map(|(name, value)| (name.as_str(), *value)).collect();
     let environment = from_variables("SHOP_", &variables).unwrap().application_id("shop");
-    assert_eq!(shown(&environment), shown(&all_in_code()));
+    assert_eq!(shown(&environment), shown(&native_config()));
 }
 
 #[cfg(feature = "toml")]
@@ -212,7 +212,7 @@ fn our_names_mean_the_same_in_toml() {
         .map(|(name, value)| format!("{name} = \"{value}\"\n"))
         .collect();
     let text = format!("[other]\nthing = 1\n[millstream]\napplication_id = 'shop'\n{lines}");
-    assert_eq!(shown(&from("shop.TOML", text).unwrap()), shown(&all_in_code()));
+    assert_eq!(shown(&from("shop.TOML", text).unwrap()), shown(&native_config()));
     let error = from("shop.toml", "stream_threads = 4\nthreads = 4\n").unwrap_err();
     assert!(
         error.message().contains("shop.toml:2") && error.message().contains("is not known"),
@@ -328,7 +328,7 @@ fn the_environment_of_the_process_is_read() {
 }
 
 #[test]
-fn handlers_of_kafka_streams_are_taken_by_their_classes() {
+fn kafka_streams_exception_handlers_are_recognized_by_class_name() {
     let class = "org.apache.kafka.streams.errors.LogAndContinueExceptionHandler";
     let text = format!("default.deserialization.exception.handler={class}\nerrors.dead.letter.queue.topic.name=dead\n");
     let config = from("a.properties", text).unwrap();
@@ -400,7 +400,7 @@ fn java_only_settings_become_notes() {
 }
 
 #[test]
-fn a_note_names_a_setting_of_one_word() {
+fn a_warning_shows_a_one_word_name_only_if_it_is_known() {
     let config = from("a.properties", "acks=all\ncanary=1").unwrap();
     assert!(config.notes()[0].contains("a.properties:1: acks: "));
     assert!(!config.notes()[1].contains("canary"));
@@ -449,7 +449,7 @@ fn an_http_token_that_would_protect_nothing_is_rejected() {
         from_variables("MILLSTREAM_", &[("MILLSTREAM_HTTP_TOKEN_FILE", "canary")]).map(drop),
         from("a.properties", "http_token=").map(drop),
         from("a.properties", "admin.http_token=canary").map(drop),
-        in_code().http_token("").validate(),
+        java_config().http_token("").validate(),
     ] {
         let message = result.unwrap_err().to_string().to_lowercase();
         assert!(

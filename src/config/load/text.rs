@@ -7,10 +7,10 @@ const MAX_BYTES: u64 = 1 << 20;
 /// Returns the text of a file with `\n` line endings. If `latin1` is true, a file that is not valid UTF-8 is decoded as
 /// Latin-1. The caller must put the file name in front of an error message.
 pub(super) fn read(path: &Path, latin1: bool) -> Result<String, String> {
-    let cannot = |error| format!("cannot be read: {error}");
+    let read_error = |error| format!("cannot be read: {error}");
     let mut bytes = Vec::new();
-    let file = File::open(path).map_err(cannot)?;
-    file.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(cannot)?;
+    let file = File::open(path).map_err(read_error)?;
+    file.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(read_error)?;
     if bytes.len() as u64 > MAX_BYTES {
         return Err("is larger than 1 MiB, the limit for a configuration file".into());
     }
@@ -19,13 +19,13 @@ pub(super) fn read(path: &Path, latin1: bool) -> Result<String, String> {
 
 fn decoded(bytes: Vec<u8>, latin1: bool) -> Result<String, String> {
     let text = match bytes.as_slice() {
-        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).map_err(|_| not_utf8(rest))?,
+        [0xef, 0xbb, 0xbf, rest @ ..] => String::from_utf8(rest.to_vec()).map_err(|_| invalid_utf8_error(rest))?,
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
         _ => match String::from_utf8(bytes) {
             Ok(text) => text,
             Err(error) if latin1 => error.as_bytes().iter().copied().map(char::from).collect(),
-            Err(error) => return Err(not_utf8(error.as_bytes())),
+            Err(error) => return Err(invalid_utf8_error(error.as_bytes())),
         },
     };
     if text.contains('\0') {
@@ -43,9 +43,9 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
     }
 }
 
-fn not_utf8(bytes: &[u8]) -> String {
-    let good = bytes.utf8_chunks().next().map_or(0, |chunk| chunk.valid().len());
-    let line = bytes.iter().take(good).filter(|byte| **byte == b'\n').count() + 1;
+fn invalid_utf8_error(bytes: &[u8]) -> String {
+    let valid_length = bytes.utf8_chunks().next().map_or(0, |chunk| chunk.valid().len());
+    let line = bytes.iter().take(valid_length).filter(|byte| **byte == b'\n').count() + 1;
     format!("is not UTF-8 in line {line}: save it as UTF-8")
 }
 

@@ -4,7 +4,7 @@ use toml::de::{DeTable, DeValue};
 use super::ParsedFile;
 
 /// The name of Millstream's table in a file that is shared with other programs.
-const OWN: &str = "millstream";
+const MILLSTREAM_TABLE: &str = "millstream";
 
 /// Returns the entries of the `[millstream]` table, or of the whole file if there is no such table. The names of nested
 /// tables are joined by dots, so `mechanism` in `[sasl]` becomes `sasl.mechanism`.
@@ -22,12 +22,15 @@ pub(super) fn read(text: &str) -> ParsedFile {
     if !found.errors.is_empty() {
         return found;
     }
-    let own = document.get_ref().iter().find(|(name, _)| name.get_ref() == OWN);
-    let own = own.and_then(|(_, value)| value.get_ref().as_table());
-    let mut places = Vec::new();
-    collect(own.unwrap_or(document.get_ref()), "", &mut places);
-    places.sort_by_key(|(at, ..)| *at);
-    for (at, name, value) in places {
+    let own_table = document
+        .get_ref()
+        .iter()
+        .find(|(name, _)| name.get_ref() == MILLSTREAM_TABLE);
+    let own_table = own_table.and_then(|(_, value)| value.get_ref().as_table());
+    let mut entries = Vec::new();
+    collect(own_table.unwrap_or(document.get_ref()), "", &mut entries);
+    entries.sort_by_key(|(at, ..)| *at);
+    for (at, name, value) in entries {
         match value {
             Some(value) => found.pairs.push((line(at), name, value)),
             None => found.errors.push((
@@ -40,24 +43,24 @@ pub(super) fn read(text: &str) -> ParsedFile {
 }
 
 /// The byte offset of a key, its full name, and its value as text. The value is `None` if its type is unsupported.
-type Place = (usize, String, Option<String>);
+type TomlEntry = (usize, String, Option<String>);
 
-fn collect(table: &DeTable<'_>, prefix: &str, places: &mut Vec<Place>) {
+fn collect(table: &DeTable<'_>, prefix: &str, entries: &mut Vec<TomlEntry>) {
     for (name, value) in table.iter() {
         let at = name.span().start;
         let name = format!("{prefix}{}", name.get_ref());
         match value.get_ref() {
-            DeValue::Table(inner) => collect(inner, &format!("{name}."), places),
+            DeValue::Table(inner) => collect(inner, &format!("{name}."), entries),
             DeValue::Array(values) => {
-                let values: Option<Vec<String>> = values.iter().map(|value| plain(value.get_ref())).collect();
-                places.push((at, name, values.map(|values| values.join(","))));
+                let values: Option<Vec<String>> = values.iter().map(|value| scalar_text(value.get_ref())).collect();
+                entries.push((at, name, values.map(|values| values.join(","))));
             }
-            value => places.push((at, name, plain(value))),
+            value => entries.push((at, name, scalar_text(value))),
         }
     }
 }
 
-fn plain(value: &DeValue<'_>) -> Option<String> {
+fn scalar_text(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.trim().to_owned()),
         DeValue::Integer(number) => {

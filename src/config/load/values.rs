@@ -67,7 +67,7 @@ mod tests {
     use super::RawValue;
 
     #[test]
-    fn durations_have_a_unit_or_javas_name() {
+    fn a_duration_needs_a_unit_unless_its_name_ends_in_ms() {
         let read = |name, text| RawValue { name, text }.duration().map(|read| read.as_millis());
         for (text, milliseconds) in [
             ("100ms", 100),

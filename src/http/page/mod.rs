@@ -48,8 +48,8 @@ const ASSETS: &[(&str, &str)] = assets![
 ];
 
 pub(super) fn routes() -> Router<Shared> {
-    let sources = Arc::new(overview::Sources::new());
-    let overview = move |State(shared): State<Shared>| overview::get(shared, sources);
+    let clients = Arc::new(overview::OverviewClients::new());
+    let overview = move |State(shared): State<Shared>| overview::get(shared, clients);
     let data = Router::new()
         .route("/status", get(status::get))
         .route("/page/overview", get(overview))

@@ -43,12 +43,12 @@ const MAX_STATUS_BYTES: usize = 16 << 20;
 type Outcome = Result<Value, Box<dyn Error + Send + Sync>>;
 
 /// The HTTP client for other instances, and the cached lag from the brokers with the time when it was fetched.
-pub(super) struct Sources {
+pub(super) struct OverviewClients {
     client: Client<HttpConnector, Empty<Bytes>>,
     offsets: Arc<Mutex<Option<(Instant, Value)>>>,
 }
 
-pub(super) async fn get(shared: Shared, sources: Arc<Sources>) -> Result<Response, ErrorResponse> {
+pub(super) async fn get(shared: Shared, clients: Arc<OverviewClients>) -> Result<Response, ErrorResponse> {
     let running = shared.handle.running()?;
     let queries = &*running.queries;
     let own = queries.address.as_ref().map(|(host, port)| authority(host, *port));
@@ -57,11 +57,11 @@ pub(super) async fn get(shared: Shared, sources: Arc<Sources>) -> Result<Respons
     others.retain(|address| Some(address) != own.as_ref());
     let requests: Vec<_> = others
         .into_iter()
-        .map(|address| sources.instance(address, queries))
+        .map(|address| clients.instance(address, queries))
         .collect();
     let (others, brokers) = join(
         join_all(requests),
-        with_timeout(sources.input(running.progress.clone())),
+        with_timeout(clients.input(running.progress.clone())),
     )
     .await;
     let overview = json!({
@@ -85,7 +85,7 @@ async fn with_timeout(request: impl Future<Output = Outcome>) -> Result<Value, S
     })
 }
 
-impl Sources {
+impl OverviewClients {
     pub(super) fn new() -> Self {
         Self {
             client: Client::builder(TokioExecutor::new()).build_http(),

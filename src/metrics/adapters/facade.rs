@@ -75,14 +75,14 @@ mod tests {
     fn recorder_gets_every_metric_with_its_labels() {
         let metrics = Arc::new(Metrics::default());
         metrics.records_processed.store(7, Relaxed);
-        let kept = TestRecorder::default();
-        with_local_recorder(&kept, || MetricsHandle(metrics).record());
-        let kept = kept.0.lock().unwrap();
-        assert_eq!(kept["millstream_processed_records"].load(Relaxed), 7);
+        let recorder = TestRecorder::default();
+        with_local_recorder(&recorder, || MetricsHandle(metrics).record());
+        let recorder = recorder.0.lock().unwrap();
+        assert_eq!(recorder["millstream_processed_records"].load(Relaxed), 7);
         assert!(
-            kept.contains_key("millstream_dropped_records late"),
+            recorder.contains_key("millstream_dropped_records late"),
             "{:?}",
-            kept.keys()
+            recorder.keys()
         );
     }
 }

@@ -13,8 +13,8 @@ use millstream::cluster::{
 
 /// Decides when the simulated crash happens. Each record and each commit uses up one unit of `remaining_requests`.
 #[derive(Default)]
-pub(super) struct Fuse {
-    pub(super) left: AtomicI64,
+pub(super) struct CrashTrigger {
+    pub(super) remaining_requests: AtomicI64,
     /// Whether requests count against the budget. It is set when the key migration starts to move rows of the store
     /// `counts` to other partitions.
     pub(super) is_armed: AtomicBool,
@@ -22,13 +22,13 @@ pub(super) struct Fuse {
     pub(super) phase: AtomicI64,
 }
 
-impl Fuse {
+impl CrashTrigger {
     pub(super) fn has_crashed(&self) -> bool {
-        self.left.load(SeqCst) < 0
+        self.remaining_requests.load(SeqCst) < 0
     }
 
     fn spend(&self, requests: i64) -> Result<()> {
-        self.left
+        self.remaining_requests
             .fetch_sub(requests * i64::from(self.is_armed.load(SeqCst)), SeqCst);
         match self.has_crashed() {
             true => Err(ClusterError::new(ErrorClass::Fatal, 0, "crashed")),
@@ -37,16 +37,16 @@ impl Fuse {
     }
 }
 
-pub(super) struct Crashing(pub(super) MemoryCluster, pub(super) Arc<Fuse>);
+pub(super) struct CrashingCluster(pub(super) MemoryCluster, pub(super) Arc<CrashTrigger>);
 
-impl Cluster for Crashing {
+impl Cluster for CrashingCluster {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         self.0.consumer(config, waker)
     }
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
         Ok(Box::new(CrashingProducer {
             inner: self.0.producer(config, waker)?,
-            fuse: self.1.clone(),
+            trigger: self.1.clone(),
             cluster: self.0.clone(),
             counts: None,
         }))
@@ -67,7 +67,7 @@ impl Cluster for Crashing {
 
 struct CrashingProducer {
     inner: Box<dyn Producer>,
-    fuse: Arc<Fuse>,
+    trigger: Arc<CrashTrigger>,
     cluster: MemoryCluster,
     counts: Option<TopicHandle>,
 }
@@ -95,10 +95,10 @@ impl Producer for CrashingProducer {
     }
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
         let is_staged = record.key.and_then(millstream::state::unstaged).is_some();
-        self.fuse
+        self.trigger
             .is_armed
             .fetch_or(is_staged && Some(record.topic) == self.counts, SeqCst);
-        if let Err(crash) = self.fuse.spend(1) {
+        if let Err(crash) = self.trigger.spend(1) {
             // Flush first, so that the records before this one reach the brokers.
             while matches!(self.inner.poll_flush(), Ok(Step::Pending)) {}
             return Err(crash);
@@ -106,11 +106,11 @@ impl Producer for CrashingProducer {
         self.inner.send(record)
     }
     fn serve(&mut self) -> Result<()> {
-        let phase = self.fuse.phase.load(SeqCst);
+        let phase = self.trigger.phase.load(SeqCst);
         if phase > 0 && self.has_reached(phase) {
-            self.fuse.left.store(-1, SeqCst);
+            self.trigger.remaining_requests.store(-1, SeqCst);
         }
-        self.fuse.spend(0).and_then(|()| self.inner.serve())
+        self.trigger.spend(0).and_then(|()| self.inner.serve())
     }
     fn poll_init_transactions(&mut self) -> Result<Step<()>> {
         self.inner.poll_init_transactions()
@@ -119,13 +119,13 @@ impl Producer for CrashingProducer {
         self.inner.begin_transaction()
     }
     fn poll_flush(&mut self) -> Result<Step<()>> {
-        self.fuse.spend(0).and_then(|()| self.inner.poll_flush())
+        self.trigger.spend(0).and_then(|()| self.inner.poll_flush())
     }
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
-        self.fuse.spend(0)?;
+        self.trigger.spend(0)?;
         let step = self.inner.poll_commit(offsets, group)?;
         // A crash here leaves the local state behind the commit.
-        self.fuse.spend(i64::from(matches!(step, Step::Done(()))))?;
+        self.trigger.spend(i64::from(matches!(step, Step::Done(()))))?;
         Ok(step)
     }
     fn poll_abort(&mut self) -> Result<Step<()>> {

@@ -57,7 +57,7 @@ fn the_sides_of_a_join_may_have_different_key_serdes() -> Outcome {
 }
 
 #[tokio::test]
-async fn a_join_after_a_new_key_finds_the_rows_of_another_producer() -> Outcome {
+async fn a_join_after_select_key_finds_the_rows_of_another_producer() -> Outcome {
     for (_, format) in Format::all() {
         let (cluster, dir, builder) = (MemoryCluster::new(), tempfile::tempdir()?, StreamsBuilder::new());
         cluster.create_topics(&["customers", "orders", "out"], 1)?;
@@ -129,8 +129,8 @@ fn labels(owner: &str) -> Labels {
 }
 
 /// A custom serde that writes maps in iteration order.
-struct Unordered;
-impl Serde<Labels> for Unordered {
+struct UnorderedMapSerde;
+impl Serde<Labels> for UnorderedMapSerde {
     fn serialize(&self, value: &Labels, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         serde_json::to_writer(out, value).map_err(|_| SerdeError::new("not JSON"))
     }
@@ -141,7 +141,7 @@ impl Serde<Labels> for Unordered {
 
 #[test]
 fn a_foreign_key_join_keeps_rows_that_contain_a_hash_map() -> Outcome {
-    let serdes: [SharedSerde<Labels>; 2] = [Arc::new(json()), Arc::new(Unordered)];
+    let serdes: [SharedSerde<Labels>; 2] = [Arc::new(json()), Arc::new(UnorderedMapSerde)];
     for (serde, derived) in serdes.iter().flat_map(|serde| [(serde, false), (serde, true)]) {
         let builder = StreamsBuilder::new();
         builder.default_serde(serde.clone());

@@ -77,7 +77,7 @@ async fn joins_downstream_of_a_store_or_topic_continue_after_the_upgrade() -> Ou
                 tied_through_stores::send_minute(&cluster, &format, minute);
                 rename_customer(&cluster, name);
                 settle(&app).await;
-                check_named(&cluster, minute, name)?;
+                assert_results_are_joined(&cluster, minute, name)?;
             }
             app.close(CloseOptions::default()).await?;
         }
@@ -86,7 +86,7 @@ async fn joins_downstream_of_a_store_or_topic_continue_after_the_upgrade() -> Ou
 }
 
 /// Asserts that every result was joined with its row in `names`, and builds on the state from before the upgrade.
-fn check_named(cluster: &MemoryCluster, minute: i64, customer: &str) -> Outcome {
+fn assert_results_are_joined(cluster: &MemoryCluster, minute: i64, customer: &str) -> Outcome {
     let results = cluster.read("out", StringSerde, StringSerde)?;
     assert!(
         results.iter().all(|(_, value)| value.ends_with("Some(row))")),

@@ -39,7 +39,7 @@ const AGGREGATES: [&str; 7] = [
 ];
 
 /// Builds the topology with a function that sums the rows of equal keys, for all aggregates but the store `except`.
-fn summing(format: &Format, except: &str) -> Topology {
+fn topology_with_merge(format: &Format, except: &str) -> Topology {
     let stores = AGGREGATES.into_iter().filter(|store| *store != except);
     stores.fold(format.topology(), |topology, store| {
         topology.merge_equal_keys(store, |a: i64, b| a + b).unwrap()
@@ -47,7 +47,9 @@ fn summing(format: &Format, except: &str) -> Topology {
 }
 
 async fn start(builder: KafkaStreamsBuilder, cluster: &MemoryCluster, format: &Format) -> Outcome<KafkaStreams> {
-    let app = builder.start_on(cluster.clone(), summing(format, "")).await?;
+    let app = builder
+        .start_on(cluster.clone(), topology_with_merge(format, ""))
+        .await?;
     app.until_running(seconds(60)).await?;
     app.until_caught_up(seconds(60)).await?;
     Ok(app)
@@ -63,7 +65,7 @@ fn get<V: 'static>(app: &KafkaStreams, store: &str, id: i64) -> Outcome<Option<V
 }
 
 /// Sends a click and a view for each key in encoding 2, which is new to all keys but 0. Checks all stores and results.
-async fn continues(app: &KafkaStreams, cluster: &MemoryCluster, format: &Format) -> Outcome {
+async fn assert_processing_continues(app: &KafkaStreams, cluster: &MemoryCluster, format: &Format) -> Outcome {
     rename_customer(cluster, "Bea");
     for id in IDS {
         format.send(cluster, "clicks", (id, 2), "click", 1_000);
@@ -123,7 +125,7 @@ async fn continues(app: &KafkaStreams, cluster: &MemoryCluster, format: &Format)
     Ok(())
 }
 
-fn has_history(app: &KafkaStreams) -> Outcome {
+fn assert_price_history(app: &KafkaStreams) -> Outcome {
     let prices = app.local(&app.store::<Key, String>("prices")?)?;
     for (before_ms, price) in [
         (40, Some("ancient")),
@@ -149,8 +151,8 @@ async fn state_continues_from_its_directory_and_from_its_changelogs() -> Outcome
                     &format,
                 )
                 .await?;
-                continues(&app, &cluster, &format).await?;
-                has_history(&app)?;
+                assert_processing_continues(&app, &cluster, &format).await?;
+                assert_price_history(&app)?;
                 let uses_rocksdb = dir.path().join("keys/0_0/LOCK").exists();
                 assert_eq!(
                     get(&app, "unlogged", 0)?,
@@ -177,7 +179,7 @@ async fn a_backlog_waits_for_the_migration() -> Outcome {
     Ok(app.close(CloseOptions::default()).await?)
 }
 
-async fn migrated(name: &str, format: &Format) -> Outcome<Snapshot> {
+async fn snapshot_after_migration(name: &str, format: &Format) -> Outcome<Snapshot> {
     let (cluster, dir) = (recorded(name)?.cluster(), directory(name, true)?);
     start(application(dir.path()), &cluster, format)
         .await?
@@ -200,7 +202,7 @@ fn compact(rows: &mut Vec<Row>) {
 #[tokio::test]
 async fn a_migration_may_be_killed_after_any_changelog_record() -> Outcome {
     let [(name, format), _] = Format::all();
-    let (before, after) = (recorded(name)?, migrated(name, &format).await?);
+    let (before, after) = (recorded(name)?, snapshot_after_migration(name, &format).await?);
     for written in 1.. {
         for compacted in [false, true] {
             let (mut killed, mut is_complete) = (before.clone(), true);
@@ -219,9 +221,9 @@ async fn a_migration_may_be_killed_after_any_changelog_record() -> Outcome {
             }
             let (cluster, dir) = (killed.cluster(), directory(name, !compacted)?);
             let app = start(application(dir.path()), &cluster, &format).await?;
-            continues(&app, &cluster, &format).await?;
+            assert_processing_continues(&app, &cluster, &format).await?;
             if !compacted {
-                has_history(&app)?;
+                assert_price_history(&app)?;
             }
             app.close(CloseOptions::default()).await?;
             if is_complete && compacted {
@@ -236,15 +238,15 @@ async fn a_migration_may_be_killed_after_any_changelog_record() -> Outcome {
 #[tokio::test]
 async fn another_instance_follows_a_migration_without_repeating_it() -> Outcome {
     for (name, format) in Format::all() {
-        let after = migrated(name, &format).await?;
+        let after = snapshot_after_migration(name, &format).await?;
         for with_state in [true, false] {
             let (cluster, dir) = (after.cluster(), directory(name, with_state)?);
             let app = start(application(dir.path()), &cluster, &format).await?;
             for (topic, now) in Snapshot::of(&cluster).topics {
                 assert_eq!(now.partitions, after.topics[&topic].partitions, "{topic}");
             }
-            continues(&app, &cluster, &format).await?;
-            has_history(&app)?;
+            assert_processing_continues(&app, &cluster, &format).await?;
+            assert_price_history(&app)?;
             app.close(CloseOptions::default()).await?;
         }
     }
@@ -284,7 +286,7 @@ async fn standby_replicas_are_migrated_and_take_over() -> Outcome {
     first.close(CloseOptions::default()).await?;
     (1..3).for_each(|id| format.send(&cluster, "names", (id, 1), "old", -1));
     second.until_caught_up(seconds(60)).await?;
-    continues(&second, &cluster, &format).await?;
+    assert_processing_continues(&second, &cluster, &format).await?;
     Ok(second.close(CloseOptions::default()).await?)
 }
 
@@ -295,7 +297,7 @@ async fn aggregates_with_equal_keys_are_reported_and_kept() -> Outcome {
     for store in ["counts", "held-store", "versions", "windows", "sessions"] {
         let (cluster, dir) = (recorded(name)?.cluster(), directory(name, true)?);
         let app = application(dir.path())
-            .start_on(cluster.clone(), summing(&format, store))
+            .start_on(cluster.clone(), topology_with_merge(&format, store))
             .await?;
         let error = tokio::time::timeout(seconds(60), app.until_stopped())
             .await?
@@ -306,7 +308,7 @@ async fn aggregates_with_equal_keys_are_reported_and_kept() -> Outcome {
             "{error}"
         );
         let app = start(application(dir.path()), &cluster, &format).await?;
-        continues(&app, &cluster, &format).await?;
+        assert_processing_continues(&app, &cluster, &format).await?;
         app.close(CloseOptions::default()).await?;
     }
     Ok(())

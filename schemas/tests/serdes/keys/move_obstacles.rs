@@ -5,7 +5,7 @@ use std::path::Path;
 use millstream::{ErrorKind, partition_of, prelude::*};
 
 use super::{
-    moved::Previous,
+    moved::PreviousVersion,
     recording::{Format, Key, Snapshot, append},
     repartitioned::{Count, IDS, Input, PARTITIONS, instance, new_cluster, settle},
 };
@@ -63,7 +63,7 @@ async fn assert_move_is_rejected(dir: &Path, build: Build, cause: &str) -> Outco
 }
 
 #[tokio::test]
-async fn rows_stay_with_a_joined_topic_that_has_a_custom_partitioner() -> Outcome {
+async fn a_move_is_rejected_if_a_joined_topic_has_a_custom_partitioner() -> Outcome {
     let build: Build = |builder, clicks, keys| {
         let by_id = |_: &str, key: &Key, _: &String, count: i32| Some(vec![key.id as i32 % count]);
         let names = builder.stream(source("names", keys));
@@ -77,7 +77,7 @@ async fn rows_stay_with_a_joined_topic_that_has_a_custom_partitioner() -> Outcom
 }
 
 #[tokio::test]
-async fn rows_stay_with_a_joined_source_topic() -> Outcome {
+async fn a_move_is_rejected_if_a_source_topic_is_joined() -> Outcome {
     let build: Build = |builder, clicks, keys| {
         let _ = clicks.join(&builder.table(source("names", keys)), |_, name| name.clone());
     };
@@ -127,7 +127,7 @@ async fn a_move_waits_until_the_previous_version_has_stopped() -> Outcome {
 
 #[tokio::test]
 async fn equal_keys_from_several_partitions_are_kept_until_they_can_be_merged() -> Outcome {
-    let previous = Previous::release()?;
+    let previous = PreviousVersion::release()?;
     let (cluster, dir, key) = (previous.snapshot.cluster(), previous.directory(false)?, Key { id: 99 });
     // Store a count of the same key in every partition, each under the first encoding that hashes to the partition.
     for partition in 0..PARTITIONS {

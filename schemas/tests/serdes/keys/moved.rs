@@ -10,7 +10,7 @@ use millstream::prelude::*;
 use tempfile::TempDir;
 
 use super::{
-    crashing::{Crashing, Fuse},
+    crashing::{CrashTrigger, CrashingCluster},
     migration::{directory, recorded},
     recording::{Format, Key, Snapshot, copy, rename_customer, report},
     repartitioned::{IDS, Input, before_upgrade, instance, new_cluster, settle, topology},
@@ -24,13 +24,13 @@ const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Cl
 type Results = BTreeMap<String, Vec<String>>;
 
 /// The topics and the state directory that the previous version left behind.
-pub(super) struct Previous {
+pub(super) struct PreviousVersion {
     pub(super) format: Format,
     pub(super) snapshot: Snapshot,
     state: TempDir,
 }
 
-impl Previous {
+impl PreviousVersion {
     /// Loads the recording of the earlier release, which repartitioned by the JSON key bytes of another producer.
     pub(super) fn release() -> Outcome<Self> {
         let [(_, format), _] = Format::all();
@@ -141,7 +141,7 @@ fn assert_same(found: &Results, expected: &Results, case: &str) {
     assert!(list.is_empty(), "{case}:\n{}", list.join("\n"));
 }
 
-async fn upgrades(previous: Previous) -> Outcome {
+async fn assert_upgrade_keeps_results(previous: PreviousVersion) -> Outcome {
     let expected = previous.expected().await?;
     for guarantee in GUARANTEES {
         for with_state in [true, false] {
@@ -157,18 +157,18 @@ async fn upgrades(previous: Previous) -> Outcome {
 }
 
 #[tokio::test]
-async fn rows_that_the_release_placed_by_a_foreign_encoding_move() -> Outcome {
-    upgrades(Previous::release()?).await
+async fn rows_move_if_the_release_partitioned_them_by_another_encoding() -> Outcome {
+    assert_upgrade_keeps_results(PreviousVersion::release()?).await
 }
 
 #[tokio::test]
 async fn rows_move_after_a_change_of_the_key_schema() -> Outcome {
-    upgrades(Previous::schema().await?).await
+    assert_upgrade_keeps_results(PreviousVersion::schema().await?).await
 }
 
 #[tokio::test]
 async fn instances_that_start_together_share_the_move_and_their_standbys_take_over() -> Outcome {
-    let previous = Previous::release()?;
+    let previous = PreviousVersion::release()?;
     let expected = previous.expected().await?;
     for (guarantee, protocol) in GUARANTEES.into_iter().flat_map(|g| PROTOCOLS.map(|p| (g, p))) {
         let cluster = previous.snapshot.cluster();
@@ -194,7 +194,7 @@ async fn instances_that_start_together_share_the_move_and_their_standbys_take_ov
 
 #[tokio::test]
 async fn an_instance_joins_an_idle_application_after_its_move() -> Outcome {
-    let previous = Previous::release()?;
+    let previous = PreviousVersion::release()?;
     let (cluster, dirs) = (
         previous.snapshot.cluster(),
         [tempfile::tempdir()?, tempfile::tempdir()?],
@@ -210,7 +210,7 @@ async fn an_instance_joins_an_idle_application_after_its_move() -> Outcome {
 
 #[tokio::test]
 async fn input_that_waits_during_the_move_finds_its_rows() -> Outcome {
-    let previous = Previous::release()?;
+    let previous = PreviousVersion::release()?;
     let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(true)?);
     Input::new(&cluster, &previous.format, 2).send("visits", IDS, "visit", 26);
     rename_customer(&cluster, "Cat");
@@ -228,14 +228,14 @@ async fn input_that_waits_during_the_move_finds_its_rows() -> Outcome {
 }
 
 /// Runs an instance until all rows have moved. Returns `true` if it crashes first.
-async fn crashes(
+async fn run_until_moved_or_crashed(
     builder: KafkaStreamsBuilder,
-    previous: &Previous,
+    previous: &PreviousVersion,
     cluster: &MemoryCluster,
-    fuse: &Arc<Fuse>,
+    trigger: &Arc<CrashTrigger>,
 ) -> Outcome<bool> {
     let outcome = match builder
-        .start_on(Crashing(cluster.clone(), fuse.clone()), previous.topology())
+        .start_on(CrashingCluster(cluster.clone(), trigger.clone()), previous.topology())
         .await
     {
         Ok(app) => app
@@ -244,24 +244,27 @@ async fn crashes(
             .and(app.close(CloseOptions::default()).await),
         Err(error) => Err(error),
     };
-    Ok(fuse.has_crashed() || outcome.map(|()| false)?)
+    Ok(trigger.has_crashed() || outcome.map(|()| false)?)
 }
 
 #[tokio::test]
 async fn a_move_resumes_after_a_crash_in_each_phase() -> Outcome {
-    let previous = Previous::release()?;
+    let previous = PreviousVersion::release()?;
     let expected = previous.expected().await?;
     for guarantee in GUARANTEES {
-        let (cluster, fuse, dir) = (
+        let (cluster, trigger, dir) = (
             previous.snapshot.cluster(),
-            Arc::new(Fuse::default()),
+            Arc::new(CrashTrigger::default()),
             previous.directory(true)?,
         );
         let builder = || instance(dir.path()).processing_guarantee(guarantee);
         for phase in 1..=6 {
-            fuse.left.store(0, SeqCst);
-            fuse.phase.store(phase, SeqCst);
-            assert!(crashes(builder(), &previous, &cluster, &fuse).await?, "phase {phase}");
+            trigger.remaining_requests.store(0, SeqCst);
+            trigger.phase.store(phase, SeqCst);
+            assert!(
+                run_until_moved_or_crashed(builder(), &previous, &cluster, &trigger).await?,
+                "phase {phase}"
+            );
         }
         let app = builder().start_on(cluster.clone(), previous.topology()).await?;
         assert_same(
@@ -276,11 +279,12 @@ async fn a_move_resumes_after_a_crash_in_each_phase() -> Outcome {
 
 /// Crashes an instance repeatedly during the move, a little later each time. The runs rotate over three directories.
 async fn survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtocol) -> Outcome {
-    let previous = Previous::release()?;
-    let (cluster, fuse) = (previous.snapshot.cluster(), Arc::new(Fuse::default()));
+    let previous = PreviousVersion::release()?;
+    let (cluster, trigger) = (previous.snapshot.cluster(), Arc::new(CrashTrigger::default()));
     let dirs = previous.three_directories()?;
     // Without transactions, a crash causes duplicate results. So at-least-once runs crash only once rows are moving.
-    fuse.is_armed
+    trigger
+        .is_armed
         .store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
     let builder = |run: usize| {
         let builder = instance(dirs[run % 3].path()).processing_guarantee(guarantee);
@@ -288,8 +292,8 @@ async fn survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtoco
     };
     let mut run = 0;
     loop {
-        fuse.left.store(1 + 9 * i64::try_from(run)?, SeqCst);
-        if !crashes(builder(run), &previous, &cluster, &fuse).await? {
+        trigger.remaining_requests.store(1 + 9 * i64::try_from(run)?, SeqCst);
+        if !run_until_moved_or_crashed(builder(run), &previous, &cluster, &trigger).await? {
             break;
         }
         run += 1;
@@ -320,7 +324,7 @@ async fn a_move_resumes_after_crashes_under_at_least_once() -> Outcome {
 
 #[tokio::test]
 async fn a_later_start_moves_nothing_and_another_schema_moves_the_rows_again() -> Outcome {
-    let previous = Previous::schema().await?;
+    let previous = PreviousVersion::schema().await?;
     let (cluster, dir, other) = (
         previous.snapshot.cluster(),
         previous.directory(true)?,
@@ -347,9 +351,9 @@ async fn a_later_start_moves_nothing_and_another_schema_moves_the_rows_again() -
 }
 
 /// Stores each click with a header in a store that retains duplicates, and forwards all stored clicks of the key.
-struct Remember;
+struct ClickHistory;
 
-impl Processor<Key, String, Key, String> for Remember {
+impl Processor<Key, String, Key, String> for ClickHistory {
     fn process(
         &mut self,
         ctx: &ProcessorContext<'_, Key, String>,
@@ -376,7 +380,7 @@ impl Processor<Key, String, Key, String> for Remember {
     }
 }
 
-fn with_deadlines(keys: &SharedSerde<Key>) -> Topology {
+fn topology_with_timers_and_ttl(keys: &SharedSerde<Key>) -> Topology {
     let builder = StreamsBuilder::new();
     builder.default_serde(keys.clone());
     let clicks = builder
@@ -395,7 +399,7 @@ fn with_deadlines(keys: &SharedSerde<Key>) -> Topology {
     let store = Store::<Key, String>::window_with_headers("clicks", hours(1), seconds(1), true);
     report(
         "all",
-        &clicks.process_with(|| Remember, Processing::new().with_store(store)),
+        &clicks.process_with(|| ClickHistory, Processing::new().with_store(store)),
     );
     builder.build().unwrap()
 }
@@ -410,7 +414,7 @@ async fn timers_expiry_times_duplicates_and_headers_move_with_their_rows() -> Ou
             .into_iter()
             .zip([[("a", 0), ("b", 0)], [("c", 1), ("d", 500)]])
         {
-            let topology = with_deadlines(&format.serde(encoding));
+            let topology = topology_with_timers_and_ttl(&format.serde(encoding));
             let app = instance(dir.path()).start_on(cluster.clone(), topology).await?;
             for (value, second) in clicks {
                 Input::new(&cluster, &format, encoding).send("clicks", IDS, value, second);

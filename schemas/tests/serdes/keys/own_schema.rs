@@ -50,7 +50,7 @@ async fn counts(
     Ok(counts)
 }
 
-async fn failure(
+async fn run_until_error(
     cluster: &MemoryCluster,
     builder: KafkaStreamsBuilder,
     topology: Topology,
@@ -62,8 +62,8 @@ async fn failure(
 }
 
 /// A serde that fails after it has serialized the given number of keys. This stops the application without a commit.
-struct Failing(SharedSerde<Key>, AtomicI64);
-impl Serde<Key> for Failing {
+struct FailingSerde(SharedSerde<Key>, AtomicI64);
+impl Serde<Key> for FailingSerde {
     fn serialize(&self, key: &Key, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         if self.1.fetch_sub(1, SeqCst) <= 0 {
             return Err(SerdeError::unavailable("interrupted"));
@@ -93,23 +93,23 @@ async fn counts_continue_after_an_interrupted_migration_over_several_commits() -
             [1]
         );
         send(&cluster, KEYS)?;
-        let logged = || {
+        let changelog_length = || {
             cluster
                 .read("keys-counts-changelog", BytesSerde, OptionSerde::new(BytesSerde))
                 .unwrap()
                 .len()
         };
-        let before = logged();
+        let before = changelog_length();
         // The migration first checks the keys, which serializes each key three times. The serde fails after that check.
         // The new schema ID sorts first, so a check that only sampled the first rows would see only migrated rows.
-        let failing = Arc::new(Failing(avro.serde(0), AtomicI64::new(3 * KEYS + 700)));
+        let failing = Arc::new(FailingSerde(avro.serde(0), AtomicI64::new(3 * KEYS + 700)));
         assert!(
-            failure(&cluster, app(dir.path()), counting(failing))
+            run_until_error(&cluster, app(dir.path()), counting(failing))
                 .await?
                 .message()
                 .contains("interrupted")
         );
-        assert!(logged() > before);
+        assert!(changelog_length() > before);
         assert_eq!(
             counts(&cluster, app(dir.path()), counting(avro.serde(0)), KEYS).await?,
             [2]
@@ -124,7 +124,7 @@ async fn counts_continue_after_an_interrupted_migration_over_several_commits() -
 }
 
 #[tokio::test]
-async fn a_change_that_would_restart_counts_stops_the_application_and_can_be_undone() -> Outcome {
+async fn a_serde_that_cannot_read_stored_keys_stops_the_application_and_can_be_reverted() -> Outcome {
     let [(_, json), (_, avro)] = Format::all();
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir()?);
     let app = || application(dir.path());
@@ -132,7 +132,7 @@ async fn a_change_that_would_restart_counts_stops_the_application_and_can_be_und
     send(&cluster, 100)?;
     assert_eq!(counts(&cluster, app(), counting(avro.serde(0)), 100).await?, [1]);
     send(&cluster, 100)?;
-    let error = failure(&cluster, app(), counting(json.serde(0))).await?;
+    let error = run_until_error(&cluster, app(), counting(json.serde(0))).await?;
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
     assert!(
         error.message().contains("cannot be converted") && error.message().contains("counts"),
