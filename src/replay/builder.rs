@@ -1,4 +1,4 @@
-//! [`Replay`]: its settings, and the start of its threads.
+//! The [`Replay`] builder. It holds the settings of a replay, starts the replay's threads and creates the report.
 use std::{
     collections::BTreeMap,
     io::IsTerminal,
@@ -34,14 +34,15 @@ const MIN_MEMORY_BYTES: usize = 1 << 20;
 /// Opens an output, given the topology and the dead-letter topic.
 type OpenSink = Box<dyn FnOnce(&Topology, Option<&str>) -> Result<Box<dyn Sink>> + Send>;
 
-/// The default number of threads beyond the number of cores. Each step waits for its slowest thread, and with more
-/// threads than cores the scheduler evens out their work.
+/// By default, a replay runs this many more threads than there are cores. The threads work in steps, and each step
+/// waits for the slowest thread. With more threads than cores, the OS scheduler evens out their work.
 const SPARE_THREADS: usize = 4;
 
 /// Runs a topology over finite inputs, without a broker.
 ///
-/// For a topology with [`EventTime::ordered`](crate::prelude::EventTime::ordered), each output partition equals that
-/// of a live run with exactly-once and no record cache. The rows and their order do not depend on the number of threads.
+/// If the topology uses [`EventTime::ordered`](crate::prelude::EventTime::ordered), each output partition receives the
+/// same records as in a live run with exactly-once and no record cache. The number of threads does not affect the rows
+/// or their order.
 ///
 /// ```
 /// use millstream::{prelude::*, replay::{MemoryInput, MemoryOutput, Replay}};
@@ -107,8 +108,9 @@ impl Replay {
 
     /// Adds the input of a source topic. Its rows pass through the serdes and the timestamp extractor of the source.
     ///
-    /// Their types are those of the source, with or without its `Option`. A key of `()` is null, and `Vec<u8>` for both
-    /// key and value means serialized rows.
+    /// The key and value types of the input must match the types of the source. An `Option` in a source type may be
+    /// omitted. The key type `()` means null keys. If both types are `Vec<u8>`, the rows are treated as already
+    /// serialized.
     pub fn input(mut self, topic: &str, input: impl Input) -> Self {
         self.sources.push(Source::new(&self.topology, topic, input));
         self
@@ -125,8 +127,8 @@ impl Replay {
         self
     }
 
-    /// Sets the number of partitions of all source and sink topics. Use that of the live topics. Tasks run in parallel,
-    /// one per partition. Default: 1.
+    /// Sets the number of partitions of all source and sink topics. Use the partition count of the live topics. There
+    /// is one task per partition, and tasks run in parallel. Default: 1.
     pub fn partitions(mut self, count: i32) -> Self {
         self.partitions.default = count;
         self
@@ -158,13 +160,14 @@ impl Replay {
         self
     }
 
-    /// Sets the memory for stores, sorting and buffers, beyond which they use the temporary directory. Default: 256 MiB.
+    /// Sets the memory budget for stores, sorting and buffers. Data beyond the budget is written to the temporary
+    /// directory. Default: 256 MiB.
     pub fn memory_bytes(mut self, bytes: usize) -> Self {
         self.memory_bytes = bytes;
         self
     }
 
-    /// Sets where the replay creates its temporary directory, which it deletes at the end. Default: that of the system.
+    /// Sets the parent of the replay's temporary directory, which is deleted at the end. Default: `std::env::temp_dir`.
     pub fn temporary_directory(mut self, parent: impl Into<PathBuf>) -> Self {
         self.temporary_directory = parent.into();
         self
@@ -183,8 +186,8 @@ impl Replay {
         self
     }
 
-    /// Lets async operators make their calls, on a tokio runtime of the replay. Otherwise such a topology is an error,
-    /// because a call for an old record may have an effect, or return what was not known then.
+    /// Allows async operators to make their calls, on a tokio runtime that the replay starts. By default, an async
+    /// operator is an error: a call for an old record may have side effects, or return data that was not known then.
     pub fn allow_async_calls(mut self) -> Self {
         self.allows_calls = true;
         self
@@ -196,7 +199,7 @@ impl Replay {
         self
     }
 
-    /// Sets the number of rows of a round, so that tests can show that results do not depend on it.
+    /// Limits how many input rows are processed together, so that tests can show that results do not depend on it.
     #[doc(hidden)]
     pub fn round_rows(mut self, rows: usize) -> Self {
         self.round_rows = rows.max(1);
@@ -306,7 +309,8 @@ impl Replay {
             rank: resources.plan.topic(&source.topic).unwrap_or_default(),
             handlers: resources.handlers.clone(),
             sort_bytes,
-            // Sorted runs last until the end, so they must not use up the memory for batches.
+            // The sorter keeps its sorted runs until the input ends. It has its own spool, which writes directly to
+            // disk, so that the runs do not use up `MemoryShare::Batches`.
             spool: Spool::new(resources.directory.path().into(), 0),
             now_ms: resources.now_ms,
             cut_over: None,

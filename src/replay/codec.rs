@@ -12,7 +12,7 @@ use crate::{
 /// Converts the keys or the values of rows.
 pub(super) enum Codec<T> {
     Plain(SharedSerde<T>),
-    /// The topology declares `Option<T>`, and the row has `T`, because its key and value are already optional.
+    /// The topology declares `Option<T>`, but the input or output uses `T`. A `Row` already wraps it in an `Option`.
     Nullable(SharedSerde<Option<T>>),
     /// The rows have `()` as their key.
     NoKey,
@@ -24,7 +24,8 @@ pub(super) fn raw_serdes() -> TopicSerdes {
     TopicSerdes::new(&bytes, &bytes)
 }
 
-/// Returns the codecs of the first serdes that match `K` and `V`. `Vec<u8>` for both matches any topic.
+/// Returns the key and value codecs of the first entry of `declared` whose types match `K` and `V`. If `K` and `V` are
+/// both `Vec<u8>`, they match any topic.
 pub(super) fn codecs<K: 'static, V: 'static>(topic: &str, declared: &[TopicSerdes]) -> Result<(Codec<K>, Codec<V>)> {
     let no_key = || (TypeId::of::<K>() == TypeId::of::<()>()).then_some(Codec::NoKey);
     let fit = |serdes: &TopicSerdes| Some((Codec::of(&serdes.key).or_else(no_key)?, Codec::of(&serdes.value)?));
@@ -97,7 +98,7 @@ impl<T: 'static> Codec<T> {
     }
 }
 
-/// Creates the error for a topic that the topology does not read or write, with a list of those that it does.
+/// Creates the error for a topic that the topology does not read or write. The message lists the `known` topics.
 pub(super) fn unknown_topic<'a>(topic: &str, verb: &str, known: impl Iterator<Item = &'a str>) -> Error {
     let known: std::collections::BTreeSet<String> = known.map(|name| format!("`{name}`")).collect();
     let list = match known.is_empty() {

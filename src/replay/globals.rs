@@ -1,4 +1,4 @@
-//! Fills the global stores of a replay, between the steps in which tasks read them.
+//! Fills the global stores of a replay. The stores are updated only while no task is running.
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use super::{
@@ -78,7 +78,7 @@ impl<'a> Globals<'a> {
         }
     }
 
-    /// Makes the rows so far visible to the tasks.
+    /// Commits the rows that have been applied so far, which makes them visible to the tasks.
     pub(super) fn publish(&mut self) -> Result<()> {
         match std::mem::take(&mut self.has_changes) {
             true => self.state.commit().map_err(state_failed),

@@ -1,5 +1,6 @@
-//! Collects the records that a task writes, by topic and partition. Each record gets the *stamp* (the position in the
-//! order of all input) of the work that caused it. The module `plan` defines lanes.
+//! Collects the records that a task writes, by topic and partition. Each record inherits the *stamp* of the input
+//! record or time-driven work that caused it. A stamp is a position in the order of all input. A *lane* is a set of
+//! inputs of one sub-topology that are processed together.
 use std::{
     cell::{Cell, RefCell},
     sync::Arc,
@@ -19,19 +20,20 @@ use crate::{
     task::{Sticky, partition_of},
 };
 
-/// Rows of one writer for a topic.
+/// The rows that one task or input has written to one topic.
 pub(super) struct Batch {
     pub(super) topic: usize,
-    /// The partition for the task that reads the topic, or `None` for the topic's output, which gets all partitions.
+    /// The partition whose task receives the rows. `None` if the rows go to the topic's `Output`, for all partitions.
     pub(super) partition: Option<i32>,
     pub(super) rows: Run,
 }
 
-/// The open batches of a writer.
+/// The batches that are still being filled.
 #[derive(Default)]
 pub(super) struct Outbox {
     batches: Vec<Batch>,
-    /// Indexes into `batches`, by topic: first the batch for the topic's output, then one per partition.
+    /// Indexes into `batches`, by topic and then by slot. Slot 0 has the batch for the topic's `Output`, and slot n + 1
+    /// has the batch for partition n.
     positions: Vec<Vec<Option<usize>>>,
 }
 
@@ -68,10 +70,10 @@ impl Outbox {
 
 /// A topic that a sink writes to.
 struct Target {
-    /// The index of the topic in the plan, or `None` if it is chosen per record and has no output.
+    /// The index in `Plan::topics`. `None` for a dynamically chosen topic that is not in the plan.
     topic: Option<usize>,
     partitions: i32,
-    /// The writer number of each lane. Empty if no sink names the topic.
+    /// For each lane, the number that identifies the lane as a writer of this topic. Empty for a dynamic topic.
     writers: Vec<u16>,
     sticky: Cell<Sticky>,
 }
@@ -83,7 +85,7 @@ pub(super) struct ReplayCollector {
     partition: i32,
     sinks: Vec<Target>,
     dynamic: RefCell<FxHashMap<Box<str>, Target>>,
-    /// The stamp and the lane of the current work.
+    /// The stamp and the lane index of the record or time-driven work that the task is processing.
     current: Cell<(u128, usize)>,
     pub(super) outbox: RefCell<Outbox>,
     /// The number of records for topics that have neither a reader nor an output.

@@ -1,8 +1,10 @@
-//! Decides which rows may share a round if records return to their task, as in a foreign-key join. The module `rounds`
-//! defines rounds and lanes.
+//! Decides which input rows may be processed in the same round. A *round* is a run of input rows that is processed
+//! completely before the next round starts. A *lane* is a set of inputs of a sub-topology that are processed together.
 //!
-//! Such a task runs its lanes one after another. A row in an earlier lane would overtake the rows that the later lane has
-//! yet to process, and the join would discard their results as outdated.
+//! In a foreign-key join, records return to their task through a second lane, and the task runs its lanes one after
+//! another. If two updates of a key were in one round, the first lane would process both before the second lane
+//! received any response. The second update would *overtake* the first, whose result the join would discard as
+//! outdated.
 use rustc_hash::FxHashSet;
 
 use super::packed::RawRow;
@@ -12,17 +14,17 @@ use crate::dsl::{engine::Topology, fnv};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RoundSharing {
     Anywhere,
-    /// The rows change only the state of their own key, so they may overtake rows of this kind that have other keys.
+    /// Each row changes only the state of its own key. Such rows may share a round if their keys are all different.
     AmongOtherKeys,
-    /// Each row needs its own round, because it may update a key twice. The join can then repeat its subscription,
-    /// which no later row may overtake.
+    /// Each row needs a round of its own, because the row may update a key twice. The join may then send its
+    /// subscription again, and no later row may overtake that subscription.
     Alone,
 }
 
 /// Returns the restriction on each lane's input rows, or `None` if time-driven work could overtake a row.
 ///
-/// `lanes` has each lane with its sub-topology, in the order in which they run. `upstream` lists the lanes that write
-/// to each lane, and has no cycle.
+/// `lanes` lists the pairs of lane index and sub-topology ID, in the order in which the lanes run. `upstream[i]` lists
+/// the lanes that write to lane `i`. These edges have no cycle.
 pub(super) fn round_sharing_by_lane(
     topology: &Topology,
     lanes: &[(usize, u32)],

@@ -1,10 +1,11 @@
-//! Serialized rows, packed into buffers so that they cross threads and reach the disk without an allocation each.
+//! Packs many serialized rows into one buffer, so that rows move to another thread or to disk without per-row
+//! allocation.
 use crate::dsl::{
     engine::{HeaderSource, RawHeaders, RawRecord},
     prelude::Headers,
 };
 
-/// The size at which a buffer is passed on.
+/// The size at which a buffer counts as full, and is sent to another thread or to the spool.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
 /// The byte offsets of the fields in a packed row, which starts with its length.
@@ -22,6 +23,7 @@ pub(super) struct NewRow<'a> {
     pub(super) stamp: u128,
     pub(super) timestamp: i64,
     pub(super) partition: i32,
+    /// Identifies the row's writer: the writer's number for this topic, and the partition of the writing task.
     pub(super) writer: [u16; 2],
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
@@ -53,7 +55,7 @@ impl NewRow<'_> {
 pub(crate) struct RawRow<'a>(&'a [u8]);
 
 impl<'a> RawRow<'a> {
-    /// Returns the row at the start of `bytes`, unless they are empty.
+    /// Returns the row at the start of `bytes`, or `None` if `bytes` is empty.
     #[inline]
     pub(super) fn first(bytes: &'a [u8]) -> Option<Self> {
         bytes.get(..usize::from_ne_bytes(*bytes.first_chunk()?)).map(Self)
@@ -89,7 +91,7 @@ impl<'a> RawRow<'a> {
         [WRITER, WRITER + 2].map(|at| u16::from_ne_bytes(self.field(at)))
     }
 
-    /// Returns the row as a record without a topic or an offset. The timestamp is the row's, not the extractor's.
+    /// Returns the row as a record without a topic or an offset. The timestamp extractor has not been applied.
     #[inline]
     pub(crate) fn record(&self) -> RawRecord<'_> {
         let mut rest = &self.0[PARTS..];
@@ -131,6 +133,7 @@ fn write_part(part: Option<&[u8]>, out: &mut Vec<u8>) {
     out.extend_from_slice(part.unwrap_or_default());
 }
 
+/// Reads one length-prefixed part. Returns `None` at the end of the row, and `Some(None)` for a null part.
 #[inline]
 fn read_part<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let (length, after) = rest.split_first_chunk()?;

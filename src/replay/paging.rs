@@ -1,11 +1,12 @@
 //! Chooses the size of the rounds. A *round* is a run of input rows that is processed completely before the next one
 //! starts.
 //!
-//! Short rounds stay in memory, and each task has its own part of the row cache. Once the rows in use exceed the cache, nearly
-//! every read goes to RocksDB. The rounds then become long and are buffered on disk, and the tasks of a thread use its part of the
-//! cache in turns. A task thus reads and writes each row once per round instead of once per record.
+//! At first, rounds are short and stay in memory, and the row cache is divided among all tasks. If the working set
+//! outgrows the cache, nearly every read goes to RocksDB. The replay then switches to long rounds, which are buffered
+//! on disk. In a long round, each task in turn borrows the whole cache of its thread. A task thus reads and writes each
+//! store row once per round, instead of once per record.
 
-/// The size at which a round ends.
+/// The size of a round, or the size limit at which a round ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RoundSize {
     pub(super) rows: usize,
@@ -30,7 +31,7 @@ pub(super) struct Paging {
     limit: RoundSize,
     /// The number of database reads so far.
     reads: u64,
-    /// The number of recent reads beyond one per `ROWS_PER_READ` input rows.
+    /// The recent database reads in excess of the allowance, which is one read per `ROWS_PER_READ` input rows.
     excess: u64,
 }
 
@@ -48,8 +49,8 @@ impl Paging {
         self.limit
     }
 
-    /// Returns whether a round counts as long. One that ended early does not, because it is not worth emptying the
-    /// caches for.
+    /// Returns whether a round is processed as a long round. Returns false for a round that ended before it reached
+    /// `SHORT_ROUND`, because so few rows do not justify emptying the row caches.
     pub(super) fn is_long(&self, round: RoundSize) -> bool {
         self.limit != SHORT_ROUND && round.reaches(SHORT_ROUND)
     }

@@ -1,6 +1,7 @@
 //! Lays out a replay: its topics, their partitions, the tasks, and the order in which lanes run.
 //!
-//! A lane is a set of inputs of one sub-topology that are processed together in event-time order.
+//! A *lane* is a set of inputs of one sub-topology that are processed together in event-time order. A *round* is a run
+//! of input rows that passes through all lanes before the next round starts.
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use rustc_hash::FxHashMap;
@@ -17,7 +18,7 @@ use crate::{
     runtime::{patterns::Patterns, topology::describe},
 };
 
-/// A stamp has 16 bits for the partition.
+/// The sort key of a row (its stamp) has 16 bits for the partition number.
 const MAX_PARTITIONS: i32 = u16::MAX as i32;
 
 /// The partition counts of the topics that the topology does not create.
@@ -44,7 +45,7 @@ pub(super) struct Topic {
     pub(super) partitions: i32,
     /// The lane or the global stores that read the topic, and the source that declares it.
     pub(super) reader: Option<(Reader, TopicRef)>,
-    /// An index into the outputs.
+    /// The index of the topic's `Output`, in the order in which the outputs were added.
     pub(super) output: Option<usize>,
     /// The restriction on which rows may share a round with the topic's input rows.
     pub(super) round_sharing: RoundSharing,
@@ -52,7 +53,7 @@ pub(super) struct Topic {
 
 pub(super) struct Lane {
     pub(super) subtopology: u32,
-    /// The tasks of its sub-topology, by partition.
+    /// The range of `Plan::tasks` that belongs to the lane's sub-topology, in partition order.
     pub(super) tasks: Range<usize>,
 }
 
@@ -60,16 +61,16 @@ pub(super) struct Plan {
     pub(super) topology: Topology,
     pub(super) application_id: Arc<str>,
     pub(super) partitions: Partitions,
-    /// All topics. Those that the topology reads come first, in declaration order.
+    /// All topics. The source topics come first, in declaration order.
     pub(super) topics: Vec<Topic>,
     by_name: FxHashMap<Arc<str>, usize>,
-    /// The lanes of the order plan, then one for each other sub-topology.
+    /// The lanes of `Topology::order_plan`, followed by one lane for each sub-topology that is not in that plan.
     pub(super) lanes: Vec<Lane>,
     pub(super) tasks: Vec<TaskId>,
-    /// Groups of lanes that can run at the same time, upstream ones first.
+    /// Each step is a group of lanes that can run in parallel. Upstream steps come first.
     pub(super) steps: Vec<Vec<usize>>,
-    /// Whether records return to a task or a global store that they have already passed through. Only rounds of one row
-    /// keep such records in order.
+    /// Whether records flow back to a task or a global store that they have already passed through. If so, each round
+    /// is limited to one input row, which is the only way to keep the records in order.
     pub(super) has_cycle: bool,
 }
 
@@ -121,7 +122,7 @@ impl Plan {
         self.topology.subtopologies().iter().find(|part| part.id == id)
     }
 
-    /// Returns the topics that a task reads, each with its lane and its source.
+    /// Returns the inputs of a task, each as (index in `topics`, index in `lanes`, source node).
     pub(super) fn inputs_of(&self, task: TaskId) -> Vec<(usize, usize, SourceIndex)> {
         let sources = self.subtopology(task.subtopology).map_or(&[][..], |part| &part.sources);
         let input = |(index, topic): (usize, &Topic)| match &topic.reader {
@@ -213,7 +214,7 @@ impl Plan {
         }
     }
 
-    /// Derives the partitions of repartition topics as a broker does.
+    /// Creates the tasks. The partition counts of repartition topics are derived in the same way as on a broker.
     fn add_tasks(&mut self, patterns: &Patterns) -> Result<()> {
         let read = self
             .topics
@@ -226,7 +227,7 @@ impl Plan {
             let topic = &self.topics[self.topic(name)?];
             (!matches!(topic.reader, Some((_, TopicRef::Internal(_))))).then_some(topic.partitions)
         };
-        // A layout has tasks only once its internal topics exist.
+        // `configure` returns tasks only if the internal topics exist. The first call finds their partition counts.
         let created = layout::configure(&description, external).missing;
         let internal = |name: &str| Some(created.iter().find(|topic| topic.name == name)?.partitions);
         let layout = layout::configure(&description, |name| external(name).or_else(|| internal(name)));
@@ -244,7 +245,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the lanes that write to a topic, each with whether it comes from the order plan, which has no cycle.
+    /// Returns the lanes that write to a topic. The flag is true if the edge is part of the acyclic `order_plan`.
     fn writers(&self, topic: &Topic) -> Vec<(usize, bool)> {
         let declared = topic.reader.iter().map(|(_, declared)| declared);
         let planned = declared.flat_map(|topic| self.topology.order_plan().writers_of(topic));

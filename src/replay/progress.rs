@@ -1,4 +1,4 @@
-//! The counts of a replay: on a terminal while it runs, and in its report.
+//! The row counts of a replay. They are shown on the terminal while the replay runs, and returned in its report.
 use std::{
     fmt,
     io::{Write, stderr},
@@ -25,7 +25,7 @@ pub struct Report {
     pub late: u64,
     /// The rows and records that were dropped for another reason, such as an error that a handler skipped or a null key.
     pub skipped: u64,
-    /// The results for topics without an output, and those that an output left out.
+    /// The results that were not written, because their topic has no output or because the output omitted them.
     pub left_out: u64,
     /// The duration of the replay.
     pub elapsed: Duration,
@@ -62,7 +62,7 @@ impl Progress {
         self.sources.iter().map(|source| count(source).load(Relaxed)).sum()
     }
 
-    /// Rewrites one line of the standard error until `running` is closed, then erases it.
+    /// Keeps a progress line on standard error up to date. Erases the line and returns when `running` is closed.
     pub(super) fn show(&self, running: &Receiver<()>) {
         let mut width = 0;
         // Write errors are ignored, because a closed terminal must not fail the replay.
@@ -81,8 +81,8 @@ impl Progress {
         let total = |source: &SourceProgress| {
             (source.read.load(Relaxed).saturating_mul(1_000_000)).checked_div(source.millionths.load(Relaxed))
         };
-        // The percentage counts delivered rows, because an input that needs sorting is read long before it is
-        // processed.
+        // The percentage is based on the rows that have left the sorter, not on the rows read. An input that needs
+        // sorting is read completely long before it is processed.
         let total: Option<u64> = self.sources.iter().map(total).sum();
         let percent = total.and_then(|total| (delivered * 100).checked_div(total));
         let percent = percent

@@ -1,4 +1,4 @@
-//! What the threads of a replay share: the stores' engine, the temporary directory and the memory budgets.
+//! The resources that the threads of a replay share: the state engine, the temporary directory and the memory budgets.
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -13,16 +13,16 @@ use crate::{
     state::{StateEngine, StateError, TaskState},
 };
 
-/// The shares of the memory budget, in sixteenths.
+/// The purposes among which the memory budget is divided.
 #[derive(Clone, Copy)]
 pub(super) enum MemoryShare {
     Databases,
     RowCaches,
     Uncommitted,
     Sorting,
-    /// Rows between two tasks.
+    /// Rows that one task has written and the next task has not received yet.
     Batches,
-    /// Rows that a task has received.
+    /// Rows that a task has received but not yet processed.
     Held,
 }
 
@@ -44,11 +44,11 @@ pub(super) struct Resources {
     pub(super) engine: StateEngine,
     pub(super) spool: Spool,
     pub(super) memory_bytes: usize,
-    /// The number of tasks with stores, and one for the global stores.
+    /// The number of state databases: one for each task with stores, plus one if there are global stores.
     pub(super) databases: usize,
     pub(super) is_on_disk: bool,
     pub(super) always_evicts: bool,
-    /// The real time at the start.
+    /// The wall-clock time at which the replay started.
     pub(super) now_ms: i64,
     // Declared after the engine, so that the directory is deleted only after the engine has closed its files.
     pub(super) directory: TemporaryDirectory,
@@ -78,12 +78,12 @@ impl Resources {
         }
     }
 
-    /// Returns whether a task's uncommitted writes must move to its database, given that `tasks` tasks share the
-    /// budget.
+    /// Returns whether a task must commit because its uncommitted writes exceed its part of the memory budget. The
+    /// budget is divided evenly among `tasks` tasks.
     #[inline]
     pub(super) fn must_commit(&self, graph: &TaskGraph, tasks: usize) -> bool {
-        // More than half of `uncommitted_bytes` accounts for the copies that a commit makes. They exceed the budget
-        // only during the commit.
+        // `uncommitted_bytes` is halved, because more than half of it is an allowance for the copies that a commit
+        // makes. These copies may exceed the budget, but they exist only during the commit.
         self.always_evicts
             || (graph.state().uncommitted_bytes() / 2).saturating_mul(tasks)
                 > MemoryShare::Uncommitted.of(self.memory_bytes)
@@ -96,7 +96,7 @@ pub(super) fn state_failed(error: StateError) -> Error {
         .caused_by(error)
 }
 
-/// A directory that exists only once it is needed, and is deleted with all its content.
+/// A directory that is created on first use. Dropping this value deletes the directory with all its content.
 pub(super) struct TemporaryDirectory(PathBuf);
 
 impl TemporaryDirectory {

@@ -2,7 +2,8 @@
 //! that is processed completely before the next one starts. A *lane* is a set of inputs of one sub-topology that are
 //! processed together. Rows are ordered by their *stamp*, which sorts by event time first.
 //!
-//! Batches are delivered in the order of their tasks, and only between steps, so threads cannot affect a result.
+//! A round runs in *steps*. Each step runs a group of independent lanes in parallel. The output of a step is delivered
+//! only after the step has ended, and in task order, so thread timing cannot affect a result.
 use std::{sync::Arc, thread::Scope};
 
 use super::{
@@ -38,12 +39,12 @@ pub(super) struct Rounds<'scope> {
     readers: Vec<ReaderThread<'scope>>,
     /// The outputs, each with its rows of the current round.
     writers: Vec<(WriterThread<'scope>, Vec<Run>)>,
-    /// The worker of the calling thread, which runs tasks too, so that a single-threaded replay needs no channel for
-    /// jobs.
+    /// The calling thread also runs tasks, with this worker. A single-threaded replay therefore sends no jobs through a
+    /// channel.
     worker: Worker<'scope>,
     workers: Vec<WorkerThread<'scope>>,
     globals: Option<Globals<'scope>>,
-    /// The batches that wait for each partition of each lane.
+    /// The batches that have not been processed yet, indexed by lane and then by partition.
     inboxes: Vec<Vec<Vec<Batch>>>,
     /// The number of batches in `inboxes`.
     waiting: usize,
@@ -116,7 +117,8 @@ impl<'scope> Rounds<'scope> {
                 self.paging.after_round(self.size, reads);
             }
         };
-        // Close the windows stage by stage, because the results of one stage are input to the next.
+        // Close the windows one stage at a time. An operator's stage is the number of topics upstream of it, and the
+        // results of one stage are input to the next.
         while let Some(stage) = self.statuses.iter().map(|status| status.open_stage).min()
             && stage < u32::MAX
             && closes_windows
@@ -127,8 +129,8 @@ impl<'scope> Rounds<'scope> {
         Ok(self.close()?)
     }
 
-    /// Returns the lowest stamp among the inputs, the index of its reader, and whether the row is for a global store. A
-    /// global row precedes all other rows with the same time.
+    /// Finds the input whose next row has the lowest stamp. Returns (stamp, index in `readers`, whether the row is for
+    /// a global store). A row for a global store precedes all other rows with the same time.
     #[inline]
     fn next_row(&self) -> Option<(u128, usize, bool)> {
         let is_global = |index: usize| {
@@ -149,7 +151,8 @@ impl<'scope> Rounds<'scope> {
         first.map(|index| (lowest, index, is_global(index)))
     }
 
-    /// Applies the global rows at the round's first timestamp, and collects the other rows up to the next global one.
+    /// Reads the rows of the next round. Rows for global stores are applied immediately, but only at the start of a
+    /// round. Such a row with a later time ends the round.
     fn read_round(&mut self) -> Result<Round> {
         let (mut times, mut rows, mut bytes) = (Vec::new(), 0, 0);
         let mut keys = RoundKeys::default();
@@ -212,7 +215,7 @@ impl<'scope> Rounds<'scope> {
         Ok(())
     }
 
-    /// Runs the tasks of these lanes that have records or, in the first pass, may have due work.
+    /// Runs each task of these lanes that has input. The first pass also runs tasks that may have time-driven work.
     fn step(&mut self, round: &Arc<Round>, lanes: &[usize], is_first_pass: bool) -> std::result::Result<(), Failure> {
         let (threads, until) = (self.workers.len() + 1, time_of(round.limit));
         let is_long = self.paging.is_long(self.size) || self.resources.always_evicts;

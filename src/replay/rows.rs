@@ -1,4 +1,4 @@
-//! The interface between a replay or a warm start and its files.
+//! The traits through which a replay or a warm start reads and writes rows, for example in files.
 use crate::{
     dsl::prelude::{Headers, Topology},
     error::{Error, Result},
@@ -14,7 +14,7 @@ pub struct Row<K, V> {
     pub value: Option<V>,
     /// Milliseconds since the epoch.
     pub timestamp: i64,
-    /// The partition. If an input gives none, the key selects it.
+    /// The partition. If an input row has `None`, the partition is chosen by the hash of the key.
     pub partition: Option<i32>,
     /// The headers.
     pub headers: Headers,
@@ -37,7 +37,7 @@ impl<K, V> Row<K, V> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RowOrder {
-    /// The rows are in time order. One that is not is an error.
+    /// The rows are in time order. A row that is out of order is an error.
     #[default]
     Sorted,
     /// The rows are sorted by time before they are processed. Rows with equal times keep their order.
@@ -72,7 +72,7 @@ pub trait Input: Send + 'static {
     /// Describes where the last row came from, such as `payments.csv, line 7`.
     fn position(&self) -> String;
 
-    /// Returns the share of the input that has been read, from 0 to 1, if it is known.
+    /// Returns the fraction of the input that has been read, from 0 to 1, if it is known.
     fn progress(&self) -> Option<f64> {
         None
     }
@@ -82,14 +82,14 @@ pub trait Input: Send + 'static {
         RowOrder::Sorted
     }
 
-    /// Goes back to the first row, and returns whether it could. If an operator fails, the replay then reads the input
-    /// again to add the [`position`](Self::position) of the row to the error.
+    /// Rewinds to the first row. Returns `false` if the input does not support this. After an operator has failed, the
+    /// replay rewinds the input to find the failed row, and adds its [`position`](Self::position) to the error.
     fn rewind(&mut self) -> bool {
         false
     }
 }
 
-/// A destination of rows. If it is dropped before [`commit`](Self::commit), it must leave nothing that looks complete.
+/// A destination of rows. If it is dropped before [`commit`](Self::commit), its partial result must not look complete.
 pub trait Output: Send + 'static {
     /// The type of the keys.
     type Key: 'static;
@@ -104,13 +104,13 @@ pub trait Output: Send + 'static {
         Ok(())
     }
 
-    /// Writes one row. Returns `false` if the output leaves it out on purpose.
+    /// Writes one row. Returns `false` if the output deliberately omits the row.
     ///
     /// # Errors
     /// Any error ends the replay.
     fn write(&mut self, row: Row<Self::Key, Self::Value>) -> Result<bool>;
 
-    /// Makes the rows durable, after the last one.
+    /// Makes the rows durable. It is called once, after the last row.
     ///
     /// # Errors
     /// Any error ends the replay.

@@ -1,4 +1,4 @@
-//! Turns the serialized rows of a topic into those of a typed [`Output`].
+//! Deserializes the rows of a sink topic and writes them to a typed [`Output`].
 use std::sync::Arc;
 
 use super::{
@@ -17,7 +17,7 @@ use crate::{
 
 /// A type-erased [`Output`].
 pub(super) trait Sink: Send {
-    /// Writes packed rows. Returns how many the output wrote, and how many it left out.
+    /// Writes packed rows. Returns the number of rows that the output wrote, and the number that it omitted.
     fn write(&mut self, rows: &[u8]) -> Result<(u64, u64)>;
     fn flush(&mut self) -> Result<()>;
     fn commit(&mut self) -> Result<()>;

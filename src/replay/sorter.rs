@@ -5,12 +5,13 @@ use super::{
 };
 use crate::error::Result;
 
-/// An external sort: rows beyond the budget go to the spool in sorted runs, which are merged at the end.
+/// An external merge sort. Whenever the rows exceed `memory_bytes`, they are sorted and moved to the `Spool` (a
+/// temporary file) as one run. The runs are merged at the end.
 pub(super) struct Sorter {
     spool: Spool,
     memory_bytes: usize,
     rows: Vec<u8>,
-    /// The stamp and the position of each row.
+    /// The stamp of each row, and the row's byte offset in `rows`.
     index: Vec<(u128, usize)>,
     runs: Vec<Run>,
 }

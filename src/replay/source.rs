@@ -36,22 +36,23 @@ use crate::{
 
 /// The number of rows between two updates of the progress.
 const PROGRESS_ROWS: u64 = 1024;
-/// The writer ID of input rows, which no task has.
+/// The writer ID of input rows. It differs from the writer ID of every task.
 const WRITER: [u16; 2] = [u16::MAX, 0];
 
 /// How a [`Source`] is read.
 pub(crate) struct SourceSettings {
     pub(crate) application_id: Arc<str>,
     pub(crate) partitions: i32,
-    /// The position of the topic among the sources, which orders rows of equal time across topics.
+    /// The index of the topic among the source topics. It breaks ties between rows of different topics with equal
+    /// times.
     pub(crate) rank: usize,
     /// The error handlers. Unreadable rows go to the deserialization handler.
     pub(crate) handlers: Arc<Handlers>,
-    /// The memory for sorting, beyond which rows go to the spool.
+    /// The memory budget for sorting. Rows beyond the budget are moved to `spool`.
     pub(crate) sort_bytes: usize,
     pub(crate) spool: Spool,
     pub(crate) now_ms: i64,
-    /// The cut-over of a warm start. Rows from this event time on are left out.
+    /// In a warm start, the event time at which the live topic takes over. Rows at or after this time are skipped.
     pub(crate) cut_over: Option<i64>,
 }
 
@@ -65,7 +66,7 @@ pub(crate) struct SourceProgress {
     pub(crate) delivered: AtomicU64,
     /// The fraction of the input that has been read, in millionths, or 0 if it is unknown.
     pub(crate) millionths: AtomicU64,
-    /// Makes the reader fail soon, even during a sort.
+    /// Set this to make `Source::read` return an error soon, even while it is collecting rows to sort.
     pub(crate) is_cancelled: AtomicBool,
 }
 
@@ -103,7 +104,8 @@ impl Source {
         })
     }
 
-    /// Passes every row to `deliver`, in the order of stamp time, partition and position in the input.
+    /// Passes every row to `deliver`, ordered by the time in its stamp, then by partition, then by position in the
+    /// input.
     pub(crate) fn read(
         &mut self,
         settings: &SourceSettings,
@@ -129,8 +131,8 @@ impl Source {
                         read += 1;
                         continue;
                     };
-                    // Rows with equal times are ordered by partition, so they are complete only once a later time is
-                    // read.
+                    // Rows with equal times must be sorted by partition. The sorter can therefore be drained only when
+                    // a row with a later time shows that no more rows of the previous time will follow.
                     if reader.order == RowOrder::Sorted && reader.time > before && sorter.exceeds(CHUNK_BYTES) {
                         sorter.drain(&mut deliver)?;
                     }
@@ -151,7 +153,7 @@ impl Source {
         sorter.drain(&mut deliver)
     }
 
-    /// Returns the position of the row with this stamp. The input is read again, so that no row has to carry its position.
+    /// Returns the `Input::position` of the row with this stamp. Rows do not carry a position, so the input is reread.
     pub(super) fn position_of(&mut self, stamp: u128, settings: &SourceSettings) -> Option<String> {
         if rank_of(stamp) != Some(settings.rank) || !self.input.rewind() {
             return None;
@@ -190,7 +192,7 @@ struct Reader {
     order: RowOrder,
     /// The last valid event time.
     time: i64,
-    /// The stamps and the highest event time of each partition.
+    /// For each partition, the generator of its stamps and its highest event time so far.
     partitions: Vec<(SourceStamps, i64)>,
 }
 
@@ -229,7 +231,7 @@ impl Reader {
             return Err(source.failed(&what).advised("give the topic its number of partitions"));
         };
         let record = row.record();
-        // A row counts as written at its timestamp.
+        // For the timestamp extractor, the wall-clock time is the row's own timestamp.
         self.graph.replay_at(row.timestamp);
         let topic = Some(&*source.topic);
         let time = self
@@ -246,7 +248,8 @@ impl Reader {
             let what = format!("the row is {} ms older than the one before it", self.time - time);
             return Err(source.failed(&what).advised(UNSORTED_ADVICE));
         }
-        // A row without a valid time is ordered after its predecessor. The task drops it or calls a handler.
+        // A row without a valid time is ordered directly after the previous row. Its task later drops the row or calls
+        // a handler.
         if time >= 0 {
             (self.time, *partition_time) = (time, time.max(*partition_time));
         }
@@ -288,7 +291,7 @@ fn bad_time(source: &Source, what: &str) -> Error {
         .advised("give each row a time in milliseconds since 1970, or correct the source's timestamp extractor")
 }
 
-/// The current row, in reused buffers.
+/// The current row in serialized form, in reused buffers. In `key` and `value`, the flag is false for null.
 #[derive(Default)]
 struct Encoded {
     key: (bool, Vec<u8>),

@@ -1,5 +1,5 @@
-//! Sequences of packed rows that move to a temporary file beyond a memory budget, and their merge by stamp. A row's
-//! *stamp* is its position in the order of all input.
+//! Queues of packed rows (*runs*) that spill to a temporary file when they exceed a memory budget. Runs can be merged
+//! by *stamp*, which is a row's position in the order of all input.
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque, binary_heap::PeekMut},
@@ -15,7 +15,7 @@ use crate::{
     runtime::spill::temporary_file,
 };
 
-/// The memory budget and the file that runs share. Clones share them too.
+/// A memory budget and a temporary file that several runs share. Clones refer to the same budget and file.
 #[derive(Clone)]
 pub(crate) struct Spool(Arc<Mutex<SpoolState>>);
 
@@ -145,7 +145,7 @@ impl Run {
         Ok(&mut self.last)
     }
 
-    /// Removes and returns the first chunk of rows, which is empty at the end.
+    /// Removes and returns the first chunk of rows. Returns an empty chunk if the run is empty.
     pub(super) fn take_chunk(&mut self) -> Result<Vec<u8>> {
         match self.full.pop_front() {
             Some(chunk) => chunk.load(),
@@ -164,8 +164,9 @@ impl Run {
 /// Merges runs by stamp. For equal stamps, the row of the earlier run comes first.
 #[derive(Default)]
 pub(super) struct MergedRuns {
-    /// Each run with its first chunk and the position in it.
+    /// Each run with its current chunk and the byte offset of the next row in that chunk.
     runs: Vec<(Run, Vec<u8>, usize)>,
+    /// A min-heap with the stamp of each run's next row, and the run's index in `runs`.
     heads: BinaryHeap<Reverse<(u128, usize)>>,
     /// The size of the row that was returned last.
     returned: usize,

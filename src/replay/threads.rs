@@ -24,7 +24,8 @@ use crate::{
     task::order::replay::Round,
 };
 
-/// The capacity of a channel in chunks. It holds more than a round, so that readers and writers work during one.
+/// The capacity of a channel, in chunks. It exceeds one short round of input (see `paging`), so reader and writer
+/// threads keep working while the tasks process a round.
 const CHANNEL_CHUNKS: usize = 128;
 
 /// A thread whose panic becomes an error.
@@ -140,7 +141,8 @@ impl Drop for ReaderThread<'_> {
 
 /// An output, whose rows another thread deserializes and writes.
 pub(super) struct WriterThread<'scope> {
-    /// `None` marks the end of the rows. If the channel closes without it, the thread drops the output unflushed.
+    /// Sending `None` ends the rows. If the channel closes before that, the thread drops the output without flushing
+    /// it.
     chunks: SyncSender<Option<Vec<u8>>>,
     chunk: Vec<u8>,
     thread: Thread<'scope, Box<dyn Sink>>,
@@ -184,7 +186,7 @@ impl<'scope> WriterThread<'scope> {
         self.chunks.send(Some(chunk)).map_err(|_| self.thread.failure())
     }
 
-    /// Returns the output once it has been flushed.
+    /// Sends the remaining rows, waits until the thread has flushed the output, and returns the output.
     pub(super) fn finish(mut self) -> Result<Box<dyn Sink>> {
         self.send()?;
         self.chunks.send(None).map_err(|_| self.thread.failure())?;

@@ -1,5 +1,5 @@
-//! The tasks of one thread. A task stays on the thread that opened it. The module `rounds` defines rounds, lanes and
-//! stamps.
+//! Runs the tasks of one replay thread. A task stays on the thread that opened it. Input is processed in *rounds* of
+//! consecutive rows. A *lane* is a set of a task's inputs, and a *stamp* is a row's position in the order of all input.
 use std::{rc::Rc, sync::Arc, thread, time::Duration};
 
 use super::{
@@ -25,21 +25,21 @@ use crate::{
 /// The longest wait for an async call. A completed call wakes the thread earlier.
 const CALL_WAIT: Duration = Duration::from_millis(50);
 
-/// One round of one lane of a task.
+/// A request to run one lane of one task for the current round.
 pub(super) struct Job {
     pub(super) task: usize,
     pub(super) lane: usize,
     pub(super) batches: Vec<Batch>,
-    /// Whether the round is long, so that the task borrows the row cache of its thread; see [`paging`](super::paging).
+    /// In a long round, the task borrows the whole row cache of its thread; see [`paging`](super::paging).
     pub(super) is_long: bool,
 }
 
 /// The state of a task after a job.
 #[derive(Clone, Copy)]
 pub(super) struct TaskStatus {
-    /// A lower bound for the time at which the task has time-driven work, such as a timer or a closing window.
+    /// The task has no time-driven work, such as a timer or a closing window, before this time.
     pub(super) due: i64,
-    /// The first stage with an open window, or `u32::MAX`.
+    /// The lowest stage with an open window, or `u32::MAX`. An operator's stage is the number of topics upstream of it.
     pub(super) open_stage: u32,
     pub(super) dropped: DroppedRecords,
     pub(super) left_out: u64,
@@ -49,7 +49,7 @@ pub(super) struct TaskStatus {
 /// The error that ends a replay.
 pub(super) struct Failure {
     pub(super) error: Error,
-    /// The stamp of the record that an operator has failed on. It identifies the input row that led to the record.
+    /// The stamp of the record on which an operator failed. It identifies the input row that led to the record.
     pub(super) stamp: Option<u128>,
 }
 
@@ -65,7 +65,7 @@ pub(super) type JobResult = (usize, std::result::Result<(TaskStatus, Vec<Batch>)
 struct OpenTask {
     task: ReplayTask,
     collector: Rc<ReplayCollector>,
-    /// The topic of each input.
+    /// For each input of the task, the index of its topic in `Plan::topics`.
     topics: Vec<usize>,
 }
 
@@ -129,7 +129,7 @@ impl<'a> Worker<'a> {
         }
         let (resources, threads) = (self.resources, self.threads);
         if job.is_long {
-            // The budget of a row cache includes its uncommitted rows.
+            // A row cache also holds the uncommitted rows, so the task receives both budgets.
             let bytes =
                 MemoryShare::RowCaches.of(resources.memory_bytes) + MemoryShare::Uncommitted.of(resources.memory_bytes);
             task.graph().state().lend_row_cache(bytes / threads);

@@ -1,4 +1,5 @@
-//! Builds an instance's control service, state updater and stream threads as sans-I/O state machines.
+//! Builds the sans-I/O state machines of an instance: its stream threads and the *services* that they share. The
+//! services are group membership (`Control`), the state updater and, in a classic group, the group leader.
 //!
 //! [`super::spawn`] drives them on OS threads, and the simulator drives them directly.
 
@@ -54,7 +55,8 @@ pub(crate) struct Blueprint {
     pub(crate) topology: Topology,
     /// The topology description that is sent to the group coordinator.
     pub(crate) description: Arc<TopologyDescription>,
-    /// The manifest to record once the instance has a task.
+    /// The topology manifest that is still to be written to Kafka. It is written once the instance has been assigned a
+    /// task.
     pub(crate) unrecorded: Option<super::deployment::UnrecordedManifest>,
     pub(crate) compact_offsets: bool,
     pub(crate) patterns: Arc<Patterns>,
@@ -87,7 +89,7 @@ impl Blueprint {
         all.fold(output, Output::with_dead_letter_topic)
     }
 
-    /// Creates a consumer whose unreadable partitions show in the metrics and in `stall()`.
+    /// Creates a consumer that reports the partitions it cannot read to the metrics and to `KafkaStreams::stall`.
     pub(super) fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let mut consumer = self.cluster.consumer_of(&self.config.application_id, config, waker)?;
         consumer.report_failures_to(self.metrics.registry.read_failures.clone());
@@ -95,7 +97,7 @@ impl Blueprint {
     }
 }
 
-/// The wakers of the services, supplied by their driver.
+/// The wakers of the services. The caller that drives the services (OS threads or the simulator) supplies them.
 pub(crate) struct ServiceWakers {
     pub(crate) control: Arc<dyn Waker>,
     pub(crate) updater: Arc<dyn Waker>,
@@ -216,7 +218,7 @@ pub(crate) struct StreamThreadFactory {
 enum Stage {
     Starting,
     Running(Box<StreamThread>),
-    /// The thread has failed and is replaced at this time.
+    /// The stream thread has failed. Its replacement starts at this monotonic time.
     AwaitingReplacement(Duration),
     Finished,
 }
@@ -345,7 +347,8 @@ impl StreamThreadFactory {
         Ok(StreamThread::new(cx, consumer, output, group, link, now))
     }
 
-    /// The lookup blocks the stream thread briefly, like that of a sink's partitions. Only large records need it.
+    /// Returns a function that reads a topic's `max.message.bytes`. The request blocks the stream thread briefly, as
+    /// the lookup of a sink topic's partition count does. It is needed only for large records.
     fn limit_lookup(&self) -> LimitLookup {
         const TIMEOUT: Duration = Duration::from_secs(2);
         let (cluster, client_id) = (self.blueprint.cluster.clone(), format!("{}-admin", self.name));
@@ -364,7 +367,8 @@ impl StreamThreadFactory {
 
     fn producer_factory(&self) -> ProducerFactory {
         let b = &self.blueprint;
-        // A replacement aborts the open transaction of its predecessor by using the same ID. No application ID contains `@`.
+        // A replacement thread reuses the transactional ID, which aborts its predecessor's open transaction. The `@`
+        // prevents collisions with the IDs of other applications, because no application ID contains it.
         let instance = match &b.config.group.instance_name {
             Some(name) => format!("@{name}"),
             None => b.engine.process_id().to_owned(),
@@ -398,8 +402,9 @@ impl StreamThreadFactory {
         let shared = Arc::new(MemberShared::default());
         let config = MemberConfig {
             group_id: b.config.application_id.clone(),
-            // The ID is stable across a crash. Rejoining with it reclaims the tasks immediately, whereas a new ID would
-            // wait for the old session to expire. The state directory lock ensures that no other live process uses it.
+            // The member ID stays the same after a crash, so the restarted thread reclaims its tasks immediately. With
+            // a new ID, it would wait for the old session to expire. The state directory lock ensures that no other
+            // live process uses the ID.
             member_id: format!("{}{}", member_prefix(&b.config, b.engine.process_id()), self.index + 1),
             process_id: b.engine.process_id().to_owned(),
             topology: b.description.clone(),

@@ -11,7 +11,7 @@ struct Tokio {
     start: Instant,
 }
 
-/// Uses the runtime of the calling task.
+/// Creates a `CallRuntime` on the caller's tokio runtime.
 pub(crate) fn on_current_runtime() -> Arc<CallRuntime> {
     CallRuntime::new(current_executor())
 }
@@ -33,7 +33,7 @@ impl Spawn for Tokio {
     }
 
     fn sleep_until(&self, deadline: Duration) -> BoxFuture<()> {
-        // A call that uses up the task's cooperative budget must still time out.
+        // `unconstrained` lets the timeout fire even if the call has used up tokio's cooperative scheduling budget.
         Box::pin(tokio::task::unconstrained(tokio::time::sleep(
             deadline.saturating_sub(self.now()),
         )))

@@ -1,7 +1,8 @@
 //! A cheap clock for time checks between records.
 //!
-//! User functions can be arbitrarily slow, so a round must check the time after each record. Reading the system clock
-//! that often would be a significant cost, so a thread reads it only after a tick.
+//! User functions can be arbitrarily slow, so a stream thread must check the time after each record. Reading the system
+//! clock that often is expensive. Instead, the supervisor thread periodically increments a counter (a *tick*), and a
+//! stream thread reads the system clock only if the counter has changed.
 
 use std::{
     sync::{
@@ -13,16 +14,16 @@ use std::{
 
 use crate::clock::Clock;
 
-/// The time source of a stream thread within a round.
+/// The time source of a stream thread while it processes records.
 pub(crate) trait CoarseClock: Send + Sync {
-    /// Returns the monotonic time if there has been a tick since the last call. `seen_ticks` is the caller's tick
-    /// count, initially 0.
+    /// Returns the monotonic time if there has been a tick since the last call. The caller keeps `seen_ticks` between
+    /// calls, starting at 0, and this method updates it.
     fn now_if_ticked(&self, seen_ticks: &mut u64) -> Option<Duration>;
 
     /// Returns the exact monotonic time. Too expensive to call for each record.
     fn now(&self) -> Duration;
 
-    /// Returns the time of the last tick in milliseconds, if there are ticks.
+    /// Returns the shared time of the last tick in milliseconds, or `None` if this clock does not tick.
     fn coarse_ms(&self) -> Option<&Arc<AtomicU64>> {
         None
     }

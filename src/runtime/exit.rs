@@ -1,12 +1,12 @@
 //! Stops the running instances when the process exits without closing them.
 //!
-//! `exit` destroys RocksDB's static objects while other threads continue, and a thread that then uses one aborts.
+//! `exit` destroys RocksDB's static objects while other threads still run. Using RocksDB after that aborts the process.
 use std::{
     sync::{Arc, Mutex, Once, PoisonError, Weak},
     time::{Duration, Instant},
 };
 
-/// Bounds the wait for a thread that is blocked, or that has itself called `exit`.
+/// The longest wait for the instances to stop. A thread that is blocked, or that called `exit` itself, never stops.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) type Kill = dyn Fn() + Send + Sync;
@@ -17,7 +17,7 @@ static RUNNING: Mutex<Vec<Weak<Kill>>> = Mutex::new(Vec::new());
 pub(super) fn guard(kill: impl Fn() + Send + Sync + 'static) -> Arc<Kill> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        // Hooks run in reverse order. RocksDB must register its own first, so that its threads stop after ours.
+        // Exit hooks run in reverse order. RocksDB must register its hook first, so that its threads stop after ours.
         crate::state::initialize_rocksdb();
         shutdown_hooks::add_shutdown_hook(stop_all);
     });

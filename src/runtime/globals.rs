@@ -1,7 +1,7 @@
 //! The global thread, which loads and updates the global stores.
 //!
-//! It reads every partition of the global topics without joining a group. Stream threads wait until it has reached the
-//! end offsets found at start-up; after that it follows the topics.
+//! The thread reads every partition of the global topics without joining a group. Stream threads wait until it has
+//! reached the end offsets that it found at start-up. It then keeps applying new records.
 //!
 //! Rows and offsets are committed together, so a restart resumes where the last run stopped. An error stops the
 //! instance, because its joins would otherwise use increasingly stale rows.
@@ -72,7 +72,7 @@ impl Globals {
         self.reader.get()
     }
 
-    /// Stops the global thread once the stores have no more readers.
+    /// Stops the global thread. Call this only after all threads that read the global stores have stopped.
     pub(super) fn stop(&self) {
         self.stop.store(true, SeqCst);
         if let Some(waker) = self.waker.get() {
@@ -98,13 +98,14 @@ struct Clients {
 
 enum Stage {
     Starting,
-    /// Looking up the partitions and their offsets.
+    /// Looking up the partitions and their offsets. Holds the time of the first attempt.
     Opening(Clients, Duration),
     /// Loading up to the initial end offsets. Holds the time of the last progress.
     Loading(Box<GlobalStoreLoader>, Clients, Duration),
     /// Following the topics. Holds the time of the next check for new partitions.
     Following(Box<GlobalStoreLoader>, Clients, Duration),
-    /// Waiting for shutdown, because readers may still be using the stores.
+    /// Waiting for shutdown, because other threads may still read the stores. The flag is true if the stores are
+    /// corrupt.
     Failed(Option<Box<GlobalStoreLoader>>, bool),
     Finished,
 }
@@ -211,8 +212,8 @@ impl GlobalRunner {
         Ok(Next::Again)
     }
 
-    /// Stops the instance regardless of the handler's result, which can only escalate to stopping the whole
-    /// application.
+    /// Stops the instance. The uncaught exception handler cannot have the global thread replaced. It can only choose to
+    /// stop the whole application.
     fn fail(&mut self, error: Error) {
         let b = &self.factory.blueprint;
         tracing::error!(error = %error, "the global thread has failed");

@@ -1,12 +1,12 @@
 //! Computes the *horizon* of an ordered topology: the event time up to which an idle source partition is complete.
 //!
-//! If any task has seen a record of time T, then all records up to T are in their partitions `max_delay` later. T and
-//! the end offsets at that moment are the horizon. Tasks publish the highest time they have seen in their offset
-//! metadata. The order therefore depends neither on the clocks of the instances nor on the age of the data, and a
-//! partition that cannot be read is never mistaken for an idle one.
+//! Suppose that some task has seen a record with time T. Producers are assumed to lag by at most `max_delay`, so after
+//! that delay all records up to T are in their partitions. The horizon is then T, with the end offsets at that moment.
+//! Tasks share the highest time they have seen through their offset metadata. The order thus depends neither on the
+//! instances' clocks nor on the age of the data, and an unreadable partition is never mistaken for an idle one.
 //!
-//! A source connector with a backlog or an outage breaks that assumption, so its topic has a horizon of its own, which
-//! does not pass the watermark that the source has committed.
+//! A source connector can lag by more than `max_delay`, because of a backlog or an outage. Its topic therefore has its
+//! own horizon, which never exceeds the watermark that the connector has committed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -61,7 +61,7 @@ impl Horizons {
     }
 }
 
-/// Connects the stream threads with the tracker.
+/// The state that the stream threads share with `HorizonTracker`. They report event times and read the horizons.
 pub(crate) struct SharedHorizon {
     max_seen_ms: AtomicI64,
     current: Mutex<Arc<Horizons>>,
@@ -97,14 +97,15 @@ pub(crate) struct HorizonTracker {
     by_connector_topic: BTreeMap<String, i64>,
     group: Box<dyn GroupClient>,
     partitions: Vec<TopicPartition>,
-    /// The bounds of the repartition topics from before ordering was enabled, until they have been checked.
+    /// The start and end offsets of repartition topics from before ordering was enabled. Checked once for unread
+    /// records.
     unordered_bounds: Option<Vec<(TopicPartition, (i64, i64))>>,
-    /// `None` while a request for the committed offsets is in flight.
+    /// When to fetch the committed offsets next. `None` while that request is in flight.
     probe_at: Option<Duration>,
     step_at: Duration,
     refresh_at: Duration,
     max_seen_ms: i64,
-    /// When `max_seen_ms` last increased, if it was close to the wall clock then.
+    /// When `max_seen_ms` last increased. `None` unless the input was *live* then, that is, close to the wall clock.
     live_at: Option<Duration>,
     /// Future horizon times, and when each takes effect.
     upcoming: VecDeque<(i64, Duration)>,
@@ -192,7 +193,7 @@ impl HorizonTracker {
         Next::WaitUntil(self.step_at)
     }
 
-    /// Fetches the highest times seen by the tasks of other instances.
+    /// Fetches the group's committed offsets. Their metadata has the highest event time that each task has seen.
     fn probe(&mut self, now: Duration) {
         while let Some((_, response)) = self.group.poll() {
             self.probe_at = Some(now + PROBE_INTERVAL - INTERVAL);
@@ -217,8 +218,7 @@ impl HorizonTracker {
         }
     }
 
-    /// Detects the end of the warm start. It waits for all tasks of the application, because a query may need any of
-    /// them.
+    /// Ends the warm start once all tasks of the application have processed their history. A query may need any task.
     fn follow_warm_start(&self, committed: &[OffsetToCommit]) {
         if !self.state.awaits_history() {
             return;
@@ -260,7 +260,7 @@ impl HorizonTracker {
         }
     }
 
-    /// Returns the time up to which input is complete `max_delay` from now.
+    /// Returns the event time up to which all input will be complete after `max_delay` has passed.
     fn target(&mut self, now: Now) -> i64 {
         let settings = self.topology.event_time();
         let (slack, delay) = (settings.ordering_slack().unwrap_or_default(), settings.producer_delay());
@@ -269,8 +269,8 @@ impl HorizonTracker {
             let is_live = slack > delay && Duration::from_millis(now.wall_ms.abs_diff(max_seen_ms)) <= slack;
             self.live_at = is_live.then_some(now.elapsed);
         }
-        // Advance with the clock after live input. Otherwise the first record after a pause would be further ahead of
-        // the other writers than the slack allows.
+        // After live input, let the horizon advance with the clock. Otherwise, after a pause, the first record would be
+        // further ahead of the other tasks' event time than the ordering slack allows.
         let live = self
             .live_at
             .map(|at| round_down(max_seen_ms + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
@@ -286,7 +286,8 @@ impl HorizonTracker {
         topics.filter_map(time_of).collect()
     }
 
-    /// Returns `None` while a topic is missing, which its tasks report.
+    /// Fetches the end offsets and builds the horizons. Returns `None` if a topic is missing; its tasks report that
+    /// error.
     fn look_up(&mut self, admin: &mut dyn Admin) -> cluster::Result<Option<Horizons>> {
         let plan = self.topology.order_plan();
         let name = |topic: &TopicRef| topic.full_name(&self.application_id);
@@ -334,7 +335,7 @@ impl HorizonTracker {
     }
 }
 
-/// Rounds down a clock-driven time, because each advance costs a marker from every writer to every partition.
+/// Rounds a time down to a coarse step. Each advance makes every task send a marker to every repartition partition.
 fn round_down(time: i64, tolerance: Duration) -> i64 {
     time - time % (tolerance.as_millis() / 8).clamp(100, 1000) as i64
 }

@@ -18,9 +18,9 @@ use crate::{
 /// A group event for a stream thread. Events are handled in order.
 #[derive(Debug)]
 pub(crate) enum ToThread {
-    /// Commit and close these tasks, then acknowledge the remaining ones.
+    /// Commit and close these tasks, then acknowledge with the list of tasks that are still owned.
     Revoke(TaskLists),
-    /// Create these additional tasks, then acknowledge all owned ones.
+    /// Create these additional tasks, then acknowledge with the list of all owned tasks.
     Assign(TaskLists),
     /// Drop all tasks, then acknowledge an empty list.
     Lost,
@@ -57,8 +57,8 @@ pub(crate) struct ThreadLink {
 }
 
 impl ThreadLink {
-    /// Publishes the member's identity. Call it before sending the events of the same step: a thread may commit as soon
-    /// as it is assigned tasks, and must not once it has lost them.
+    /// Publishes the identity with which the member commits. Call it before sending the events of the same step. A
+    /// thread may commit as soon as it is assigned tasks, and it must not commit after it has lost them.
     pub(crate) fn publish(&self, identity: Option<GroupIdentity>, settled: bool) {
         if self.shared.publish(identity, settled) {
             self.waker.wake();

@@ -7,15 +7,15 @@ use crate::cluster::{Admin, ClusterError, Isolation, TopicId, TopicPartition};
 
 type Result<T> = std::result::Result<T, ClusterError>;
 
-/// The responses for one batch of tasks of one sub-topology. It must be created after their committed offsets have arrived,
-/// because an earlier end offset may lack the last transaction of a previous owner.
+/// Caches the responses for a batch of tasks of one sub-topology. Create it only after the tasks' committed offsets
+/// have arrived. An end offset that was fetched earlier could miss the last transaction of a previous owner.
 #[derive(Default)]
 pub(super) struct Lookups {
     /// The partitions of the tasks in the batch.
     batch: Vec<i32>,
     counts: BTreeMap<Vec<String>, Vec<(String, i32)>>,
     ids: BTreeMap<Vec<String>, Vec<Option<TopicId>>>,
-    /// Keyed by whether only committed records count.
+    /// The start and end offset of each partition. The flag in the key is true for `Isolation::ReadCommitted`.
     bounds: BTreeMap<(bool, TopicPartition), (i64, i64)>,
 }
 
@@ -37,7 +37,8 @@ impl Lookups {
         cached(&mut self.ids, topics, || admin.topic_ids(topics, REQUEST_TIMEOUT))
     }
 
-    /// Returns first and end offsets. The request also covers the same topics for the rest of the batch.
+    /// Returns the start and end offsets. The same request prefetches these topics' offsets for the batch's other
+    /// tasks.
     pub(super) fn offsets(
         &mut self,
         admin: &mut dyn Admin,
@@ -49,12 +50,13 @@ impl Lookups {
             .iter()
             .any(|partition| !self.bounds.contains_key(&key(partition)))
         {
-            // A topic may have been recreated, so its ID must be at least as recent as its offsets.
+            // Fetch the topic IDs again after the offsets, so that a topic that was recreated in between is noticed.
             self.ids.clear();
             let mut all = partitions.to_vec();
             all.extend(partitions.iter().flat_map(|own| self.siblings(own)));
             let bounds = match admin.offsets(&all, isolation, REQUEST_TIMEOUT) {
-                // A partition without a leader must fail only its own task.
+                // Retry without the other tasks' partitions, so that a partition without a leader fails only its own
+                // task.
                 Err(_) if all.len() > partitions.len() => {
                     self.batch.clear();
                     admin.offsets(partitions, isolation, REQUEST_TIMEOUT)?
@@ -69,8 +71,8 @@ impl Lookups {
             .collect())
     }
 
-    /// Returns the same topic's partitions for the other tasks of the batch. A source topic can have fewer partitions
-    /// than its sub-topology has tasks.
+    /// Returns the partitions of `own`'s topic that the other tasks of the batch read. Partitions that do not exist are
+    /// omitted: a source topic can have fewer partitions than its sub-topology has tasks.
     fn siblings(&self, own: &TopicPartition) -> impl Iterator<Item = TopicPartition> {
         let known = self.counts.values().flatten().find(|(topic, _)| **topic == *own.topic);
         let count = known.map_or(i32::MAX, |(_, count)| *count);

@@ -1,7 +1,7 @@
 //! Drives the sans-I/O state machines with threads, clocks and I/O.
 //!
-//! Each thread calls a `step(now)` method that returns what to wait for, so the simulator can run them all on one
-//! thread.
+//! Each thread repeatedly calls the `step(now)` method of a state machine, which returns when to call it again. The
+//! simulator can therefore run all of them on a single thread.
 //! - [`stream`] threads own their tasks, and fetch, process, punctuate and commit.
 //! - The [`updater`] opens, restores and closes databases, so that running tasks never wait for another task's I/O.
 //! - The [`globals`] thread loads the global stores before the stream threads start, then keeps them up to date.

@@ -1,6 +1,6 @@
 //! Requests the creation of missing output topics at start-up.
 //!
-//! Producers never request automatic creation: it would recreate a deleted changelog without compaction.
+//! Producers do not request automatic topic creation, because it would recreate a deleted changelog without compaction.
 use std::time::Duration;
 
 use super::topology::external_names;
@@ -9,7 +9,7 @@ use crate::dsl::engine::Topology;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks the brokers to create missing output topics. A failure is only logged, because a sink may never get a record.
+/// Asks the brokers to create missing output topics. A failure is only logged, because the topic may never be written.
 pub(crate) fn request(topology: &Topology, admin: &mut dyn Admin) {
     let sinks = topology.subtopologies().iter().flat_map(|s| &s.sinks);
     let mut topics: Vec<String> = external_names(sinks).collect();

@@ -17,7 +17,7 @@ const KAFKA_INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_s
 struct Pattern {
     subtopology: u32,
     source: SourceIndex,
-    /// Anchored to match the whole name.
+    /// The regular expression, anchored so that it must match the whole topic name.
     whole: Regex,
 }
 
@@ -25,7 +25,7 @@ struct Pattern {
 #[derive(Debug)]
 pub(crate) struct Patterns {
     patterns: Vec<Pattern>,
-    /// Topics that another source or a global store reads by name.
+    /// Topics that no pattern matches: those that are read by name, Kafka's internal topics and the manifest topic.
     named: BTreeSet<String>,
     /// The prefix of the application's internal topics.
     prefix: String,

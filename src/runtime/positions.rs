@@ -1,5 +1,5 @@
-//! Tracks the changelog offsets of local state, so that a classic group's leader can assign tasks to where their state
-//! is.
+//! Tracks the changelog offsets of the local state. In a classic group, members report them when they join, so that the
+//! leader can assign each task to the instance that has its state.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use crate::{
     state::{StoreIndex, TaskDatabase},
 };
 
-/// Written by the state updater, and read by the control thread for each join.
+/// The offsets of this process. The state updater writes them, and the control thread reads them for each join.
 #[derive(Debug, Default)]
 pub(crate) struct Positions {
     known: Mutex<KnownPositions>,
@@ -56,12 +56,11 @@ impl Positions {
         self.state_scan_done.store(true, SeqCst);
     }
 
-    /// Sets the active stateful tasks of a member.
     pub(crate) fn set_active(&self, member: u64, tasks: Vec<TaskId>) {
         self.known().running.insert(member, tasks);
     }
 
-    /// Returns the positions for a member's subscription. An active task is reported only by its own member.
+    /// Returns the positions for a member's subscription. Tasks that are active on another local member are omitted.
     pub(crate) fn reported_by(&self, member: u64) -> Vec<(TaskId, Position)> {
         let known = self.known();
         let mut reported: BTreeMap<TaskId, Position> = known

@@ -1,8 +1,8 @@
-//! Chooses the group protocol of an instance that has no setting for it.
+//! Chooses between the streams and the classic group protocol if `group_protocol` is not set.
 //!
-//! The choice depends only on the existing group and the brokers' features. The coordinator supplies both, so instances
-//! that start together agree. A group keeps its protocol while it is empty, so neither a broker upgrade nor an outage
-//! changes it.
+//! An existing group keeps its protocol even while it is empty, so neither a broker upgrade nor an outage changes it. A
+//! new group uses the streams protocol if the brokers support it. The group coordinator supplies both facts, so
+//! instances that start together make the same choice.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) struct ProtocolChoice {
 }
 
 impl ProtocolChoice {
-    /// Chooses a protocol, and retries for `timeout`.
+    /// Chooses a protocol. Requests that fail with a retriable error are repeated until `timeout` has passed.
     pub(crate) fn new(
         startup: &Startup<'_>,
         cluster: &dyn Cluster,

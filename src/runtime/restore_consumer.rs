@@ -1,8 +1,8 @@
 //! The consumer that restores stores.
 //!
-//! A changelog is always read with `read_committed`, because an earlier version may have used exactly-once and aborted
-//! updates. The topic of a source table is read with the isolation level of processing, or the restored table would
-//! differ from the processed one.
+//! A changelog is always read with `read_committed`, because an earlier version may have used exactly-once and left
+//! aborted records. A table that is restored from its source topic uses the application's isolation level instead.
+//! Otherwise the restored table would differ from the table that processing built.
 
 use std::{collections::BTreeSet, sync::Arc};
 

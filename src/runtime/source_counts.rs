@@ -29,7 +29,8 @@ impl SourceCounts {
         counts.map(|(_, count)| *count).max().unwrap_or(0)
     }
 
-    /// Creates the check that the joined records of a task are in the expected partition.
+    /// Creates a task's `Placement`. It samples the input records of joins, and checks that each sampled record is in
+    /// the partition that its key hashes to.
     pub(super) fn placement(&self, subtopology: &Subtopology, partition: i32) -> Placement {
         let joined = subtopology
             .copartition_groups
@@ -44,7 +45,8 @@ impl SourceCounts {
         Placement::new(partition, partitions, &subtopology.copartition_groups)
     }
 
-    /// Warns, once per process, that a join misses records.
+    /// Warns, once per process, that a join misses records because the source with index `other` is partitioned
+    /// differently.
     pub(super) fn warn_misplaced(&self, subtopology: &Subtopology, (correctly_placed, other): (usize, usize)) {
         let name = |source: usize| match subtopology.sources.get(source) {
             Some(TopicRef::External(name) | TopicRef::Pattern(name)) => name.to_string(),

@@ -1,8 +1,8 @@
 //! Decides whether a table is restored from its source topic or from a changelog.
 //!
-//! The topology alone does not determine this: after the source-table optimisation is switched off, a table is still
-//! restored from its source topic until a task has backfilled the changelog. The [`TableMarker`] in the committed
-//! offsets decides.
+//! The topology alone does not determine this. After the source-table optimisation is switched off, the new changelog
+//! is empty. The table is still restored from its source topic until a task has *backfilled* the changelog with its
+//! rows. A [`TableMarker`] in the offset metadata records which of the two topics holds the table.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,8 +20,8 @@ use crate::{
     task::{CommittedMetadata, LoggedStores, TableMarker},
 };
 
-/// The metadata entry in a task's database that lists the topic of each store's checkpoint, as one
-/// `<store> <topic>` per line.
+/// The name of a metadata entry in a task's database. It has one line `<store> <topic>` per store, which names the
+/// topic that the store's checkpoint refers to.
 const STORE_TOPICS: &str = "store-topics";
 
 /// One partition of a table that is filled from a source topic.
@@ -29,11 +29,11 @@ pub(crate) struct SourceTable {
     pub(super) replay: Replay,
     /// The committed offset of the source partition.
     pub(super) processed: i64,
-    /// The marker to commit.
+    /// The marker that the task writes into its offset metadata.
     pub(super) marker: TableMarker,
     /// The changelog partition that has to be backfilled, and its end offset.
     pub(super) backfill: Option<(TopicPartition, i64)>,
-    /// Whether the previous marker already named the source topic.
+    /// Whether the last committed marker already said that the table is restored from the source topic.
     was_in_source: bool,
 }
 
@@ -69,7 +69,7 @@ pub(super) fn warn_of_missing_standbys(topology: &Topology, config: &StreamsConf
 }
 
 impl OpenedTask {
-    /// Returns the checkpointed offset of a store, unless it refers to a source topic.
+    /// Returns the checkpointed changelog offset of a store. Returns `None` if it is restored from a source topic.
     pub(super) fn changelog_position(&self, store: StoreIndex) -> Option<i64> {
         let of_source = in_source(&self.tables).any(|table| table.replay.store == store);
         self.database.offset(store).filter(|_| !of_source)
@@ -107,7 +107,8 @@ impl UpdaterParts {
             {
                 let changelog = partition_of(changelog.full_name(&self.application_id).into());
                 let (_, end) = self.bounds_of(&changelog)?;
-                // Earlier releases and Kafka Streams write no marker: they have processed records, and logged none.
+                // Earlier releases and Kafka Streams write no marker. An empty changelog shows that they used the
+                // source.
                 backfill = (found.in_source || end == 0).then_some((changelog, end));
             }
             let in_source = store.changelog.is_none() || backfill.is_some();
@@ -179,8 +180,8 @@ impl UpdaterParts {
             .advised("leave reuse_table_source_topics off, or accept the loss of those rows with topology_changes(TopologyChanges::Always)"))
     }
 
-    /// Wipes the stores that were last updated from another topic, because the optimisation was switched or the task ID
-    /// belonged to another sub-topology.
+    /// Wipes each store whose checkpoint refers to another topic than it is now restored from. This happens if the
+    /// source-table optimisation was switched on or off, or if the task ID belonged to another sub-topology.
     pub(super) fn discard_foreign_rows(
         &mut self,
         task: &str,

@@ -68,7 +68,7 @@ impl ThreadControls {
         self.wake();
     }
 
-    /// Makes the operators of the first stages close all their windows.
+    /// Closes all windows of the operators in the first `stages` stages. A repartition topic starts a new stage.
     pub(crate) fn finish_stages(&self, stages: u32) {
         self.stop.finish_stages(stages);
         self.request_commit();
@@ -92,7 +92,8 @@ pub(crate) struct Instance {
 
 impl Instance {
     pub(crate) fn start(blueprint: Blueprint, clock: Clock) -> Result<Self> {
-        // The calling thread ends after start-up. The threads that it spawns inherit this warning collector.
+        // `Repeats` collects repeated warnings, and logs each once with a count. The calling thread ends after
+        // start-up, but the threads that it spawns inherit the collector.
         let warnings = Repeats::default();
         warnings.install();
         let [control_waker, updater_waker, leader_waker] = [(); 3].map(|()| Arc::new(ThreadWaker::default()));
@@ -178,8 +179,8 @@ impl Instance {
 
     /// Starts a graceful shutdown of a dropped instance, with a time limit.
     ///
-    /// Inside a tokio runtime this does not block. The runtime waits when it shuts down, so a program may drop an
-    /// instance as its last statement.
+    /// Inside a tokio runtime, this does not block. The tokio runtime waits for the shutdown when it is dropped itself,
+    /// so a program may drop an instance as its last statement.
     pub(crate) fn close_in_background(&mut self) {
         let Some(supervisor) = self.supervisor.take() else {
             return;
@@ -219,8 +220,8 @@ impl Instance {
     }
 }
 
-/// A dropped instance that is shutting down. It waits in `Drop`, which runs even if the runtime cancels the blocking
-/// task.
+/// A dropped instance that is shutting down. The wait for its threads is in `Drop`, so that it also happens if tokio
+/// cancels the `spawn_blocking` task.
 struct Closing(Instance);
 
 /// The number of dropped instances in this process that are still shutting down.
@@ -266,13 +267,13 @@ fn log_stall(b: &Blueprint, now: Duration, check_at: &mut Duration) {
 struct StreamThreads {
     assembly: Assembly,
     clock: Clock,
-    /// The threads, by index. Trailing ones may have ended after a scale-down.
+    /// The threads, by index. After a scale-down, the threads with the highest indexes may have ended.
     threads: Vec<JoinHandle<()>>,
     controls: ThreadControls,
 }
 
 impl StreamThreads {
-    /// Starts the stream thread with this zero-based index, which is either new or that of an ended thread.
+    /// Starts the stream thread with this zero-based index. The index is either new, or reused from an ended thread.
     fn spawn(&mut self, index: usize) -> Result<()> {
         let (clock, waker) = (self.clock, Arc::new(ThreadWaker::default()));
         let factory = self.assembly.thread(index, waker.clone());
@@ -326,7 +327,8 @@ impl StreamThreads {
         }
     }
 
-    /// Starts one missing thread, and returns the new count. Surplus threads stop on their own.
+    /// Starts one thread if more than `count` are requested, and returns the new count. Surplus threads stop
+    /// themselves.
     fn adjust(&mut self, count: usize) -> usize {
         let wanted = self.assembly.blueprint.stop.requested_thread_count().unwrap_or(count);
         let is_free = self.threads.get(count).is_none_or(JoinHandle::is_finished);
@@ -356,7 +358,7 @@ fn spawn(name: &str, f: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>
         .map_err(|e| Error::new(ErrorKind::Fatal, "a thread cannot be started").caused_by(e))
 }
 
-/// Steps a machine until it stops, parking in between.
+/// Calls `step` until it returns `Next::Stopped`, and parks the thread between calls as `step` requests.
 fn drive(clock: Clock, waker: &ThreadWaker, mut step: impl FnMut(Now) -> Next) {
     loop {
         let now = clock.now();

@@ -1,5 +1,5 @@
-//! Keeps the records that wait for the other writers of an ordered repartition topic: in memory up to a budget, then in
-//! a temporary file.
+//! Buffers the records of an ordered repartition topic that cannot be processed yet, because another upstream task may
+//! still send earlier records. They are kept in memory up to a budget, and beyond that in a temporary file.
 //!
 //! The file is unlinked immediately and never synced. After a crash the records are read from their topic again.
 

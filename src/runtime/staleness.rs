@@ -1,8 +1,8 @@
 //! Bounds the staleness of a standby replica.
 //!
-//! Reaching the end of a fetch proves nothing, because the response may have waited in a buffer, and an idle changelog
-//! delivers no responses. A replica is complete as of time T once it has reached the offsets that were *requested* at
-//! T.
+//! An empty fetch does not show that a replica is current: the response may be old, and an idle changelog delivers no
+//! responses. Instead, the end offsets are requested periodically, and each result is a *target*. Once a replica has
+//! reached a target that was requested at time T, it is complete as of T.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ const MAX_TARGETS: usize = 32;
 
 type Offsets = Vec<(StoreIndex, i64)>;
 
-/// Offsets to reach, each with the time of its request in milliseconds since the epoch.
+/// The targets that are not reached yet, each with the wall-clock time of its request in milliseconds.
 #[derive(Default)]
 pub(super) struct OffsetTargets {
     pending: VecDeque<(i64, Offsets)>,
@@ -43,7 +43,7 @@ pub(super) struct Staleness {
 }
 
 impl Staleness {
-    /// `requested_ms` must precede the requests for the bounds and limits of `logs`.
+    /// `requested_ms` must be a time from before the offsets in `logs` were requested from the brokers.
     pub(super) fn new(logs: &[Changelog], requested_ms: i64) -> Self {
         let targets = |offsets| OffsetTargets {
             pending: VecDeque::from([(requested_ms, offsets)]),

@@ -18,8 +18,7 @@ use crate::{
     metrics::{BlockedTask, counters::Metrics},
 };
 
-/// How long work may stay uncommitted beyond the commit interval, or a partition unreadable, before it counts as a
-/// stall.
+/// Any wait that lasts longer than this counts as a stall. For uncommitted work, the commit interval is added.
 const STALL_THRESHOLD: Duration = Duration::from_secs(30);
 
 /// A stall: the instance cannot commit its work or read a partition, or a source or sink makes no progress. The instance may
@@ -33,7 +32,7 @@ pub struct Stall {
     pub waits_for: &'static str,
     /// The partitions that cannot be read, the longest failure first.
     pub unreadable: Vec<UnreadablePartition>,
-    /// The tasks whose records wait for a stalled writer of an ordered topic, the longest wait first.
+    /// The tasks that wait for a stalled upstream task of an ordered repartition topic, the longest wait first.
     pub holdups: Vec<BlockedTask>,
     /// Describes the source or sink that has made no progress.
     connector: Option<String>,
@@ -55,7 +54,7 @@ impl Stall {
         }
     }
 
-    /// Combines stalled commits, if there are any, with all other causes of a stall that the metrics show.
+    /// Returns the instance's stall, if any. Combines `commits`, a stream thread's stall, with the causes in `metrics`.
     pub(crate) fn of_instance(commits: Option<Self>, metrics: &Metrics, now: Duration) -> Option<Self> {
         let stall = Self::of(commits, metrics.unreadable());
         let stall = Self::with_blocked_tasks(stall, metrics.blocked_tasks());
@@ -77,7 +76,7 @@ impl Stall {
         })
     }
 
-    /// Adds the waits for ordered writers that have lasted too long.
+    /// Adds to `other` the tasks that have waited too long for an upstream task of an ordered repartition topic.
     fn with_blocked_tasks(other: Option<Self>, mut blocked: Vec<BlockedTask>) -> Option<Self> {
         blocked.retain(|wait| wait.lasting > STALL_THRESHOLD);
         blocked.sort_by_key(|wait| std::cmp::Reverse(wait.lasting));
@@ -86,7 +85,7 @@ impl Stall {
         Some(stall)
     }
 
-    /// Reports a task that has been paused for too long.
+    /// Returns a stall if a task has been paused for too long while its stores flush or compact.
     fn of_pause(lasting: Duration) -> Option<Self> {
         (lasting > STALL_THRESHOLD).then(|| Self::new(lasting, DISK))
     }
@@ -143,7 +142,7 @@ impl fmt::Display for Stall {
 pub(crate) struct ThreadProgress {
     /// When the thread last had no uncommitted work, in monotonic milliseconds, or `u64::MAX` before it has started.
     clean_ms: AtomicU64,
-    /// When the thread was last outside the topology's functions, in the same form.
+    /// When the thread last ran its own loop instead of a user function. The unit and initial value are as above.
     responded_ms: AtomicU64,
     waits_for: Mutex<&'static str>,
 }
@@ -166,8 +165,8 @@ impl ThreadProgress {
         self.responded_ms.store(millis(now), Relaxed);
     }
 
-    /// Returns whether the thread has stopped polling. One that waits for brokers keeps polling, so this one is blocked
-    /// and needs a restart.
+    /// Returns whether the thread has stopped running its loop. A thread that waits for brokers keeps running its loop,
+    /// so a stuck thread is blocked in other code, and the process needs a restart.
     pub(crate) fn is_stuck(&self, now: Duration, commit_interval: Duration) -> bool {
         now.saturating_sub(Duration::from_millis(self.responded_ms.load(Relaxed))) > commit_interval + STALL_THRESHOLD
     }

@@ -60,7 +60,7 @@ struct Standby {
 pub(super) struct Standbys {
     tasks: BTreeMap<TaskId, Standby>,
     probe_at: Duration,
-    /// When the last step began, if it requested the end offsets.
+    /// The start time of the previous step, if that step requested the end offsets. It shows how long the request took.
     probed_at: Option<Duration>,
 }
 
@@ -120,7 +120,8 @@ impl Standbys {
     /// Requests the end offsets of all followed changelogs, if that is due.
     fn probe(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
         if let Some(began) = self.probed_at.take() {
-            // The request blocks, so space it out if the broker is slow, to leave most of the time for restoration.
+            // The request blocks. Wait four times as long as it took, so that a slow broker leaves time for
+            // restoration.
             self.probe_at = began + (now.elapsed.saturating_sub(began) * 4).clamp(PROBE_INTERVAL, PROBE_TIMEOUT * 4);
         }
         if now.elapsed < self.probe_at {
@@ -134,8 +135,7 @@ impl Standbys {
         if replicas.is_empty() {
             return Next::WaitUntil(now.elapsed + IDLE_INTERVAL);
         }
-        // Skip replicas with an unreadable changelog, because one partition without a leader would fail the whole
-        // request.
+        // Skip replicas with an unreadable changelog. One partition without a leader would fail the whole request.
         for unreadable in parts.metrics.unreadable() {
             replicas.retain(|replica| replica.changelogs.iter().all(|(_, log)| *log != unreadable.partition));
         }
@@ -182,7 +182,7 @@ impl Standbys {
     }
 }
 
-/// Advances one replica. Returns no stage once it is closed.
+/// Advances one replica. Returns its next stage, or `None` once it is closed, and when to call again.
 fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (Option<Stage>, Next) {
     let at = |wait: Duration| Next::WaitUntil(now.elapsed + wait);
     match stage {
@@ -195,7 +195,7 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
                 (Some(Stage::Following(Box::new(replica), staleness)), Next::Again)
             }
             Err(e) => {
-                // Usually the active task is still being closed here, or its changelogs are being created.
+                // Usually this instance is still closing the active task, or the changelogs are being created.
                 let wait = if e.kind() == ErrorKind::Retry {
                     SHORT_BACKOFF
                 } else {
@@ -275,7 +275,7 @@ fn follow(
     }
 }
 
-/// Lets source tables advance to the offsets that the active task has committed.
+/// Lets the tables that are restored from a source topic advance to the offsets that the active task has committed.
 fn follow_commits(
     task: TaskId,
     replica: &mut RestoringTask,

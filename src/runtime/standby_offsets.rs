@@ -1,4 +1,4 @@
-//! Polls the committed offsets of source tables for standby tasks, which must not get ahead of the active task.
+//! Polls the committed offsets for standby tasks. A table that is restored from its source topic must not pass them.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -43,8 +43,8 @@ impl StandbyOffsets {
         self.polls.remove(&task);
     }
 
-    /// Returns the committed offsets of the task's source tables and the time of their request, whenever a response has
-    /// arrived. Returns immediately for a task without source tables.
+    /// Once a response has arrived, returns the committed offsets of the tables' source topics and the wall-clock time
+    /// of the request. Returns an empty list immediately if the task has no such table.
     pub(super) fn poll(&mut self, topology: &Topology, task: TaskId, now: Now) -> Option<(Vec<OffsetToCommit>, i64)> {
         let (now, now_ms) = (now.elapsed, now.wall_ms);
         while let Some((id, response)) = self.client.as_mut().and_then(|client| client.poll()) {
@@ -83,7 +83,8 @@ impl StandbyOffsets {
 
     fn send(&mut self, partitions: Vec<TopicPartition>) -> Result<RequestId, ClusterError> {
         let client = self.client.take().map_or_else(&self.connect, Ok)?;
-        // An unstable offset may be behind the state of a task that was active here a moment ago.
+        // Require stable offsets. Otherwise they may be behind the state of a task that was just active on this
+        // instance.
         let request = GroupRequest::FetchOffsets {
             identity: None,
             partitions,

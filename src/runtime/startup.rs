@@ -126,7 +126,7 @@ impl Startup<'_> {
         let mut remover = None;
         self.repeat(|now| {
             let groups = groups.as_mut();
-            // A predecessor that remained in the group would block a new topology until its session times out.
+            // A previous process with our `instance_name` would block a new topology until its session times out.
             if deployment.found_previous_version
                 && remover.is_none()
                 && let Some(name) = &config.group.instance_name
@@ -141,7 +141,7 @@ impl Startup<'_> {
         })
     }
 
-    /// Loads the history, or waits until another instance has.
+    /// Loads the history of a warm start, or waits until another instance has loaded it.
     pub(crate) fn load(
         &self,
         mut warm_start: WarmStart,

@@ -1,8 +1,7 @@
-//! Deletes the local state of unassigned tasks after a delay, because it uses disk space and eventually misses
-//! tombstones.
+//! Deletes the local state of unassigned tasks after a delay. Such state uses disk space, and it eventually becomes
+//! unusable, because compaction removes changelog tombstones that it has not applied.
 //!
-//! The delay runs only while the instance is `Running`, because an instance that loses its tasks in an outage will get
-//! them back.
+//! The delay counts only while the instance is `Running`. Tasks that are lost in an outage usually return afterwards.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -30,7 +29,7 @@ impl StateCleaner {
         }
     }
 
-    /// Scans the state directory if due. `wanted` protects tasks that are about to be opened.
+    /// Scans the state directory if a scan is due. `wanted` returns true for tasks that are about to be opened.
     pub(super) fn step(&mut self, engine: &StateEngine, state: State, wanted: impl Fn(&str) -> bool, now: Now) {
         if now.elapsed < self.next {
             return;

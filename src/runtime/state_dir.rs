@@ -16,8 +16,8 @@ fn keeps_state(topology: &Topology) -> bool {
 
 /// Opens the state directory.
 ///
-/// It also holds the process ID, with which a restarted instance immediately gets its tasks back. An application
-/// without persistent stores can run without it, for example on a read-only disk or beside another instance.
+/// The directory also stores the process ID, which lets a restarted instance reclaim its tasks immediately. Without
+/// persistent stores, the directory is optional: it may be read-only, or locked by another instance.
 #[cfg(feature = "rocksdb")]
 pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
     match StateEngine::rocksdb(&config.state_dir, &config.application_id, config.state_memory_limit()) {
@@ -41,7 +41,7 @@ pub(crate) fn open(_: &StreamsConfig, topology: &Topology) -> Result<StateEngine
     Ok(StateEngine::in_memory())
 }
 
-/// Binds the local state to the cluster ID, because a recreated cluster has none of its changelogs.
+/// Records which cluster the local state belongs to, because a recreated cluster has none of the state's changelogs.
 pub(crate) fn bind_to_cluster(engine: &StateEngine, admin: &mut dyn Admin) -> Result<()> {
     match admin.cluster_id(REQUEST_TIMEOUT) {
         Ok(Some(id)) => engine.belong_to(&id).map_err(directory_error),

@@ -71,7 +71,7 @@ impl fmt::Display for State {
 pub(crate) enum ThreadState {
     /// Has not joined the group yet.
     Starting,
-    /// A member whose tasks are not all running.
+    /// Has joined the group, but not all of its tasks are running yet.
     Rebalancing,
     Running,
     Dead,
@@ -83,7 +83,7 @@ struct Inner {
     threads: Vec<ThreadState>,
     /// Whether the global stores are loaded.
     globals_ready: bool,
-    /// Whether a warm start is not known to be complete.
+    /// True until a warm start is known to have processed all its history. False if there is no warm start.
     awaits_history: bool,
     has_run: bool,
     listeners: Vec<UnboundedSender<State>>,
@@ -243,7 +243,7 @@ impl StateMachine {
     pub(crate) fn listen(&self) -> UnboundedReceiver<State> {
         let (sender, receiver) = unbounded();
         let mut inner = self.lock();
-        // An instance can fail before the caller of `start` has subscribed. No further transition would end the stream.
+        // The instance may have failed before the caller subscribed. Send the final state and end the stream now.
         match inner.state.is_final() {
             true => drop(sender.unbounded_send(inner.state)),
             false => inner.listeners.push(sender),
@@ -266,8 +266,8 @@ impl StateMachine {
         self.changed.notify_waiters();
     }
 
-    /// Enters the final state. The stores must be closed and the state directory unlocked, because an observer may
-    /// restart immediately.
+    /// Enters the final state. Call this only after the stores are closed and the state directory is unlocked, because
+    /// a listener may start a new instance immediately.
     pub(crate) fn end(&self) {
         let failed = self.error().is_some();
         self.transition_to(if failed { State::Error } else { State::NotRunning });

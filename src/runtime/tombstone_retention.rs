@@ -1,4 +1,5 @@
-//! Wipes stores that may have missed tombstones before they are restored, so that no deleted row reappears.
+//! Wipes a store before its restoration if compaction may have removed tombstones that the store has not applied.
+//! Otherwise deleted rows would reappear.
 //!
 //! A topic's `delete.retention.ms` is fetched once, and only if a store may have missed records.
 
@@ -45,7 +46,8 @@ impl TombstoneRetention {
 }
 
 impl UpdaterParts {
-    /// Wipes the stores that may have missed tombstones. If no old rows remain, records the state as complete now.
+    /// Wipes the stores that may have missed tombstones. If no store keeps old rows, resets the age of the state to
+    /// zero.
     pub(super) fn wipe_outdated(
         &mut self,
         task: &str,
@@ -77,7 +79,7 @@ impl UpdaterParts {
                 kept = true;
             }
         }
-        // This must follow the wipe, or a crash in between would leave old rows that count as new.
+        // Do this after the wipe. Otherwise a crash in between would leave old rows with a new timestamp.
         if !kept && !changelogs.is_empty() {
             database.set_whole_at_ms(now_ms).map_err(failed)?;
         }

@@ -7,7 +7,7 @@ use std::{
 
 use crate::cluster::Waker;
 
-/// A waker whose owner can also block within a step.
+/// A `Waker` on which its owner can also block, for example in the middle of a `step` call.
 pub(crate) trait Park: Waker {
     /// Blocks until woken, or for at most `limit`.
     fn wait(&self, limit: Duration);

@@ -1,4 +1,5 @@
-//! Runs an adapter on the executor, and lets a state machine send it commands and poll its replies.
+//! Runs an *adapter*, the `Source` or `Sink` implementation for an external system, as a task on the async executor.
+//! The synchronous state machine of the source or sink sends commands to the task and polls its replies.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -22,7 +23,7 @@ use crate::{
     dsl::engine::calls::Spawn,
 };
 
-/// A call that takes longer has probably lost its connection.
+/// The timeout of each adapter call. A call that takes longer has probably lost its connection.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -176,7 +177,7 @@ pub(super) async fn write(
     let mut lacks_offset = has_published && writer.next_offset().is_none();
     while let Some(records) = port.commands.next().await {
         let written = call(&*executor, writer.write(&records)).await;
-        // Only a write shows that the target stores offsets at all.
+        // Not every target system stores offsets. An offset after a write shows that this target does.
         if lacks_offset && writer.next_offset().is_some() {
             lacks_offset = false;
             tracing::warn!(

@@ -29,9 +29,11 @@ pub(crate) struct CatchUp {
     since_ms: i64,
     admin: Box<dyn Admin>,
     positions: PositionReader,
-    /// The time at which each split last caught up, by its key in the positions topic.
+    /// The time at which each split (a partition of a source) last caught up, by the split's key in the positions
+    /// topic.
     stored: BTreeMap<Vec<u8>, Option<i64>>,
-    /// The offsets to reach. They are looked up only once, so that live input cannot prolong the wait.
+    /// The (start, end) offsets of each partition. They are fetched only once, so that new input cannot prolong the
+    /// wait.
     ends: Option<Vec<(TopicPartition, (i64, i64))>>,
     groups: BTreeMap<String, Box<dyn GroupClient>>,
     waker: Arc<ThreadWaker>,
@@ -88,7 +90,8 @@ impl CatchUp {
                 }
             }
         }
-        // Brokers acknowledge a commit before its records are readable, and the lag would miss them.
+        // Brokers acknowledge a transaction's commit before its records are readable. A lag check that ran now could
+        // miss these records, so wait until the last stable offsets have reached the end offsets.
         let topics = connectors.sources.iter().map(|source| source.endpoint.topic.clone());
         let (partitions, ends): (Vec<_>, Vec<_>) = self.ends(topics, Isolation::ReadUncommitted)?.into_iter().unzip();
         let stable = self

@@ -1,7 +1,8 @@
-//! Tracks the committed watermarks of a source's splits, whichever instances run them. A split's *watermark* is the
-//! event time up to which its messages are in the topic. It is part of the split's record in the positions topic.
+//! Tracks the watermarks of all splits of a source, including splits on other instances. A *split* is a part of a
+//! source that is read independently. Its *watermark* is the event time up to which its messages are in Kafka.
 //!
-//! A position is committed together with its records, so end offsets that are looked up after reading it include them.
+//! Each split commits its watermark to the positions topic, in the same transaction as its records. End offsets that
+//! are fetched after reading a watermark therefore include all records up to that watermark.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,14 +17,14 @@ use crate::{
 };
 
 const BATCH_RECORDS: usize = 1_000;
-/// Limits a step, so that the splits of this thread keep running.
+/// Limits the work of one step, so that tracking does not starve the splits that run on the same thread.
 const BATCHES_PER_STEP: usize = 20;
 const BACKOFF: Duration = Duration::from_millis(500);
 
 pub(super) struct WatermarkTracker {
     plan: Arc<SourcePlan>,
     positions: TopicPartition,
-    /// When to assign the positions partition to the consumer. `None` once it is assigned.
+    /// When to assign `positions` to the consumer. `None` while the partition is assigned.
     assign_at: Option<Duration>,
     /// The watermarks, in the order of `plan.splits`.
     splits: Vec<SplitWatermark>,

@@ -1,7 +1,8 @@
-//! Remembers the IDs of committed messages, to detect those that the external system redelivers.
+//! Stores the IDs of committed messages, so that a source can drop messages that the external system redelivers.
 //!
-//! Each batch has one record in the positions topic, which a later transaction deletes. The work for a batch is
-//! proportional to its size and to that of the batches that expire with it.
+//! The IDs of a batch are one record in the positions topic, which a later transaction deletes. The cost of a commit
+//! depends only on the new batch and the expired ones. A *reader* is one connection to the external system. A new
+//! reader *inherits* the IDs of previous readers, whose unacknowledged messages may still be redelivered.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -11,14 +12,15 @@ use sha2::{Digest, Sha256};
 use crate::{clock::Now, dsl::engine::mutants::is_injected};
 
 const VERSION: u8 = 1;
-/// How long a previous reader may still hold messages, because its process is paused or its connection half open.
+/// How long inherited IDs are kept. A previous reader may still hold unacknowledged messages for this long, because its
+/// process is paused or its connection is half open.
 const INHERITED_RETENTION_MS: i64 = 24 * 3_600_000;
-/// The number of a reader's last messages whose acknowledgement may not have arrived. It exceeds any prefetch limit.
+/// How many of a reader's last messages may have a lost acknowledgement. The value exceeds any prefetch limit.
 const MESSAGES_IN_DOUBT: usize = 1 << 16;
-/// The number of a reader's last batches that are kept beyond the deduplication window. An idle connection may be half
-/// open without any sign, and only further messages show that their acknowledgements have arrived.
+/// This many of a reader's last batches are kept even after the deduplication window. An idle connection can be half
+/// open unnoticed, and only further messages prove that the earlier acknowledgements have arrived.
 const UNCONFIRMED_BATCHES: usize = 4;
-/// The maximum number of acknowledged batches, and of inherited ones, that one transaction deletes.
+/// One transaction deletes at most this many acknowledged batches, and at most this many inherited batches.
 const MAX_EXPIRED: usize = 500;
 
 /// Hashes a message ID to a fixed size. Publishers choose the IDs, so a collision must be infeasible.
@@ -32,11 +34,11 @@ pub(super) fn key_prefix(split_key: &str) -> Vec<u8> {
     [split_key.as_bytes(), &[0]].concat()
 }
 
-/// The IDs of one batch, including redelivered ones, because their next acknowledgement can be lost too.
+/// The message IDs of one batch. Redelivered messages are included, because their new acknowledgement can be lost too.
 pub(super) struct BatchIds {
     /// The sequence number of the position that was committed with this batch.
     pub(super) sequence: u64,
-    /// Identifies the reader by the sequence number that was stored when it was opened.
+    /// Identifies the reader of the batch. It is the split's committed sequence number when that reader was opened.
     pub(super) reader: u64,
     pub(super) written_ms: i64,
     pub(super) ids: Vec<u128>,
@@ -69,15 +71,15 @@ impl BatchIds {
     }
 }
 
-/// The numbers of the oldest acknowledged and inherited batches that have expired.
+/// How many batches have expired at the front of `StoredIds::acknowledged` (first) and `StoredIds::inherited` (second).
 #[derive(Clone, Copy, Default)]
 pub(super) struct ExpiredBatchCounts(usize, usize);
 
-/// The message IDs of a split. They change only with a commit, so they match the positions topic.
+/// The stored message IDs of one split of a source. They change only on a commit, so they match the positions topic.
 #[derive(Default)]
 pub(super) struct StoredIds {
     window: Duration,
-    /// The number of batches that have each ID.
+    /// For each ID, the number of batches that contain it.
     counts: FxHashMap<u128, u32>,
     unacknowledged: VecDeque<BatchIds>,
     /// The acknowledged batches, each with its expiry time.
@@ -134,8 +136,9 @@ impl StoredIds {
         self.opened_at = now;
     }
 
-    /// Returns the batches that can be deleted when the read that started at `began` is committed. After a long
-    /// downtime, an inherited message may still be in the backlog, so age alone does not expire it.
+    /// Counts the batches that can be deleted together with the commit of the read that started at `began`. An
+    /// inherited batch expires only once the reader has caught up, because after a long downtime its messages may be in
+    /// the backlog.
     pub(super) fn expired(&self, began: Now, caught_up: bool) -> ExpiredBatchCounts {
         let is_drained = caught_up && began.elapsed >= self.opened_at.saturating_add(self.window);
         let is_old =

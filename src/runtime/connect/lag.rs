@@ -1,4 +1,4 @@
-//! Decides whether a source has reached its `max_lag`.
+//! Pauses a source while the application's consumer lag on the source's topic exceeds `SourceOptions::max_lag`.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Ordered tasks wait for the source's event time, which only advances with a read. To avoid a deadlock, one read is
-/// allowed if the lag has not changed for this long.
+/// In an ordered topology, tasks wait for the source's event time, which advances only when the source reads. A paused
+/// source would deadlock with them, so it may read once whenever the lag has not changed for this long.
 const ORDERED_STALL: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -67,7 +67,8 @@ impl LagLimit {
                 stalled => (self.lag, self.allows_one_read) = (Some((lag, now)), stalled.is_some()),
             }
         }
-        // A response is lost if it arrives while the split is being claimed.
+        // Stop waiting after `REQUEST_TIMEOUT`. A response is lost if it arrives while the source's worker is fencing
+        // the previous owner, because this function is not called then.
         let is_awaited = self.request.is_some() && now < self.check_at + REQUEST_TIMEOUT;
         if now >= self.check_at && !is_awaited {
             self.check_at = now + INTERVAL;

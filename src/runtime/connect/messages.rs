@@ -9,7 +9,7 @@ use crate::{
     runtime::{REQUEST_TIMEOUT, sources::SourceRecord},
 };
 
-/// The timestamps that a topic accepts and keeps, relative to the clock.
+/// How far in the past and in the future a record's timestamp may be, according to the topic's configuration.
 #[derive(Clone, Copy, Default)]
 pub(super) struct TimeLimits {
     retention_ms: Option<i64>,
@@ -41,7 +41,7 @@ impl TimeLimits {
     fn check(self, time: i64, now_ms: i64) -> Result<i64, String> {
         let problem = match time {
             ..0 => "is negative",
-            // After the acknowledgement, Kafka would delete the only copy.
+            // Kafka would soon delete the record, and the external system drops its copy once it is acknowledged.
             _ if self.retention_ms.is_some_and(|ms| now_ms - time > ms) => "is older than the topic's retention.ms",
             _ if self.future_ms.is_some_and(|ms| time - now_ms > ms) => {
                 "exceeds the topic's message.timestamp.after.max.ms"

@@ -1,5 +1,5 @@
-//! Runs the sources and sinks of an application. Each has a thread that steps its sink partitions, or its *splits*: the
-//! parts of a source that can be read independently. An *adapter* is the code that talks to the external system.
+//! Runs the sources and sinks of an application. Each source and each sink has its own thread. A source consists of
+//! *splits*, which are read independently. An *adapter* is the code that talks to the external system.
 //!
 //! The protocols are polled state machines. Only [`adapter`] is asynchronous, and runs on the application's executor.
 
@@ -43,8 +43,8 @@ pub(crate) struct Connectors {
 }
 
 impl Connectors {
-    /// Returns the event time up to which the sources of a topic have filled it, or -1 while that is unknown. Returns
-    /// `None` if no source limits the topic's event time. Callers must look up the end offsets afterwards.
+    /// Returns the event time up to which all sources of `topic` have written their messages, or -1 while it is
+    /// unknown. Returns `None` if no source limits the topic's event time. Fetch end offsets only after calling this.
     pub(crate) fn watermark_ms(&self, topic: &str) -> Option<i64> {
         let sources = self
             .sources
@@ -54,7 +54,8 @@ impl Connectors {
         lowest.filter(|_| !is_injected("SourceTimeIgnored"))
     }
 
-    /// Returns the wall clock for `close_when_idle`, set back so that the idle time of a task does not pass its sources.
+    /// Returns the wall-clock time to use for `close_when_idle`. It is capped, so that an idle task cannot advance its
+    /// event time beyond the watermarks of the sources that write its input topics.
     pub(crate) fn idle_clock(&self, task: &Task, topology: &Topology, wall_ms: i64) -> i64 {
         let Some(delay) = topology.event_time().idle_delay().filter(|_| !self.sources.is_empty()) else {
             return wall_ms;
@@ -80,7 +81,8 @@ pub(crate) struct SourcePlan {
     options: SourceOptions,
     /// The split names, in the same order on every instance.
     pub(crate) splits: Vec<String>,
-    /// Whether the source limits event time: the topology reads its topic, and lets time advance without records.
+    /// Whether event time must wait for this source. True if the topology reads its topic and can advance time when
+    /// idle.
     limits_event_time: bool,
     /// The lowest committed watermark of the splits, if `limits_event_time` is set.
     watermark_ms: AtomicI64,
@@ -91,8 +93,8 @@ impl SourcePlan {
         self.watermark_ms.store(time, SeqCst);
     }
 
-    /// Returns the key of a split in the positions topic. It cannot collide with the key of a warm-start history, which
-    /// is a topic name and has no slash.
+    /// Returns the key of a split in the positions topic. A warm start stores its positions there too, under topic
+    /// names. The keys cannot collide, because a topic name has no slash.
     pub(crate) fn key(&self, split: &str) -> String {
         format!("{}/{split}", self.endpoint.name)
     }

@@ -1,8 +1,8 @@
-//! Sends records, and turns those that are invalid or that Kafka rejects into dead letters.
+//! Sends the records of a source or sink. A record that is invalid, or that Kafka rejects, becomes a dead letter.
 //!
-//! A broker rejects a record asynchronously, sometimes with its whole batch, and the producer fails. The outbox
-//! remembers what was rejected for the next producer. Each retry uses the next fallback: the record is sent alone, then
-//! as a dead letter, then without its value, then without key and headers. This bounds the number of retries.
+//! A broker rejects a record asynchronously, sometimes with its whole batch, and the producer then fails. The outbox
+//! marks the rejected records and sends everything again with a new producer. Each retry of a record uses the next
+//! fallback: alone in a batch, as a dead letter, without its value, without key and headers. Retries are thus bounded.
 
 use std::collections::BTreeMap;
 
@@ -35,9 +35,9 @@ pub(super) struct Route {
     /// The provenance headers of KIP-1034, without their prefix.
     pub(super) origin: Vec<(&'static str, String)>,
     pub(super) now_ms: i64,
-    /// Chooses the partition of records without a key.
+    /// A record without a key goes to this partition, modulo the partition count.
     pub(super) keyless_partition_seed: u64,
-    /// Overrides the partition in `topic`.
+    /// If set, all records for `topic` go to this partition.
     pub(super) partition: Option<i32>,
 }
 
@@ -57,11 +57,12 @@ struct Item {
     /// Why the record cannot be sent in its current form.
     problem: Option<String>,
     is_sent_alone: bool,
+    /// What the dead letter omits: 0 is nothing, 1 is the value, and 2 is also the key and the original headers.
     omission_level: u8,
 }
 
 impl Item {
-    /// Applies the next fallback to a record that has a problem. Fails if none is left.
+    /// If the record has a `problem`, applies the next fallback. Fails if no fallback is left.
     fn apply_fallback(&mut self, route: &Route) -> Result<()> {
         let Some(problem) = &self.problem else { return Ok(()) };
         let record = &mut self.record;
@@ -185,7 +186,8 @@ impl Outbox {
                 }
                 Err(error) if error.class == ErrorClass::Refused => {
                     item.problem = Some(error.message);
-                    // The next producer aborts the transaction before this error is final.
+                    // The error is only retriable here, so that a new producer aborts the open transaction first. The
+                    // retry then fails in the check at the start of this function.
                     let diverted = item.apply_fallback(route).inspect_err(|_| self.has_refused = true);
                     diverted.map_err(Failure::Retriable)?;
                 }
@@ -195,7 +197,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Prepares for another producer after a failure. Returns whether a rejected record was the cause.
+    /// Prepares to resend all records with a new producer. Returns whether a rejected record caused the failure.
     pub(super) fn rewind(&mut self, refused: &[RefusedRecord]) -> bool {
         let mut is_cause = std::mem::take(&mut self.has_refused);
         let by_print: rustc_hash::FxHashMap<_, _> = (refused.iter())

@@ -10,13 +10,14 @@ const VERSION: u8 = 1;
 /// The committed progress of a split. The default value means that it has never committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// Counts the commits of all owners.
+    /// The number of commits of this split, by all instances that have owned it.
     pub(crate) sequence: u64,
-    /// Every message with a timestamp up to this one is in the topic, within the allowed disorder. It never decreases.
+    /// All messages with timestamps up to this time are in Kafka, unless they exceed `max_disorder`. It never
+    /// decreases.
     pub(crate) watermark_ms: Option<i64>,
-    /// Every message that the split had at this time on the owner's wall clock is in the topic.
+    /// When the split last caught up, on its owner's wall clock. All messages that existed then are in Kafka.
     pub(crate) caught_up_ms: Option<i64>,
-    /// The adapter's position.
+    /// The opaque position in the external system at which the next reader resumes.
     pub(super) resume: Option<Vec<u8>>,
 }
 

@@ -1,4 +1,4 @@
-//! Passes a record that a sink's target rejects to the production handler and the dead-letter topic.
+//! Handles a record that a sink's external system rejects: calls the production handler and writes a dead letter.
 
 use super::{
     Endpoint,
@@ -19,7 +19,7 @@ use crate::{
 
 pub(super) struct Rejection {
     offset: i64,
-    /// The error that stops the instance, if the handler has decided so.
+    /// The error that stops the instance. It is set if the production handler returned `Response::Fail`.
     failure: Option<Error>,
     dead_letter: Option<Outbox>,
     producer: Option<Box<dyn Producer>>,
@@ -86,7 +86,7 @@ impl Rejection {
         }
     }
 
-    /// Returns the offset of the record once it may be skipped.
+    /// Writes the dead letter, if any. Then returns the offset of the record to skip, or `failure` if it is set.
     pub(super) fn poll(&mut self, cx: &mut Context) -> Attempt<i64> {
         if let Some(outbox) = &mut self.dead_letter {
             let mut producer = match self.producer.take().or_else(|| cx.idle_producer.take()) {

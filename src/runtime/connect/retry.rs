@@ -1,4 +1,4 @@
-//! The backoff of a split or sink partition, and the report of its errors.
+//! Exponential backoff and error reporting for a split of a source or a partition of a sink.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Starts and stops the splits of one source, or the partitions of one sink, as their tasks are assigned and revoked.
 //!
-//! A *part* is a split or a sink partition. Part `i` runs where task `i mod n` of its sub-topology is active. This only
-//! distributes the work: two simultaneous owners are safe, because the protocols use fencing.
+//! A *part* is one split of a source or one partition of a sink, and a `Worker` runs it. If the sub-topology has `n`
+//! tasks, part `i` runs on the instance where task `i mod n` is active. This rule only distributes the work. Two
+//! instances may safely run the same part at once, because the workers use fencing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +32,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A split of a source, or a partition of a sink.
 pub(super) trait Worker: Send {
-    /// Returns `Stopped` only when it is asked to stop. An error stops the instance.
+    /// Returns `Next::Stopped` only if `turn.is_stopping` is set. An error stops the instance.
     fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next>;
 
     /// Releases the worker's resources in the shared clients.
@@ -107,9 +108,9 @@ pub(crate) struct ConnectorRunner {
     plan: Plan,
     cx: Context,
     slots: BTreeMap<usize, Slot>,
-    /// Tracks the source's watermark. It runs on every instance, because all tasks depend on it.
+    /// Tracks up to which event time the source is complete. Every instance does so, because all tasks wait for it.
     watermarks: Option<WatermarkTracker>,
-    /// The numbers of parts and of tasks.
+    /// The number of parts, and the number of tasks of the sub-topology. `None` until they have been looked up.
     counts: Option<(usize, usize)>,
     refresh_at: Duration,
     assignment_check_at: Duration,

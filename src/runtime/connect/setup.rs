@@ -1,4 +1,5 @@
-//! Checks the sources and sinks at start-up, and creates their topics.
+//! Checks the sources and sinks at start-up, and creates their topics. An *adapter* is the code that talks to an
+//! external system. A *split* is a part of a source that is read independently.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -28,15 +29,15 @@ const BACKOFF: Duration = Duration::from_millis(200);
 /// How long to wait for the brokers to create a missing topic.
 const TOPIC_CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The sources and sinks of a builder, with their topics.
+/// The sources and sinks that were added to the application's builder, each with the name of its topic.
 #[derive(Clone, Default)]
 pub(crate) struct DeclaredConnectors {
     pub(crate) sources: Vec<(String, SourceOptions)>,
     pub(crate) sinks: Vec<(String, SinkOptions)>,
 }
 
-/// The start-up checks of sources and sinks. Each step returns `None` when it is done, or the backoff before the next
-/// call.
+/// The start-up checks of sources and sinks. The caller repeats `check_adapters` and `create_topics` until each returns
+/// `None`. A result of `Some` is the time to wait before the next call.
 pub(crate) struct ConnectorSetup {
     config: StreamsConfig,
     is_ordered: bool,
@@ -170,7 +171,7 @@ impl ConnectorSetup {
         self.call.as_ref().map_or(Ok(None), AdapterTask::poll)
     }
 
-    /// Creates the positions topic, and lets the brokers create the others if they are configured to.
+    /// Creates the positions topic. Missing source, sink and dead-letter topics are left to the brokers' auto-creation.
     pub(crate) fn create_topics(&mut self, admin: &mut dyn Admin, now: Now) -> Result<Option<Duration>> {
         if self.has_topics || self.endpoints().next().is_none() {
             return Ok(None);
@@ -207,8 +208,8 @@ impl ConnectorSetup {
         Ok(())
     }
 
-    /// Checks that each split can have its own partition, if that was requested. Otherwise warns in an ordered
-    /// topology: splits that share a partition interleave in it as they are read, and ordering cannot undo that.
+    /// With `partition_per_split`, checks that the topic has a partition for each split. Without it, warns if the
+    /// topology is ordered: splits that share a partition interleave their records, which ordering cannot undo.
     fn check_splits(&self, admin: &mut dyn Admin, source: &SourcePlan) -> Attempt {
         let (Endpoint { name, topic, .. }, splits) = (&source.endpoint, source.splits.len());
         if source.options.partition_per_split {
@@ -255,7 +256,8 @@ fn limits_event_time(topology: &Topology, topic: &str) -> bool {
     is_read && (time.ordering_slack().is_some() || time.idle_delay().is_some())
 }
 
-/// Validates a source or sink. Returns the first sub-topology that reads or writes its topic, or else the first one.
+/// Validates a source or sink. Returns the ID of the first sub-topology that uses its topic, or else of the first
+/// sub-topology. `is_first` is false if an earlier source or sink has the same role and name.
 fn validate(topology: &Topology, application_id: &str, (topic, name): (&str, &str), is_first: bool) -> Result<u32> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if name.is_empty() || !name.chars().all(is_legal) {
@@ -310,7 +312,7 @@ fn validate_source(topology: &Topology, config: &StreamsConfig, topic: &str, opt
     Ok(())
 }
 
-/// Orders numbered splits by their number, so that a new one does not move the others.
+/// Sorts by length and then by name, so `s9` precedes `s10`. Adding a numbered split then changes no other index.
 fn sort_splits(mut splits: Vec<String>, source: &str) -> Result<Vec<String>> {
     splits.sort_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
     splits.dedup();

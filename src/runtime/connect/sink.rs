@@ -1,8 +1,8 @@
-//! Publishes one partition of a topic.
+//! Publishes one partition of a topic to an external system, the *target*.
 //!
-//! The worker reads its group's offset, opens a writer, and resumes from that offset or the target's. It collects the next
-//! batch while one is written, and commits only what has been written. After a failure it starts over, and buffers no
-//! records until the target is available again.
+//! The worker fetches the committed offset of the sink's consumer group and opens a writer. It resumes from that
+//! offset, or from the offset stored in the target. It collects the next batch while one is written, and commits only
+//! written records. After a failure it repeats all these steps, and buffers no records until the target is available.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,7 +37,8 @@ use crate::{
 const BATCH_RECORDS: usize = 1_000;
 const BATCH_BYTES: usize = 4 << 20;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
-/// An unchanged offset is committed again, because it would expire, and because a previous owner can overwrite it.
+/// An unchanged offset is committed again this often. Otherwise it could expire, or stay overwritten by a previous
+/// owner.
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 type Writer = AdapterTask<Vec<SinkRecord>, FromWriter>;
@@ -54,7 +55,7 @@ enum Stage {
 struct Pipeline {
     writer: Writer,
     is_writing: bool,
-    /// The remaining parts of a rejected batch, which is bisected to find the bad record. The last one is written next.
+    /// The unwritten parts of a rejected batch, as a stack. The batch is halved repeatedly to find the rejected record.
     bisected_batches: Vec<Vec<SinkRecord>>,
     rejection: Option<Rejection>,
     /// The next batch, with its size in bytes.
@@ -70,7 +71,7 @@ pub(super) struct SinkWorker {
     stage: Stage,
     retry: Retry,
     offset: Option<SinkOffset>,
-    /// The offset of the last commit, unless that has failed.
+    /// The offset that was last sent in a commit request. `None` if that request failed.
     committed: Option<i64>,
     commit: Option<RequestId>,
     commit_sent_at: Duration,
@@ -146,7 +147,8 @@ impl SinkWorker {
             topic_id: topic_id.clone(),
             partition: self.partition.partition,
         };
-        // Commit a start offset even while the target is down, so that records lost to retention cause an error.
+        // Commit a start offset even while the target is down. If retention then deletes unpublished records, the
+        // worker detects the loss.
         if self.offset.is_none() {
             self.offset = SinkOffset::resume(None, None, &topic_id, (first, end)).ok();
         }
@@ -254,7 +256,7 @@ impl SinkWorker {
         let due = match is_new {
             true if turn.is_stopping && !has_failed => now,
             true => self.commit_sent_at + COMMIT_INTERVAL,
-            // Only a publishing worker recommits, because a failing one may be a zombie.
+            // Recommit only while publishing. A worker that keeps failing may be a zombie with an outdated offset.
             false if matches!(self.stage, Stage::Publishing(_)) && !turn.is_stopping => {
                 self.commit_sent_at + RECOMMIT_INTERVAL
             }
@@ -280,7 +282,7 @@ impl Pipeline {
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
         let (records, bytes) = &mut self.next;
         while records.len() < BATCH_RECORDS && *bytes < BATCH_BYTES {
-            // An offset that is out of range is examined when the worker starts over.
+            // If the offset is out of range, the worker restarts, and `SinkOffset::resume` reports any lost records.
             match (consumer.fetch(partition, BATCH_RECORDS - records.len())).map_err(retry_if_missing)? {
                 Fetched::Records(batch) if !batch.is_empty() => {
                     for record in (0..batch.len()).map(|n| batch.get(n)) {

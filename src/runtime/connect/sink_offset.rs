@@ -1,4 +1,4 @@
-//! The progress of a sink partition as its group stores it, and where a writer resumes.
+//! The offset that a sink commits to its consumer group for one partition, and the choice of where the sink resumes.
 
 use crate::{
     cluster::{OffsetToCommit, TopicId, TopicPartition},
@@ -45,12 +45,13 @@ impl SinkOffset {
         self.topic_id.is_empty() || self.topic_id == topic_id
     }
 
-    /// Chooses where a writer resumes. `stored` is the offset in the target, and `log` the log's start and end offsets.
+    /// Chooses where a writer resumes. `known` is the sink's own offset, `stored` is the offset that the external
+    /// system (the target) has stored, and `log` is the partition's start and end offset.
     pub(super) fn resume(known: Option<&Self>, stored: Option<i64>, topic_id: &str, log: (i64, i64)) -> Result<Self> {
         let (first, end) = log;
         let (written, next) = match (stored, known) {
             (Some(stored), Some(known)) if stored >= known.written => (stored, stored.max(known.next)),
-            // The target may have lost its last writes, together with their offset.
+            // The target's offset wins even if it is lower, because the target may have lost its last writes.
             (Some(stored), _) => (stored, stored),
             (None, Some(known)) => (known.written, known.next),
             (None, None) => (first, first),

@@ -1,8 +1,9 @@
-//! Copies one split of a source to its topic.
+//! Copies one *split*, an independently read part of a source, from the external system to a Kafka topic.
 //!
-//! The worker fences the previous owner, reads what is stored, and opens a reader. It commits one batch while it reads the
-//! next, and acknowledges a batch after its commit. If the outcome of a commit is unknown it starts over: the stored
-//! position or IDs then determine which messages are new.
+//! The worker first *claims* the split: it fences the previous owner and reads the split's position and message IDs
+//! from the positions topic. It then opens a reader, commits one batch while it reads the next, and acknowledges a
+//! batch to the external system after its commit. If the outcome of a commit is unknown, it claims the split again. The
+//! stored position or IDs then determine which messages are new.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -37,14 +38,15 @@ use crate::{
 const BATCH_MESSAGES: usize = 10_000;
 const BATCH_BYTES: usize = 4 << 20;
 const IDLE_WAIT: Duration = Duration::from_millis(200);
-/// How long a read may wait during a commit, because the acknowledgement is queued behind it. Also the minimum interval
-/// between empty reads.
+/// How long a read may wait for messages during a commit. It is short, because the commit's acknowledgement is queued
+/// behind the read. It is also the minimum interval between empty reads.
 const SHORT_WAIT: Duration = Duration::from_millis(2);
-/// The longest pause after a batch that has emptied the split, so that a trickle does not cost a transaction per message.
+/// The longest delay after a read that caught up. Without it, slow input would cost one transaction per message.
 const LINGER: Duration = Duration::from_millis(100);
 /// The interval at which an idle source commits its position, if event time depends on it.
 const EVENT_TIME_INTERVAL: Duration = Duration::from_millis(500);
-/// The same interval otherwise. Such a commit only serves `until_caught_up` on other instances, and detects fencing.
+/// The idle commit interval if event time does not depend on it. These commits detect fencing, and let
+/// `until_caught_up` on other instances see the progress.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The poll interval for the scan of the positions topic, which has no waker.
 const SCAN_POLL: Duration = Duration::from_millis(5);
@@ -64,7 +66,7 @@ struct Reader {
     id: u64,
     /// When the read in flight was requested.
     read_requested_at: Option<Now>,
-    /// The batch after the one that is being committed.
+    /// The batch that has been read and waits for its transaction to begin.
     next: Option<UncommittedBatch>,
     read_at: Duration,
     pending_acks: usize,
@@ -84,8 +86,8 @@ pub(super) struct SourceWorker {
     retry: Retry,
     /// When the worker started to wait for Kafka's response.
     pending_since: Option<Duration>,
-    /// When the ownership of the split came into doubt. The group must accept a later heartbeat before the split is
-    /// claimed again. Otherwise a zombie and the new owner would keep fencing each other.
+    /// When a failure suggested that another instance may own the split. The split is claimed again only after the
+    /// group has accepted a later heartbeat. Otherwise a zombie and the new owner would keep fencing each other.
     ownership_doubted_at: Option<Duration>,
     idle_commit_at: Duration,
 }
@@ -165,7 +167,7 @@ impl SourceWorker {
     fn claim(&mut self, cx: &mut Context, turn: Turn) -> Attempt {
         let (b, split) = (&cx.blueprint, &mut self.split);
         if self.writer.is_none() {
-            // Heartbeats have wall-clock times, and that clock may have been set back since.
+            // `at` is monotonic, but heartbeats have wall-clock times. Convert it now, in case the clock was set back.
             let is_confirmed = |at| {
                 let since_ms = before(turn.now.wall_ms, turn.now.elapsed.saturating_sub(at));
                 b.owners.assignment().is_active_since(turn.task, since_ms)
@@ -205,7 +207,7 @@ impl SourceWorker {
         });
         self.status
             .update(|status| status.complete_to_ms = position.watermark_ms);
-        // If nothing was committed meanwhile, the batches that were already read are still the next ones.
+        // If the stored position is unchanged, keep the reader and its batches: they are still the next to commit.
         if self.stored.as_ref().is_none_or(|stored| stored.position != position) {
             let mut all = StoredIds::new(match split.plan.options.adapter.recovery() {
                 Recovery::Redelivery { window } => window,
@@ -372,7 +374,7 @@ impl Worker for SourceWorker {
         match self.receive(cx.blueprint.config.effective_commit_interval().min(LINGER), now) {
             Ok(()) | Err(Failure::Unfinished(_)) => {}
             Err(Failure::Fatal(error)) => return Err(in_split(error, &self.split)),
-            // A commit in flight continues. Its messages are recognized when they are delivered again.
+            // Only the reader has failed, so a commit in flight continues. Redelivered messages are deduplicated.
             Err(Failure::Pending(error) | Failure::Retriable(error)) => {
                 self.reader = None;
                 self.retry.failed(&self.status, &error, now.elapsed);

@@ -1,4 +1,5 @@
-//! The transaction that stores one batch of a source, with its position and its message IDs.
+//! The Kafka transaction that writes one batch of a source, together with its message IDs and the new position of its
+//! *split*. A split is a part of a source that is read independently.
 
 use std::collections::VecDeque;
 
@@ -57,8 +58,8 @@ pub(super) struct Transaction {
     /// The number of messages in the batch, including duplicates and invalid ones.
     pub(super) messages: u64,
     backlog: Option<u64>,
-    /// Whether this batch has emptied the split. If not, `position.caught_up_ms` is older, and may come from another
-    /// instance's clock.
+    /// Whether the read returned all available messages. If not, `position.caught_up_ms` is carried over from an
+    /// earlier commit, and may come from another instance's clock.
     caught_up: bool,
     is_sent: bool,
 }
@@ -94,7 +95,7 @@ impl Transaction {
                 }
             }
             let (record, problem) = convert(options, split.limits, (message, redelivers && id.is_none()), now_ms);
-            // A timestamp in the future says nothing about the messages that are still to come.
+            // A timestamp in the future must not advance the watermark, because later messages can still be older.
             latest = latest.max(Some(record.timestamp).filter(|time| problem.is_none() && *time <= now_ms));
             outbox.push(Target::Topic, record, problem);
         }
@@ -110,7 +111,7 @@ impl Transaction {
             let record = SourceRecord::new(0, batch.key(&split.key), value, now_ms);
             outbox.push(Target::Positions, record, None);
         }
-        // The next message may have the same timestamp as the latest.
+        // The watermark stays 1 ms below `latest`, because the next message may have the same timestamp.
         let watermark_ms = latest.map(|time| before(time - 1, options.max_disorder));
         let position = Position {
             sequence,

@@ -1,9 +1,9 @@
-//! Lists the orders in which a group may have stored the topology's copartition groups.
+//! Lists the orders in which a streams group may have stored the copartition groups of a topology.
 //!
-//! The coordinator admits a member only if its description matches the group's, list by list, but does not reveal the
-//! copartition groups. Kafka Streams sends them in the order of its hash sets, and Millstream 0.1 sorted them. A
-//! rejected member tries the next order. Kafka Streams also omits some copartition groups, such as that of a
-//! repartitioned cogroup, so a new group is created with Kafka Streams' list only if that list is complete.
+//! The group coordinator admits a member only if its topology description equals the group's, including list order. It
+//! does not reveal the stored copartition groups, so a rejected member tries the next order. Kafka Streams uses the
+//! order of its hash sets, and Millstream 0.1 sorted them. Kafka Streams also omits some copartition groups, such as
+//! that of a repartitioned cogroup. A new group is created with Kafka Streams' list only if that list omits nothing.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,7 +15,7 @@ use crate::{
     dsl::engine::Topology,
 };
 
-/// Returns the description in every possible order, the most likely one first.
+/// Returns one topology description for each order to try, the most likely order first.
 pub(crate) fn arrangements(
     description: &Arc<TopologyDescription>,
     topology: &Topology,
@@ -40,7 +40,7 @@ pub(crate) fn arrangements(
     all
 }
 
-/// Whether each copartition group of `required` is part of one in `arranged`.
+/// Returns whether each copartition group of `required` is a subset of some copartition group of `arranged`.
 fn covers(arranged: &TopologyDescription, required: &TopologyDescription) -> bool {
     fn groups(s: &SubtopologyDescription) -> impl Iterator<Item = BTreeSet<&str>> {
         s.copartition_groups

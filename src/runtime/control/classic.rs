@@ -1,4 +1,5 @@
-//! Drives the members of a classic group, each over its own connection.
+//! Drives this process's members of a classic group, each over its own connection. The assignment that the group leader
+//! sends to a member is called `Instructions`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -50,16 +51,16 @@ const JAVA_PROTOCOL: &str = "stream";
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the first join waits for the scan of the state directory.
 const STATE_SCAN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a member that requests an application shutdown waits for the request to reach the others.
+/// How long a member that requests an application shutdown waits for the request to reach the other members.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many times a member rejoins before it accepts a rejection. A static member first inherits the assignment of its
-/// predecessor, and a broker may not know a new internal topic yet.
+/// How many times a member rejoins after an assignment that does not match its topology, before it fails. A mismatch
+/// can be transient: a static member first inherits an old assignment, or a broker does not know a new topic yet.
 const MAX_REJOINS: u32 = 3;
 
-/// What the members of this process share.
+/// The state that all members of this process share.
 struct ClassicParts {
     blueprint: Arc<Blueprint>,
-    /// Sub-topologies with stores that are restored.
+    /// The IDs of the sub-topologies that have a store to restore.
     stateful: BTreeSet<u32>,
     /// A hash of the topology's topics; see the module `compatibility`.
     fingerprint: String,
@@ -70,8 +71,8 @@ struct ClassicParts {
 }
 
 impl ClassicParts {
-    /// Returns a protocol name that includes the fingerprint. The coordinator selects it only if all members have the
-    /// same fingerprint. If another version replaces a static member, the selection changes and forces a rebalance.
+    /// Returns a protocol name that includes the fingerprint. The coordinator selects this protocol only if all members
+    /// have the same fingerprint. If a static member restarts with another topology, the change forces a rebalance.
     fn preferred_protocol(&self) -> String {
         format!("{PROTOCOL}-{}", self.fingerprint)
     }
@@ -96,16 +97,17 @@ struct Member {
     /// The input partitions of the member's past, current and pending tasks.
     inputs: BTreeMap<TaskId, Vec<TopicPartition>>,
     running: Vec<TaskId>,
-    /// The source of [`Subscription::unique`].
+    /// Incremented for each new subscription, and sent as [`Subscription::unique`].
     join_count: i8,
-    /// The last join, until it succeeds. A retry with the same bytes causes no extra rebalance.
+    /// The generation, the owned tasks and the encoded subscription of the last join request, until it succeeds. A
+    /// retry sends the same bytes, so that it causes no extra rebalance.
     last_join: Option<(i32, TaskLists, Vec<u8>)>,
     /// Whether all members of this generation have the same fingerprint.
     has_uniform_fingerprint: bool,
-    /// An assignment that is being verified, and the result once it is known.
+    /// An assignment that is being checked against this topology. The result of the check arrives in `verification`.
     unverified: Option<Instructions>,
     verification: Option<Result<(), ClusterError>>,
-    /// The number of consecutive assignments that were rejected.
+    /// The number of consecutive assignments that did not match this topology.
     rejections: u32,
     address_checked: bool,
     monitor: StatusMonitor,
@@ -265,7 +267,8 @@ impl ClassicControl {
                 plan,
                 inputs,
             } => {
-                // The group retains a topic's offsets only while a member subscribes to it.
+                // The coordinator retains a topic's offsets only while a member subscribes to it, so subscribe to new
+                // inputs.
                 let more = inputs.iter().any(|topic| !self.topics.contains(topic));
                 if more {
                     self.topics = inputs;
@@ -362,7 +365,7 @@ impl ClassicControl {
     }
 }
 
-/// Returns whether a restarted leader has inherited the current assignment.
+/// Returns whether this member is the leader but has computed no assignment, as after a static member's restart.
 fn membership_leads_without_plan(membership: &ClassicMembership, assignments: &[(String, Vec<u8>)]) -> bool {
     membership.is_leader() && assignments.is_empty()
 }
@@ -486,7 +489,8 @@ impl Member {
         self.rejections = 0;
         self.handle_status(&instructions, now);
         self.revoke_changed_tasks(&instructions);
-        // A static member inherits its predecessor's assignment, with the old address. Only a rebalance announces the new one.
+        // A restarted static member inherits an assignment that lists its old endpoint. Rejoin to announce the new
+        // endpoint.
         if let Some((host, port)) = &self.link.config.user_endpoint
             && !std::mem::replace(&mut self.address_checked, true)
             && !instructions
@@ -512,8 +516,8 @@ impl Member {
         }
     }
 
-    /// Revokes the tasks whose input partitions have changed. The state machine then finds them missing and reassigns
-    /// them.
+    /// Revokes the running tasks whose input partitions have changed. `ClassicMembership` then sees that the thread no
+    /// longer owns these tasks, and assigns them again.
     fn revoke_changed_tasks(&self, instructions: &Instructions) {
         let has_changed = |(task, inputs): &&(TaskId, Vec<TopicPartition>)| {
             self.running.contains(task) && self.inputs.get(task).is_some_and(|before| before != inputs)

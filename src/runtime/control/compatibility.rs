@@ -1,9 +1,9 @@
-//! Keeps incompatible versions of an application apart in a classic group, whose coordinator knows no topology.
+//! Keeps incompatible versions of an application apart in a classic group, where the coordinator does not check them.
 //!
-//! Two versions are compatible if each task ID has the same source, repartition and changelog topics in both. Members
-//! send a fingerprint of these as a client tag, and the leader assigns tasks only to members with its own. Earlier
-//! releases and Kafka Streams neither send nor check it, so while one of them is in the group, members verify what the
-//! leader has assigned.
+//! Two versions are compatible if each task ID has the same source, repartition and changelog topics in both. Each
+//! member sends a hash of these topics, the *fingerprint*, as a client tag. The leader assigns tasks only to members
+//! whose fingerprint equals its own. Kafka Streams and earlier releases of Millstream neither send nor check
+//! fingerprints. While such a member is in the group, the other members verify the leader's assignment themselves.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,8 +26,8 @@ use crate::{
 
 /// The client tag that carries the fingerprint.
 pub(super) const FINGERPRINT_TAG: &str = "millstream.topology";
-/// The group status of a member that gets no tasks because of its topology. It cannot collide with the brokers' codes,
-/// which are small. Earlier releases only log it.
+/// The status code that the leader sends to a member that it excludes because of its topology. The brokers' status
+/// codes are small, so they cannot collide with it. Earlier releases only log this code.
 const STATUS_EXCLUDED: i8 = 100;
 const TOPOLOGY_DIFFERS: &str =
     "its sub-topologies differ in their order, source topics, repartition topics or logged stores";
@@ -40,7 +40,7 @@ pub(crate) struct Compatibility {
     /// The topics that each sub-topology reads by name.
     sources: BTreeMap<u32, BTreeSet<String>>,
     patterns: Arc<Patterns>,
-    /// IDs of members whose assignment came from a topology that agrees with this one.
+    /// The IDs of the members whose assignment `verify` has found to match this topology.
     verified: BTreeSet<String>,
 }
 
@@ -99,7 +99,7 @@ impl Compatibility {
     /// Decides, on the leader, which members get tasks.
     ///
     /// # Errors
-    /// The running version keeps the group: if only members of another version own tasks, the leader itself is rejected.
+    /// Fails if only members of another version own tasks. That version keeps the group, and the leader is rejected.
     pub(super) fn admit(&self, members: &[JoinedMember]) -> Result<Admission, ClusterError> {
         let mut admission = Admission::default();
         let (mut this_runs, mut other_runs) = (false, false);
@@ -147,16 +147,17 @@ impl Compatibility {
         if reads_more || reads_less {
             return Some(TOPOLOGY_DIFFERS);
         }
-        // Kafka Streams reads exactly the assigned partitions, and fails if they do not fit the task. An earlier release of
-        // Millstream derives them from the task number. It is recognised by its instance ID, `<process ID>-<thread>`.
+        // Kafka Streams is safe to admit: it reads exactly the assigned partitions, and fails if they do not fit the
+        // task. An earlier Millstream release derives the partitions from the task ID, so it could read the wrong
+        // topics. Such a release is recognised by its instance ID, `<process ID>-<thread>`.
         let process = member.instance_id.as_deref().and_then(|id| id.rsplit_once('-'));
         let derives_partitions = process.is_some_and(|(id, _)| process_uuid(id) == subscription.process_id);
         let unambiguous = self.sources.len() == 1 && named().count() <= 1;
         (derives_partitions && !unambiguous && !self.verified.contains(&member.member_id)).then_some(UNVERIFIED_RELEASE)
     }
 
-    /// Checks a member's assignment, and any known assignments of the `group`, against this topology. `counts` has the
-    /// partition count of each topic.
+    /// Checks assignments against this topology. `own` is this member's assignment, `group` has the known assignments
+    /// of the group by member ID, and `counts` has the partition count of each topic.
     pub(super) fn verify(
         &mut self,
         own: &Instructions,
@@ -180,7 +181,7 @@ impl Compatibility {
                     "task {name} reads the topic {topic} in the group, but not in this version"
                 )));
             }
-            // A topic that other tasks read may merely have grown since the leader fetched its metadata.
+            // A topic is not missing if another task reads it: it may have gained partitions since the leader's lookup.
             let is_missing = |topic: &&String| {
                 !assigned.contains(topic.as_str()) && counts.get(*topic).is_none_or(|count| task.partition < *count)
             };
@@ -211,7 +212,8 @@ impl Compatibility {
 }
 
 impl Admission {
-    /// Adds the excluded members to a plan. Tasks whose partitions they still own wait for the next generation.
+    /// Adds the excluded members to `plan`. An active task is withheld while an excluded member owns one of its
+    /// partitions.
     pub(super) fn add_excluded_members(self, plan: &mut BTreeMap<String, Instructions>) {
         for instructions in plan.values_mut() {
             instructions

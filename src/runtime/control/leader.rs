@@ -1,7 +1,7 @@
 //! The leader of a classic group: looks up topics, creates the internal ones and assigns the tasks.
 //!
-//! These steps block on brokers, so they run on their own thread and cannot delay heartbeats. For the same reason, this
-//! thread verifies assignments from a leader that may run another version.
+//! These steps block on brokers, so they run on their own thread, where they cannot delay heartbeats. This thread also
+//! checks this process's assignments if the leader may run another version, because that check blocks too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,8 +30,8 @@ use crate::{
     runtime::{Next, REQUEST_TIMEOUT, assembly::Blueprint, source_tables::source_changelogs},
 };
 
-/// The timeout for fetching committed offsets. It is short, because the whole group waits for the leader, and the
-/// offsets only improve the plan.
+/// The timeout for fetching committed offsets. It is short, because the whole group waits for the leader, and an
+/// assignment can also be computed without these offsets.
 const OFFSET_FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The interval of metadata checks while topics are missing or misconfigured.
@@ -42,8 +42,8 @@ const CREATE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const REJECTED_SETTINGS: [i32; 2] = [40, 44];
 /// TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED.
 const AUTHORIZATION_ERRORS: [i32; 2] = [29, 31];
-/// The topic settings that every managed cluster allows. Some reject `segment.bytes` or `min.compaction.lag.ms`, which
-/// only save space or time.
+/// Name prefixes of the topic configs that every managed cluster allows. If a cluster rejects another config, such as
+/// `segment.bytes`, the topic is created with only these. The others only save space or time.
 const ESSENTIAL_SETTINGS: [&str; 4] = [
     "cleanup.policy",
     "retention.",
@@ -61,11 +61,12 @@ pub(super) enum ToLeader {
         generation: i32,
         members: Vec<JoinedMember>,
     },
-    /// A member became the leader of an existing assignment, so only the topics need monitoring.
+    /// A restarted static member became the leader without a rebalance. It assigns nothing, but must monitor the
+    /// topics.
     Watch {
         member: u64,
     },
-    /// A member has an assignment from a leader that may run another version.
+    /// Checks a member's assignment against this topology, because the leader that sent it may run another version.
     Verify {
         member: u64,
         instructions: Box<Instructions>,
@@ -97,7 +98,7 @@ pub(crate) struct LeaderHandle {
     pub(super) requests: Sender<ToLeader>,
     pub(super) responses: Receiver<FromLeader>,
     pub(super) waker: Arc<dyn Waker>,
-    /// The fingerprint with which the leader compares those of the members.
+    /// The hash of this topology. The leader assigns tasks only to members that send the same hash.
     pub(super) fingerprint: String,
 }
 
@@ -201,7 +202,7 @@ impl GroupLeader {
                         generation,
                         members,
                         retry_at: now.elapsed,
-                        // A member that exceeds the rebalance timeout is removed from the group.
+                        // Give up early, because the coordinator removes a member that exceeds the rebalance timeout.
                         deadline: now.elapsed + self.blueprint.config.rebalance_timeout / 2,
                     });
                 }
@@ -233,10 +234,10 @@ impl GroupLeader {
 
     fn verify(&mut self, own: &Instructions) -> Result<(), ClusterError> {
         let (topology, counts) = self.fetch_metadata()?;
-        // Best effort: the member's own assignment is enough to keep it from running a wrong task.
+        // Ignore errors here. Checking the member's own assignment is enough to prevent it from running a wrong task.
         let group = self.assignments().unwrap_or_default().unwrap_or_default();
         self.compatibility.verify(own, &group, &counts)?;
-        // A leader creates all of its internal topics before it assigns a task.
+        // A leader creates all its internal topics before it assigns tasks, so a missing topic means another topology.
         let has_tasks = !own.active.is_empty() || !own.standby.is_empty();
         match configure(&topology, |name| counts.get(name).copied()).missing.first() {
             Some(topic) if has_tasks => Err(rejection(&format!(
@@ -293,9 +294,9 @@ impl GroupLeader {
         });
     }
 
-    /// Returns `None` after creating topics, because their metadata must be fetched before tasks can be assigned.
+    /// Computes the assignments. Returns `None` if it had to create topics; the caller then retries with new metadata.
     fn attempt(&mut self, planning: &PendingAssignment, now: Now) -> Result<Option<Plan>, ClusterError> {
-        // Admission comes first, because a rejected version must not create its topics.
+        // Check the members' versions first, because a leader whose version is rejected must not create its topics.
         let admission = self.compatibility.admit(&planning.members)?;
         let (topology, counts) = self.fetch_metadata()?;
         let layout = configure(&topology, |name| counts.get(name).copied());
@@ -417,8 +418,8 @@ impl GroupLeader {
         }
     }
 
-    /// Returns the committed offsets, if there are source tables. Such a table is complete at its committed offset.
-    /// Where that is unavailable, the caller uses the end of the log as an upper bound.
+    /// Returns the group's committed offsets, if any table uses its source topic as its changelog. Such a table is
+    /// restored only up to the committed offset. If that is unavailable, the caller uses the log end offset instead.
     fn committed_table_offsets(&mut self) -> BTreeMap<TopicPartition, i64> {
         let groups = self.groups.as_mut().filter(|_| !self.source_changelogs.is_empty());
         let group_id = &self.blueprint.config.application_id;
@@ -441,7 +442,8 @@ impl GroupLeader {
         });
     }
 
-    /// Returns whether every input partition is assigned. One that was added while the leader restarted has no owner.
+    /// Returns whether every input partition is assigned to a task. A partition is unassigned if it was added while the
+    /// leader was restarting.
     fn all_inputs_are_assigned(&mut self, inputs: &[String], counts: &PartitionCounts) -> Result<bool, ClusterError> {
         let Some(assignments) = self.assignments()? else {
             return Ok(true);

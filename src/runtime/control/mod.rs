@@ -1,7 +1,7 @@
-//! The control thread, which keeps one group member per stream thread.
+//! The control thread, which maintains the group membership. Each stream thread is a separate member of the group.
 //!
-//! Both group protocols take the same commands and send the same events, so the stream threads need not know which is
-//! used.
+//! The streams protocol (KIP-1071) and the classic protocol accept the same commands and send the same events, so the
+//! stream threads do not need to know which protocol is in use.
 
 mod arrangements;
 mod classic;
@@ -36,7 +36,7 @@ impl Control {
     }
 }
 
-/// Converts to the time unit of the membership state machines.
+/// Converts a duration to milliseconds, the time unit of the membership state machines.
 fn millis(d: Duration) -> i64 {
     i64::try_from(d.as_millis()).unwrap_or(i64::MAX)
 }

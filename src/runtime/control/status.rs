@@ -10,9 +10,9 @@ use crate::{
     runtime::state_machine::StateMachine,
 };
 
-/// How long incorrect partitioning, or failed topic creation, may last before it is an error. Brokers try to create
-/// topics every ten seconds, so the latter allows three attempts.
+/// How long the group may report incorrect partitioning before that is an error.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long topic creation may keep failing. Brokers retry it every ten seconds, so this allows three attempts.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(25);
 /// A coordinator that is starting or moving rejects requests for about this long, which is not worth a warning.
 const OUTAGE_WARNING_DELAY: Duration = Duration::from_secs(5);
@@ -30,7 +30,8 @@ pub(super) struct StatusMonitor {
 }
 
 impl StatusMonitor {
-    /// Makes `UNKNOWN_SERVER_ERROR` retriable until it persists, because an overloaded coordinator can return it.
+    /// An overloaded coordinator can return `UNKNOWN_SERVER_ERROR`, so this makes it retriable for
+    /// `SERVER_ERROR_TIMEOUT`.
     pub(super) fn retry_server_error<T>(
         &mut self,
         response: Result<T, ClusterError>,
@@ -49,7 +50,8 @@ impl StatusMonitor {
         })
     }
 
-    /// Handles a new, complete group status. Returns whether it requests an application shutdown.
+    /// Handles a new group status, which replaces the previous one. Returns whether it requests an application
+    /// shutdown.
     pub(super) fn on_status(&mut self, member: &str, status: &[GroupStatus], now: Duration) -> bool {
         let mut shutdown = false;
         let mut pending = None;
@@ -121,7 +123,8 @@ pub(super) struct CoordinatorOutage {
 }
 
 impl CoordinatorOutage {
-    /// Records the result of a request. An outage is logged periodically, and kept for callers that time out waiting.
+    /// Records the result of a request. A retriable error is stored in `state`, so that a caller that times out can
+    /// report the cause. An outage is logged once it has lasted for `OUTAGE_WARNING_DELAY`.
     pub(super) fn record_result(&mut self, state: &StateMachine, error: Option<&ClusterError>, now: Duration) {
         let error = error.filter(|e| matches!(e.class, ErrorClass::Retry | ErrorClass::Unknown));
         state.set_coordinator_error(error.map(|e| e.message.clone()));
@@ -148,7 +151,7 @@ fn pending_after(
     match (new, before) {
         (Some(new), Some((old, since))) if old.kind() == new.kind() => Some((new, since)),
         (Some(new), _) => Some((new, now)),
-        // Between two attempts to create topics, the broker's status omits the last failure.
+        // Between two attempts to create topics, the broker's status omits the last failure. Keep that error pending.
         (None, before) => before.filter(|(error, _)| creating && error.kind() == ErrorKind::Fatal),
     }
 }

@@ -40,7 +40,7 @@ struct Member {
     describing: bool,
     monitor: StatusMonitor,
     heartbeats: Heartbeats,
-    /// The index of the description in [`JoinTopologies::arrangements`] with which the member joined.
+    /// The index in [`JoinTopologies::arrangements`] of the topology description that the member sends.
     arrangement: usize,
     /// The number of consecutive arrangements that the group has rejected.
     rejections: usize,
@@ -49,9 +49,10 @@ struct Member {
 
 /// The topology descriptions with which members try to join.
 struct JoinTopologies {
-    /// Equivalent descriptions that differ in order.
+    /// The same topology with its copartition groups in different orders. The group accepts only the order it has
+    /// stored.
     arrangements: Vec<Arc<TopologyDescription>>,
-    /// Whether existing partition counts are declared explicitly, because the input has grown.
+    /// Whether an input topic has gained partitions, so that the descriptions declare the existing partition counts.
     input_has_grown: bool,
 }
 
@@ -62,7 +63,7 @@ pub(crate) struct StreamsControl {
     commands: Receiver<ToControl>,
     members: Vec<Member>,
     topologies: JoinTopologies,
-    /// The arrangement that the group last accepted.
+    /// The index of the arrangement that the group last accepted. New members try it first.
     accepted: usize,
     outage: CoordinatorOutage,
     takeover: Option<Takeover>,

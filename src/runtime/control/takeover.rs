@@ -1,8 +1,8 @@
-//! Lets a named instance replace its predecessor in a streams group, which has no static membership.
+//! Lets an instance with an `instance_name` replace its predecessor in a streams group, which has no static membership.
 //!
-//! Two processes never share a member ID, because the broker would accept commits from both. The ID starts with the
-//! instance name instead, and a new process removes the earlier members of that name, so the broker fences them. A
-//! process that finds a member of its name at any later time has been replaced, and stops.
+//! Two processes must never share a member ID, because the broker would accept commits from both. Instead, each member
+//! ID starts with the instance name. At start-up, a process removes the existing members with its name, so the broker
+//! fences them. If a process later finds a new member with its name, it has been replaced itself, and it stops.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ pub(crate) fn member_prefix(config: &StreamsConfig, process_id: &str) -> String 
     }
 }
 
-/// Returns the IDs of the members with this instance name, and the number of all members.
+/// Returns the IDs of the members with this instance name, and the total number of members in the group.
 pub(crate) fn members_named(
     groups: &mut dyn GroupAdmin,
     group: &str,
@@ -97,8 +97,8 @@ impl Takeover {
         }))
     }
 
-    /// Schedules a check after a member joined or was fenced. Of two processes that start together, the later to join
-    /// sees the other.
+    /// Schedules a check for other members with this name, after a member of this process joined or was fenced. If two
+    /// processes start together, the one that joins later finds the other in this check.
     pub(super) fn membership_changed(&mut self, is_member: bool) {
         self.due = Some(Duration::ZERO);
         self.joined = true;
@@ -130,9 +130,9 @@ impl Takeover {
             return self.fail(duplicate_name(&self.group_id, &self.name), is_member);
         }
         predecessors.clone_from(&others);
-        // Before this process has joined, remove only one member. The first join triggers an assignment, and other
-        // instances keep their tasks only if the group then has as many members as before. Do not remove the group's
-        // only member, because an empty group would wait for the initial rebalance delay.
+        // Before this process has joined, remove only one member. Our first join triggers an assignment, and the other
+        // instances keep their tasks only if the member count is then unchanged. Do not remove the group's only member
+        // yet, because joining an empty group incurs the initial rebalance delay.
         let count = if self.joined {
             others.len()
         } else {
@@ -152,7 +152,8 @@ impl Takeover {
         self.has_failed = true;
         match is_member {
             true => self.stop.request(),
-            // Under at-least-once, a last flush would write old rows to the changelogs after those of the new owner.
+            // This process is fenced, so it must not flush. Under at-least-once, a flush would append old rows to the
+            // changelogs after the rows of the new owner.
             false => self.stop.request_kill(),
         }
     }

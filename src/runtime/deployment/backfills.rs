@@ -1,8 +1,8 @@
-//! Detects at start-up that an added operator cannot be *back-filled*, that is, sent the existing rows of its table.
-//! The check uses only offsets and changelog bounds.
+//! An operator that is added to a table must first receive the table's existing rows. This is called a *back-fill*.
+//! This module detects at start-up that a back-fill is impossible, using only committed offsets and changelog bounds.
 //!
-//! Tasks detect this too, but only those that have rows. The others would run meanwhile, and their records would
-//! prevent a rollback.
+//! A task detects the same problem when it opens, but only if it has rows. Tasks without rows would start processing,
+//! and the records that they write would prevent a rollback to the previous version.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,8 @@ pub(super) struct BackfillDryRun<'a> {
     pub(super) topology: &'a Topology,
     pub(super) config: &'a StreamsConfig,
     pub(super) offsets: &'a [OffsetToCommit],
-    /// The row counts of the changelogs that have been scanned. Any other is assumed to have rows if it has records.
+    /// The row count of each scanned changelog. A changelog that is not listed is assumed to have rows unless it is
+    /// empty.
     pub(super) rows: &'a BTreeMap<String, usize>,
 }
 

@@ -1,4 +1,4 @@
-//! The admin requests that precede joining the group.
+//! The admin requests that start-up sends before the instance joins the group.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,6 @@ impl ClusterAdmin<'_> {
         Ok(partitions.into_iter().zip(offsets).collect())
     }
 
-    /// Returns the topics that are not empty.
     pub(super) fn non_empty_topics(&mut self, topics: &[String]) -> Result<Vec<String>> {
         let mut found = Vec::new();
         for topic in topics {
@@ -37,8 +36,8 @@ impl ClusterAdmin<'_> {
         Ok(found)
     }
 
-    /// Returns a group's committed offsets, sorted. Those of deleted topics are omitted, because they cannot be
-    /// committed again.
+    /// Returns a group's committed offsets, sorted by partition. The offsets of deleted topics are omitted, because
+    /// they cannot be committed again.
     pub(in crate::runtime) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
         let mut offsets = self.groups.committed(group, REQUEST_TIMEOUT)?;
         offsets.sort_by(|a, b| a.partition.cmp(&b.partition));
@@ -66,7 +65,7 @@ impl ClusterAdmin<'_> {
     }
 }
 
-/// Returns the ID of the group that holds the offsets during a deployment.
+/// Returns the ID of the group that keeps a copy of the committed offsets while the application's group is recreated.
 pub(super) fn backup_group(application_id: &str) -> String {
     format!("{application_id}-topology-change")
 }

@@ -1,11 +1,11 @@
 //! Prepares the group for this version of the application, and recreates it if necessary.
 //!
-//! A streams group only admits members with the topology it was created with. Another version needs a new group with
-//! the same committed offsets. A group that has members is never changed. During the switch, the offsets are kept in a
-//! backup group, where an instance finds them after a crash or a concurrent start. The backup is deleted only once the
-//! new group has all of them.
+//! A streams group admits only members with the topology that it was created with. For another topology, the group is
+//! deleted and recreated with the same committed offsets, but never while it has members. The offsets are first copied
+//! to a *backup group*, where an instance finds them after a crash or a concurrent start. The backup group is deleted
+//! only after the new group has all the offsets.
 //!
-//! The check also detects state without a group, whose input would be processed twice.
+//! Start-up also fails if there is state but no committed offset, because the input would be processed twice.
 
 use super::{
     AUTHORIZATION_ERRORS, Attempt, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, Stage,
@@ -40,14 +40,14 @@ impl Deployment {
                 self.stage = Stage::Inspect;
                 Err(self.concurrent_change())
             }
-            // A deployment was interrupted. If a member that had lost its session recreated the group, only the backup
-            // has the offsets.
+            // A backup exists, so a deployment was interrupted. A member that lost its session may have recreated the
+            // group by rejoining. In that case only the backup has the offsets.
             None if !admin.backup_offsets(&self.config.application_id)?.is_empty() => self.restore_backup(admin),
             None => Ok(()),
         }
     }
 
-    /// Applies the group's configuration on the brokers. Without permission, the existing configuration is used.
+    /// Sets the group configs on the brokers. If that is not authorized or not supported, the existing configs stay.
     fn configure(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let configs = self.config.group.of_streams_group();
         if std::mem::replace(&mut self.configured, true) || configs.is_empty() {
@@ -81,7 +81,7 @@ impl Deployment {
             "recreating the group for this topology"
         );
         for (topic, settings) in &changes.settings {
-            // The group applies settings only when it creates a topic.
+            // The coordinator applies topic configs only when it creates a topic, so existing topics are altered here.
             if let Err(error) = admin.topics.set_topic_configs(topic, settings, REQUEST_TIMEOUT) {
                 tracing::warn!(topic, ?settings, %error, "could not change the settings of an internal topic; change them with kafka-configs");
             }
@@ -143,7 +143,8 @@ impl Deployment {
         match admin.committed(group) {
             Ok(offsets) if offsets.is_empty() => {}
             Err(error) if error.code != UNSTABLE_OFFSET_COMMIT => return Err(error.into()),
-            // An open transaction also shows that the group is in use. Each task checks its own offsets when it opens.
+            // There are offsets, or an open transaction, so the group is in use. Each task checks its offsets when it
+            // opens.
             _ => return Ok(()),
         }
         if with_rows.is_empty() {
@@ -161,8 +162,8 @@ impl Deployment {
         Err(Failure::Fatal(Error::new(ErrorKind::OffsetsLost, message)))
     }
 
-    /// Commits the start offset of one partition. Brokers delete a group without members and offsets within minutes, so
-    /// an application that failed before its first commit would otherwise seem to have lost its offsets.
+    /// Commits the start offset of one partition, to keep the group alive. Brokers soon delete a group without members
+    /// and offsets. An application that failed before its first commit would then seem to have lost its offsets.
     fn commit_start_offset(&self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let Some(source) = &self.source else { return Ok(()) };
         let Some((partition, (first, _))) = admin.bounds(source)?.into_iter().next() else {
@@ -173,7 +174,8 @@ impl Deployment {
             .groups
             .commit(&self.config.application_id, &[offset], REQUEST_TIMEOUT);
         match committed {
-            // The classic group has members, so one of them has already done this.
+            // The commit was rejected because the classic group has members. One of them has already committed an
+            // offset.
             Err(error) if error.class == ErrorClass::Migrated && self.config.group.is_classic() => Ok(()),
             committed => Ok(committed?),
         }

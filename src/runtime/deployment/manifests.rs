@@ -1,8 +1,8 @@
-//! The topic that holds the manifests of an application. A *manifest* lists what the stored data of one version depends
-//! on.
+//! Reads and writes the topic that holds the manifests of an application. A *manifest* describes the stores and
+//! internal topics of one version of the application, so that the next version can detect incompatible changes.
 //!
-//! A version appends its manifest as the next generation. If two do so concurrently, the first record wins, and the
-//! other version is compared with it. Keys are unique, so compaction cannot change which one is first.
+//! A new version appends its manifest with the next *generation* number. If two versions append the same generation,
+//! the first record wins, and the other version is compared with it. Keys are unique, so compaction removes neither.
 
 use std::{sync::Arc, time::Duration};
 
@@ -103,8 +103,8 @@ fn is_forbidden(error: &Error) -> bool {
 #[derive(Clone)]
 pub(crate) struct UnrecordedManifest {
     pub(super) manifest: Manifest,
-    /// Whether the application has already run without a manifest. Its upgrade must not fail here, so the writer gives
-    /// up after [`WRITE_TIMEOUT`].
+    /// Whether the application has processed input under an earlier release, without a manifest. A failed write must
+    /// not block that upgrade, so the writer gives up after [`WRITE_TIMEOUT`].
     pub(super) has_run_before: bool,
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct ManifestWriter {
     producer: Option<Box<dyn Producer>>,
     is_sent: bool,
     began: Option<Duration>,
-    /// Why the write is not complete.
+    /// Why the write has not completed yet, for log and error messages.
     obstacle: String,
     is_optional: bool,
     /// Whether the write has taken longer than [`WRITE_TIMEOUT`].

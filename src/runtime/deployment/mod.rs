@@ -1,7 +1,7 @@
 //! Deploys this version of the application at start-up: [`review`]s its changes, recreates the group if necessary, and
 //! records its manifest. Nothing is written before the review has passed.
 //!
-//! A *manifest* lists what the stored data depends on, such as the stores, their settings and the internal topics.
+//! A *manifest* describes the stores, their settings and the internal topics of one version of the application.
 
 mod backfills;
 mod cluster_admin;
@@ -45,7 +45,7 @@ use crate::{
 const BACKOFF: Duration = Duration::from_millis(200);
 /// The interval at which clients are polled.
 const POLL: Duration = Duration::from_millis(5);
-/// The time that a version may take between recording its manifest and joining the group.
+/// How long another version is given to join the group after it has recorded its manifest.
 const JOIN_GRACE_PERIOD: Duration = Duration::from_secs(3);
 const CHANGES_DISABLED: &str = "topology_changes is set to Never";
 const AUTHORIZATION_ERRORS: [i32; 3] = [
@@ -54,11 +54,11 @@ const AUTHORIZATION_ERRORS: [i32; 3] = [
     CLUSTER_AUTHORIZATION_FAILED,
 ];
 
-/// The failure of one attempt.
+/// Why an attempt at a start-up step has not succeeded, and whether to retry it.
 pub(super) enum Failure {
     /// Retry until the start-up timeout, then report this error.
     Retriable(Error),
-    /// Like `Retriable`, while a client awaits a response.
+    /// A client is waiting for a response. Poll again soon, and report this error at the start-up timeout.
     Pending(Error),
     /// The work is making progress, so the timeout restarts. Continue after this delay.
     Unfinished(Duration),
@@ -82,8 +82,9 @@ enum Stage {
     Inspect,
     Read(ManifestReader),
     Review(Box<Review>),
-    /// Reports a rejection if the manifest still has the reviewed generation. Otherwise the members or rows that caused
-    /// the rejection may belong to faster instances of this same version.
+    /// The review has rejected this version against the manifest with this generation. Rereads the manifest, and
+    /// reports the error only if it is unchanged. Otherwise a faster instance of this same version may have caused the
+    /// rejection.
     Reject(ManifestReader, u64, Error),
     /// Prepares the group. Holds the manifest to record, if there is a new one.
     PrepareGroup(Option<ReviewedManifest>),
@@ -96,8 +97,8 @@ enum Stage {
 /// A manifest that has passed its review.
 struct ReviewedManifest {
     unrecorded: UnrecordedManifest,
-    /// Whether to record the manifest only once the instance has a task. The leader of a classic group may still reject
-    /// this instance, and the running version must then be able to restart.
+    /// Whether to record the manifest only after the instance has been assigned a task. Until then, the leader of a
+    /// classic group may reject this instance, and the running version must still be able to restart.
     awaits_tasks: bool,
     /// The changelogs of the stores that have changed.
     changed_changelogs: Vec<String>,
@@ -115,20 +116,21 @@ pub(crate) struct Deployment {
     group: Option<GroupDescription>,
     /// Whether the topics of each keyed operator have been checked for co-partitioning.
     copartitioning_checked: bool,
-    /// Whether start-up has waited for another version that may be starting concurrently to join the group.
+    /// Whether start-up has already waited `JOIN_GRACE_PERIOD` for a concurrently starting version to join the group.
     has_waited_for_join: bool,
     unrecorded: Option<UnrecordedManifest>,
     /// The `reads_compact_offsets` flag of the stored manifest.
     reads_compact_offsets: bool,
-    /// The description of the topology.
+    /// The description of the topology, as the application declares it.
     declared: Arc<TopologyDescription>,
-    /// `declared`, with the existing partition counts of repartition topics whose input has grown.
+    /// The description to join with: `declared`, but repartition topics whose input has grown keep their partition
+    /// count.
     description: Arc<TopologyDescription>,
-    /// A source topic that is read from its earliest offset.
+    /// Any one source topic whose reset policy is `earliest`. `commit_start_offset` commits an offset for it.
     source: Option<Arc<str>>,
     began: Option<Duration>,
-    /// When a failure first led back to `Stage::Inspect`. The timeout of such a loop counts from here, because each
-    /// stage that succeeds on the way resets `began`.
+    /// When a failure first led back to `Stage::Inspect`. Each successful stage resets `began`, so an endless loop
+    /// through the stages would never time out. The timeout of such a loop is measured from this time instead.
     repeats_since: Option<Duration>,
     /// Whether the group's configuration has been applied.
     configured: bool,
@@ -170,8 +172,8 @@ impl Deployment {
         self.unrecorded.clone()
     }
 
-    /// Returns whether tasks write compact offset metadata. Unordered topologies keep the format that Kafka Streams can
-    /// take over.
+    /// Returns whether tasks write their offset metadata in the compact format. Unordered topologies never do, so that
+    /// Kafka Streams can still continue from their offsets.
     pub(crate) fn compact_offsets(&self) -> bool {
         self.manifest.ordered && self.reads_compact_offsets
     }
@@ -238,7 +240,8 @@ impl Deployment {
             Stage::Write(writer) => {
                 let is_first = self.unrecorded.as_ref().is_some_and(|own| own.manifest.generation == 1);
                 let next = match writer.step(admin.topics, now.elapsed) {
-                    // As with any other internal topic that cannot be created yet, the instance starts and its tasks wait.
+                    // The application's first manifest cannot be written yet. The instance starts anyway and its tasks
+                    // wait, as they do for any internal topic that cannot be created yet.
                     Some(_) if is_first && writer.is_overdue => return Ok(Stage::Done),
                     Some(pause) if is_first => return Err(Failure::Unfinished(pause)),
                     Some(POLL) => return Err(Failure::Pending(writer.error())),
@@ -333,8 +336,8 @@ impl Deployment {
     fn changes_since(&self, group: GroupDescription) -> Option<Changes> {
         let mut old = group.topology?;
         if group.members == 0 {
-            // A partition count declared for grown input may equal the one that the coordinator derived. The group
-            // would still reject it, so it must count as a change.
+            // After the input has grown, this version declares partition counts that the coordinator used to derive.
+            // The coordinator rejects a declared count even if it equals the derived count, so treat that as a change.
             forget_derived(&mut old, &self.declared);
         }
         changes(&old, &self.description)
@@ -378,13 +381,13 @@ fn source_read_from_earliest(topology: &Topology) -> Option<Arc<str>> {
     })
 }
 
-/// Returns whether the group was created with another topology, or with the same one in another order.
+/// Returns whether a join failed because the group has another topology, or the same topology in another order.
 pub(super) fn is_other_topology(error: &ClusterError) -> bool {
     error.code == INVALID_REQUEST && error.message.contains("Topology updates")
 }
 
-/// Explains a join that was rejected permanently, possibly for a difference that the group's description does not show.
-/// `input_has_grown` is true if the member declared partition counts that the group may have derived.
+/// Converts the fatal error of a join into an error with advice. The topologies may differ in a way that describing the
+/// group does not show. `input_has_grown` is true if the member declared counts that the group may have derived.
 pub(super) fn join_error(error: ClusterError, input_has_grown: bool) -> Error {
     if !is_other_topology(&error) {
         return error.into();

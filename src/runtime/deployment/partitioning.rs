@@ -1,4 +1,4 @@
-//! Checks that the topics of each keyed operator are co-partitioned.
+//! Checks that the input topics of each operator that keeps state by key are co-partitioned.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use crate::{
     error::{Error, ErrorKind},
 };
 
-/// Fails if the partition counts differ. An operator that already has state only causes a warning, because its results
-/// are correct if the topics have no key in common.
+/// Fails if an operator's topics differ in their partition counts. If the operator already has state, this only warns,
+/// because a running application may be correct: its topics may have no key in common.
 pub(super) fn check_copartitioned(
     topology: &Topology,
     application_id: &str,

@@ -1,9 +1,9 @@
-//! Extends the retention of existing changelogs in a classic group, whose leader only creates missing topics.
+//! Extends the retention of existing changelogs in a classic group. The group leader never alters existing topics.
 
 use super::REQUEST_TIMEOUT;
 use crate::cluster::{Admin, Result, TopicInfo, TopologyDescription};
 
-/// The settings that keep the rows of window, session and versioned stores.
+/// The topic configs that determine how long the changelogs of window, session and versioned stores keep records.
 const SETTINGS: [&str; 2] = ["retention.ms", "min.compaction.lag.ms"];
 
 /// Extends the retention of `changelogs`, but never shortens it, because the previous version may still be running. A

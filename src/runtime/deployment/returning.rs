@@ -1,7 +1,9 @@
-//! Removes stale offset metadata of operators that were removed earlier and are now added again.
+//! Removes stale offset metadata of *returning* operators, which an earlier version removed and this version adds
+//! again.
 //!
-//! No task commits a topic that the topology does not read, so its metadata stays unchanged. It would report a
-//! discarded changelog as lost, and a back-fill as done.
+//! While the topology does not read a topic, no task commits its offsets, so their metadata still describes the removed
+//! operator. A task would wrongly conclude that the changelog was lost, or that it has already sent the operator the
+//! existing rows of its table (the back-fill).
 
 use std::collections::BTreeSet;
 
@@ -16,8 +18,8 @@ use crate::{
 /// A committed offset, and the metadata to commit it with.
 pub(super) type MetadataCorrection = (OffsetToCommit, String);
 
-/// Returns the offsets whose metadata must be corrected. `offsets` must have been read before this call, so that a
-/// missing changelog proves that no task of this version wrote them.
+/// Returns the offsets whose metadata must be corrected. `is_alone` means that the group has no members. Read `offsets`
+/// before this call: a changelog that is missing now then proves that no task of this version wrote them.
 pub(super) fn corrections(
     admin: &mut ClusterAdmin<'_>,
     topology: &Topology,
@@ -39,7 +41,7 @@ pub(super) fn corrections(
         Vec::from_iter(discarded.iter().map(|(store, _)| *store)),
         BTreeSet::new(),
     );
-    // A returning input was not read for a while. If other inputs of its task were, its joins have missed their updates.
+    // A returning input was not read for a while. If its task read other inputs meanwhile, their joins missed updates.
     let was_read = |topic: &String| old.stores.values().any(|store| store.task_inputs.contains(topic));
     for (_, store) in added.filter(|(_, store)| is_alone && store.task_inputs.iter().any(was_read)) {
         returning.extend(store.inputs.iter().filter(|topic| !was_read(topic)).map(String::as_str));
@@ -56,8 +58,8 @@ pub(super) fn corrections(
 }
 
 impl Deployment {
-    /// Commits the corrections. This runs before the new manifest is written, so that the next start repeats it after a
-    /// crash.
+    /// Commits the corrected metadata. This runs before the new manifest is written, so that the next start repeats the
+    /// correction after a crash.
     pub(super) fn correct_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let corrections = match &self.stage {
             Stage::PrepareGroup(Some(record)) if !record.corrections.is_empty() => record.corrections.clone(),

@@ -1,5 +1,5 @@
-//! Compares this version's manifest with the stored one, and looks for the data that a rejected change would harm. A
-//! *manifest* lists what the stored data depends on, such as the stores, their settings and the internal topics.
+//! Compares this version's *manifest* (its stores, their settings and its internal topics) with the stored manifest. An
+//! incompatible change rejects the deployment only if the cluster has data that the change would harm.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
@@ -35,7 +35,8 @@ use crate::{
     },
 };
 
-/// The maximum number of records to check at the end of each changelog partition, and of unread records to count.
+/// The number of records that are sampled at the end of each changelog partition. The count of unread records also
+/// stops at this number.
 const SAMPLE_RECORDS: i64 = 10_000;
 const MAX_LISTED: usize = 8;
 
@@ -45,14 +46,15 @@ pub(super) struct Review {
     topology: Topology,
     description: Arc<TopologyDescription>,
     stored: StoredManifest,
-    /// The stored manifest, completed from the streams group.
+    /// The stored manifest, plus the internal topics that the streams group lists.
     old: Manifest,
     new: Manifest,
     changes: Vec<Change>,
     /// The cached result of `find_non_rolling_change`: a change that rules out a rolling upgrade.
     non_rolling_change: Option<Change>,
-    /// The changes below this index have been examined.
+    /// The number of entries of `changes` that have been examined. `run` resumes there when it is called again.
     examined_count: usize,
+    /// For each rejected change, the name of its store or topic and the explanation.
     rejections: Vec<(String, String)>,
     /// The number of group members. It is known from the start in a streams group, and otherwise fetched on demand.
     members: Option<usize>,
@@ -61,7 +63,7 @@ pub(super) struct Review {
     corrections: Option<Vec<MetadataCorrection>>,
     /// The scan for the current change, and hashes of the rows that it has found.
     scan: Option<(Scan, HashSet<u64>)>,
-    /// The sub-topologies below this index can be back-filled.
+    /// The index of the next sub-topology for `check_backfills`, which checks that new operators can receive old rows.
     next_backfill_check: usize,
     /// The number of rows in the changelogs of `suppress` that have been scanned.
     suppress_row_counts: BTreeMap<String, usize>,
@@ -106,7 +108,8 @@ impl Review {
         self.old.generation
     }
 
-    /// Returns the manifest to record, unless it is stored already or cannot be.
+    /// Runs the review. Returns the manifest to record, or `None` if it is already stored, not needed or not
+    /// accessible.
     pub(super) fn run(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<Option<ReviewedManifest>> {
         let policy = self.config.topology_changes;
         let has_other_topics = self.old.internal_topics() != self.new.internal_topics();
@@ -117,7 +120,7 @@ impl Review {
                 format!("{CHANGES_DISABLED}: {all}"),
             )));
         }
-        // Members are counted first, because one that leaves during the review may have written more.
+        // Count the members before looking at the data. A member that leaves during the review may write more first.
         let overlap = match self.non_rolling_change.clone() {
             Some(change) if self.members(admin)? > 0 => Some(change),
             _ => None,
@@ -169,7 +172,8 @@ impl Review {
         Ok(record)
     }
 
-    /// Returns a change that is safe only if the previous version writes nothing more, and takes no task back.
+    /// Returns a change that rules out a rolling upgrade. Such a change is safe only if the previous version writes
+    /// nothing more and is never assigned a task again.
     fn find_non_rolling_change(&self) -> Option<&Change> {
         if self.config.topology_changes == TopologyChanges::Always
             || !matches!(self.stored, StoredManifest::Manifest(_))
@@ -194,7 +198,7 @@ impl Review {
     }
 
     fn log_changes(&self, has_other_topics: bool) {
-        // Without a manifest, most differences are only details that the group does not know.
+        // Without a stored manifest, most reported changes are not real. The group just does not know these details.
         let is_informative =
             matches!(self.stored, StoredManifest::Manifest(_)) || (has_other_topics && self.old != Manifest::default());
         for change in self.changes.iter().filter(|_| is_informative) {
@@ -250,7 +254,7 @@ impl Review {
                     return Err(Failure::Fatal(error));
                 }
             }
-            // The obstacle may be a buffer that has emitted all its rows.
+            // The error may be due to a `suppress` buffer that is in fact empty. Count its rows, then check again.
             if let Some(topic) = unscanned {
                 let rows = self.count_rows(admin, &topic, None)?;
                 self.suppress_row_counts.insert(topic, rows);
@@ -259,7 +263,8 @@ impl Review {
         Ok(())
     }
 
-    /// Rejects the removal of a history during a warm start, which only the previous version can complete.
+    /// Rejects the removal of a topic's history while its warm start is incomplete. Only the previous version can
+    /// finish it.
     fn check_removed_history(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let removed = self
             .old
@@ -291,7 +296,7 @@ impl Review {
         )))
     }
 
-    /// Describes what a new history or cut-over of a source topic would contradict.
+    /// Returns why a source topic cannot get a new warm-start history or cut-over time, or `None` if it can.
     fn describe_history_conflict(
         &mut self,
         admin: &mut ClusterAdmin<'_>,
@@ -302,8 +307,8 @@ impl Review {
         let is_loaded = admin.bounds(&topic)?.iter().any(|(_, (_, end))| *end > 0);
         let is_known = matches!(self.stored, StoredManifest::Manifest(_));
         let offsets = self.offsets(admin)?;
-        // The history is already in use: its removal was rolled back, or the manifest is missing. The loader compares
-        // the cut-over.
+        // The application already uses this history: its removal was rolled back, or the manifest is missing. The
+        // history loader checks the cut-over time in that case.
         if risk == Risk::ProcessedInput && offsets.iter().any(|o| *o.partition.topic == topic) {
             return Ok(None);
         }
@@ -350,7 +355,8 @@ impl Review {
                 manifest.retired.insert(name, Retired { store, offsets });
             }
         }
-        // A store that has no changelog any more stays retired, in case it gets its changelog back.
+        // A store is *retired* if it was removed while its changelog still has rows. A store that is added again
+        // without a changelog stays retired, in case it gets its changelog back.
         let is_logged = |name: &String| self.new.stores.get(name).is_some_and(|store| store.changelog.is_some());
         let mut retired = BTreeMap::new();
         for (name, entry) in manifest.retired.into_iter().filter(|(name, _)| !is_logged(name)) {
@@ -377,8 +383,8 @@ impl Review {
         }))
     }
 
-    /// Returns whether compact offset metadata may be enabled. An earlier release cannot read it, and may be a member
-    /// of the group, or return in a rollback of the deployment that records the first manifest.
+    /// Returns whether the compact format of offset metadata may be enabled. Earlier releases cannot read it. Such a
+    /// release may still be in the group, or may come back if the deployment of the first manifest is rolled back.
     fn may_start_compacting(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<bool> {
         let (is_alone, has_manifest) = (self.members(admin)? == 0, self.generation() > 0);
         let offsets = self.offsets(admin)?;
@@ -386,7 +392,7 @@ impl Review {
         Ok(has_started || (is_alone && (has_manifest || offsets.is_empty())))
     }
 
-    /// Describes the data at risk, if there is any.
+    /// Describes the data that the change to the store or topic `name` would harm. Returns `None` if there is none.
     fn describe_data_at_risk(
         &mut self,
         admin: &mut ClusterAdmin<'_>,
@@ -429,7 +435,8 @@ impl Review {
         let Some(topic) = store.changelog_topic() else {
             return Ok(Some("the state directories may have rows".to_owned()));
         };
-        // A store that has missed no input can return, but the tasks upstream have forgotten its back-fill.
+        // A removed store may be added again if it has missed no input. But if it aggregates a table, the tasks no
+        // longer know that it has received the table's rows, and would send them again.
         if let Some(retired) = retired.filter(|_| matches!(risk, Risk::Rows | Risk::PendingRows))
             && retired.offsets == self.input_offset_sum(admin, &store)?
         {
@@ -473,7 +480,7 @@ impl Review {
 
     fn describe_unstored_rows(&mut self, admin: &mut ClusterAdmin<'_>, name: &str) -> Attempt<Option<String>> {
         let store = self.new.stores.get(name).cloned();
-        // Without a current manifest, the store may only seem new.
+        // Without a stored manifest, the store may seem new although it existed before.
         let Some(store) = store.filter(|_| matches!(self.stored, StoredManifest::Manifest(_))) else {
             return Ok(None);
         };
@@ -503,7 +510,7 @@ impl Review {
         Ok(self.offsets.as_deref().unwrap_or_default())
     }
 
-    /// Returns a number that changes when input of the store is processed.
+    /// Returns the sum of the committed offsets of the store's input topics. It changes whenever input is processed.
     fn input_offset_sum(&mut self, admin: &mut ClusterAdmin<'_>, store: &Store) -> Attempt<i64> {
         let own = offsets_of_topics(self.offsets(admin)?, &store.sources);
         Ok(own.fold(0, |sum, offset| sum.wrapping_add(offset.offset)))
@@ -531,7 +538,8 @@ impl Review {
         );
         derive(&self.description, &mut counts);
         let own = self.new.stores.get(store).into_iter().flat_map(|store| &store.inputs);
-        // The count is unknown downstream of a pattern, where the group's leader rejects any but that of the changelog.
+        // The count is unknown downstream of a source with a topic pattern. Use the changelog's partition count,
+        // because the group leader rejects any other count.
         if let Some(count) = own.filter_map(|topic| counts.get(topic)).max() {
             return Ok(*count);
         }
@@ -540,8 +548,8 @@ impl Review {
         Ok(counts.first().map_or(1, |(_, count)| *count))
     }
 
-    /// Counts the rows of a changelog. If `misplaced` gives a store and a partition count, counts only the rows in a
-    /// sample that would belong to another partition.
+    /// Counts the rows of a changelog. If `misplaced` is `Some((store, partition count))`, reads only the last records,
+    /// and counts the rows whose key would belong to another partition.
     fn count_rows(
         &mut self,
         admin: &mut ClusterAdmin<'_>,
@@ -612,7 +620,7 @@ impl Review {
     }
 }
 
-/// Completes the manifest from a streams group's topology, the only source after a version that recorded no manifest.
+/// Adds the internal topics of a streams group to `manifest`. If no manifest was recorded, only the group knows them.
 fn complete_from_group(manifest: &mut Manifest, group: Option<&GroupDescription>, application_id: &str) {
     let topology = group.and_then(|group| group.topology.as_ref());
     for subtopology in topology.iter().flat_map(|topology| &topology.subtopologies) {
@@ -638,7 +646,7 @@ fn complete_from_group(manifest: &mut Manifest, group: Option<&GroupDescription>
     }
 }
 
-/// Whether a task has committed more than its start positions.
+/// Returns whether any task has processed a record, as opposed to only committing its start offsets.
 pub(in crate::runtime) fn has_processed(offsets: &[OffsetToCommit]) -> bool {
     (offsets.iter()).any(|offset| CommittedMetadata::decode(&offset.metadata).partition_time >= 0)
 }

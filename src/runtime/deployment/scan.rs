@@ -1,4 +1,4 @@
-//! Reads ranges of partitions without blocking.
+//! Reads offset ranges of partitions during start-up, without blocking.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 const BATCH_RECORDS: usize = 1_000;
-/// Limits a step, so that start-up can be cancelled.
+/// Limits the work of one `poll`, so that start-up can be cancelled between calls.
 const BATCHES_PER_STEP: usize = 100;
 
 pub(in crate::runtime) type Ranges = Vec<(TopicPartition, Range<i64>)>;

@@ -1,7 +1,9 @@
-//! Determines the time up to which all versions of the versioned global tables are loaded.
+//! Determines the time up to which all versions of the versioned global tables are loaded. A version of a row takes
+//! effect a fixed *lead time* after it was written.
 //!
-//! A version at or beyond the end offsets requested at time T was written after T, so it takes effect after T plus the
-//! lead time. Half of the lead time is kept as a margin for clock skew and replication.
+//! Suppose the end offsets were requested at time T. Any version beyond them was written after T. Once they are
+//! reached, the tables are thus complete until T plus the lead time, less half of it as a margin for clock skew and
+//! replication.
 
 use std::time::Duration;
 
@@ -79,7 +81,7 @@ impl Completeness {
             .map(|(partition, _)| partition)
     }
 
-    /// Publishes the time of the end offsets if they are reached. `position` returns a partition's committed position.
+    /// Advances `until` if all end offsets have been reached. `position` returns a partition's committed position.
     pub(super) fn advance(&mut self, position: impl Fn(&TopicPartition) -> Option<i64>) {
         let is_reached = |ends: &mut EndOffsets| {
             ends.offsets
@@ -94,7 +96,7 @@ impl Completeness {
 }
 
 fn end_offsets(topics: &[String], admin: &mut dyn Admin) -> cluster::Result<Vec<(TopicPartition, i64)>> {
-    // A version in a partition that was just added counts too, as does one in an open transaction.
+    // Look up the partitions again and use `ReadUncommitted`, to include new partitions and open transactions.
     let partitions = admin.partitions(topics, REQUEST_TIMEOUT)?;
     if let Some(missing) = topics
         .iter()

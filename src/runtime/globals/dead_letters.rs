@@ -1,8 +1,8 @@
-//! Writes dead letters, the only output of the global thread. Those of a source with its own dead-letter topic are
-//! written [once](super::once). The others are written by every instance, without a transaction.
+//! Writes the dead letters of the global thread. If a source has its own dead-letter topic, each dead letter is written
+//! exactly [once](super::once). Otherwise every instance writes its own copy, without a transaction.
 //!
-//! A dead letter that cannot be written is logged and does not stop the instance, because its record stays in the
-//! global topic.
+//! If a dead letter cannot be written, the error is logged and the instance keeps running. No data is lost, because the
+//! failed record is still in the global topic.
 
 use std::{
     cell::{Cell, RefCell},
@@ -28,7 +28,7 @@ pub(super) struct DeadLetters {
     /// Created for the first dead letter, and again after an error.
     producer: RefCell<Option<(Rc<Output>, TaskCollector)>>,
     once: RefCell<ExactlyOnceWriter>,
-    /// Set while dead letters whose transaction has failed are sent without one.
+    /// True while `fall_back` runs, so that `send` does not queue the dead letters for a transaction again.
     falls_back: Cell<bool>,
 }
 
@@ -58,14 +58,13 @@ impl DeadLetters {
         self.falls_back.set(false);
     }
 
-    /// Returns whether the dead letter must be deduplicated, which is the case if its source has its own dead-letter
-    /// topic.
+    /// Returns whether the dead letter is written exactly once. This requires its source's own dead-letter topic.
     fn is_written_once(&self, letter: &DeadLetter) -> bool {
         let topics = self.factory.blueprint.topology.dead_letter_topics();
         !self.falls_back.get() && topics.iter().any(|(_, source)| **source == *letter.source_topic())
     }
 
-    /// Returns whether no dead letter is in flight.
+    /// Continues writing the pending dead letters. Returns true once no dead letter is in flight.
     pub(super) fn poll_flush(&self, now: Duration) -> bool {
         let polled = self.once.borrow_mut().poll(&self.factory, now);
         match polled {
@@ -136,7 +135,7 @@ impl Collector for DeadLetters {
             return Ok(());
         }
         self.producer.replace(Some((output, collector)));
-        // The caller truncates a dead letter that is rejected.
+        // If the dead letter is rejected, the caller truncates it and sends it again.
         sent.inspect(|()| add(&self.factory.blueprint.metrics.dead_letters, 1))
     }
 

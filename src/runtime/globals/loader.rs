@@ -20,9 +20,9 @@ use crate::{
 
 /// The task name in errors, and the name of the state directory.
 const TASK: &str = "global";
-/// The ID of a topic is stored as the position of this partition, so that it is committed and deleted with the other positions.
+/// A topic's ID is stored as the position of this fake partition, so it is committed and deleted with the positions.
 const TOPIC_ID_PARTITION: i32 = -1;
-/// Replaces the ID when the rows no longer match the topic.
+/// Stored instead of the topic ID when the store no longer matches the topic. The next start then reloads the store.
 const DIVERGED: i64 = -1;
 
 /// A partition of a global topic.
@@ -59,8 +59,7 @@ impl Input {
             .map_err(|e| store_error(e, "written"))
     }
 
-    /// Fails if the fetched topic ID differs from the one stored with the rows. Rows without an ID adopt the current
-    /// one.
+    /// Fails if the topic's ID differs from the ID stored with the rows. If no ID is stored yet, stores the current ID.
     fn check_id(&self, state: &GlobalState, consumer: &dyn Consumer) -> Result<()> {
         match (
             self.stored_id(state)?,
@@ -72,7 +71,8 @@ impl Input {
         }
     }
 
-    /// Handles a rejected fetch position. Retries it unless it is known to be outside the log, and fails otherwise.
+    /// Handles a fetch position that the broker has rejected. After `OFFSET_OUT_OF_RANGE`, fetches again unless the
+    /// log's bounds confirm that the position is outside the log. In all other cases, fails.
     fn rejected(&self, state: &GlobalState, consumer: &mut dyn Consumer, error: ClusterError) -> Result<()> {
         let is_inside = |(first, end)| (first..=end).contains(&self.position);
         if error.code == ClusterError::OFFSET_OUT_OF_RANGE
@@ -87,7 +87,8 @@ impl Input {
         self.diverged(state, &error.message).map_err(|e| e.caused_by(error))
     }
 
-    /// Fails, and makes the next start refill the store. It cannot be emptied while tasks read it.
+    /// Returns an error, and marks the store to be reloaded at the next start. The store cannot be cleared now, because
+    /// tasks are reading it.
     fn diverged(&self, state: &GlobalState, reason: &str) -> Result<()> {
         self.store_id(state, DIVERGED)?;
         let message = format!("the next record of a global topic does not exist any more ({reason})");
@@ -106,11 +107,11 @@ pub(super) struct GlobalStoreLoader {
     graph: TaskGraph,
     state: GlobalState,
     inputs: Vec<Input>,
-    /// Whether the last round reached the end of a partition.
+    /// Whether the last call of `process_round` reached the end of any partition.
     has_seen_end: bool,
     dead_letters: Rc<DeadLetters>,
-    /// Rows and positions are committed after their dead letters, so that a crash duplicates a dead letter instead of
-    /// losing it.
+    /// Whether rows and positions wait to be committed. The commit waits until their dead letters are written, so that
+    /// a crash duplicates a dead letter instead of losing it.
     needs_commit: bool,
     completeness: Option<Completeness>,
     records: u64,
@@ -130,7 +131,7 @@ struct Bounds {
     first: i64,
     /// High watermark.
     end: i64,
-    /// The offset that the consumer can reach now. Under `read_committed`, it does not wait for open transactions.
+    /// The end offset at the consumer's isolation level. Under `read_committed`, this is the last stable offset.
     target: i64,
 }
 
@@ -267,7 +268,6 @@ impl GlobalStoreLoader {
         Ok(check_at)
     }
 
-    /// Returns the number of records read.
     pub(super) fn records(&self) -> u64 {
         self.records
     }
@@ -347,7 +347,7 @@ impl GlobalStoreLoader {
                     .map(|()| false);
             }
             Err(e) if e.is_unknown_topic() => {
-                // Without an ID, the next start could not tell that the topic was recreated.
+                // No topic ID is stored, so the next start could not detect a recreated topic. Force a reload.
                 if input.stored_id(&self.state)?.is_none() {
                     input.store_id(&self.state, DIVERGED)?;
                 }
@@ -453,12 +453,10 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
     Ok(topics)
 }
 
-/// Returns a store's position in each partition.
+/// Returns the stored position of a global store in each partition of its topic.
 ///
-/// A store that does not match its topic is emptied, because records it needs have been deleted or the topic was
-/// recreated.
-///
-/// `may_miss_tombstones` returns whether the rows are older than the topic's tombstone retention.
+/// The store is cleared first if records that it needs were deleted, or if the topic was recreated.
+/// `may_miss_tombstones` returns whether the store is older than the topic's tombstone retention.
 fn positions(
     state: &GlobalState,
     topic: &Topic,
@@ -469,7 +467,7 @@ fn positions(
     let stored: Vec<(Bounds, Option<i64>)> = stored.collect::<std::result::Result<_, StateError>>()?;
     let is_out_of_range =
         |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| at < bounds.first || at > bounds.end);
-    // The last record of a log is never compacted away.
+    // Compaction never removes the last record of a log, so a store that is one record behind misses no tombstone.
     let gap = |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| bounds.end - at > 1);
     let is_other_log = is_other_log(state.position(topic.store, &topic.name, TOPIC_ID_PARTITION)?, topic.id);
     let needs_reload =
@@ -481,7 +479,7 @@ fn positions(
              away; reloading it from the beginning"
         );
     }
-    // Rows without a position can only be left by a crash during a reset. Usually there are none.
+    // A store without positions is usually empty. Reset it anyway, because a crash during a reset can leave rows.
     if needs_reload || stored.iter().all(|(_, at)| at.is_none()) {
         state.reset(topic.store, &topic.name)?;
         return Ok(stored.iter().map(|_| None).collect());

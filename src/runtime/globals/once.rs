@@ -1,7 +1,7 @@
 //! Writes exactly one dead letter per failed record of a global table, although every instance reads that record.
 //!
-//! All instances use the same transactional ID, and commit the dead letters together with the offsets of their records,
-//! in a dedicated group. An instance first fences the others and then reads those offsets, so it skips what they wrote.
+//! All instances use the same transactional ID. A transaction writes the dead letters and commits the failed records'
+//! offsets to a dedicated group. A writer first fences the others, then reads the offsets and skips what is written.
 
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::{
 };
 
 const MAX_ATTEMPTS: u32 = 6;
-/// The backoff is multiplied by the number of failures, so that the instance that fenced this one can finish.
+/// The backoff per failure so far. Waiting lets the instance that fenced this writer finish its transaction.
 const BACKOFF: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -84,7 +84,7 @@ struct Attempt {
 
 #[derive(Default)]
 pub(super) struct ExactlyOnceWriter {
-    /// The pending dead letters. None may be added until [`poll`](Self::poll) is done.
+    /// The pending dead letters. Do not add any while [`poll`](Self::poll) is returning `Step::Pending`.
     pub(super) letters: Vec<DeadLetter>,
     attempt: Option<Attempt>,
     failures: u32,
@@ -92,7 +92,7 @@ pub(super) struct ExactlyOnceWriter {
 }
 
 impl ExactlyOnceWriter {
-    /// Writes the letters. After an error, those that may be missing are left in `letters`.
+    /// Writes the dead letters. After an error, `letters` still holds every dead letter that may not have been written.
     pub(super) fn poll(&mut self, factory: &GlobalThreadFactory, now: Duration) -> Result<Step<()>> {
         if self.letters.is_empty() {
             return Ok(Step::Done(()));

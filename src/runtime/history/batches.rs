@@ -1,4 +1,4 @@
-//! Reads a history in batches, and resumes it at the position of another loader.
+//! Splits a *history* (a topic's old records, read from files) into batches. A load can resume at a stored position.
 
 use std::collections::VecDeque;
 
@@ -12,7 +12,7 @@ use crate::{
 };
 
 const BATCH_BYTES: usize = 4 << 20;
-/// Limits a step, so that start-up can be cancelled.
+/// The most rows that one call skips while resuming, so that start-up can be cancelled between calls.
 const SKIPPED_PER_STEP: usize = 10_000;
 const VERSION: u64 = 1;
 
@@ -24,7 +24,7 @@ pub(super) struct Position {
     version: u64,
     pub(super) cut_over: i64,
     pub(super) rows: u64,
-    /// A hash of those rows, which shows whether the input is still the same.
+    /// A hash of the first `rows` rows. A loader that resumes compares it, to detect that the files have changed.
     digest: u64,
     pub(super) is_complete: bool,
 }
@@ -89,7 +89,7 @@ impl Batches {
         }
     }
 
-    /// Reads the batch that follows `position`. Returns the position after it, once it is ready.
+    /// Reads the batch that follows `position`. Returns the position after the batch, or `None` if it is not ready yet.
     pub(super) fn read_after(&mut self, position: &Position) -> Result<Option<Position>> {
         if !self.skip_to(position)? {
             return Ok(None);

@@ -1,5 +1,5 @@
-//! Checks that a history and its source topic leave no gap, and creates the topics for loading the history. The history
-//! supplies the records from before the *cut-over* time, and the source topic must have all later ones.
+//! The checks and topics for a warm start. A topic's *history* is loaded from files and supplies the records before the
+//! *cut-over* time. The source topic must still have all later records, or there would be a gap.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -61,7 +61,8 @@ pub(super) fn history_covers_deleted(
     if oldest.is_some() && first_since(cut_over)?.pop().flatten() != oldest {
         return Ok(true);
     }
-    // No record from before the cut-over is left, which is normal in a quiet partition. Decide by the topic's settings.
+    // No record older than the cut-over is left, which is normal in a quiet partition. Check whether the retention
+    // settings could have deleted a newer record.
     let mut setting = |name| match admin.topic_setting(&[partition.topic.to_string()], name, REQUEST_TIMEOUT) {
         Err(error) if error.class == ErrorClass::Fatal => Ok(None),
         found => found.map(|mut values| values.pop().flatten()),
@@ -87,8 +88,7 @@ pub(super) fn gap_error(partition: &TopicPartition, first: i64, cut_over: i64) -
         )
 }
 
-/// Creates the history and positions topics. If `has_begun`, a position is stored, so the history topic must already
-/// exist.
+/// Creates the history and positions topics. If the load `has_begun`, the history topic must already exist.
 pub(super) fn create_topics(
     admin: &mut ClusterAdmin<'_>,
     config: &StreamsConfig,
@@ -113,7 +113,7 @@ pub(super) fn create_topics(
         name: topic.to_owned(),
         partitions,
         replication_factor: config.replication_factor.unwrap_or(-1),
-        // Retention is unlimited, as for a repartition topic, because it would delete rows by their old timestamps.
+        // Unlimited retention, as for a repartition topic. Otherwise the old timestamps would expire the records.
         configs: InternalTopic::repartition(topic, None).config,
     };
     create_topic(admin.topics, info)?;
@@ -135,7 +135,7 @@ pub(super) fn check_no_earlier_input(admin: &mut ClusterAdmin<'_>, application_i
     )))
 }
 
-/// The partitions of recent keys of the source topic.
+/// A sample of the source topic's recent keys, with their partitions. It reveals how the live producers partition.
 #[derive(Default)]
 pub(super) struct KeySample {
     scan: Option<Scan>,
@@ -180,15 +180,15 @@ impl KeySample {
         polled
     }
 
-    /// Fails if the history would put keys in other partitions than the producers do.
+    /// Fails if the `history` records would put keys into other partitions than the live producers do.
     pub(super) fn compare(&self, source: &str, history: &VecDeque<SourceRecord>) -> Result<()> {
         let keyed = || (history.iter()).filter_map(|record| Some((record.key.as_ref()?, record.partition)));
         if self.keys.is_empty() || keyed().next().is_none() {
             return Ok(());
         }
         let is_default = |key: &[u8], partition: i32| partition_of(key, self.partitions) == partition;
-        // If the history uses the default partitioner, every live key can be checked. Otherwise only the common keys
-        // can.
+        // If the history uses the default partitioner, every sampled key can be checked against that partitioner.
+        // Otherwise only the keys that occur in both the sample and the history can be compared.
         let misplaced: Vec<bool> = match keyed().all(|(key, partition)| is_default(key, partition)) {
             true => self.keys.iter().map(|(key, live)| !is_default(key, *live)).collect(),
             false => keyed()

@@ -1,6 +1,5 @@
-//! Adds the history partitions to a task that is being opened, and decides where they and their source partitions
-//! begin. A *history partition* holds the records of a source partition from before the *cut-over* time; see the parent
-//! module.
+//! Adds the history partitions to a task that is being opened, and chooses the start offsets. In a warm start, a
+//! *history partition* holds the records of one source partition from before the *cut-over* time, loaded from files.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +59,8 @@ impl HistoryInputs {
         Ok(first)
     }
 
-    /// Looks up the start of a source partition and checks for a gap, because retention keeps deleting the oldest
-    /// records while the history is processed.
+    /// Looks up the start offset of a source partition, and fails if records after the cut-over may have been deleted.
+    /// Start-up has checked this too, but retention keeps deleting records while the history is processed.
     fn look_up_source(
         &mut self,
         parts: &mut UpdaterParts,
@@ -123,7 +122,7 @@ impl HistoryInputs {
         }))
     }
 
-    /// Gives each of the partitions a position in its log. A source partition needs one long before its first fetch.
+    /// Raises each input's offset to its start offset. A source partition needs an offset long before its first fetch.
     pub(in crate::runtime) fn apply(&self, inputs: &mut [CommittedInput]) {
         for input in inputs {
             if let Some(first) = self.starts.get(&input.partition) {

@@ -1,7 +1,8 @@
-//! Loads the history of one source topic into its history topic.
+//! Loads the *history* of one source topic (its old records, from files) into an internal history topic.
 //!
-//! Any instance may load it, and the transactional ID makes that safe. An instance claims the load only if the position
-//! has stalled for a while, so that instances do not keep fencing each other.
+//! Each batch is committed with a *position*, the number of rows loaded. Any instance may *claim* the load, which
+//! fences the previous loader. It does so only after the position has stalled, so instances do not keep fencing each
+//! other.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -22,11 +23,11 @@ use crate::{
     },
 };
 
-/// How long the position must stall before another instance takes over. It doubles with each lost claim.
+/// How long the position must stall before this instance takes over. It doubles with each further failed claim.
 const LEASE: Duration = Duration::from_secs(3);
 /// A loader that has no batch for this long commits its position again, to show that it is alive.
 const HEARTBEAT: Duration = Duration::from_millis(500);
-/// The number of claims in a row that may fail without any progress of the load.
+/// How many consecutive claims may fail while the load makes no progress.
 const MAX_FAILURES: u32 = 4;
 const BACKOFF: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(2);
@@ -36,10 +37,10 @@ enum Stage {
     /// Follows the position of another instance.
     Watch,
     Claim(SourceWriter),
-    /// Commits a position without records, either as a heartbeat or as the initial position. A history topic with
-    /// records therefore always has a position.
+    /// Commits a position without records, either as a heartbeat or as the initial position. The initial position comes
+    /// before any record, so a history topic with records always has a position.
     CommitPosition(SourceWriter, Position),
-    /// Reads the batch after a position, until a heartbeat is due at this time.
+    /// Reads the batch after the position. If the batch is not ready by the given time, a heartbeat is committed.
     Read(SourceWriter, Position, Duration),
     /// Commits the batch with the position after it.
     Commit(SourceWriter, Position),
@@ -55,7 +56,7 @@ pub(super) struct Loader {
     cut_over: i64,
     /// The partition count, once the topics have been checked and created.
     partitions: Option<i32>,
-    /// The history to load. It is taken when it is opened.
+    /// The function that opens the history. `None` after it was called, or if this instance has no files.
     history: Option<History>,
     batches: Option<Batches>,
     batch_rows: usize,

@@ -1,9 +1,8 @@
-//! The warm start: loads the history of source topics at start-up, and gives each task its part of it. A topic's
-//! *history* is its records from before a point in event time, the *cut-over*. They are read from files instead of the
-//! topic.
+//! The warm start. A source topic's *history* is its records from before a point in event time, the *cut-over*. At
+//! start-up, the history is loaded from files into an internal history topic, which tasks read before the source topic.
 //!
-//! No instance joins the group before every history is complete. Tasks therefore read topics that never change again, and
-//! find their ends with an offset lookup.
+//! No instance joins the group before every history is loaded. The history topics then never change again, so a task
+//! can find their ends with an end offset lookup.
 
 mod batches;
 mod checks;
@@ -24,14 +23,14 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// The records of a history before the cut-over, in load order. `Ok(None)` means that the next one is not ready yet.
+/// The records of a history, in load order. An item of `Ok(None)` means that the next record is not ready yet.
 pub(crate) type Records = Box<dyn Iterator<Item = Result<Option<SourceRecord>>>>;
 /// Opens a history, given the partition count of its topic. It is called only if something is left to load.
 pub(crate) type History = Box<dyn FnOnce(i32) -> Result<Records> + Send>;
 /// The histories, by source topic.
 pub(crate) type Histories = BTreeMap<String, History>;
 
-/// Loads the histories one after another, or waits while another instance does.
+/// Loads the histories one after another, or waits while another instance loads them.
 pub(crate) struct WarmStart(Vec<Loader>);
 
 impl WarmStart {

@@ -1,7 +1,8 @@
-//! Decides where the inputs of a task begin. An input without a committed offset is new, was recreated, or has lost its offset.
+//! Decides where each input of a task starts. If an input has no committed offset, then either it is new, or its topic
+//! was recreated, or its offset was lost.
 //!
-//! The evidence is the task's *lineage* (the topic IDs and positions in its offset metadata and its database), and the
-//! *coverage* (the source partitions of the application that have had a committed offset).
+//! Two kinds of evidence tell these cases apart. The task's *lineage* is the topic IDs and offsets saved in its offset
+//! metadata and its database. The *coverage* lists the source partitions that have ever had a committed offset.
 
 use super::{TaskLogMetadata, own_changelogs};
 use crate::{
@@ -33,7 +34,7 @@ struct InputEvidence<'a> {
 }
 
 impl TaskLogMetadata<'_> {
-    /// Returns the identity of each input, or fails if one cannot be continued.
+    /// Returns which log each input reads. Fails if an offset was lost, or if a recreated topic cannot be accepted.
     pub(super) fn sources(
         &self,
         inputs: &[CommittedInput],
@@ -95,7 +96,7 @@ impl TaskLogMetadata<'_> {
             epoch: committed.and_then(|lineage| Some((lineage.position(topic)?.offset, lineage.leader_epoch?))),
             kind: match self.subtopology.sources.get(index) {
                 Some(TopicRef::Internal(_)) => SourceKind::Repartition,
-                // A history topic is also written by the application alone, and purged.
+                // A warm start's history topic. Like a repartition topic, only the application writes and purges it.
                 Some(TopicRef::External(source)) if source != topic => SourceKind::Repartition,
                 _ if changelogs.iter().any(|c| c.partition == input.partition) => SourceKind::Table,
                 _ => SourceKind::Plain,
@@ -121,7 +122,7 @@ impl TaskLogMetadata<'_> {
             .local
             .filter(|_| evidence.holds_input)
             .and_then(|lineage| lineage.position(topic));
-        // An outdated directory does not show whether another instance has processed the new topic.
+        // Ignore an outdated local lineage with an old topic ID: another instance may have processed the new topic.
         let local = local.filter(|known| evidence.local_is_current || is_same(known));
         let known: Vec<LogPosition> = self.committed_positions(topic).chain(local).collect();
         let last = known.iter().copied().filter(is_same).map(|known| known.offset).max();
@@ -135,9 +136,10 @@ impl TaskLogMetadata<'_> {
             return MissingOffsetCause::Recreated;
         }
         let is_suspect = match log.kind {
-            // Only committed records are purged.
+            // Records are purged only after a commit, so a log start offset above 0 proves that an offset existed.
             SourceKind::Repartition => first > 0,
-            // Start positions are committed before the first write, so state without any offset is not the result of a crash.
+            // Start offsets are committed before a store is written, so a crash cannot explain state without any
+            // offset.
             _ => evidence.holds_input && !evidence.has_offsets && !evidence.local_is_current,
         };
         let has_nothing_at_stake = first == end && last.is_none_or(|last| last >= first);

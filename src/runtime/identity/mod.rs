@@ -1,6 +1,6 @@
-//! Checks, when a task is opened, that its committed offsets and its local state belong to the brokers' current logs.
+//! Checks that a task's committed offsets and local state belong to the current topics, which may have been recreated.
 //!
-//! Both carry a *lineage*: the topic IDs and positions of the logs that they refer to.
+//! The check runs when the task opens. Offsets and state both carry a *lineage*: the IDs and positions of their topics.
 
 mod inputs;
 mod stores;
@@ -21,7 +21,7 @@ use crate::{
     task::{CommittedInput, Lineage, LogId, LogPosition, Origin, SourceLog, TaskLogs, order::has_checkpoint},
 };
 
-/// Returns whether any task has a store. Stateless tasks matter then too, because they may feed it through a topic.
+/// Returns whether any task has a store. If so, the offsets of stateless tasks matter too, as they may feed that store.
 pub(super) fn has_state(topology: &Topology) -> bool {
     topology.subtopologies().iter().any(|s| !s.stores.is_empty())
 }
@@ -140,7 +140,8 @@ impl<'a> TaskLogMetadata<'a> {
         Ok(log_metadata)
     }
 
-    /// Discards local state of other logs, and decides where each input begins.
+    /// Discards local state that was built from topics that have since been recreated, or before an application reset.
+    /// Then decides where each input starts.
     pub(super) fn apply(
         &self,
         inputs: &mut [CommittedInput],
@@ -202,7 +203,7 @@ impl<'a> TaskLogMetadata<'a> {
 }
 
 impl UpdaterParts {
-    /// Discards the stores of a standby replica that were built from other logs.
+    /// Discards the stores of a standby replica that were built from changelogs with other topic IDs.
     pub(super) fn check_standby_logs(
         &mut self,
         database: &mut TaskDatabase,
@@ -216,7 +217,7 @@ impl UpdaterParts {
     }
 }
 
-/// Returns the high watermarks of the ordered inputs whose checkpoint has to be recovered.
+/// Returns the high watermarks of the repartition inputs whose offset metadata has lost its ordering checkpoint.
 fn ordered_ends(
     admin: &mut dyn Admin,
     subtopology: &Subtopology,

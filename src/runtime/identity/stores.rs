@@ -1,7 +1,7 @@
 //! Compares stores and committed offsets with the current changelogs.
 //!
-//! A *lineage* has the topic IDs and positions that a commit refers to. A *note* is a metadata entry in a task's
-//! database.
+//! A *lineage* lists the topic IDs and positions that a commit refers to. Its *generation* is the time at which the
+//! task began with empty changelogs, so it changes with a reset. A *note* is a metadata entry in a task's database.
 
 use super::{TaskLogMetadata, TopicIds};
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
     task::{Lineage, LogId},
 };
 
-/// Allows for clock skew between instances, and for the interval at which a database records the time.
+/// A margin for clock skew between instances, and for the fact that a database records the time only periodically.
 const CLOCK_MARGIN_MS: i64 = 120_000;
 
 impl TaskLogMetadata<'_> {
@@ -27,7 +27,7 @@ impl TaskLogMetadata<'_> {
             .filter_map(|lineage| lineage.changelog(store, topic))
         {
             let is_recreated = LogId::differ(known.id, self.ids.of(topic));
-            // A task stops when its changelog is truncated, so it cannot have written these records: they were copied.
+            // A task stops when its changelog is truncated, so it cannot have refilled the topic. It must be a copy.
             if is_recreated && end >= known.offset.max(1) {
                 repeats::warn(
                     &format!(
@@ -78,8 +78,8 @@ fn predates(database: &TaskDatabase, generation: i64) -> Result<bool, StateError
     })
 }
 
-/// Empties the stores that were built from other logs, and records the current IDs. A store without an ID adopts the current one.
-/// `generation` is that of the committed offsets. Returns whether a store was emptied.
+/// Empties the stores that were built from other topic IDs, or before the `generation` of the committed offsets.
+/// Records the current topic IDs. A store without a recorded ID is kept. Returns whether any store was emptied.
 pub(super) fn wipe_stores_of_other_logs(
     database: &mut TaskDatabase,
     changelogs: &[Changelog],

@@ -1,8 +1,8 @@
 //! Copies records from outside Kafka to a topic exactly once, as in KIP-618.
 //!
-//! Each batch is committed in one transaction with the position of its source. A new owner of the source first initializes
-//! the transactional ID, which fences the previous one and resolves its transaction, and only then reads the position.
-//! What a position means, and who should be the owner, is up to the source.
+//! Each batch is committed in one transaction with the source's *position*, which says how far it has been read. A new
+//! owner of the source first initializes the transactional ID, which fences the previous owner and resolves its
+//! transaction. Only then does it read the position. The caller defines the position's content and chooses the owner.
 
 mod positions;
 mod writer;

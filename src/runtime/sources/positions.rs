@@ -1,4 +1,4 @@
-//! Follows the position of one source in the application's positions topic.
+//! Reads the *position* (the stored progress) of one source from the application's compacted positions topic.
 
 use crate::{
     cluster::{self, Admin, Cluster, Isolation, TopicInfo},
@@ -44,18 +44,18 @@ impl PositionReader {
         }
     }
 
-    /// Makes the next poll look up the end again.
+    /// Abandons the scan in progress, so that the next `poll` fetches the end offset again.
     pub(super) fn cancel(&mut self) {
         self.scan = None;
     }
 
-    /// Succeeds once the committed positions have been read up to the end of the topic. Under `ReadCommitted` that end
-    /// is the last stable offset, so the read never waits but can miss the last commit.
+    /// Succeeds once all committed positions up to the end of the topic have been read. If `end` is `ReadCommitted`, it
+    /// reads to the last stable offset. It then never waits for an open transaction, but can miss the last commit.
     pub(in crate::runtime) fn poll(&mut self, cluster: &dyn Cluster, admin: &mut dyn Admin, end: Isolation) -> Attempt {
         self.poll_with(cluster, admin, end, |_, _| {})
     }
 
-    /// Like `poll`, and passes the key and value of every record to `visit`, whatever its source.
+    /// Like `poll`, but also passes the key and value of every record to `visit`, including those of other sources.
     pub(in crate::runtime) fn poll_with(
         &mut self,
         cluster: &dyn Cluster,

@@ -1,4 +1,4 @@
-//! The transactions of one source.
+//! Writes the records of one source in transactions. Each also stores the source's *position*, that is, its progress.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -57,15 +57,15 @@ impl SourceRecord {
     }
 }
 
-/// The transactional producer that owns a source. Poll its methods again while they fail with `Pending` or
-/// `Unfinished`. After any other failure the outcome is unknown, and another instance may be the owner: drop the
-/// writer, and claim the source with a new one.
+/// The transactional producer of the instance that owns a source. If a method fails with `Pending` or `Unfinished`,
+/// call it again. After any other failure, the outcome is unknown and another instance may be the owner. Drop the
+/// writer then, and call `claim` on a new writer.
 pub(in crate::runtime) struct SourceWriter {
     application_id: String,
     source: String,
     topic: String,
     producer: Box<dyn Producer>,
-    /// The topic and the positions topic, once earlier owners are fenced.
+    /// The handles of `topic` and of the positions topic. `None` until the previous owners have been fenced.
     handles: Option<[TopicHandle; 2]>,
     /// The number of records sent in the open transaction, including the position record.
     sent: Option<usize>,
@@ -80,8 +80,8 @@ impl SourceWriter {
         topic: &str,
         waker: Arc<dyn Waker>,
     ) -> Attempt<Self> {
-        // No application ID contains `@`, so the ID differs from those of other applications. It does not end with a number, as
-        // those of stream threads do.
+        // The transactional ID is unique. It differs from other applications' IDs because no application ID contains
+        // `@`, and from the stream threads' IDs because those end with a number.
         let mut id = format!("{}-@{source}-source", config.application_id);
         if is_injected("SourceNotFenced") {
             id = format!("{}-@{}", config.application_id, uuid::Uuid::new_v4());
@@ -98,7 +98,7 @@ impl SourceWriter {
         })
     }
 
-    /// Fences the previous owner, then brings `positions` up to the last commit of that owner.
+    /// Fences the previous owner, then reads `positions` up to that owner's last commit.
     pub(in crate::runtime) fn claim(
         &mut self,
         cluster: &dyn Cluster,
@@ -126,7 +126,7 @@ impl SourceWriter {
         Ok(())
     }
 
-    /// Returns the producer, for records that the next `commit` includes.
+    /// Begins a transaction unless one is open, and returns the producer. The next `commit` includes what it sends.
     pub(in crate::runtime) fn transaction(&mut self) -> Attempt<&mut dyn Producer> {
         if self.sent.is_none() {
             self.producer.begin_transaction()?;
@@ -140,8 +140,8 @@ impl SourceWriter {
         self.producer.take_refused()
     }
 
-    /// Commits records together with the position after them. Each poll must have the same arguments.
-    /// Any `offsets` are committed for the application's group, which must then have no members.
+    /// Commits `batch` together with `position`, the source's position after the batch. Repeat a pending call with the
+    /// same arguments. `offsets` are committed for the application's group, which must then have no members.
     pub(in crate::runtime) fn commit(
         &mut self,
         batch: &VecDeque<SourceRecord>,

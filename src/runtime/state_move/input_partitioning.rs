@@ -1,7 +1,7 @@
-//! Keeps the old partitioning of an upgraded application whose rows cannot move.
+//! Keeps the old partitioning of a repartition topic after an upgrade, if the rows that depend on it cannot move.
 //!
-//! Releases that did not check stored keys partitioned a repartition topic by the key bytes of the input. A
-//! sub-topology that depends on that partitioning keeps it, and its tasks record the decision in their offsets.
+//! Early releases partitioned by the key bytes of the input record, not by the application's own encoding of the key. A
+//! sub-topology that depends on this keeps the old partitioning, and its tasks record that in their offset metadata.
 
 use super::{MoveRequest, reader::Offsets, survey::PlacementSurvey};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl MoveRequest<'_> {
-    /// Changes the topology if the inputs of the sub-topology must be partitioned by input bytes.
+    /// Switches the sub-topology's repartition inputs to the old partitioning, if its existing rows require that.
     pub(super) fn keep_input_partitioning(&mut self, subtopology: &Subtopology) -> Result<()> {
         let id = &self.reader.config.application_id;
         let candidates = self.topology.inputs_with_source_keys(subtopology);
@@ -52,7 +52,8 @@ impl MoveRequest<'_> {
         Ok(())
     }
 
-    /// Fails if stores that must hold the input bytes have already been migrated to the application's encoding.
+    /// Fails if upstream stores must keep the input's key bytes, but were already migrated to the application's
+    /// encoding.
     fn check_input_key_stores(&mut self, subtopology: &Subtopology, topics: &[String]) -> Result<()> {
         let (id, holders) = (
             &self.reader.config.application_id,

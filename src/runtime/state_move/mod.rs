@@ -1,10 +1,10 @@
-//! Decides at start-up whether rows must move between partitions, and requests that in the committed offsets. Rows must
-//! move if a new key encoding makes their keys hash to other partitions of a repartition topic.
+//! Decides at start-up whether store rows must move between partitions. They must move if a new key encoding makes
+//! their keys hash to other partitions of a repartition topic.
 //!
-//! The request is committed before the first record with the new partitioning, and contains the end offsets of the
-//! repartition topics, so tasks can tell the records before the move from those after it. Brokers accept the commit
-//! only while the group has no members. Everything that can prevent a move is checked first. The tasks then [move the
-//! rows](crate::restore::Mover).
+//! After checking everything that can prevent the move, start-up commits a *request* in the offset metadata. Brokers
+//! accept this commit only while the group has no members, so it precedes every record with the new partitioning. The
+//! request contains the end offsets of the repartition topics, which separate the old records from the new. The tasks
+//! then [move the rows](crate::restore::Mover).
 
 pub(crate) mod growth;
 mod input_partitioning;
@@ -96,14 +96,14 @@ impl MoveRequest<'_> {
     fn attempt(&mut self) -> Result<()> {
         let (mut seen, mut topics) = (Offsets::new(), Vec::new());
         let topology = self.topology.clone();
-        // Decide this for all sub-topologies first, because the decision for one also keeps the rows of those upstream
-        // in place.
+        // Decide the partitioning of all sub-topologies before examining any. If one keeps its old partitioning, the
+        // rows of its upstream sub-topologies also stay in place.
         for subtopology in topology.subtopologies() {
             self.keep_input_partitioning(subtopology)?;
         }
         for subtopology in topology.subtopologies() {
-            // Skip ordered topologies: their tasks cannot drain their input while upstream tasks send no markers. They
-            // report misplaced rows themselves.
+            // Ordered topologies cannot move rows: a task cannot drain its input while upstream tasks send no ordering
+            // markers. Their tasks report misplaced rows themselves.
             if self.topology.event_time().ordering_slack().is_some() {
                 continue;
             }
@@ -118,7 +118,8 @@ impl MoveRequest<'_> {
         self.commit(&topics, &seen)
     }
 
-    /// Returns the logged stores that have a route, each with its changelog, and the unlogged ones on disk.
+    /// Finds the stores whose rows are partitioned by a repartition topic. Returns the logged stores, each with the
+    /// name of its changelog, and the unlogged stores that are kept on disk.
     fn routed_stores(&self, subtopology: &Subtopology) -> (Vec<(StoreKeys, String)>, Vec<StoreKeys>) {
         let config = self.reader.config;
         let (mut stores, mut unlogged) = (Vec::new(), Vec::new());
@@ -152,7 +153,8 @@ impl MoveRequest<'_> {
         self.is_required |= committed.values().any(|o| !has_checked_keys(&o.metadata));
         let survey = PlacementSurvey::new(&self.topology, subtopology, &stores, &committed, &mut self.reader)?;
         let findings = survey.take(&mut self.reader, true)?;
-        // Tasks report unreadable keys. Phases in only some offsets mean that an earlier version has overwritten the others.
+        // Unreadable keys are left to the tasks to report. If only some offsets have a `MovePhase`, an earlier version
+        // has overwritten the rest of a request, so it is repeated.
         if findings.has_unreadable_keys || (findings.changed.is_empty() && phases.is_empty()) {
             return Ok(None);
         }
@@ -183,7 +185,7 @@ impl MoveRequest<'_> {
         Ok(())
     }
 
-    /// Fails if the state directory has rows that a move would lose.
+    /// Fails if a store without a changelog has local rows that a move would lose. `placement` is (partition, count).
     fn check_unlogged(&self, subtopology: &Subtopology, placement: (i32, i32), stores: &[StoreKeys]) -> Result<()> {
         if stores.is_empty() {
             return Ok(());
@@ -193,7 +195,8 @@ impl MoveRequest<'_> {
         check_placement(database, stores.to_vec(), placement).map_err(|error| error.task(name))
     }
 
-    /// Commits the request, unless the offsets differ from those that the decision was based on.
+    /// Commits the request for the move. Fails if the committed offsets no longer equal `seen`, or if the group has
+    /// members.
     fn commit(&mut self, topics: &[String], seen: &Offsets) -> Result<()> {
         let Some(mut groups) = self.reader.cluster.group_admin(&self.reader.client_id())? else {
             return Ok(());

@@ -45,7 +45,7 @@ impl Reader<'_> {
         partitions.map_err(retry_if_transient)
     }
 
-    /// Returns the start and end offsets of all partitions of those topics that exist.
+    /// Returns the start and end offsets of all partitions of `topics`. Topics that do not exist are omitted.
     pub(super) fn bounds(
         &mut self,
         topics: &[String],
@@ -63,7 +63,7 @@ impl Reader<'_> {
         Ok(partitions.into_iter().zip(ranges).collect())
     }
 
-    /// Returns the committed offsets. Unless they must be `stable`, open transactions are ignored.
+    /// Returns the committed offsets. If `stable` is false, offsets in open transactions are ignored.
     pub(super) fn committed(&self, partitions: Vec<TopicPartition>, stable: bool) -> Result<Offsets> {
         let waker = Arc::new(ThreadWaker::default());
         let group = &self.config.application_id;

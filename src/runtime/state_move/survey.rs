@@ -1,9 +1,8 @@
-//! Finds the repartition topics of a sub-topology whose keys now hash to other partitions than those that hold their
-//! rows.
+//! Finds the repartition topics of a sub-topology whose partitioning has changed. A row or record is *misplaced* if its
+//! key now hashes to another partition. A `KeyRoute` describes how a repartition topic hashes its keys.
 //!
-//! A partition whose task has never checked its keys is read in full. For the others, the last records are enough,
-//! because a new schema changes every key. A store has a *route* if a repartition topic sends records to it by the hash
-//! of their keys.
+//! A task is *checked* if its offset metadata says that it has verified its stored keys. The changelog of an unchecked
+//! task is read in full. For a checked task, the last records are enough, because a new schema changes every key.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,13 +28,13 @@ const SOURCE_SAMPLE_RECORDS: i64 = 1_000;
 /// The maximum number of concurrent full scans, which bounds their memory.
 const MAX_CONCURRENT_SCANS: usize = 16;
 
-/// A changelog partition, with the store's keys.
+/// The key format of a store, and one partition of its changelog with the offset range.
 type Changelog<'a> = (&'a StoreKeys, (TopicPartition, Range<i64>));
 
 pub(super) struct PlacementSurvey<'a> {
     topology: &'a Topology,
     subtopology: &'a Subtopology,
-    /// The logged stores that have a route, each with its changelog.
+    /// The logged stores whose rows are placed by a repartition topic, each with the name of its changelog.
     stores: &'a [(StoreKeys, String)],
     /// The offset ranges of the inputs and the changelogs.
     bounds: BTreeMap<TopicPartition, Range<i64>>,
@@ -50,7 +49,8 @@ pub(super) struct Findings {
     pub(super) unrouted: BTreeSet<String>,
     pub(super) has_unreadable_keys: bool,
     has_outdated_keys: bool,
-    /// By repartition topic: the partition and key hash of rows that may be misplaced, or `None` for rows of unknown keys.
+    /// The rows that may be misplaced, by repartition topic. Each entry is the row's partition and the hash of its key,
+    /// or `None` for a row whose record key is unknown.
     suspect_rows: BTreeMap<String, BTreeSet<Option<(i32, u32)>>>,
 }
 
@@ -102,8 +102,7 @@ impl<'a> PlacementSurvey<'a> {
         })
     }
 
-    /// Scans for misplaced rows and records. Unless `with_checked` is set, skips the partitions of tasks that have
-    /// checked their keys.
+    /// Scans for misplaced rows and records. Skips the partitions of checked tasks unless `with_checked` is set.
     pub(super) fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
         let mut findings = Findings::default();
         let routes = self
@@ -121,7 +120,7 @@ impl<'a> PlacementSurvey<'a> {
         let changed = sampled.into_iter().zip(&samples).filter(|(_, s)| s.suggests_change());
         suspects.extend(changed.map(|(changelog, _)| changelog));
         for changelogs in suspects.chunks(MAX_CONCURRENT_SCANS) {
-            // One misplaced row is enough for each topic.
+            // Skip the topics that are already known to have changed.
             let is_open =
                 |(keys, _): &&Changelog<'_>| keys.repartition_topic().is_some_and(|t| !findings.changed.contains(t));
             let changelogs: Vec<_> = changelogs.iter().filter(is_open).cloned().collect();
@@ -140,7 +139,8 @@ impl<'a> PlacementSurvey<'a> {
         Ok(findings)
     }
 
-    /// Returns whether a release that did not check keys has partitioned one of these topics by another producer's encoding.
+    /// Returns whether an early release partitioned any of `topics` by input key bytes that differ from our own
+    /// encoding.
     pub(super) fn finds_input_keys(&self, reader: &mut Reader<'_>, topics: &[String]) -> Result<bool> {
         let findings = self.take(reader, false)?;
         if findings.has_outdated_keys || topics.iter().any(|topic| findings.changed.contains(topic)) {
@@ -199,7 +199,7 @@ impl<'a> PlacementSurvey<'a> {
         Ok(scans)
     }
 
-    /// Returns whether unread records of a repartition topic are in another partition than later ones with their keys.
+    /// Returns whether an unread record of the repartition topic `input` is misplaced.
     fn has_misplaced_records(
         &self,
         reader: &Reader<'_>,
@@ -226,10 +226,10 @@ impl<'a> PlacementSurvey<'a> {
         Ok(is_misplaced)
     }
 
-    /// Returns whether a custom store has a row in the partition that the original bytes of a recent input key hash to.
+    /// Returns whether a custom store has a misplaced row, in the partition that an input key's original bytes hash to.
     ///
-    /// Such a store's keys always had the application's encoding, and may differ from the record keys, so they alone
-    /// prove nothing.
+    /// The keys of a custom store need not be the record keys, and always had the application's encoding. The stored
+    /// keys alone therefore prove nothing, so they are compared with recent input records.
     fn confirms_suspect_rows(&self, reader: &mut Reader<'_>, route: &KeyRoute, findings: &Findings) -> Result<bool> {
         let Some(suspect_rows) = findings.suspect_rows.get(&route.topic) else {
             return Ok(false);

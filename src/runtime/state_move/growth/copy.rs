@@ -1,4 +1,4 @@
-//! Writes the new changelogs and offsets. Each transaction includes the progress, so any instance can resume.
+//! Writes the changelogs and offsets of a state move. Each transaction stores the progress, so any instance can resume.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -26,7 +26,7 @@ const SOURCE: &str = "@state-move";
 const VERSION: u32 = 1;
 const BATCH_RECORDS: usize = 10_000;
 const BATCH_BYTES: usize = 4 << 20;
-/// The offsets of a commit form one record batch, which brokers limit to 1 MiB.
+/// The most offsets per commit. They form one record batch, which brokers limit to 1 MiB.
 const BATCH_OFFSETS: usize = 200;
 
 /// The progress of a move, stored as JSON.
@@ -35,9 +35,9 @@ pub(super) struct Progress {
     version: u32,
     pub(super) from: String,
     fingerprint: u64,
-    /// The index of the store, the old partition and the offset to copy next. Derived rows count as one more partition.
+    /// What to copy next: (store index, old partition, offset). `Store::derived` is treated as one more partition.
     next: (usize, usize, i64),
-    /// The number of records written to each new partition of that store.
+    /// The number of records written to each new partition of the current store.
     written: Vec<u64>,
     /// Whether the copy has been verified. From then on, the new group may have offsets.
     pub(super) is_verified: bool,
@@ -128,8 +128,8 @@ impl Writer {
             batch: VecDeque::new(),
             bytes: 0,
         };
-        // Commit an initial progress record. Otherwise an aborted first batch would look as if this application had
-        // run.
+        // Commit the progress before any batch. Otherwise an aborted first batch would leave records without a progress
+        // record, which looks as if this application had already run.
         if positions.last.is_none() {
             writer.commit(reader, &[])?;
         }
@@ -167,7 +167,7 @@ impl Writer {
         }
     }
 
-    /// Copies what is left of the store with this index.
+    /// Copies the remaining records of `store`, whose position in the plan is `index`.
     pub(super) fn copy(mut self, reader: &mut Reader<'_>, index: usize, store: &Store) -> Attempt {
         let (current, first, offset) = self.progress.next;
         if current > index {
@@ -178,8 +178,8 @@ impl Writer {
             store.plan.spec.kind,
             StoreKind::Window { .. } | StoreKind::Session { .. }
         ) {
-            // The copies keep their old timestamps, so retention could delete them immediately. A current record
-            // prevents that.
+            // The copies keep their old timestamps, so retention could delete their segment immediately. A tombstone
+            // with the current time prevents that.
             let now = reader.startup.clock.now().wall_ms;
             let guards =
                 (0..store.plan.growth.new).map(|n| SourceRecord::new(n, retention_tombstone_key(now), None, now));
@@ -202,8 +202,8 @@ impl Writer {
     }
 
     pub(super) fn finish(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> Attempt {
-        // Commit this flag first, so that after a crash the next instance need not read offsets that an open
-        // transaction blocks.
+        // Commit `is_verified` before any offsets. After a crash, the next instance then skips its check of the group's
+        // offsets, which an open transaction would block.
         self.progress.is_verified = true;
         self.commit(reader, &[])?;
         let mut batches = offsets.chunks(BATCH_OFFSETS).peekable();

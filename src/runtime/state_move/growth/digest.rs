@@ -1,4 +1,4 @@
-//! A checksum of the rows that a changelog restores. Compaction does not change it.
+//! A checksum of the rows that a changelog would restore, used to verify a copy. Compaction does not change it.
 
 use rustc_hash::FxHashMap;
 
@@ -7,22 +7,22 @@ use crate::{
     state::{ChangelogFormat, StoreKind},
 };
 
-/// The maximum number of rows in memory. Beyond it, the digest covers a sample that depends only on the keys.
+/// The maximum number of rows in memory. With more rows, the checksum covers only a sample, chosen by key hash.
 const MAX_ROWS: usize = 900_000;
 
-/// The rows that are compared.
+/// Selects the rows that the checksum covers. The original and its copy must use the same scope.
 #[derive(Clone, Copy, Default)]
 pub(super) struct DigestScope {
     /// One key in `2^level` is included.
     pub(super) level: u32,
-    /// Earlier windows have expired, and the broker may delete them at any time.
+    /// Windows before this time are excluded, because they have expired and the broker may delete them at any time.
     pub(super) from_time: i64,
 }
 
 pub(super) struct Digest<'a> {
     kind: &'a StoreKind,
     pub(super) scope: DigestScope,
-    /// The hash of the content and the window time, by the hash of partition and key.
+    /// Maps the hash of a row's partition and key to the hash of its content and, for a window, the window's time.
     rows: FxHashMap<u64, (u64, Option<i64>)>,
 }
 

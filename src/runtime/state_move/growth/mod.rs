@@ -1,8 +1,8 @@
-//! Moves the state of a stopped application to this one, which has more partitions.
+//! Implements `move_state_from`: moves the state of a stopped application to this one, which has more partitions.
 //!
-//! Records are copied from changelog to changelog, so the move needs no disk, and the old application is only read.
-//! Everything that can prevent the move is checked before the first write. The offsets come last, after the copy has
-//! been verified.
+//! Records are copied from the old changelogs to the new changelogs, so the move needs no local disk. The old
+//! application's data is only read. Everything that can prevent the move is checked before the first write. The input
+//! offsets are committed last, after the copy has been verified.
 
 mod copy;
 mod digest;
@@ -38,13 +38,13 @@ struct StateMove<'a> {
     /// The ID of the old application.
     from: &'a str,
     has_connectors: bool,
-    /// In a dry run, the first obstacle that draining and stopping the old application would remove.
+    /// In a dry run, the first error that would disappear if the old application were drained and stopped.
     not_ready: Option<Error>,
     /// Whether the current attempt has fenced other instances.
     has_claimed: bool,
 }
 
-/// Returns once the state has moved, if `move_state_from` is set. A dry run ends with `ShutdownRequested`.
+/// Moves the state if `move_state_from` is set, and blocks until it has moved. A dry run ends with `ShutdownRequested`.
 pub(crate) fn run(
     startup: &Startup<'_>,
     (cluster, admin): (&dyn Cluster, &mut dyn Admin),
@@ -81,7 +81,7 @@ pub(crate) fn run(
         let Err(failure) = mover.attempt() else { return Ok(None) };
         let is_temporary = !matches!(failure, Failure::Fatal(_));
         let is_contested = std::mem::take(&mut mover.has_claimed) && is_temporary;
-        // Another instance may have fenced this one, or completed the move and changed what this one was checking.
+        // The failure may mean that another instance has taken over or completed the move, so check its progress.
         let timeout = is_contested.then_some(config.transaction_timeout);
         let progress = mover.await_progress(timeout.unwrap_or_default()).ok().flatten();
         if progress.as_ref().is_some_and(|progress| progress.is_done) && !config.move_dry_run {
@@ -150,11 +150,11 @@ impl StateMove<'_> {
             store.verify(&mut self.reader)?;
         }
         if self.topology.has_requests() {
-            // A request that is partitioned with the old count would miss its state. Wait until clients have refreshed
-            // their metadata, so that the next plan finds all such requests.
+            // A client that still partitions by the old count sends its request to a task without the state. Wait until
+            // clients have refreshed their metadata, so that the next `plan` finds all such requests.
             clock.sleep_until(began + 2 * METADATA_MAX_AGE);
         }
-        // This plan also has the IDs of the new topics, and shows whether the old application has run meanwhile.
+        // Plan again, to learn the IDs of the new topics and to detect whether the old application ran meanwhile.
         let current = self.plan()?;
         let Some(first) = current.offsets.first() else {
             return Ok(());
@@ -169,7 +169,7 @@ impl StateMove<'_> {
         Ok(())
     }
 
-    /// Returns the progress once it is complete, or has not changed for `timeout`.
+    /// Returns the stored progress once the move is done, or once the progress has not changed for `timeout`.
     fn await_progress(&mut self, timeout: Duration) -> Attempt<Option<Progress>> {
         let (startup, mut known) = (self.reader.startup, Progress::read(&mut self.reader)?);
         let mut since = startup.clock.now().elapsed;

@@ -1,4 +1,4 @@
-//! Checks that the old tasks have left no work behind, and derives the offsets of the new ones.
+//! Checks that a move to more partitions loses no unprocessed record, and derives the start offsets of the new tasks.
 
 use super::{
     StateMove, failure,
@@ -20,8 +20,8 @@ use crate::{
     },
 };
 
-/// The number of processed records per source partition that are sampled to identify the partitioner, if no stored key
-/// reveals it.
+/// How many processed records per source partition are sampled to identify the producers' partitioner. This is needed
+/// only if the stored keys do not reveal the partitioner.
 const SAMPLE_RECORDS: i64 = 200;
 const DRAIN_ADVICE: &str =
     "pause the producers, and run the old application until its lag is zero; see docs/more-partitions.md";
@@ -93,7 +93,7 @@ impl StateMove<'_> {
                     leader_epoch: old.committed.get(&partition).and_then(|o| lineage(o)?.leader_epoch),
                 };
                 let metadata = succession.metadata(old_name, lineage, &emitting).map_err(reject)?;
-                // A source that the old application has never read follows its reset policy.
+                // Commit no offset for a source that the old application never read, so that its reset policy applies.
                 if old_name != name || growth.rehashes || old.committed.keys().any(|p| *p.topic == **name) {
                     offsets.push(OffsetToCommit::new(partition, offset, metadata));
                 }
@@ -167,8 +167,8 @@ impl StateMove<'_> {
     }
 }
 
-/// Checks that no input or changelog was lost. The tasks could not detect that later, because the new offsets get the
-/// current topic IDs.
+/// Checks that no input or changelog was recreated or truncated. The new tasks could not detect that later, because
+/// their offsets are committed with the current topic IDs.
 fn check_logs(old: &Inventory, input: &TopicPartition, is_internal: bool, stores: &[Store], ids: &TopicIds) -> Attempt {
     let name = format!("{}-{}", input.topic, input.partition);
     let end = |topic: &str| {
@@ -178,7 +178,7 @@ fn check_logs(old: &Inventory, input: &TopicPartition, is_internal: bool, stores
     };
     let lineage = match old.committed.get(input).map(|offset| (offset.offset, lineage(offset))) {
         Some((_, Some(lineage))) => lineage,
-        // Markers alone lead to no commit. `check_drained` finds any other record, unless it was purged.
+        // A partition with only ordering markers has no offset. If nothing was purged, `check_drained` checks it.
         None if is_internal && old.bounds.get(input).is_some_and(|all| all.start == 0) => return Ok(()),
         None if end(&input.topic) > 0 => {
             return Err(rejection(format!("{name} has no committed offset"), REPAIR_ADVICE));

@@ -1,4 +1,4 @@
-//! Compares the old application with this one, and decides what has to move.
+//! Plans a move to more partitions: compares the old application with this one, and decides which stores to copy.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -59,8 +59,8 @@ pub(super) fn lineage(offset: &OffsetToCommit) -> Option<Lineage> {
 }
 
 impl Inventory {
-    /// Returns how many partitions of an input the old application has read. A partition whose offset has expired
-    /// counts if the metadata of another offset covers it.
+    /// Returns how many partitions of an input the old application has read. Offset metadata also records this count
+    /// (the `coverage`), so a partition whose own offset has expired is included.
     pub(super) fn old_count(&self, topic: &str) -> i32 {
         let covered = self
             .committed
@@ -244,7 +244,7 @@ impl StateMove<'_> {
                 let remedy = "add partitions to the source topics, or raise Repartitioned::partitions";
                 return Err(rejection("no store gets more partitions", remedy));
             }
-            // Partitions cannot be removed again, so a dry run must find the obstacles before any are added.
+            // Partitions cannot be removed, so a dry run must work before any are added. Check as if every store grew.
             for (growth, part) in growths.iter_mut().zip(parts) {
                 growth.rehashes = !self.topology.stateful_inputs(part).is_empty();
             }

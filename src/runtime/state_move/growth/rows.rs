@@ -1,4 +1,5 @@
-//! Turns the old changelog of a store into the records of the new one, and checks both.
+//! Converts a store's old changelog into the records of its new changelog, which has more partitions, and checks both.
+//! A row is *misplaced* if the hash of its key does not explain its old partition. Such a row cannot move.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ use crate::{
     task::partition_of,
 };
 
-/// A changelog keeps a window for a day longer than its store. Half of that is left for the move.
+/// A changelog retains a window for one day longer than the store does. Half of that day is reserved for the move.
 const EXPIRY_MARGIN_MS: i64 = 12 * 3_600_000;
 /// The maximum number of misplaced rows to keep in memory, in case a later tombstone deletes them.
 const MAX_MISPLACED: usize = 1_000_000;
@@ -40,14 +41,15 @@ pub(super) struct Store {
     /// The old changelog and the new one.
     pub(super) source: String,
     pub(super) target: String,
-    /// The partitions of `source`, each with the offsets of its live rows if only those are copied. `check_rows`
-    /// fills in this field and the following ones.
+    /// The partitions of `source`. If a partition has a set of offsets, only those records are copied; see
+    /// `live_offsets`. `check_rows` fills in this field and the following ones.
     pub(super) partitions: Vec<(TopicPartition, Option<BTreeSet<i64>>)>,
     pub(super) derived: Vec<SourceRecord>,
+    /// The scope, row count and checksum that `verify` expects for the new changelog.
     expected: (DigestScope, (u64, u64)),
 }
 
-/// Passes the committed records of a partition from an offset on to `f`.
+/// Passes the committed records of a partition to `f`, starting at offset `from`. `step` is only used for logging.
 pub(super) fn read(
     reader: &mut Reader<'_>,
     (partition, from): (&TopicPartition, i64),
@@ -153,7 +155,7 @@ impl Store {
         }
         match self.plan.rows.route(from, key, record.value) {
             _ if unstaged(key).is_some() => Ok(Destination::Misplaced),
-            // The operator finds the predecessor of a window by its stored key.
+            // To choose a window's emit position, the operator derives the old partition from the stored key.
             Ok(Destination::Partition(_))
                 if self.plan.has_emit_position
                     && growth.merges()
@@ -174,7 +176,7 @@ impl Store {
         }
     }
 
-    /// Passes the copies of a record to `f`. Returns false if it is misplaced.
+    /// Passes the record's copies for the new changelog to `f`. Returns false if the record is misplaced.
     pub(super) fn convert(
         &self,
         from: i32,
@@ -199,8 +201,8 @@ impl Store {
         Ok(true)
     }
 
-    /// Returns the offsets of the live rows, if only those may be copied. Otherwise an LRU store would get its evicted
-    /// rows back, and the tombstones of a buffer would miss its renumbered rows.
+    /// For an LRU store or a record buffer, returns the offsets of the current rows, because only these may be copied.
+    /// Otherwise an LRU store would regain evicted rows, and a buffer's tombstones would not match its renumbered rows.
     fn live_offsets(&self, reader: &mut Reader<'_>, partition: &TopicPartition) -> Attempt<Option<BTreeSet<i64>>> {
         if !matches!(self.plan.spec.kind, StoreKind::Lru { .. } | StoreKind::RecordBuffer) {
             return Ok(None);
@@ -240,7 +242,7 @@ impl Store {
         for partition in partitions {
             self.partitions
                 .push((partition.clone(), self.live_offsets(reader, &partition)?));
-            // A change of the key encoding leaves misplaced records behind, but also their tombstones.
+            // An earlier change of the key encoding leaves misplaced records. Those that a tombstone deleted are fine.
             let mut misplaced = LiveRows::unbounded(kind.clone());
             read(reader, (&partition, 0), "checking", |_, record| {
                 let is_placed = self.convert(partition.partition, record, |copy| add(&copy))?;
