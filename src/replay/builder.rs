@@ -226,7 +226,7 @@ impl Replay {
         let dead_letters = self.handlers.dead_letter_topic.as_deref();
         let open = |(topic, open): (Arc<str>, OpenSink)| Ok((topic, open(&self.topology, dead_letters)?));
         let sinks: Vec<_> = self.sinks.drain(..).map(open).collect::<Result<_>>()?;
-        let calls = self.allows_calls.then(Calls::start).transpose()?;
+        let calls = self.allows_calls.then(AsyncCallExecutor::start).transpose()?;
         let resources = self.resources(&sources, &sinks, calls.as_ref().map(|calls| calls.shared.clone()))?;
         for warning in self.topology.warnings() {
             tracing::warn!("{warning}");
@@ -344,12 +344,12 @@ impl Replay {
 }
 
 /// The executor of async calls.
-struct Calls {
+struct AsyncCallExecutor {
     runtime: Option<tokio::runtime::Runtime>,
     shared: Arc<CallRuntime>,
 }
 
-impl Calls {
+impl AsyncCallExecutor {
     fn start() -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let runtime = runtime.map_err(|e| Error::new(ErrorKind::Fatal, format!("tokio cannot be started: {e}")))?;
@@ -363,7 +363,7 @@ impl Calls {
     }
 }
 
-impl Drop for Calls {
+impl Drop for AsyncCallExecutor {
     /// Shuts down in the background, because dropping the runtime would panic if the caller is an async task.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {

@@ -28,11 +28,12 @@ pub(super) fn raw_serdes() -> TopicSerdes {
 /// both `Vec<u8>`, they match any topic.
 pub(super) fn codecs<K: 'static, V: 'static>(topic: &str, declared: &[TopicSerdes]) -> Result<(Codec<K>, Codec<V>)> {
     let no_key = || (TypeId::of::<K>() == TypeId::of::<()>()).then_some(Codec::NoKey);
-    let fit = |serdes: &TopicSerdes| Some((Codec::of(&serdes.key).or_else(no_key)?, Codec::of(&serdes.value)?));
+    let matching_codecs =
+        |serdes: &TopicSerdes| Some((Codec::of(&serdes.key).or_else(no_key)?, Codec::of(&serdes.value)?));
     declared
         .iter()
-        .find_map(fit)
-        .or_else(|| fit(&raw_serdes()))
+        .find_map(matching_codecs)
+        .or_else(|| matching_codecs(&raw_serdes()))
         .ok_or_else(|| {
             let types = |serdes: &TopicSerdes| format!("({}, {})", serdes.key.type_name, serdes.value.type_name);
             let message = format!(

@@ -87,16 +87,16 @@ impl<K, V> MemoryOutput<K, V> {
 
     /// Removes and returns the rows of the replays that have succeeded.
     pub fn take(&self) -> Vec<Row<K, V>> {
-        let kept = std::mem::take(&mut *self.committed.lock().unwrap_or_else(PoisonError::into_inner));
-        let restore = |kept: StoredRow<K, V>| {
-            let mut row = Row::new(kept.key, kept.value, kept.timestamp);
-            row.partition = kept.partition;
-            for (name, value) in &kept.headers {
+        let stored = std::mem::take(&mut *self.committed.lock().unwrap_or_else(PoisonError::into_inner));
+        let restore = |stored: StoredRow<K, V>| {
+            let mut row = Row::new(stored.key, stored.value, stored.timestamp);
+            row.partition = stored.partition;
+            for (name, value) in &stored.headers {
                 row.headers.add(name, value.as_deref());
             }
             row
         };
-        kept.into_iter().map(restore).collect()
+        stored.into_iter().map(restore).collect()
     }
 }
 

@@ -95,13 +95,13 @@ pub(super) struct ReplayCollector {
 impl ReplayCollector {
     pub(super) fn new(plan: Arc<Plan>, spool: Spool, task: TaskId, sinks: &[TopicRef]) -> Self {
         let target = |sink: &TopicRef| {
-            let number = |lane: usize| {
+            let writer_number = |lane: usize| {
                 let mut writers = plan.topology.order_plan().writers_of(sink);
                 let planned = writers.find(|(_, writer)| writer.lanes.contains(&lane));
-                planned.map_or(lane as u16, |(number, _)| number)
+                planned.map_or(lane as u16, |(writer_number, _)| writer_number)
             };
             Target {
-                writers: (0..plan.lanes.len()).map(number).collect(),
+                writers: (0..plan.lanes.len()).map(writer_number).collect(),
                 ..Target::new(&plan, &sink.full_name(&plan.application_id), task.partition)
             }
         };
@@ -142,8 +142,8 @@ impl ReplayCollector {
             return Ok(());
         };
         let (stamp, lane) = self.current.get();
-        let number = match target.writers.get(lane) {
-            Some(number) => *number,
+        let writer_number = match target.writers.get(lane) {
+            Some(writer_number) => *writer_number,
             None if topic.reader.is_none() => 0,
             None => return Err(CollectorError(UNPLANNED_WRITER.into())),
         };
@@ -151,7 +151,7 @@ impl ReplayCollector {
             stamp,
             timestamp: record.timestamp,
             partition,
-            writer: [number, self.partition as u16],
+            writer: [writer_number, self.partition as u16],
             key: record.key,
             value: record.value,
             headers: record.headers,

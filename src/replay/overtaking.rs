@@ -32,9 +32,10 @@ pub(super) fn round_sharing_by_lane(
 ) -> Option<Vec<RoundSharing>> {
     let mut sharing = vec![RoundSharing::Anywhere; lanes.len()];
     for (position, &(lane, subtopology)) in lanes.iter().enumerate().rev() {
-        let siblings = |lanes: &[(usize, u32)]| lanes.iter().filter(|(_, other)| *other == subtopology).count();
-        let is_ahead = siblings(&lanes[position + 1..]) > 0;
-        if !is_ahead && sharing[lane] == RoundSharing::Anywhere {
+        let count_in_subtopology =
+            |lanes: &[(usize, u32)]| lanes.iter().filter(|(_, other)| *other == subtopology).count();
+        let has_later_lane = count_in_subtopology(&lanes[position + 1..]) > 0;
+        if !has_later_lane && sharing[lane] == RoundSharing::Anywhere {
             continue;
         }
         let planned = topology
@@ -43,7 +44,7 @@ pub(super) fn round_sharing_by_lane(
             .get(lane)
             .filter(|lane| !lane.acts_on_time)?;
         if sharing[lane] == RoundSharing::Anywhere {
-            sharing[lane] = match planned.is_separate && siblings(lanes) == 2 {
+            sharing[lane] = match planned.is_separate && count_in_subtopology(lanes) == 2 {
                 true => RoundSharing::AmongOtherKeys,
                 false => RoundSharing::Alone,
             };

@@ -32,7 +32,7 @@ pub(super) struct Paging {
     /// The number of database reads so far.
     reads: u64,
     /// The recent database reads in excess of the allowance, which is one read per `ROWS_PER_READ` input rows.
-    excess: u64,
+    excess_reads: u64,
 }
 
 impl Paging {
@@ -41,7 +41,7 @@ impl Paging {
             memory_bytes,
             limit: SHORT_ROUND,
             reads: 0,
-            excess: 0,
+            excess_reads: 0,
         }
     }
 
@@ -59,9 +59,9 @@ impl Paging {
     /// back from their databases since the start.
     pub(super) fn after_round(&mut self, round: RoundSize, reads: u64) {
         let added = reads - std::mem::replace(&mut self.reads, reads);
-        self.excess = (self.excess + added).saturating_sub(round.rows as u64 / ROWS_PER_READ);
+        self.excess_reads = (self.excess_reads + added).saturating_sub(round.rows as u64 / ROWS_PER_READ);
         // The threshold is about the number of rows that fill the row cache, so a short burst does not count.
-        if self.limit == SHORT_ROUND && self.excess > (self.memory_bytes >> 10) as u64 {
+        if self.limit == SHORT_ROUND && self.excess_reads > (self.memory_bytes >> 10) as u64 {
             tracing::info!("the state exceeds the row cache, so the replay buffers long rounds on disk");
             // A round keeps 8 bytes per row in memory.
             self.limit = RoundSize {

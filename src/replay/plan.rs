@@ -158,17 +158,17 @@ impl Plan {
         }
         let (topology, id) = (self.topology.clone(), self.application_id.clone());
         let sinks = topology.subtopologies().iter().flat_map(|part| &part.sinks);
-        let mut filled: Vec<String> = sinks.map(|sink| sink.full_name(&id)).collect();
-        filled.extend(inputs.iter().map(|name| name.to_string()));
-        filled.sort();
+        let mut topics_with_data: Vec<String> = sinks.map(|sink| sink.full_name(&id)).collect();
+        topics_with_data.extend(inputs.iter().map(|name| name.to_string()));
+        topics_with_data.sort();
         for source in topology.source_topics() {
-            let declares = |name: &&String| match patterns.matching_source(name) {
+            let belongs_to_source = |name: &&String| match patterns.matching_source(name) {
                 Some((part, SourceIndex(n))) => self
                     .subtopology(part)
                     .is_some_and(|p| p.sources[n as usize] == source.topic),
                 None => !source.topic.is_pattern() && **name == source.topic.full_name(&id),
             };
-            let names: Vec<&String> = filled.iter().filter(declares).collect();
+            let names: Vec<&String> = topics_with_data.iter().filter(belongs_to_source).collect();
             if names.is_empty() {
                 let message = format!("the topology reads `{}`, which has no input", source.topic.name());
                 return Err(invalid(

@@ -47,7 +47,7 @@ pub(super) struct Rounds<'scope> {
     /// The batches that have not been processed yet, indexed by lane and then by partition.
     inboxes: Vec<Vec<Vec<Batch>>>,
     /// The number of batches in `inboxes`.
-    waiting: usize,
+    waiting_batches: usize,
     statuses: Vec<TaskStatus>,
     rows: Outbox,
     round_rows: usize,
@@ -95,7 +95,7 @@ impl<'scope> Rounds<'scope> {
             worker: Worker::new(resources, reader, threads),
             globals,
             inboxes: inboxes.collect(),
-            waiting: 0,
+            waiting_batches: 0,
             statuses: vec![unopened; plan.tasks.len()],
             rows: Outbox::default(),
             round_rows,
@@ -196,7 +196,7 @@ impl<'scope> Rounds<'scope> {
         let plan = self.plan;
         plan.steps.iter().try_for_each(|lanes| self.step(round, lanes, true))?;
         // Process the records that have come back through a cycle.
-        while self.waiting > 0 {
+        while self.waiting_batches > 0 {
             plan.steps.iter().try_for_each(|lanes| self.step(round, lanes, false))?;
         }
         if let Some(dead_letters) = self
@@ -225,7 +225,7 @@ impl<'scope> Rounds<'scope> {
                 let is_due = round.finished > 0 || self.statuses[task].due <= until;
                 if !inbox.is_empty() || (is_due && is_first_pass) {
                     let batches = std::mem::take(inbox);
-                    self.waiting -= batches.len();
+                    self.waiting_batches -= batches.len();
                     jobs.resize_with(threads, Vec::new);
                     jobs[task % threads].push(Job {
                         task,
@@ -262,7 +262,7 @@ impl<'scope> Rounds<'scope> {
             match (batch.partition, &topic.reader, &mut self.globals) {
                 (Some(partition), Some((Reader::Lane(lane), _)), _) => {
                     self.inboxes[*lane][partition as usize].push(batch);
-                    self.waiting += 1;
+                    self.waiting_batches += 1;
                 }
                 (Some(_), _, Some(globals)) => batch.rows.for_each(|row| globals.apply(batch.topic, row))?,
                 _ => {

@@ -34,17 +34,20 @@ pub(super) fn open<O: Output>(
     sinks.extend(dead_letter_topic.map(|name| (Some(name.into()), raw_serdes())));
     let of_sources = topology.dead_letter_topics().into_iter();
     sinks.extend(of_sources.map(|(name, _)| (Some(name), raw_serdes())));
-    let of = |name: Option<&Arc<str>>| {
+    let serdes_of = |name: Option<&Arc<str>>| {
         let found = sinks.iter().filter(|(own, _)| own.as_ref() == name);
         found.map(|(_, serdes)| serdes.clone()).collect::<Vec<_>>()
     };
-    let Some(declared) = [of(Some(&topic)), of(None)].into_iter().find(|all| !all.is_empty()) else {
+    let Some(declared) = [serdes_of(Some(&topic)), serdes_of(None)]
+        .into_iter()
+        .find(|all| !all.is_empty())
+    else {
         let names = sinks.iter().filter_map(|(name, _)| name.as_deref());
         return Err(unknown_topic(&topic, "write", names));
     };
     let (key, value) = codecs(&topic, &declared)?;
     output.prepare(topology)?;
-    Ok(Box::new(Typed {
+    Ok(Box::new(TypedSink {
         topic,
         output,
         key,
@@ -52,16 +55,16 @@ pub(super) fn open<O: Output>(
     }))
 }
 
-struct Typed<O: Output> {
+struct TypedSink<O: Output> {
     topic: Arc<str>,
     output: O,
     key: Codec<O::Key>,
     value: Codec<O::Value>,
 }
 
-impl<O: Output> Typed<O> {
+impl<O: Output> TypedSink<O> {
     #[cold]
-    fn unreadable(&self, part: &str, error: SerdeError) -> Error {
+    fn deserialization_error(&self, part: &str, error: SerdeError) -> Error {
         let message = format!(
             "a {part} for the topic `{}` cannot be deserialized: {error}",
             self.topic
@@ -72,7 +75,7 @@ impl<O: Output> Typed<O> {
     }
 }
 
-impl<O: Output> Sink for Typed<O> {
+impl<O: Output> Sink for TypedSink<O> {
     fn write(&mut self, rows: &[u8]) -> Result<(u64, u64)> {
         let (mut written, mut left_out) = (0, 0);
         for row in RawRow::all(rows) {
@@ -83,8 +86,8 @@ impl<O: Output> Sink for Typed<O> {
                 .value
                 .decode(record.value, &SerdeContext::value(&self.topic, &headers));
             let row = Row {
-                key: key.map_err(|e| self.unreadable("key", e))?,
-                value: value.map_err(|e| self.unreadable("value", e))?,
+                key: key.map_err(|e| self.deserialization_error("key", e))?,
+                value: value.map_err(|e| self.deserialization_error("value", e))?,
                 timestamp: record.timestamp,
                 partition: Some(row.partition()),
                 headers,

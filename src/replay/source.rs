@@ -100,7 +100,7 @@ impl Source {
             topology: topology.clone(),
             topic: topic.into(),
             declared,
-            input: Box::new(Typed { input, key, value }),
+            input: Box::new(TypedInput { input, key, value }),
         })
     }
 
@@ -114,7 +114,7 @@ impl Source {
     ) -> Result<()> {
         let mut reader = Reader::new(self, settings)?;
         let mut sorter = Sorter::new(settings.spool.clone(), settings.sort_bytes);
-        let (mut row, mut read, mut delivered) = (Encoded::default(), 0, 0);
+        let (mut row, mut read, mut delivered) = (SerializedRow::default(), 0, 0);
         let mut deliver = |row: RawRow<'_>| {
             delivered += 1;
             progress.delivered.store(delivered, Relaxed);
@@ -122,7 +122,7 @@ impl Source {
         };
         loop {
             if read % PROGRESS_ROWS == 0 {
-                self.publish(read, progress)?;
+                self.publish_progress(read, progress)?;
             }
             match self.input.read(&self.topic, settings.partitions, &mut row) {
                 Ok(true) => {
@@ -148,7 +148,7 @@ impl Source {
             }
             read += 1;
         }
-        self.publish(read, progress)?;
+        self.publish_progress(read, progress)?;
         progress.millionths.store(1_000_000, Relaxed);
         sorter.drain(&mut deliver)
     }
@@ -158,7 +158,7 @@ impl Source {
         if rank_of(stamp) != Some(settings.rank) || !self.input.rewind() {
             return None;
         }
-        let (mut reader, mut row) = (Reader::new(self, settings).ok()?, Encoded::default());
+        let (mut reader, mut row) = (Reader::new(self, settings).ok()?, SerializedRow::default());
         loop {
             match self.input.read(&self.topic, settings.partitions, &mut row) {
                 Ok(true) if reader.stamp(self, &row, None).ok()??.stamp == stamp => return Some(self.input.position()),
@@ -168,10 +168,10 @@ impl Source {
         }
     }
 
-    fn publish(&self, read: u64, progress: &SourceProgress) -> Result<()> {
+    fn publish_progress(&self, read: u64, progress: &SourceProgress) -> Result<()> {
         progress.read.store(read, Relaxed);
-        let share = self.input.progress().unwrap_or(0.0);
-        progress.millionths.store((share * 1e6) as u64, Relaxed);
+        let fraction = self.input.progress().unwrap_or(0.0);
+        progress.millionths.store((fraction * 1e6) as u64, Relaxed);
         match progress.is_cancelled.load(Relaxed) {
             true => Err(Error::new(ErrorKind::IllegalState, "reading the input was cancelled")),
             false => Ok(()),
@@ -179,7 +179,7 @@ impl Source {
     }
 
     #[cold]
-    fn failed(&self, what: &str) -> Error {
+    fn row_error(&self, what: &str) -> Error {
         let message = format!("{} (topic `{}`): {what}", self.input.position(), self.topic);
         Error::new(ErrorKind::Processing, message)
     }
@@ -224,11 +224,18 @@ impl Reader {
 
     /// Assigns the row its stamp. Returns `None` for a row at or after the cut-over.
     #[inline]
-    fn stamp<'a>(&mut self, source: &Source, row: &'a Encoded, cut_over: Option<i64>) -> Result<Option<NewRow<'a>>> {
+    fn stamp<'a>(
+        &mut self,
+        source: &Source,
+        row: &'a SerializedRow,
+        cut_over: Option<i64>,
+    ) -> Result<Option<NewRow<'a>>> {
         let count = self.partitions.len();
         let Some((stamps, partition_time)) = self.partitions.get_mut(row.partition as usize) else {
             let what = format!("the row is for partition {}, but the topic has {count}", row.partition);
-            return Err(source.failed(&what).advised("give the topic its number of partitions"));
+            return Err(source
+                .row_error(&what)
+                .advised("give the topic its number of partitions"));
         };
         let record = row.record();
         // For the timestamp extractor, the wall-clock time is the row's own timestamp.
@@ -237,16 +244,16 @@ impl Reader {
         let time = self
             .graph
             .extract_timestamp(SourceIndex(0), &RawRecord { topic, ..record }, *partition_time);
-        let time = time.map_err(|e| no_time(source, &e, row.timestamp))?;
+        let time = time.map_err(|e| extractor_error(source, &e, row.timestamp))?;
         match cut_over {
             Some(cut_over) if time >= cut_over => return Ok(None),
             // A warm start writes the row to Kafka, which would reject a negative timestamp.
-            Some(_) if row.timestamp < 0 => return Err(bad_time(source, &has_timestamp(row.timestamp))),
+            Some(_) if row.timestamp < 0 => return Err(timestamp_error(source, &describe_timestamp(row.timestamp))),
             _ => {}
         }
         if self.order == RowOrder::Sorted && (0..self.time).contains(&time) {
             let what = format!("the row is {} ms older than the one before it", self.time - time);
-            return Err(source.failed(&what).advised(UNSORTED_ADVICE));
+            return Err(source.row_error(&what).advised(UNSORTED_ADVICE));
         }
         // A row without a valid time is ordered directly after the previous row. Its task later drops the row or calls
         // a handler.
@@ -272,37 +279,37 @@ const UNSORTED_ADVICE: &str = "let the input sort its rows (`sort()`, or RowOrde
     order and accept late rows (`arrival_order()`, RowOrder::Arrival)";
 
 #[cold]
-fn no_time(source: &Source, error: &ProcessError, timestamp: i64) -> Error {
+fn extractor_error(source: &Source, error: &ProcessError, timestamp: i64) -> Error {
     let what = match error.kind {
-        crate::dsl::engine::ProcessErrorKind::InvalidTimestamp => has_timestamp(timestamp),
+        crate::dsl::engine::ProcessErrorKind::InvalidTimestamp => describe_timestamp(timestamp),
         _ => format!("the timestamp extractor failed: {}", error.message),
     };
-    bad_time(source, &what)
+    timestamp_error(source, &what)
 }
 
-fn has_timestamp(timestamp: i64) -> String {
+fn describe_timestamp(timestamp: i64) -> String {
     format!("the row has the timestamp {timestamp}")
 }
 
 #[cold]
-fn bad_time(source: &Source, what: &str) -> Error {
+fn timestamp_error(source: &Source, what: &str) -> Error {
     source
-        .failed(what)
+        .row_error(what)
         .advised("give each row a time in milliseconds since 1970, or correct the source's timestamp extractor")
 }
 
 /// The current row in serialized form, in reused buffers. In `key` and `value`, the flag is false for null.
 #[derive(Default)]
-struct Encoded {
+struct SerializedRow {
     key: (bool, Vec<u8>),
     value: (bool, Vec<u8>),
     timestamp: i64,
     partition: i32,
     headers: Headers,
-    without_key: Option<Sticky>,
+    null_key_partitioner: Option<Sticky>,
 }
 
-impl Encoded {
+impl SerializedRow {
     fn record(&self) -> RawRecord<'_> {
         RawRecord {
             topic: None,
@@ -315,7 +322,7 @@ impl Encoded {
     }
 }
 
-impl HeaderSource for Encoded {
+impl HeaderSource for SerializedRow {
     fn len(&self) -> usize {
         self.headers.len()
     }
@@ -328,22 +335,22 @@ impl HeaderSource for Encoded {
 /// A type-erased [`Input`].
 trait RawInput: Send {
     /// Serializes the next row into `out`. Returns `false` at the end.
-    fn read(&mut self, topic: &str, partitions: i32, out: &mut Encoded) -> std::result::Result<bool, InputError>;
+    fn read(&mut self, topic: &str, partitions: i32, out: &mut SerializedRow) -> std::result::Result<bool, InputError>;
     fn position(&self) -> String;
     fn progress(&self) -> Option<f64>;
     fn order(&self) -> RowOrder;
     fn rewind(&mut self) -> bool;
 }
 
-struct Typed<I: Input> {
+struct TypedInput<I: Input> {
     input: I,
     key: Codec<I::Key>,
     value: Codec<I::Value>,
 }
 
-impl<I: Input> Typed<I> {
+impl<I: Input> TypedInput<I> {
     #[cold]
-    fn not_serialized(&self, part: &str, error: SerdeError) -> InputError {
+    fn serialization_error(&self, part: &str, error: SerdeError) -> InputError {
         let message = format!("{}: the {part} cannot be serialized: {error}", self.input.position());
         let kind = match error.is_unavailable() || error.is_wrong_type() {
             true => InputError::Fatal,
@@ -353,8 +360,8 @@ impl<I: Input> Typed<I> {
     }
 }
 
-impl<I: Input> RawInput for Typed<I> {
-    fn read(&mut self, topic: &str, partitions: i32, out: &mut Encoded) -> std::result::Result<bool, InputError> {
+impl<I: Input> RawInput for TypedInput<I> {
+    fn read(&mut self, topic: &str, partitions: i32, out: &mut SerializedRow) -> std::result::Result<bool, InputError> {
         let Some(row) = self.input.next_row()? else {
             return Ok(false);
         };
@@ -363,14 +370,14 @@ impl<I: Input> RawInput for Typed<I> {
             SerdeContext::value(topic, &row.headers),
         );
         let key = self.key.encode(row.key, &key_at, &mut out.key.1);
-        out.key.0 = key.map_err(|e| self.not_serialized("key", e))?;
+        out.key.0 = key.map_err(|e| self.serialization_error("key", e))?;
         let value = self.value.encode(row.value, &value_at, &mut out.value.1);
-        out.value.0 = value.map_err(|e| self.not_serialized("value", e))?;
+        out.value.0 = value.map_err(|e| self.serialization_error("value", e))?;
         out.partition = match row.partition {
             Some(partition) => partition,
             None if out.key.0 => partition_of(self.key.partition_bytes(&out.key.1), partitions),
             None => {
-                let sticky = out.without_key.get_or_insert(Sticky::starting_at(0));
+                let sticky = out.null_key_partitioner.get_or_insert(Sticky::starting_at(0));
                 sticky.next(out.value.1.len(), partitions)
             }
         };

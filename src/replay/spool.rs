@@ -53,13 +53,13 @@ impl Spool {
     }
 
     fn store_chunk(&self, bytes: Vec<u8>) -> Result<Chunk> {
-        let (mut space, length) = (self.lock(), bytes.len());
-        let location = match space.free_bytes.checked_sub(length) {
+        let (mut state, length) = (self.lock(), bytes.len());
+        let location = match state.free_bytes.checked_sub(length) {
             Some(free_bytes) => {
-                space.free_bytes = free_bytes;
+                state.free_bytes = free_bytes;
                 ChunkLocation::Memory(bytes)
             }
-            None => ChunkLocation::Disk(space.append(&bytes).map_err(|e| space.failed(e))?),
+            None => ChunkLocation::Disk(state.append(&bytes).map_err(|e| state.io_error(e))?),
         };
         Ok(Chunk {
             spool: self.clone(),
@@ -88,7 +88,7 @@ impl SpoolState {
         Ok(bytes)
     }
 
-    fn failed(&self, error: io::Error) -> Error {
+    fn io_error(&self, error: io::Error) -> Error {
         let message = format!("rows cannot be buffered in {}: {error}", self.directory.display());
         Error::new(ErrorKind::State, message)
             .advised("choose a writable directory with more free space, or raise the memory budget")
@@ -101,8 +101,8 @@ impl Chunk {
         match &mut self.location {
             ChunkLocation::Memory(bytes) => Ok(std::mem::take(bytes)),
             ChunkLocation::Disk(at) => {
-                let mut space = self.spool.lock();
-                space.read(*at, self.length).map_err(|e| space.failed(e))
+                let mut state = self.spool.lock();
+                state.read(*at, self.length).map_err(|e| state.io_error(e))
             }
         }
     }
@@ -110,13 +110,13 @@ impl Chunk {
 
 impl Drop for Chunk {
     fn drop(&mut self) {
-        let mut space = self.spool.lock();
+        let mut state = self.spool.lock();
         match self.location {
-            ChunkLocation::Memory(_) => space.free_bytes += self.length,
-            ChunkLocation::Disk(_) => space.chunks_on_disk -= 1,
+            ChunkLocation::Memory(_) => state.free_bytes += self.length,
+            ChunkLocation::Disk(_) => state.chunks_on_disk -= 1,
         }
-        if space.chunks_on_disk == 0 {
-            space.file = None;
+        if state.chunks_on_disk == 0 {
+            state.file = None;
         }
     }
 }
@@ -169,7 +169,7 @@ pub(super) struct MergedRuns {
     /// A min-heap with the stamp of each run's next row, and the run's index in `runs`.
     heads: BinaryHeap<Reverse<(u128, usize)>>,
     /// The size of the row that was returned last.
-    returned: usize,
+    last_row_bytes: usize,
 }
 
 impl MergedRuns {
@@ -186,9 +186,9 @@ impl MergedRuns {
 
     #[inline]
     pub(super) fn next_row(&mut self) -> Result<Option<RawRow<'_>>> {
-        if let Some(mut first) = self.heads.peek_mut().filter(|_| self.returned > 0) {
+        if let Some(mut first) = self.heads.peek_mut().filter(|_| self.last_row_bytes > 0) {
             let (run, chunk, at) = &mut self.runs[first.0.1];
-            *at += self.returned;
+            *at += self.last_row_bytes;
             if *at >= chunk.len() {
                 (*chunk, *at) = (run.take_chunk()?, 0);
             }
@@ -199,7 +199,7 @@ impl MergedRuns {
         }
         let first = self.heads.peek().map(|Reverse((_, n))| &self.runs[*n]);
         let row = first.and_then(|(_, chunk, at)| RawRow::first(&chunk[*at..]));
-        self.returned = row.map_or(0, |row| row.bytes().len());
+        self.last_row_bytes = row.map_or(0, |row| row.bytes().len());
         Ok(row)
     }
 }

@@ -56,16 +56,16 @@ impl<'scope, T: Send + 'scope> Thread<'scope, T> {
         self.0
             .take()
             .and_then(|handle| handle.join().ok())
-            .unwrap_or_else(|| Err(stopped()))
+            .unwrap_or_else(|| Err(stopped_error()))
     }
 
     /// Returns the error of a thread that has closed its channel.
     fn failure(&mut self) -> Error {
-        self.join().err().unwrap_or_else(stopped)
+        self.join().err().unwrap_or_else(stopped_error)
     }
 }
 
-fn stopped() -> Error {
+fn stopped_error() -> Error {
     Error::new(ErrorKind::IllegalState, "a thread of the replay has stopped")
 }
 
@@ -94,7 +94,7 @@ impl<'scope> ReaderThread<'scope> {
         let (sender, chunks) = sync_channel(CHANNEL_CHUNKS);
         let (topic, name) = (settings.rank, format!("replay-read-{}", source.topic));
         let read = move || {
-            let (mut chunk, send) = (new_chunk(), |chunk| sender.send(chunk).map_err(|_| stopped()));
+            let (mut chunk, send) = (new_chunk(), |chunk| sender.send(chunk).map_err(|_| stopped_error()));
             source.read(&settings, progress, |row| {
                 if chunk.len() >= CHUNK_BYTES {
                     send(std::mem::replace(&mut chunk, new_chunk()))?;
@@ -157,7 +157,7 @@ impl<'scope> WriterThread<'scope> {
     ) -> Result<Self> {
         let (chunks, receiver) = sync_channel::<Option<Vec<u8>>>(CHANNEL_CHUNKS);
         let write = move || {
-            while let Some(chunk) = receiver.recv().map_err(|_| stopped())? {
+            while let Some(chunk) = receiver.recv().map_err(|_| stopped_error())? {
                 let (written, left_out) = sink.write(&chunk)?;
                 progress.written.fetch_add(written, Relaxed);
                 progress.left_out.fetch_add(left_out, Relaxed);
@@ -212,7 +212,7 @@ impl<'scope> WorkerThread<'scope> {
         let work = move || {
             let mut worker = Worker::new(resources, globals, threads);
             for (round, jobs) in requests {
-                replies.send(worker.run(&round, jobs)).map_err(|_| stopped())?;
+                replies.send(worker.run(&round, jobs)).map_err(|_| stopped_error())?;
             }
             worker.close()
         };

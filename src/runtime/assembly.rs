@@ -250,7 +250,7 @@ impl StreamRunner {
             // The thread could not be created or has panicked, so the handler has not seen the error yet.
             Err(error) => {
                 let action = (self.factory.blueprint.on_error)(&error);
-                self.ended(Some((error, action)), now)
+                self.handle_thread_end(Some((error, action)), now)
             }
         }
     }
@@ -259,7 +259,7 @@ impl StreamRunner {
         match &mut self.stage {
             Stage::Starting if !self.factory.globals.are_ready() => {
                 if self.factory.blueprint.stop.requested() {
-                    return Ok(self.ended(None, now));
+                    return Ok(self.handle_thread_end(None, now));
                 }
                 Ok(Next::WaitUntil(now.elapsed + GLOBALS_POLL_INTERVAL))
             }
@@ -270,7 +270,7 @@ impl StreamRunner {
             Stage::Running(thread) => match thread.step(now) {
                 Next::Stopped => {
                     let failure = thread.take_failure();
-                    Ok(self.ended(failure, now))
+                    Ok(self.handle_thread_end(failure, now))
                 }
                 next => Ok(next),
             },
@@ -283,7 +283,7 @@ impl StreamRunner {
         }
     }
 
-    fn ended(&mut self, failure: Option<(Error, UncaughtAction)>, now: Now) -> Next {
+    fn handle_thread_end(&mut self, failure: Option<(Error, UncaughtAction)>, now: Now) -> Next {
         let b = &self.factory.blueprint;
         match failure {
             Some((error, UncaughtAction::ReplaceThread)) if !b.stop.requested() => {

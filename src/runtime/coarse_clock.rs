@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_is_read_once_a_tick() {
+    fn now_if_ticked_returns_the_time_once_per_tick() {
         let ticks = TickingClock::new(Clock::new());
         let mut seen_ticks = 0;
         assert!(

@@ -36,7 +36,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 
 /// The status of the global stores, shared with the stream threads.
 pub(crate) struct Globals {
-    needed: bool,
+    has_global_stores: bool,
     reader: OnceLock<GlobalReader>,
     pub(super) complete_until: CompleteUntil,
     stop: AtomicBool,
@@ -45,12 +45,12 @@ pub(crate) struct Globals {
 
 impl Globals {
     pub(super) fn of(b: &Blueprint) -> Arc<Self> {
-        let needed = !b.topology.global_stores().is_empty();
-        if !needed {
+        let has_global_stores = !b.topology.global_stores().is_empty();
+        if !has_global_stores {
             b.state.set_globals_ready();
         }
         Arc::new(Self {
-            needed,
+            has_global_stores,
             reader: OnceLock::new(),
             complete_until: CompleteUntil::default(),
             stop: AtomicBool::new(false),
@@ -61,11 +61,11 @@ impl Globals {
     /// Registers the waker that signals shutdown, and returns whether a global thread is needed.
     pub(super) fn register_waker(&self, waker: Arc<dyn Waker>) -> bool {
         self.waker.get_or_init(|| waker);
-        self.needed
+        self.has_global_stores
     }
 
     pub(super) fn are_ready(&self) -> bool {
-        !self.needed || self.reader.get().is_some()
+        !self.has_global_stores || self.reader.get().is_some()
     }
 
     pub(super) fn reader(&self) -> Option<&GlobalReader> {
@@ -166,12 +166,12 @@ impl GlobalRunner {
             },
             Stage::Loading(loader, clients, since) => {
                 let before = loader.records();
-                let moved = loader.process_round(clients, now, b)?;
+                let made_progress = loader.process_round(clients, now, b)?;
                 add(&b.metrics.records_restored, loader.records() - before);
                 if loader.is_loaded() {
                     return self.finish_loading(now);
                 }
-                if moved {
+                if made_progress {
                     *since = now.elapsed;
                     return Ok(Next::Again);
                 }
@@ -185,11 +185,15 @@ impl GlobalRunner {
                     loader.take_new_partitions(clients)?;
                     *check_at = now.elapsed + b.config.metadata_max_age;
                 }
-                let moved = loader.process_round(clients, now, b)?;
+                let made_progress = loader.process_round(clients, now, b)?;
                 let at = loader
                     .track_versions(clients, now)?
                     .min(now.elapsed + b.config.poll_interval);
-                Ok(if moved { Next::Again } else { Next::WaitUntil(at) })
+                Ok(if made_progress {
+                    Next::Again
+                } else {
+                    Next::WaitUntil(at)
+                })
             }
             Stage::Failed(..) => Ok(later),
             Stage::Finished => Ok(Next::Stopped),

@@ -108,7 +108,7 @@ pub(crate) struct HorizonTracker {
     /// When `max_seen_ms` last increased. `None` unless the input was *live* then, that is, close to the wall clock.
     live_at: Option<Duration>,
     /// Future horizon times, and when each takes effect.
-    upcoming: VecDeque<(i64, Duration)>,
+    upcoming_times: VecDeque<(i64, Duration)>,
     time: i64,
 }
 
@@ -148,7 +148,7 @@ impl HorizonTracker {
             refresh_at: Duration::ZERO,
             max_seen_ms: -1,
             live_at: None,
-            upcoming: VecDeque::new(),
+            upcoming_times: VecDeque::new(),
             time: -1,
         }))
     }
@@ -163,14 +163,14 @@ impl HorizonTracker {
         }
         self.probe(now.elapsed);
         let target = self.target(now);
-        if target > self.upcoming.back().map_or(self.time, |(time, _)| *time) {
-            self.upcoming.push_back((
+        if target > self.upcoming_times.back().map_or(self.time, |(time, _)| *time) {
+            self.upcoming_times.push_back((
                 target,
                 now.elapsed.saturating_add(self.topology.event_time().producer_delay()),
             ));
         }
-        while let Some(&(time, _)) = self.upcoming.front().filter(|(_, at)| *at <= now.elapsed) {
-            self.upcoming.pop_front();
+        while let Some(&(time, _)) = self.upcoming_times.front().filter(|(_, at)| *at <= now.elapsed) {
+            self.upcoming_times.pop_front();
             (self.time, self.refresh_at) = (time, now.elapsed);
         }
         let by_connector_topic = self.connector_topic_times();
@@ -244,17 +244,17 @@ impl HorizonTracker {
     }
 
     fn warn_of_unread_unordered_topics(&mut self, committed: &[OffsetToCommit]) {
-        for (place, (first, end)) in self.unordered_bounds.replace(Vec::new()).unwrap_or_default() {
+        for (unordered_partition, (first, end)) in self.unordered_bounds.replace(Vec::new()).unwrap_or_default() {
             let from = committed
                 .iter()
-                .find(|o| o.partition == place)
+                .find(|o| o.partition == unordered_partition)
                 .map_or(first, |o| o.offset.max(first));
             if from < end {
                 let message = "a repartition topic from before EventTime::ordered() was not read to its end, and this version does not read \
                      it; run the previous version until its lag is zero, or reset the application";
                 repeats::warn(
-                    &format!("{}: {message}", place.topic),
-                    format!("partition {}, offsets {from} to {end}", place.partition),
+                    &format!("{}: {message}", unordered_partition.topic),
+                    format!("partition {}, offsets {from} to {end}", unordered_partition.partition),
                 );
             }
         }

@@ -18,7 +18,7 @@ struct Pattern {
     subtopology: u32,
     source: SourceIndex,
     /// The regular expression, anchored so that it must match the whole topic name.
-    whole: Regex,
+    anchored_regex: Regex,
 }
 
 /// The patterns of a topology, and the topics that they exclude.
@@ -26,7 +26,7 @@ struct Pattern {
 pub(crate) struct Patterns {
     patterns: Vec<Pattern>,
     /// Topics that no pattern matches: those that are read by name, Kafka's internal topics and the manifest topic.
-    named: BTreeSet<String>,
+    excluded_topics: BTreeSet<String>,
     /// The prefix of the application's internal topics.
     prefix: String,
 }
@@ -35,17 +35,17 @@ impl Patterns {
     /// Compiles the patterns of a topology. Fails with `ErrorKind::Topology` if one is invalid.
     pub(crate) fn of(topology: &Topology, application_id: &str) -> Result<Self> {
         let mut patterns = Vec::new();
-        let mut named: BTreeSet<String> = KAFKA_INTERNAL_TOPICS.map(str::to_owned).into();
-        named.insert(crate::dsl::topology::manifest::topic(application_id));
+        let mut excluded_topics: BTreeSet<String> = KAFKA_INTERNAL_TOPICS.map(str::to_owned).into();
+        excluded_topics.insert(crate::dsl::topology::manifest::topic(application_id));
         let global = topology.global_stores().iter();
-        named.extend(global.filter_map(|store| store.source_changelog.as_deref().map(str::to_owned)));
+        excluded_topics.extend(global.filter_map(|store| store.source_changelog.as_deref().map(str::to_owned)));
         for subtopology in topology.subtopologies() {
             for (source, topic) in (0..).map(SourceIndex).zip(&subtopology.sources) {
                 let TopicRef::Pattern(text) = topic else {
-                    named.insert(topic.full_name(application_id));
+                    excluded_topics.insert(topic.full_name(application_id));
                     continue;
                 };
-                let whole = Regex::new(&format!("^(?:{text})$")).map_err(|error| {
+                let anchored_regex = Regex::new(&format!("^(?:{text})$")).map_err(|error| {
                     Error::new(
                         ErrorKind::Topology,
                         format!("invalid source topic pattern `{text}`: {error}"),
@@ -54,13 +54,13 @@ impl Patterns {
                 patterns.push(Pattern {
                     subtopology: subtopology.id,
                     source,
-                    whole,
+                    anchored_regex,
                 });
             }
         }
         Ok(Self {
             patterns,
-            named,
+            excluded_topics,
             prefix: format!("{application_id}-"),
         })
     }
@@ -73,10 +73,13 @@ impl Patterns {
     pub(crate) fn matching_source(&self, topic: &str) -> Option<(u32, SourceIndex)> {
         let own = topic.strip_prefix(&self.prefix);
         let internal = own.is_some_and(|name| name.ends_with("-changelog") || name.ends_with("-repartition"));
-        if internal || self.named.contains(topic) {
+        if internal || self.excluded_topics.contains(topic) {
             return None;
         }
-        let found = self.patterns.iter().find(|pattern| pattern.whole.is_match(topic))?;
+        let found = self
+            .patterns
+            .iter()
+            .find(|pattern| pattern.anchored_regex.is_match(topic))?;
         Some((found.subtopology, found.source))
     }
 

@@ -44,37 +44,37 @@ struct RoutingConsumer {
 }
 
 impl RoutingConsumer {
-    fn of(&self, partition: &TopicPartition) -> &dyn Consumer {
+    fn consumer_for(&self, partition: &TopicPartition) -> &dyn Consumer {
         &*self.consumers[usize::from(self.topics.contains(&partition.topic))]
     }
 
-    fn of_mut(&mut self, partition: &TopicPartition) -> &mut dyn Consumer {
+    fn consumer_for_mut(&mut self, partition: &TopicPartition) -> &mut dyn Consumer {
         &mut *self.consumers[usize::from(self.topics.contains(&partition.topic))]
     }
 }
 
 impl Consumer for RoutingConsumer {
     fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
-        self.of_mut(partition).assign(partition, start)
+        self.consumer_for_mut(partition).assign(partition, start)
     }
     fn unassign(&mut self, partition: &TopicPartition) {
-        self.of_mut(partition).unassign(partition);
+        self.consumer_for_mut(partition).unassign(partition);
     }
     fn seek(&mut self, partition: &TopicPartition, offset: i64) -> Result<()> {
-        self.of_mut(partition).seek(partition, offset)
+        self.consumer_for_mut(partition).seek(partition, offset)
     }
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
-        self.of_mut(partition).fetch(partition, max_records)
+        self.consumer_for_mut(partition).fetch(partition, max_records)
     }
     fn serve(&mut self) -> Result<()> {
         let [first, second] = self.consumers.each_mut().map(|consumer| consumer.serve());
         first.and(second)
     }
     fn end(&self, partition: &TopicPartition) -> Option<i64> {
-        self.of(partition).end(partition)
+        self.consumer_for(partition).end(partition)
     }
     fn bounds(&mut self, partition: &TopicPartition) -> Result<Option<(i64, i64)>> {
-        self.of_mut(partition).bounds(partition)
+        self.consumer_for_mut(partition).bounds(partition)
     }
     fn report_failures_to(&mut self, failures: ReadFailures) {
         for consumer in &mut self.consumers {
@@ -82,15 +82,15 @@ impl Consumer for RoutingConsumer {
         }
     }
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
-        self.of(partition).topic_id(partition)
+        self.consumer_for(partition).topic_id(partition)
     }
     fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
-        self.of(partition).truncated_at(partition)
+        self.consumer_for(partition).truncated_at(partition)
     }
     fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
-        self.of(partition).leader_epoch(partition, position)
+        self.consumer_for(partition).leader_epoch(partition, position)
     }
     fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
-        self.of_mut(partition).validate(partition, leader_epoch);
+        self.consumer_for_mut(partition).validate(partition, leader_epoch);
     }
 }

@@ -190,8 +190,8 @@ impl UpdaterParts {
         tables: &[SourceTable],
     ) -> Result<()> {
         let failed = |e| restore_error(e).task(task);
-        let noted = database.note(STORE_TOPICS).map_err(failed)?;
-        let noted = noted.as_deref().map(String::from_utf8_lossy);
+        let recorded_topics = database.note(STORE_TOPICS).map_err(failed)?;
+        let recorded_topics = recorded_topics.as_deref().map(String::from_utf8_lossy);
         let mut lines = Vec::new();
         for changelog in changelogs {
             let Some(store) = database
@@ -204,8 +204,8 @@ impl UpdaterParts {
             let topic = &*changelog.partition.topic;
             let line = format!("{store} {topic}");
             let table = tables.iter().find(|table| table.replay.store == changelog.store);
-            let is_foreign = match &noted {
-                Some(noted) => !noted.lines().any(|known| known == line),
+            let is_foreign = match &recorded_topics {
+                Some(recorded_topics) => !recorded_topics.lines().any(|known| known == line),
                 // An earlier release wrote this database, so it has no such entry.
                 None => table.is_some_and(|table| table.marker.switched),
             };
@@ -224,7 +224,7 @@ impl UpdaterParts {
             lines.push(line);
         }
         let current = lines.join("\n");
-        if noted.unwrap_or_default() != current {
+        if recorded_topics.unwrap_or_default() != current {
             database.write_note(STORE_TOPICS, current.as_bytes()).map_err(failed)?;
         }
         Ok(())

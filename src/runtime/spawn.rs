@@ -284,9 +284,9 @@ impl StreamThreads {
         })?;
         let mut wakers = self.controls.wakers.lock().unwrap_or_else(PoisonError::into_inner);
         match (self.threads.get_mut(index), wakers.get_mut(index)) {
-            (Some(place), Some(place_of_waker)) => {
-                *place = thread;
-                *place_of_waker = waker;
+            (Some(thread_slot), Some(waker_slot)) => {
+                *thread_slot = thread;
+                *waker_slot = waker;
             }
             _ => {
                 self.threads.push(thread);
@@ -315,7 +315,7 @@ impl StreamThreads {
                 // A failed thread requests a stop, but the others may be parked.
                 self.controls.wake();
             } else {
-                count = self.adjust(count);
+                count = self.adjust_thread_count(count);
             }
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -329,7 +329,7 @@ impl StreamThreads {
 
     /// Starts one thread if more than `count` are requested, and returns the new count. Surplus threads stop
     /// themselves.
-    fn adjust(&mut self, count: usize) -> usize {
+    fn adjust_thread_count(&mut self, count: usize) -> usize {
         let wanted = self.assembly.blueprint.stop.requested_thread_count().unwrap_or(count);
         let is_free = self.threads.get(count).is_none_or(JoinHandle::is_finished);
         if wanted <= count || self.threads.is_empty() || !is_free {

@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_writer_is_named_and_does_not_block_commits() {
+    fn stall_message_names_the_upstream_task_and_commits_are_not_blocked() {
         let wait = |seconds| {
             let mut wait = BlockedTask::default();
             wait.task = "1_0".into();
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_pause_for_the_disk_is_named_and_does_not_block_commits() {
+    fn long_pause_for_the_disk_is_a_stall_that_does_not_block_commits() {
         assert_eq!(Stall::of_pause(Duration::from_secs(20)), None);
         let stall = Stall::of_pause(Duration::from_secs(40)).unwrap();
         assert_eq!(stall.to_string(), format!("a task has waited 40 s for {DISK}"));

@@ -81,7 +81,7 @@ impl StartupCheck {
             }
             Err(e) if matches!(e.class, ErrorClass::Retry | ErrorClass::Unknown) => {
                 if waited >= self.connect_timeout {
-                    return Err(unreachable(e));
+                    return Err(brokers_unreachable_error(e));
                 }
             }
             Err(e) => return Err(e.into()),
@@ -193,7 +193,7 @@ pub(crate) fn patterns_unsupported() -> Error {
     )
 }
 
-fn unreachable(error: ClusterError) -> Error {
+fn brokers_unreachable_error(error: ClusterError) -> Error {
     Error::new(
         ErrorKind::BrokerUnavailable,
         format!("the brokers cannot be reached: {}", error.message),

@@ -16,7 +16,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct StateCleaner {
     delay: Duration,
     idle: BTreeMap<String, Duration>,
-    next: Duration,
+    next_scan_at: Duration,
 }
 
 impl StateCleaner {
@@ -25,16 +25,16 @@ impl StateCleaner {
         Self {
             delay,
             idle: BTreeMap::new(),
-            next: Duration::ZERO,
+            next_scan_at: Duration::ZERO,
         }
     }
 
     /// Scans the state directory if a scan is due. `wanted` returns true for tasks that are about to be opened.
     pub(super) fn step(&mut self, engine: &StateEngine, state: State, wanted: impl Fn(&str) -> bool, now: Now) {
-        if now.elapsed < self.next {
+        if now.elapsed < self.next_scan_at {
             return;
         }
-        self.next = now.elapsed + (self.delay / 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        self.next_scan_at = now.elapsed + (self.delay / 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
         if state != State::Running {
             return self.idle.clear();
         }

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Returns whether the topology has a persistent store.
-fn keeps_state(topology: &Topology) -> bool {
+fn has_persistent_store(topology: &Topology) -> bool {
     topology.all_stores().any(|s| s.spec.is_on_disk())
 }
 
@@ -21,7 +21,7 @@ fn keeps_state(topology: &Topology) -> bool {
 #[cfg(feature = "rocksdb")]
 pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
     match StateEngine::rocksdb(&config.state_dir, &config.application_id, config.state_memory_limit()) {
-        Err(reason) if !keeps_state(topology) => {
+        Err(reason) if !has_persistent_store(topology) => {
             tracing::info!(%reason, "the application has no state; continuing without a state directory");
             Ok(StateEngine::in_memory())
         }
@@ -32,7 +32,7 @@ pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateE
 /// Creates an in-memory engine.
 #[cfg(not(feature = "rocksdb"))]
 pub(crate) fn open(_: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
-    if keeps_state(topology) {
+    if has_persistent_store(topology) {
         tracing::info!(
             "state is kept in memory, and restored from its changelogs at every start: this program is built without the \
              feature `rocksdb`"

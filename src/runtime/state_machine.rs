@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_error_is_kept_and_leads_to_error_only() {
+    fn failed_instance_keeps_the_first_error_and_can_only_end_in_the_error_state() {
         let m = StateMachine::new("app", 1);
         m.transition_to(State::Rebalancing);
         m.fail(Error::new(ErrorKind::Processing, "first"));

@@ -59,7 +59,7 @@ impl UpdaterParts {
         let (retention, admin) = (&mut self.tombstone_retention, self.admin.as_mut());
         let whole_at_ms = database.whole_at_ms().map_err(failed)?;
         let age_ms = whole_at_ms.map_or(0, |at| now_ms.saturating_sub(at));
-        let mut kept = false;
+        let mut keeps_old_rows = false;
         for changelog in changelogs {
             let Some(stored) = database.offset(changelog.store) else {
                 continue;
@@ -76,11 +76,11 @@ impl UpdaterParts {
                 );
                 database.wipe(changelog.store).map_err(failed)?;
             } else {
-                kept = true;
+                keeps_old_rows = true;
             }
         }
         // Do this after the wipe. Otherwise a crash in between would leave old rows with a new timestamp.
-        if !kept && !changelogs.is_empty() {
+        if !keeps_old_rows && !changelogs.is_empty() {
             database.set_whole_at_ms(now_ms).map_err(failed)?;
         }
         Ok(())

@@ -49,7 +49,7 @@ fn subtopology(s: &Subtopology, config: &StreamsConfig) -> SubtopologyDescriptio
     for source in &s.sources {
         match source {
             TopicRef::External(name) => source_topics.push(name.to_string()),
-            TopicRef::Internal(topic) => repartition_sources.push(info(topic, config)),
+            TopicRef::Internal(topic) => repartition_sources.push(topic_info(topic, config)),
             // Resolved by the leader of a classic group, and rejected at start-up otherwise.
             TopicRef::Pattern(_) => {}
         }
@@ -79,7 +79,7 @@ fn subtopology(s: &Subtopology, config: &StreamsConfig) -> SubtopologyDescriptio
         // The broker derives a changelog's partition count and rejects an explicit one.
         .map(|topic| TopicInfo {
             partitions: 0,
-            ..info(topic, config)
+            ..topic_info(topic, config)
         })
         .collect();
     sort_and_dedup(&mut changelogs);
@@ -96,7 +96,7 @@ fn subtopology(s: &Subtopology, config: &StreamsConfig) -> SubtopologyDescriptio
     }
 }
 
-fn info(topic: &InternalTopic, config: &StreamsConfig) -> TopicInfo {
+fn topic_info(topic: &InternalTopic, config: &StreamsConfig) -> TopicInfo {
     let mut configs = topic.config.clone();
     configs.sort();
     TopicInfo {

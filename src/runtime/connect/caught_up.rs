@@ -31,7 +31,7 @@ pub(crate) struct CatchUp {
     positions: PositionReader,
     /// The time at which each split (a partition of a source) last caught up, by the split's key in the positions
     /// topic.
-    stored: BTreeMap<Vec<u8>, Option<i64>>,
+    caught_up_times: BTreeMap<Vec<u8>, Option<i64>>,
     /// The (start, end) offsets of each partition. They are fetched only once, so that new input cannot prolong the
     /// wait.
     ends: Option<Vec<(TopicPartition, (i64, i64))>>,
@@ -54,7 +54,7 @@ impl CatchUp {
             positions: PositionReader::new(&application_id, ""),
             application_id,
             since_ms,
-            stored: BTreeMap::new(),
+            caught_up_times: BTreeMap::new(),
             ends: None,
             groups: BTreeMap::new(),
             waker: Arc::default(),
@@ -104,16 +104,17 @@ impl CatchUp {
     }
 
     fn stored_time(&mut self, key: &str) -> Attempt<Option<i64>> {
-        let known = |stored: &BTreeMap<Vec<u8>, Option<i64>>| stored.get(key.as_bytes()).copied().flatten();
-        if known(&self.stored) <= Some(self.since_ms) {
+        let known =
+            |caught_up_times: &BTreeMap<Vec<u8>, Option<i64>>| caught_up_times.get(key.as_bytes()).copied().flatten();
+        if known(&self.caught_up_times) <= Some(self.since_ms) {
             let visit = |key: &[u8], value: Option<&[u8]>| {
                 if let Some(position) = value.filter(|_| !key.contains(&0)).and_then(Position::decode) {
-                    self.stored.insert(key.to_vec(), position.caught_up_ms);
+                    self.caught_up_times.insert(key.to_vec(), position.caught_up_ms);
                 }
             };
             (self.positions).poll_with(&*self.cluster, self.admin.as_mut(), Isolation::ReadCommitted, visit)?;
         }
-        Ok(known(&self.stored))
+        Ok(known(&self.caught_up_times))
     }
 
     fn sinks(&mut self) -> Attempt {

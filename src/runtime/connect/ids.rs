@@ -121,13 +121,13 @@ impl StoredIds {
         let mut all: Vec<BatchIds> = self.inherited.drain(..).chain(self.unacknowledged.drain(..)).collect();
         all.extend(self.acknowledged.drain(..).map(|(_, batch)| batch));
         all.sort_by_key(|batch| batch.sequence);
-        let (mut reader, mut newer) = (None, 0);
+        let (mut reader, mut newer_message_count) = (None, 0);
         for batch in all.into_iter().rev() {
             if reader.replace(batch.reader) != Some(batch.reader) {
-                newer = 0;
+                newer_message_count = 0;
             }
-            let is_in_doubt = newer < MESSAGES_IN_DOUBT && !is_injected("InheritedIdsExpire");
-            newer += batch.ids.len();
+            let is_in_doubt = newer_message_count < MESSAGES_IN_DOUBT && !is_injected("InheritedIdsExpire");
+            newer_message_count += batch.ids.len();
             match is_in_doubt {
                 true => self.inherited.push_front(batch),
                 false => self.acknowledged.push_front((now.saturating_add(self.window), batch)),

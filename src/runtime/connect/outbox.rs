@@ -200,13 +200,13 @@ impl Outbox {
     /// Prepares to resend all records with a new producer. Returns whether a rejected record caused the failure.
     pub(super) fn rewind(&mut self, refused: &[RefusedRecord]) -> bool {
         let mut is_cause = std::mem::take(&mut self.has_refused);
-        let by_print: rustc_hash::FxHashMap<_, _> = (refused.iter())
+        let refused_by_fingerprint: rustc_hash::FxHashMap<_, _> = (refused.iter())
             .map(|refused| ((&*refused.partition.topic, refused.print), refused))
             .collect();
         for item in self.items.iter_mut().filter(|_| !refused.is_empty()) {
             let record = &item.record;
             let print = RecordPrint::of(record.key.as_deref(), record.value.as_deref(), Some(record.timestamp));
-            if let Some(refused) = by_print.get(&(self.route.name(item.target), print)) {
+            if let Some(refused) = refused_by_fingerprint.get(&(self.route.name(item.target), print)) {
                 item.problem = (refused.certain || item.is_sent_alone).then(|| refused.message.clone());
                 (item.is_sent_alone, is_cause) = (true, true);
             }

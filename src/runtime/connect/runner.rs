@@ -181,8 +181,12 @@ impl ConnectorRunner {
         }
         if is_closing || now.elapsed >= self.assignment_check_at {
             self.assignment_check_at = now.elapsed + ASSIGNMENT_CHECK_INTERVAL;
-            let owned = if is_closing { BTreeMap::new() } else { self.owned(now)? };
-            self.apply_assignment(&owned, now);
+            let owned_parts = if is_closing {
+                BTreeMap::new()
+            } else {
+                self.owned_parts(now)?
+            };
+            self.apply_assignment(&owned_parts, now);
         }
         let cx = &mut self.cx;
         cx.responses.clear();
@@ -235,7 +239,7 @@ impl ConnectorRunner {
     }
 
     /// Returns the parts that belong to this instance, with their tasks.
-    fn owned(&mut self, now: Now) -> Result<BTreeMap<usize, TaskId>> {
+    fn owned_parts(&mut self, now: Now) -> Result<BTreeMap<usize, TaskId>> {
         let subtopology = self.plan.endpoint().1.subtopology;
         let active: BTreeSet<i32> = self
             .cx
@@ -289,14 +293,14 @@ impl ConnectorRunner {
         Ok(parts.zip(tasks))
     }
 
-    fn apply_assignment(&mut self, owned: &BTreeMap<usize, TaskId>, now: Now) {
+    fn apply_assignment(&mut self, owned_parts: &BTreeMap<usize, TaskId>, now: Now) {
         for (part, slot) in &mut self.slots {
-            match owned.get(part) {
+            match owned_parts.get(part) {
                 Some(task) => (slot.task, slot.stop_deadline) = (*task, None),
                 None => slot.stop_deadline = slot.stop_deadline.or(Some(now.elapsed + STOP_TIMEOUT)),
             }
         }
-        for (&part, &task) in owned {
+        for (&part, &task) in owned_parts {
             self.slots.entry(part).or_insert_with(|| Slot {
                 worker: match &self.plan {
                     Plan::Source(source) => Box::new(SourceWorker::new(&self.cx, source, part, now)),

@@ -110,7 +110,7 @@ impl ConnectorSetup {
 
     /// Lets each adapter check its settings, and finds the splits of the sources.
     pub(crate) fn check_adapters(&mut self, now: Now) -> Result<Option<Duration>> {
-        while let Some(endpoint) = self.unchecked() {
+        while let Some(endpoint) = self.next_unchecked_endpoint() {
             let what = format!("{} ({})", endpoint.name, endpoint.description);
             let timeout = self.config.startup_timeout;
             let is_late = now.elapsed >= *self.since.get_or_insert(now.elapsed) + timeout;
@@ -141,7 +141,7 @@ impl ConnectorSetup {
         Ok(None)
     }
 
-    fn unchecked(&self) -> Option<&Endpoint> {
+    fn next_unchecked_endpoint(&self) -> Option<&Endpoint> {
         self.endpoints().nth(self.checked_count)
     }
 
@@ -151,7 +151,7 @@ impl ConnectorSetup {
     }
 
     fn poll_call(&mut self) -> Outcome<Option<Vec<String>>> {
-        if let Some(endpoint) = self.unchecked().filter(|_| self.call.is_none()) {
+        if let Some(endpoint) = self.next_unchecked_endpoint().filter(|_| self.call.is_none()) {
             let source = self.sources.get(self.checked_count).map(|s| s.options.adapter.clone());
             let sink = self.checked_count.checked_sub(self.sources.len());
             let sink = sink.and_then(|n| self.sinks.get(n)).map(|s| s.adapter.clone());

@@ -160,7 +160,7 @@ impl SourceWorker {
             };
             transaction.poll(writer)?;
             self.writer.take_if(|writer| !writer.is_reusable());
-            self.committed(turn.now);
+            self.on_transaction_committed(turn.now);
         }
     }
 
@@ -253,7 +253,7 @@ impl SourceWorker {
         Ok(())
     }
 
-    fn committed(&mut self, now: Now) {
+    fn on_transaction_committed(&mut self, now: Now) {
         let (Some(transaction), Some(stored)) = (self.transaction.take(), &mut self.stored) else {
             return;
         };

@@ -54,7 +54,7 @@ fn covers(arranged: &TopologyDescription, required: &TopologyDescription) -> boo
 }
 
 fn group(s: &SubtopologyDescription, names: &[String]) -> CopartitionGroup {
-    let places = |topics: &mut dyn Iterator<Item = &str>| -> Vec<i16> {
+    let indexes_in = |topics: &mut dyn Iterator<Item = &str>| -> Vec<i16> {
         let topics: Vec<&str> = topics.collect();
         let place = |name: &String| topics.iter().position(|topic| topic == name);
         names
@@ -64,8 +64,8 @@ fn group(s: &SubtopologyDescription, names: &[String]) -> CopartitionGroup {
             .collect()
     };
     CopartitionGroup {
-        source_topics: places(&mut s.source_topics.iter().map(String::as_str)),
-        repartition_source_topics: places(&mut s.repartition_source_topics.iter().map(|topic| topic.name.as_str())),
+        source_topics: indexes_in(&mut s.source_topics.iter().map(String::as_str)),
+        repartition_source_topics: indexes_in(&mut s.repartition_source_topics.iter().map(|topic| topic.name.as_str())),
     }
 }
 

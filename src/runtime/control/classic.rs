@@ -269,13 +269,13 @@ impl ClassicControl {
             } => {
                 // The coordinator retains a topic's offsets only while a member subscribes to it, so subscribe to new
                 // inputs.
-                let more = inputs.iter().any(|topic| !self.topics.contains(topic));
-                if more {
+                let has_new_topics = inputs.iter().any(|topic| !self.topics.contains(topic));
+                if has_new_topics {
                     self.topics = inputs;
                 }
                 if let Some(m) = self.member(member) {
                     m.membership.planned(millis(now.elapsed), generation, plan);
-                    if more {
+                    if has_new_topics {
                         m.membership.join_again();
                     }
                 }
@@ -508,11 +508,11 @@ impl Member {
         };
         self.inputs.extend(instructions.active);
         self.link.shared.set_inputs(&self.inputs);
-        let by_our_clock =
+        let to_monotonic_ms =
             |wall_ms: i64| millis(now.elapsed).saturating_add(wall_ms.saturating_sub(now.wall_ms).max(0));
         Assigned {
             tasks,
-            join_again_ms: instructions.join_again_ms.map(by_our_clock),
+            join_again_ms: instructions.join_again_ms.map(to_monotonic_ms),
         }
     }
 
@@ -531,26 +531,26 @@ impl Member {
 
     /// Handles the status and the error code of an assignment.
     fn handle_status(&mut self, instructions: &Instructions, now: Now) {
-        let plain = |code, detail: &str| {
+        let single_status = |code, detail: &str| {
             vec![GroupStatus {
                 code,
                 detail: detail.into(),
             }]
         };
         let status = match (&instructions.status, instructions.error) {
-            (Some((code, detail)), _) => plain(StatusCode::of(*code), detail),
+            (Some((code, detail)), _) => single_status(StatusCode::of(*code), detail),
             (None, Instructions::NONE) => Vec::new(),
             (None, Instructions::SHUTDOWN) => {
-                plain(StatusCode::ShutdownApplication, "A member asked all others to stop.")
+                single_status(StatusCode::ShutdownApplication, "A member asked all others to stop.")
             }
             (None, Instructions::MISSING_SOURCES) => {
-                plain(StatusCode::MissingSourceTopics, "Source topics are missing.")
+                single_status(StatusCode::MissingSourceTopics, "Source topics are missing.")
             }
             (None, code) => {
                 let detail = format!(
                     "Creation failed, or the tasks could not be assigned: see the group leader's log ({code})."
                 );
-                plain(StatusCode::MissingInternalTopics, &detail)
+                single_status(StatusCode::MissingInternalTopics, &detail)
             }
         };
         let stop = self

@@ -50,7 +50,7 @@ pub(super) struct Admission {
     pub(super) admitted: Vec<JoinedMember>,
     excluded: BTreeMap<String, Instructions>,
     /// Partitions that excluded members still own.
-    withheld: BTreeSet<TopicPartition>,
+    withheld_partitions: BTreeSet<TopicPartition>,
 }
 
 impl Compatibility {
@@ -102,7 +102,7 @@ impl Compatibility {
     /// Fails if only members of another version own tasks. That version keeps the group, and the leader is rejected.
     pub(super) fn admit(&self, members: &[JoinedMember]) -> Result<Admission, ClusterError> {
         let mut admission = Admission::default();
-        let (mut this_runs, mut other_runs) = (false, false);
+        let (mut this_version_owns_tasks, mut other_version_owns_tasks) = (false, false);
         for member in members {
             // The assignor reports unreadable subscriptions.
             let Ok(subscription) = Subscription::decode(&member.subscription) else {
@@ -111,11 +111,11 @@ impl Compatibility {
             };
             let owns = !subscription.owned.is_empty();
             let Some(reason) = self.exclusion_reason(member, &subscription) else {
-                this_runs |= owns;
+                this_version_owns_tasks |= owns;
                 admission.admitted.push(member.clone());
                 continue;
             };
-            other_runs |= owns && reason == TOPOLOGY_DIFFERS;
+            other_version_owns_tasks |= owns && reason == TOPOLOGY_DIFFERS;
             let instructions = Instructions {
                 status: Some((
                     STATUS_EXCLUDED,
@@ -125,9 +125,9 @@ impl Compatibility {
                 ..Instructions::default()
             };
             admission.excluded.insert(member.member_id.clone(), instructions);
-            admission.withheld.extend(subscription.owned);
+            admission.withheld_partitions.extend(subscription.owned);
         }
-        if other_runs && !this_runs {
+        if other_version_owns_tasks && !this_version_owns_tasks {
             return Err(rejection(TOPOLOGY_DIFFERS));
         }
         Ok(admission)
@@ -218,7 +218,7 @@ impl Admission {
         for instructions in plan.values_mut() {
             instructions
                 .active
-                .retain(|(_, inputs)| !inputs.iter().any(|p| self.withheld.contains(p)));
+                .retain(|(_, inputs)| !inputs.iter().any(|p| self.withheld_partitions.contains(p)));
         }
         for (member, instructions) in self.excluded {
             if let Some((_, reason)) = &instructions.status {

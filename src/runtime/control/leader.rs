@@ -269,7 +269,7 @@ impl GroupLeader {
     }
 
     fn plan(&mut self, mut planning: PendingAssignment, now: Now) {
-        let (plan, inputs) = match self.attempt(&planning, now) {
+        let (plan, inputs) = match self.try_plan(&planning, now) {
             Ok(Some((assignments, inputs))) => (Ok(assignments), inputs),
             Ok(None) => {
                 planning.retry_at = now.elapsed;
@@ -295,18 +295,18 @@ impl GroupLeader {
     }
 
     /// Computes the assignments. Returns `None` if it had to create topics; the caller then retries with new metadata.
-    fn attempt(&mut self, planning: &PendingAssignment, now: Now) -> Result<Option<Plan>, ClusterError> {
+    fn try_plan(&mut self, planning: &PendingAssignment, now: Now) -> Result<Option<Plan>, ClusterError> {
         // Check the members' versions first, because a leader whose version is rejected must not create its topics.
         let admission = self.compatibility.admit(&planning.members)?;
         let (topology, counts) = self.fetch_metadata()?;
         let layout = configure(&topology, |name| counts.get(name).copied());
         let status = match &layout.status {
             None => None,
-            Some((MISSING_INTERNAL_TOPICS, _)) => match self.create(&layout.missing)? {
+            Some((MISSING_INTERNAL_TOPICS, _)) => match self.create_internal_topics(&layout.missing)? {
                 None => return Ok(None),
                 rejected => rejected,
             },
-            wrong => wrong.clone(),
+            other_status => other_status.clone(),
         };
         let assignments = match &status {
             None => self.assign_tasks(admission, &topology, &layout, &counts, now)?,
@@ -334,7 +334,7 @@ impl GroupLeader {
     }
 
     /// Creates the missing topics. If that fails permanently, returns the reason as a group status.
-    fn create(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
+    fn create_internal_topics(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
         let admin = self.admin.as_mut();
         let mut created = admin.create_topics(missing, REQUEST_TIMEOUT);
         if let Err(rejected) = &created
@@ -469,20 +469,20 @@ impl GroupLeader {
         {
             return;
         }
-        let seen = self.fetch_metadata().and_then(|(topology, counts)| {
+        let current_counts = self.fetch_metadata().and_then(|(topology, counts)| {
             let inherited = self.watching.as_ref().is_some_and(|watching| watching.counts.is_none());
             let all_read = !inherited || self.all_inputs_are_assigned(&all_inputs(&topology), &counts)?;
             Ok((counts, all_read))
         });
         let Some(watching) = &mut self.watching else { return };
         watching.check_at = now.elapsed + watching.interval;
-        let (seen, all_read) = match seen {
-            Ok(seen) => seen,
+        let (current_counts, all_read) = match current_counts {
+            Ok(current_counts) => current_counts,
             Err(error) => return tracing::debug!(%error, "could not check the topics; retrying later"),
         };
         let due = watching.rebalance_at.is_some_and(|at| at <= now.elapsed);
-        let same = watching.counts.get_or_insert_with(|| seen.clone()) == &seen;
-        if due || !same || !all_read {
+        let has_same_counts = watching.counts.get_or_insert_with(|| current_counts.clone()) == &current_counts;
+        if due || !has_same_counts || !all_read {
             let member = watching.member;
             self.watching = None;
             self.respond(FromLeader::TopicsChanged { member });
@@ -533,10 +533,12 @@ fn task_facts(
     layout: &Layout,
     counts: &PartitionCounts,
 ) -> BTreeMap<TaskId, TaskFacts> {
-    let part_of = |topics: &mut dyn Iterator<Item = &str>, task: &TaskId| -> Vec<TopicPartition> {
+    let task_partitions = |topics: &mut dyn Iterator<Item = &str>, task: &TaskId| -> Vec<TopicPartition> {
         let count = |name: &str| counts.get(name).copied().unwrap_or(0);
-        let with = topics.filter(|name| task.partition < count(name));
-        with.map(|name| TopicPartition::new(name, task.partition)).collect()
+        let topics_with_partition = topics.filter(|name| task.partition < count(name));
+        topics_with_partition
+            .map(|name| TopicPartition::new(name, task.partition))
+            .collect()
     };
     let mut tasks = BTreeMap::new();
     for task in &layout.tasks {
@@ -549,8 +551,8 @@ fn task_facts(
         tasks.insert(
             *task,
             TaskFacts {
-                inputs: part_of(&mut inputs(subtopology), task),
-                changelogs: part_of(&mut changelogs.map(|topic| topic.name.as_str()), task),
+                inputs: task_partitions(&mut inputs(subtopology), task),
+                changelogs: task_partitions(&mut changelogs.map(|topic| topic.name.as_str()), task),
                 end: None,
             },
         );

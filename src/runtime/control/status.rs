@@ -76,7 +76,7 @@ impl StatusMonitor {
                 _ => continue,
             };
             pending.get_or_insert_with(|| {
-                let plain = || {
+                let generic_error = || {
                     let error = Error::new(kind, s.detail.trim_end_matches('.').to_owned());
                     match s.detail.contains(UNAUTHORIZED) {
                         true => error.advised(
@@ -86,7 +86,7 @@ impl StatusMonitor {
                         false => error,
                     }
                 };
-                partitions_added_error(&s.detail).unwrap_or_else(plain)
+                partitions_added_error(&s.detail).unwrap_or_else(generic_error)
             });
         }
         let creating = status.iter().any(|s| s.code == StatusCode::MissingInternalTopics);

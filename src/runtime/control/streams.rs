@@ -64,7 +64,7 @@ pub(crate) struct StreamsControl {
     members: Vec<Member>,
     topologies: JoinTopologies,
     /// The index of the arrangement that the group last accepted. New members try it first.
-    accepted: usize,
+    accepted_arrangement: usize,
     outage: CoordinatorOutage,
     takeover: Option<Takeover>,
 }
@@ -87,7 +87,7 @@ impl StreamsControl {
                 arrangements: arrangements(&b.description, &b.topology, group_id),
                 input_has_grown: b.description != describe(&b.topology, &b.config),
             },
-            accepted: 0,
+            accepted_arrangement: 0,
             outage: CoordinatorOutage::default(),
             takeover: Takeover::new(b, client_id)?,
         })
@@ -119,7 +119,7 @@ impl StreamsControl {
                 if let Some(error) = fatal {
                     member.on_fatal(&self.topologies, error);
                 }
-                self.accepted = member.arrangement;
+                self.accepted_arrangement = member.arrangement;
             }
         }
         if let Some(endpoints) = self.group.take_endpoints() {
@@ -162,7 +162,7 @@ impl StreamsControl {
                     describing: false,
                     monitor: StatusMonitor::default(),
                     heartbeats: Heartbeats::default(),
-                    arrangement: self.accepted,
+                    arrangement: self.accepted_arrangement,
                     rejections: 0,
                     finished: false,
                 };

@@ -70,7 +70,7 @@ pub(crate) struct Takeover {
     predecessors: Option<Vec<String>>,
     joined: bool,
     pub(super) has_failed: bool,
-    due: Option<Duration>,
+    check_at: Option<Duration>,
     state: Arc<StateMachine>,
     stop: Arc<StopFlags>,
 }
@@ -91,7 +91,7 @@ impl Takeover {
             predecessors: None,
             joined: false,
             has_failed: false,
-            due: Some(Duration::ZERO),
+            check_at: Some(Duration::ZERO),
             state: b.state.clone(),
             stop: b.stop.clone(),
         }))
@@ -100,7 +100,7 @@ impl Takeover {
     /// Schedules a check for other members with this name, after a member of this process joined or was fenced. If two
     /// processes start together, the one that joins later finds the other in this check.
     pub(super) fn membership_changed(&mut self, is_member: bool) {
-        self.due = Some(Duration::ZERO);
+        self.check_at = Some(Duration::ZERO);
         self.joined = true;
         if !is_member {
             // A predecessor may have restarted and removed this process. Do not remove it in turn, or the two would
@@ -111,7 +111,7 @@ impl Takeover {
 
     /// Runs the check if it is due. Call it before the members send their heartbeats.
     pub(super) fn step(&mut self, group: &mut dyn GroupClient, now: Duration) {
-        if self.stop.requested() || self.due.take_if(|due| *due <= now).is_none() {
+        if self.stop.requested() || self.check_at.take_if(|check_at| *check_at <= now).is_none() {
             return;
         }
         let (mut others, total) = match members_named(self.groups.as_mut(), &self.group_id, &self.name) {
@@ -119,7 +119,7 @@ impl Takeover {
             Err(error) if error.class == ErrorClass::Fatal => return self.fail(error.into(), true),
             Err(error) => {
                 tracing::debug!(%error, "could not list the members of the group; retrying");
-                self.due = Some(now + REQUEST_TIMEOUT + RETRY_BACKOFF);
+                self.check_at = Some(now + REQUEST_TIMEOUT + RETRY_BACKOFF);
                 return;
             }
         };
@@ -140,7 +140,7 @@ impl Takeover {
         };
         for id in others.iter().take(count) {
             remove_member(group, id);
-            self.due = Some(now + RETRY_BACKOFF);
+            self.check_at = Some(now + RETRY_BACKOFF);
         }
     }
 

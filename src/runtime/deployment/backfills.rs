@@ -35,7 +35,11 @@ pub(super) struct BackfillDryRun<'a> {
 }
 
 impl BackfillDryRun<'_> {
-    pub(super) fn obstacle(&self, admin: &mut ClusterAdmin<'_>, subtopology: &Subtopology) -> Attempt<Option<Error>> {
+    pub(super) fn find_backfill_error(
+        &self,
+        admin: &mut ClusterAdmin<'_>,
+        subtopology: &Subtopology,
+    ) -> Attempt<Option<Error>> {
         let (id, mut tasks, mut replayed) = (&self.config.application_id, self.tasks(subtopology), Vec::new());
         if tasks.is_empty() {
             return Ok(None);

@@ -91,10 +91,10 @@ impl Deployment {
             admin.groups.commit(&backup_group(group), &offsets, REQUEST_TIMEOUT)?;
         }
         // Another instance may have recreated the group and resumed processing in the meantime.
-        let again = admin.committed(group)?;
-        let same = admin.groups.describe(group, REQUEST_TIMEOUT)?;
-        let still = same.is_some_and(|group| self.changes_since(group).is_some());
-        if again != offsets || !still {
+        let current_offsets = admin.committed(group)?;
+        let current_group = admin.groups.describe(group, REQUEST_TIMEOUT)?;
+        let still_differs = current_group.is_some_and(|group| self.changes_since(group).is_some());
+        if current_offsets != offsets || !still_differs {
             return Err(self.concurrent_change());
         }
         admin.groups.delete(group, REQUEST_TIMEOUT)?;

@@ -118,7 +118,7 @@ pub(crate) struct ManifestWriter {
     is_sent: bool,
     began: Option<Duration>,
     /// Why the write has not completed yet, for log and error messages.
-    obstacle: String,
+    delay_reason: String,
     is_optional: bool,
     /// Whether the write has taken longer than [`WRITE_TIMEOUT`].
     pub(super) is_overdue: bool,
@@ -144,7 +144,7 @@ impl ManifestWriter {
             producer: None,
             is_sent: false,
             began: None,
-            obstacle: "no acknowledgement".to_owned(),
+            delay_reason: "no acknowledgement".to_owned(),
             is_optional: unrecorded.has_run_before,
             is_overdue: false,
             is_written: false,
@@ -164,7 +164,7 @@ impl ManifestWriter {
             Ok(Step::Pending) => Some(POLL),
             Err(error) => {
                 let pause = is_temporary(&error).then_some(BACKOFF);
-                (self.producer, self.is_sent, self.obstacle) = (None, false, error.message);
+                (self.producer, self.is_sent, self.delay_reason) = (None, false, error.message);
                 pause
             }
         };
@@ -172,7 +172,7 @@ impl ManifestWriter {
             if !in_time {
                 tracing::warn!(
                     topic,
-                    error = self.obstacle,
+                    error = self.delay_reason,
                     "no task starts until the manifest is recorded"
                 );
                 (self.began, self.is_overdue) = (Some(now), true);
@@ -181,7 +181,7 @@ impl ManifestWriter {
         }
         tracing::warn!(
             topic,
-            error = self.obstacle,
+            error = self.delay_reason,
             "could not record the manifest, so the next deployment cannot be compared with this one; check the topic and \
              the ACLs CREATE, READ and WRITE on it"
         );
@@ -189,7 +189,7 @@ impl ManifestWriter {
     }
 
     pub(super) fn error(&self) -> Error {
-        let message = format!("could not record the manifest: {}", self.obstacle);
+        let message = format!("could not record the manifest: {}", self.delay_reason);
         Error::new(ErrorKind::Retry, message)
             .at(manifest::topic(&self.config.application_id), 0)
             .advised("check the leader and the in-sync replicas of this partition, and start again")

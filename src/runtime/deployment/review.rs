@@ -246,7 +246,7 @@ impl Review {
                     offsets: self.offsets.as_deref().unwrap_or_default(),
                     rows: &self.suppress_row_counts,
                 };
-                let Some(error) = dry_run.obstacle(admin, subtopology)? else {
+                let Some(error) = dry_run.find_backfill_error(admin, subtopology)? else {
                     self.next_backfill_check += 1;
                     continue;
                 };
@@ -347,7 +347,7 @@ impl Review {
         };
         let mut manifest = self.new.clone();
         manifest.generation = self.old.generation.saturating_add(1);
-        manifest.reads_compact_offsets = self.old.reads_compact_offsets || self.may_start_compacting(admin)?;
+        manifest.reads_compact_offsets = self.old.reads_compact_offsets || self.may_use_compact_offsets(admin)?;
         manifest.retired = self.old.retired.clone();
         for (name, store) in self.old.stores.clone() {
             if store.changelog.is_some() && !self.new.stores.contains_key(&name) {
@@ -385,7 +385,7 @@ impl Review {
 
     /// Returns whether the compact format of offset metadata may be enabled. Earlier releases cannot read it. Such a
     /// release may still be in the group, or may come back if the deployment of the first manifest is rolled back.
-    fn may_start_compacting(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<bool> {
+    fn may_use_compact_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<bool> {
         let (is_alone, has_manifest) = (self.members(admin)? == 0, self.generation() > 0);
         let offsets = self.offsets(admin)?;
         let has_started = offsets.iter().any(|o| CommittedMetadata::is_compact(&o.metadata));

@@ -36,7 +36,7 @@ fn complete(deployment: &mut Deployment) -> Result<()> {
 }
 
 #[test]
-fn rows_of_a_faster_instance_reject_only_another_version() {
+fn rows_written_by_a_faster_instance_reject_another_version_but_not_the_same_one() {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["in", "shop-counts-changelog"], 1).unwrap();
     let mut first = deployment(&cluster, 1);

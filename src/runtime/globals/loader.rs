@@ -66,14 +66,19 @@ impl Input {
             consumer.topic_id(&self.partition).map(LogId::of),
         ) {
             (None, Some(id)) => self.store_id(state, id.bits().into()),
-            (stored, id) if is_other_log(stored, id) => self.diverged(state, "the topic was recreated"),
+            (stored, id) if is_other_log(stored, id) => self.mark_diverged(state, "the topic was recreated"),
             _ => Ok(()),
         }
     }
 
     /// Handles a fetch position that the broker has rejected. After `OFFSET_OUT_OF_RANGE`, fetches again unless the
     /// log's bounds confirm that the position is outside the log. In all other cases, fails.
-    fn rejected(&self, state: &GlobalState, consumer: &mut dyn Consumer, error: ClusterError) -> Result<()> {
+    fn handle_rejected_position(
+        &self,
+        state: &GlobalState,
+        consumer: &mut dyn Consumer,
+        error: ClusterError,
+    ) -> Result<()> {
         let is_inside = |(first, end)| (first..=end).contains(&self.position);
         if error.code == ClusterError::OFFSET_OUT_OF_RANGE
             && consumer
@@ -84,12 +89,13 @@ impl Input {
             consumer.unassign(&self.partition);
             return Ok(consumer.assign(&self.partition, StartOffset::At(self.position))?);
         }
-        self.diverged(state, &error.message).map_err(|e| e.caused_by(error))
+        self.mark_diverged(state, &error.message)
+            .map_err(|e| e.caused_by(error))
     }
 
     /// Returns an error, and marks the store to be reloaded at the next start. The store cannot be cleared now, because
     /// tasks are reading it.
-    fn diverged(&self, state: &GlobalState, reason: &str) -> Result<()> {
+    fn mark_diverged(&self, state: &GlobalState, reason: &str) -> Result<()> {
         self.store_id(state, DIVERGED)?;
         let message = format!("the next record of a global topic does not exist any more ({reason})");
         let error = Error::new(ErrorKind::Retry, message)
@@ -167,8 +173,9 @@ impl GlobalStoreLoader {
         let age_ms = state.whole_at_ms().map(|at| now.wall_ms.saturating_sub(at));
         for topic in &topics {
             let mut may_miss_tombstones = || {
-                let kept_ms = |age_ms| is_too_old(age_ms, tombstone_retention.of(&topic.name, clients.admin.as_mut()));
-                age_ms.is_some_and(kept_ms)
+                let exceeds_retention =
+                    |age_ms| is_too_old(age_ms, tombstone_retention.of(&topic.name, clients.admin.as_mut()));
+                age_ms.is_some_and(exceeds_retention)
             };
             let of_topic = |t: &crate::dsl::engine::TopicRef| t.full_name(&b.config.application_id) == *topic.name;
             let source = graph.sources().iter().position(of_topic).unwrap_or_default();
@@ -290,20 +297,20 @@ impl GlobalStoreLoader {
         self.graph
             .advance_wall_clock(now.wall_ms)
             .map_err(|e| processing_error(*e))?;
-        let mut moved = false;
+        let mut made_progress = false;
         self.has_seen_end = false;
         let readable = if self.needs_commit { 0 } else { self.inputs.len() };
         for index in 0..readable {
-            moved |= self.read(index, clients, b.config.restore_batch_records)?;
+            made_progress |= self.read(index, clients, b.config.restore_batch_records)?;
         }
         if let Err(e) = clients.consumer.serve()
             && e.class == ErrorClass::Fatal
         {
             return Err(Error::from(e).task(TASK));
         }
-        let whole = self.has_seen_end && self.inputs.iter().all(|i| i.at_end);
-        let noted = whole && self.state.state().is_whole_at_ms(now.wall_ms);
-        self.needs_commit |= moved || noted;
+        let is_caught_up = self.has_seen_end && self.inputs.iter().all(|i| i.at_end);
+        let recorded_catch_up_time = is_caught_up && self.state.state().is_whole_at_ms(now.wall_ms);
+        self.needs_commit |= made_progress || recorded_catch_up_time;
         if self.needs_commit && self.dead_letters.poll_flush(now.elapsed) {
             self.needs_commit = false;
             self.graph.flush_caches().map_err(|e| processing_error(*e))?;
@@ -315,7 +322,7 @@ impl GlobalStoreLoader {
             add(&b.metrics.records_dropped, new.total());
             b.metrics.registry.dropped_by_globals(&new);
         }
-        Ok(moved)
+        Ok(made_progress)
     }
 
     fn read(&mut self, index: usize, clients: &mut Clients, max_records: usize) -> Result<bool> {
@@ -343,7 +350,7 @@ impl GlobalStoreLoader {
             Err(e) if is_transient(e.class) => return Ok(false),
             Err(e) if e.class == ErrorClass::Corrupted => {
                 return input
-                    .rejected(&self.state, clients.consumer.as_mut(), e)
+                    .handle_rejected_position(&self.state, clients.consumer.as_mut(), e)
                     .map(|()| false);
             }
             Err(e) if e.is_unknown_topic() => {
@@ -440,8 +447,8 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
                 .offsets(&partitions, isolation, REQUEST_TIMEOUT)
                 .map_err(retry_if_transient)
         };
-        let (all, ours) = (ends(Isolation::ReadUncommitted)?, ends(isolation)?);
-        let bounds = all.into_iter().zip(ours);
+        let (all, readable_bounds) = (ends(Isolation::ReadUncommitted)?, ends(isolation)?);
+        let bounds = all.into_iter().zip(readable_bounds);
         let bounds = bounds.map(|((first, end), (_, target))| Bounds { first, end, target });
         topics.push(Topic {
             id: ids.of(&name),
@@ -468,10 +475,10 @@ fn positions(
     let is_out_of_range =
         |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| at < bounds.first || at > bounds.end);
     // Compaction never removes the last record of a log, so a store that is one record behind misses no tombstone.
-    let gap = |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| bounds.end - at > 1);
+    let has_gap = |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| bounds.end - at > 1);
     let is_other_log = is_other_log(state.position(topic.store, &topic.name, TOPIC_ID_PARTITION)?, topic.id);
     let needs_reload =
-        is_other_log || stored.iter().any(is_out_of_range) || (stored.iter().any(gap) && may_miss_tombstones());
+        is_other_log || stored.iter().any(is_out_of_range) || (stored.iter().any(has_gap) && may_miss_tombstones());
     if needs_reload {
         tracing::warn!(
             topic = &*topic.name,

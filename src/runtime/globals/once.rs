@@ -139,7 +139,7 @@ impl ExactlyOnceWriter {
             }
         };
         if now > attempt.ends_at {
-            return Err(failed("the brokers did not respond in time"));
+            return Err(retriable_error("the brokers did not respond in time"));
         }
         loop {
             attempt.stage = match &attempt.stage {
@@ -156,7 +156,7 @@ impl ExactlyOnceWriter {
                         return Ok(Step::Pending);
                     };
                     let GroupResponse::FetchOffsets(written) = response? else {
-                        return Err(failed("the group coordinator returned no offsets"));
+                        return Err(retriable_error("the group coordinator returned no offsets"));
                     };
                     let is_written =
                         |l: &DeadLetter| written.iter().any(|o| o.partition == l.source && l.offset < o.offset);
@@ -177,7 +177,7 @@ impl ExactlyOnceWriter {
 /// Sends the letters, and returns the offsets to commit with them.
 fn send(letters: &[DeadLetter], collector: &TaskCollector) -> Result<Vec<OffsetToCommit>> {
     for letter in letters {
-        send_dead_letter(collector, letter.record()).map_err(|error| failed(&error.to_string()))?;
+        send_dead_letter(collector, letter.record()).map_err(|error| retriable_error(&error.to_string()))?;
     }
     let offset = |(partition, offset)| OffsetToCommit::new(partition, offset, "");
     Ok(next_offsets(letters).into_iter().map(offset).collect())
@@ -191,6 +191,6 @@ fn next_offsets(letters: &[DeadLetter]) -> BTreeMap<TopicPartition, i64> {
         .collect()
 }
 
-fn failed(message: &str) -> ClusterError {
+fn retriable_error(message: &str) -> ClusterError {
     ClusterError::new(ErrorClass::Retry, 0, message)
 }

@@ -70,7 +70,7 @@ impl Position {
 pub(super) struct Batches {
     records: Records,
     /// The position before `batch`.
-    done: Position,
+    batch_start: Position,
     pub(super) batch: VecDeque<SourceRecord>,
     max_rows: usize,
     bytes: usize,
@@ -81,7 +81,7 @@ impl Batches {
     pub(super) fn new(records: Records, cut_over: i64, max_rows: usize) -> Self {
         Self {
             records,
-            done: Position::start(cut_over),
+            batch_start: Position::start(cut_over),
             batch: VecDeque::new(),
             max_rows,
             bytes: 0,
@@ -99,7 +99,7 @@ impl Batches {
                 return Ok(None);
             }
         }
-        let mut end = self.done;
+        let mut end = self.batch_start;
         self.batch.iter().for_each(|record| end.add(record));
         end.is_complete = self.is_exhausted;
         Ok(Some(end))
@@ -121,8 +121,8 @@ impl Batches {
     /// Skips the rows before `position`, and verifies their digest. Returns whether the position was reached.
     fn skip_to(&mut self, position: &Position) -> Result<bool> {
         for _ in 0..SKIPPED_PER_STEP {
-            if self.done.rows >= position.rows || (self.is_exhausted && self.batch.is_empty()) {
-                if (self.done.rows, self.done.digest) == (position.rows, position.digest) {
+            if self.batch_start.rows >= position.rows || (self.is_exhausted && self.batch.is_empty()) {
+                if (self.batch_start.rows, self.batch_start.digest) == (position.rows, position.digest) {
                     return Ok(true);
                 }
                 let message = format!(
@@ -135,7 +135,7 @@ impl Batches {
             match self.batch.pop_front() {
                 Some(record) => {
                     self.bytes -= record.payload_bytes();
-                    self.done.add(&record);
+                    self.batch_start.add(&record);
                 }
                 None if self.read_row()? => {}
                 None => break,
@@ -147,6 +147,6 @@ impl Batches {
     /// Records that the batch has been committed with this position.
     pub(super) fn committed(&mut self, position: Position) {
         self.batch.clear();
-        (self.done, self.bytes) = (position, 0);
+        (self.batch_start, self.bytes) = (position, 0);
     }
 }

@@ -135,15 +135,15 @@ impl TaskLogMetadata<'_> {
         if !had_offset && !known.is_empty() {
             return MissingOffsetCause::Recreated;
         }
-        let is_suspect = match log.kind {
+        let implies_earlier_offset = match log.kind {
             // Records are purged only after a commit, so a log start offset above 0 proves that an offset existed.
             SourceKind::Repartition => first > 0,
             // Start offsets are committed before a store is written, so a crash cannot explain state without any
             // offset.
             _ => evidence.holds_input && !evidence.has_offsets && !evidence.local_is_current,
         };
-        let has_nothing_at_stake = first == end && last.is_none_or(|last| last >= first);
-        if self.has_state && (had_offset || is_suspect) && !has_nothing_at_stake {
+        let has_no_affected_records = first == end && last.is_none_or(|last| last >= first);
+        if self.has_state && (had_offset || implies_earlier_offset) && !has_no_affected_records {
             MissingOffsetCause::Lost(last)
         } else if !had_offset && covered.is_some() {
             MissingOffsetCause::Recreated

@@ -167,11 +167,11 @@ impl<'a> TaskLogMetadata<'a> {
                 table.limit = Some(0);
             }
         }
-        let begins = own_changelogs(changelogs).map(|c| c.bounds.end).max() == Some(0);
+        let has_empty_changelogs = own_changelogs(changelogs).map(|c| c.bounds.end).max() == Some(0);
         let log = |c: &Changelog| LogPosition::new(&c.partition.topic, self.ids.of(&c.partition.topic), 0);
         let opened = Lineage {
             cluster: self.cluster,
-            generation: generation.unwrap_or(if begins { now_ms } else { 0 }),
+            generation: generation.unwrap_or(if has_empty_changelogs { now_ms } else { 0 }),
             logs: own_changelogs(changelogs).map(log).collect(),
             leader_epoch: None,
         };

@@ -68,7 +68,7 @@ pub(super) fn lineage(database: &TaskDatabase) -> Result<Option<Lineage>, StateE
         .and_then(|bytes| Lineage::from_bytes(&bytes)))
 }
 
-fn predates(database: &TaskDatabase, generation: i64) -> Result<bool, StateError> {
+fn predates_generation(database: &TaskDatabase, generation: i64) -> Result<bool, StateError> {
     Ok(match lineage(database)? {
         _ if generation == 0 => false,
         Some(local) => local.generation != generation,
@@ -87,8 +87,8 @@ pub(super) fn wipe_stores_of_other_logs(
     generation: Option<i64>,
     now_ms: i64,
 ) -> Result<bool, StateError> {
-    let mut was_reset = predates(database, generation.unwrap_or(0))?;
-    let (mut foreign, mut notes) = (Vec::new(), Vec::new());
+    let mut was_reset = predates_generation(database, generation.unwrap_or(0))?;
+    let (mut stores_to_wipe, mut notes) = (Vec::new(), Vec::new());
     for changelog in changelogs {
         let topic = &changelog.partition.topic;
         let Some(id) = ids.of(topic) else { continue };
@@ -97,7 +97,7 @@ pub(super) fn wipe_stores_of_other_logs(
             Some(known) if known == id => continue,
             Some(_) => {
                 was_reset |= changelog.limit.is_none();
-                foreign.push(changelog.store);
+                stores_to_wipe.push(changelog.store);
             }
             None => {}
         }
@@ -105,9 +105,9 @@ pub(super) fn wipe_stores_of_other_logs(
     }
     if was_reset {
         // Stores without a changelog are from before the reset, too.
-        foreign = (0..).map(StoreIndex).take(database.specs().len()).collect();
+        stores_to_wipe = (0..).map(StoreIndex).take(database.specs().len()).collect();
     }
-    for store in &foreign {
+    for store in &stores_to_wipe {
         let name = database.specs().get(store.0 as usize).map_or("", |spec| &*spec.name);
         let partition = changelogs
             .first()
@@ -133,5 +133,5 @@ pub(super) fn wipe_stores_of_other_logs(
     for (name, id) in notes {
         database.write_note(&name, &id)?;
     }
-    Ok(!foreign.is_empty())
+    Ok(!stores_to_wipe.is_empty())
 }

@@ -162,7 +162,7 @@ impl SourceWriter {
                     self.producer.send(&record)
                 }
             };
-            if let Sent::Full = outcome.map_err(|error| refused(error, &self.topic))? {
+            if let Sent::Full = outcome.map_err(|error| send_failure(error, &self.topic))? {
                 self.producer.serve()?;
                 return Err(pending("the brokers accept no more records"));
             }
@@ -193,7 +193,7 @@ pub(in crate::runtime) fn resolve(producer: &mut dyn Producer, name: &str) -> At
     }
 }
 
-fn refused(error: ClusterError, topic: &str) -> Failure {
+fn send_failure(error: ClusterError, topic: &str) -> Failure {
     if error.class != ErrorClass::Refused {
         return error.into();
     }

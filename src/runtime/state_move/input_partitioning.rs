@@ -16,13 +16,13 @@ impl MoveRequest<'_> {
         let id = &self.reader.config.application_id;
         let candidates = self.topology.inputs_with_source_keys(subtopology);
         let candidates: Vec<String> = candidates.iter().map(|topic| topic.full_name(id)).collect();
-        let is_tied = |topic: &String| self.topology.move_obstacle(subtopology, topic, id).is_some();
+        let cannot_move = |topic: &String| self.topology.move_obstacle(subtopology, topic, id).is_some();
         let (stores, unlogged) = self.routed_stores(subtopology);
-        let is_open = !subtopology
+        let is_undecided = !subtopology
             .sources
             .iter()
             .any(|t| self.topology.is_partitioned_by_input(t));
-        if !is_open || candidates.is_empty() || (!candidates.iter().any(is_tied) && unlogged.is_empty()) {
+        if !is_undecided || candidates.is_empty() || (!candidates.iter().any(cannot_move) && unlogged.is_empty()) {
             return Ok(());
         }
         // The wrong partitioning would lose join results, so start-up fails if this check cannot complete.
@@ -32,19 +32,19 @@ impl MoveRequest<'_> {
             true => Offsets::new(),
             false => self.reader.committed(partitions, false)?,
         };
-        let mut is_kept = committed.values().any(|o| is_partitioned_by_input(&o.metadata));
+        let mut keeps_old_partitioning = committed.values().any(|o| is_partitioned_by_input(&o.metadata));
         let is_moving = committed.values().any(|o| MovePhase::of_offset(&o.metadata).is_some());
-        if !is_kept && !is_moving && committed.values().any(|o| predates_key_checks(&o.metadata)) {
+        if !keeps_old_partitioning && !is_moving && committed.values().any(|o| predates_key_checks(&o.metadata)) {
             let survey = PlacementSurvey::new(&self.topology, subtopology, &stores, &committed, &mut self.reader)?;
-            is_kept = survey.finds_input_keys(&mut self.reader, &candidates)?;
-            if is_kept {
+            keeps_old_partitioning = survey.finds_input_keys(&mut self.reader, &candidates)?;
+            if keeps_old_partitioning {
                 tracing::info!(
                     topics = ?candidates,
                     "these topics remain partitioned by the key bytes of the input records; see docs/keys.md"
                 );
             }
         }
-        if is_kept {
+        if keeps_old_partitioning {
             self.check_input_key_stores(subtopology, &candidates)?;
             self.topology.partition_by_input(subtopology);
         }

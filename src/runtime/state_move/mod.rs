@@ -94,7 +94,7 @@ struct MoveRequest<'a> {
 
 impl MoveRequest<'_> {
     fn attempt(&mut self) -> Result<()> {
-        let (mut seen, mut topics) = (Offsets::new(), Vec::new());
+        let (mut examined_offsets, mut topics) = (Offsets::new(), Vec::new());
         let topology = self.topology.clone();
         // Decide the partitioning of all sub-topologies before examining any. If one keeps its old partitioning, the
         // rows of its upstream sub-topologies also stay in place.
@@ -107,15 +107,15 @@ impl MoveRequest<'_> {
             if self.topology.event_time().ordering_slack().is_some() {
                 continue;
             }
-            if let Some(mut committed) = self.examine(subtopology)? {
-                seen.append(&mut committed);
+            if let Some(mut committed) = self.offsets_if_rows_must_move(subtopology)? {
+                examined_offsets.append(&mut committed);
                 topics.extend(internal_names(&subtopology.sources, &self.reader.config.application_id));
             }
         }
         if topics.is_empty() {
             return Ok(());
         }
-        self.commit(&topics, &seen)
+        self.commit(&topics, &examined_offsets)
     }
 
     /// Finds the stores whose rows are partitioned by a repartition topic. Returns the logged stores, each with the
@@ -134,7 +134,7 @@ impl MoveRequest<'_> {
     }
 
     /// Returns the committed offsets of the sub-topology's repartition inputs if its rows must move.
-    fn examine(&mut self, subtopology: &Subtopology) -> Result<Option<Offsets>> {
+    fn offsets_if_rows_must_move(&mut self, subtopology: &Subtopology) -> Result<Option<Offsets>> {
         let inputs: Vec<String> = internal_names(&subtopology.sources, &self.reader.config.application_id).collect();
         let (stores, unlogged) = self.routed_stores(subtopology);
         if stores.is_empty() {
@@ -195,15 +195,15 @@ impl MoveRequest<'_> {
         check_placement(database, stores.to_vec(), placement).map_err(|error| error.task(name))
     }
 
-    /// Commits the request for the move. Fails if the committed offsets no longer equal `seen`, or if the group has
+    /// Commits the request for the move. Fails if the committed offsets no longer equal `examined_offsets`, or if the group has
     /// members.
-    fn commit(&mut self, topics: &[String], seen: &Offsets) -> Result<()> {
+    fn commit(&mut self, topics: &[String], examined_offsets: &Offsets) -> Result<()> {
         let Some(mut groups) = self.reader.cluster.group_admin(&self.reader.client_id())? else {
             return Ok(());
         };
         let bounds = self.reader.bounds(topics, Isolation::ReadUncommitted)?;
         let request = |(partition, range): (&TopicPartition, &Range<i64>)| {
-            let committed = seen.get(partition);
+            let committed = examined_offsets.get(partition);
             let metadata = committed.map_or("", |offset| &offset.metadata);
             let offset = committed.map_or(range.start, |offset| offset.offset);
             OffsetToCommit::new(partition.clone(), offset, MovePhase::request(metadata, range.end))
@@ -211,7 +211,7 @@ impl MoveRequest<'_> {
         let offsets: Vec<_> = bounds.iter().map(request).collect();
         let group = &self.reader.config.application_id;
         let current = self.reader.committed(bounds.into_keys().collect(), true);
-        if current.is_ok_and(|current| current == *seen) {
+        if current.is_ok_and(|current| current == *examined_offsets) {
             match groups.commit(group, &offsets, REQUEST_TIMEOUT) {
                 Err(error) if error.class == ErrorClass::Migrated => {}
                 Err(error) => return Err(retry_if_transient(error)),

@@ -121,9 +121,9 @@ impl<'a> PlacementSurvey<'a> {
         suspects.extend(changed.map(|(changelog, _)| changelog));
         for changelogs in suspects.chunks(MAX_CONCURRENT_SCANS) {
             // Skip the topics that are already known to have changed.
-            let is_open =
+            let is_undecided =
                 |(keys, _): &&Changelog<'_>| keys.repartition_topic().is_some_and(|t| !findings.changed.contains(t));
-            let changelogs: Vec<_> = changelogs.iter().filter(is_open).cloned().collect();
+            let changelogs: Vec<_> = changelogs.iter().filter(is_undecided).cloned().collect();
             for scan in self.scan(reader, &changelogs, i64::MAX)? {
                 findings.add(&scan);
             }
