@@ -1,5 +1,4 @@
-//! Packs many serialized rows into one buffer, so that rows move to another thread or to disk without per-row
-//! allocation.
+//! Packs serialized rows into buffers, so that they move to other threads or to disk without an allocation per row.
 use crate::dsl::{
     engine::{HeaderSource, RawHeaders, RawRecord},
     prelude::Headers,

@@ -39,8 +39,7 @@ pub(super) struct Rounds<'scope> {
     readers: Vec<ReaderThread<'scope>>,
     /// The outputs, each with its rows of the current round.
     writers: Vec<(WriterThread<'scope>, Vec<Run>)>,
-    /// The calling thread also runs tasks, with this worker. A single-threaded replay therefore sends no jobs through a
-    /// channel.
+    /// The calling thread also runs tasks, with this worker. A single-threaded replay thus needs no job channel.
     worker: Worker<'scope>,
     workers: Vec<WorkerThread<'scope>>,
     globals: Option<Globals<'scope>>,

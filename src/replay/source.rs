@@ -43,8 +43,7 @@ const WRITER: [u16; 2] = [u16::MAX, 0];
 pub(crate) struct SourceSettings {
     pub(crate) application_id: Arc<str>,
     pub(crate) partitions: i32,
-    /// The index of the topic among the source topics. It breaks ties between rows of different topics with equal
-    /// times.
+    /// The index of the topic among the source topics. It orders rows of different topics with equal times.
     pub(crate) rank: usize,
     /// The error handlers. Unreadable rows go to the deserialization handler.
     pub(crate) handlers: Arc<Handlers>,
@@ -104,8 +103,7 @@ impl Source {
         })
     }
 
-    /// Passes every row to `deliver`, ordered by the time in its stamp, then by partition, then by position in the
-    /// input.
+    /// Passes every row to `deliver`, ordered by the time in its stamp, then by partition, then by input position.
     pub(crate) fn read(
         &mut self,
         settings: &SourceSettings,
@@ -255,8 +253,7 @@ impl Reader {
             let what = format!("the row is {} ms older than the one before it", self.time - time);
             return Err(source.row_error(&what).advised(UNSORTED_ADVICE));
         }
-        // A row without a valid time is ordered directly after the previous row. Its task later drops the row or calls
-        // a handler.
+        // A row without a valid time is ordered after the previous row. Its task drops the row or calls a handler.
         if time >= 0 {
             (self.time, *partition_time) = (time, time.max(*partition_time));
         }

@@ -141,8 +141,7 @@ impl Drop for ReaderThread<'_> {
 
 /// An output, whose rows another thread deserializes and writes.
 pub(super) struct WriterThread<'scope> {
-    /// Sending `None` ends the rows. If the channel closes before that, the thread drops the output without flushing
-    /// it.
+    /// Sending `None` ends the rows. If the channel closes earlier, the thread drops the output without a flush.
     chunks: SyncSender<Option<Vec<u8>>>,
     chunk: Vec<u8>,
     thread: Thread<'scope, Box<dyn Sink>>,

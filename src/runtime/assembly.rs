@@ -55,8 +55,7 @@ pub(crate) struct Blueprint {
     pub(crate) topology: Topology,
     /// The topology description that is sent to the group coordinator.
     pub(crate) description: Arc<TopologyDescription>,
-    /// The topology manifest that is still to be written to Kafka. It is written once the instance has been assigned a
-    /// task.
+    /// The topology manifest that must be written to Kafka once the instance has been assigned a task.
     pub(crate) unrecorded: Option<super::deployment::UnrecordedManifest>,
     pub(crate) compact_offsets: bool,
     pub(crate) patterns: Arc<Patterns>,

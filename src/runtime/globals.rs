@@ -104,8 +104,7 @@ enum Stage {
     Loading(Box<GlobalStoreLoader>, Clients, Duration),
     /// Following the topics. Holds the time of the next check for new partitions.
     Following(Box<GlobalStoreLoader>, Clients, Duration),
-    /// Waiting for shutdown, because other threads may still read the stores. The flag is true if the stores are
-    /// corrupt.
+    /// Waiting for shutdown, because other threads may still read the stores. The flag is true for corrupt stores.
     Failed(Option<Box<GlobalStoreLoader>>, bool),
     Finished,
 }

@@ -286,8 +286,7 @@ impl HorizonTracker {
         topics.filter_map(time_of).collect()
     }
 
-    /// Fetches the end offsets and builds the horizons. Returns `None` if a topic is missing; its tasks report that
-    /// error.
+    /// Fetches the end offsets and builds the horizons. Returns `None` if a topic is missing. Its tasks report that.
     fn look_up(&mut self, admin: &mut dyn Admin) -> cluster::Result<Option<Horizons>> {
         let plan = self.topology.order_plan();
         let name = |topic: &TopicRef| topic.full_name(&self.application_id);

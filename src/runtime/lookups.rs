@@ -37,8 +37,7 @@ impl Lookups {
         cached(&mut self.ids, topics, || admin.topic_ids(topics, REQUEST_TIMEOUT))
     }
 
-    /// Returns the start and end offsets. The same request prefetches these topics' offsets for the batch's other
-    /// tasks.
+    /// Returns the start and end offsets. The request also prefetches the offsets for the batch's other tasks.
     pub(super) fn offsets(
         &mut self,
         admin: &mut dyn Admin,
@@ -55,8 +54,7 @@ impl Lookups {
             let mut all = partitions.to_vec();
             all.extend(partitions.iter().flat_map(|own| self.siblings(own)));
             let bounds = match admin.offsets(&all, isolation, REQUEST_TIMEOUT) {
-                // Retry without the other tasks' partitions, so that a partition without a leader fails only its own
-                // task.
+                // Retry for this task alone, so that a partition without a leader fails only its own task.
                 Err(_) if all.len() > partitions.len() => {
                     self.batch.clear();
                     admin.offsets(partitions, isolation, REQUEST_TIMEOUT)?

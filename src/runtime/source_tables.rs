@@ -107,8 +107,7 @@ impl UpdaterParts {
             {
                 let changelog = partition_of(changelog.full_name(&self.application_id).into());
                 let (_, end) = self.bounds_of(&changelog)?;
-                // Earlier releases and Kafka Streams write no marker. An empty changelog shows that they used the
-                // source.
+                // Earlier releases and Kafka Streams write no marker, so an empty changelog is the only evidence.
                 backfill = (found.in_source || end == 0).then_some((changelog, end));
             }
             let in_source = store.changelog.is_none() || backfill.is_some();

@@ -327,8 +327,7 @@ impl StreamThreads {
         }
     }
 
-    /// Starts one thread if more than `count` are requested, and returns the new count. Surplus threads stop
-    /// themselves.
+    /// Starts one thread if more than `count` are requested. Returns the new count. Surplus threads stop themselves.
     fn adjust_thread_count(&mut self, count: usize) -> usize {
         let wanted = self.assembly.blueprint.stop.requested_thread_count().unwrap_or(count);
         let is_free = self.threads.get(count).is_none_or(JoinHandle::is_finished);

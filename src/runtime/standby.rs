@@ -120,8 +120,7 @@ impl Standbys {
     /// Requests the end offsets of all followed changelogs, if that is due.
     fn probe(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
         if let Some(began) = self.probed_at.take() {
-            // The request blocks. Wait four times as long as it took, so that a slow broker leaves time for
-            // restoration.
+            // The request blocks. Space requests at four times their duration, to leave time for restoration.
             self.probe_at = began + (now.elapsed.saturating_sub(began) * 4).clamp(PROBE_INTERVAL, PROBE_TIMEOUT * 4);
         }
         if now.elapsed < self.probe_at {

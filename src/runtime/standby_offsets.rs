@@ -83,8 +83,7 @@ impl StandbyOffsets {
 
     fn send(&mut self, partitions: Vec<TopicPartition>) -> Result<RequestId, ClusterError> {
         let client = self.client.take().map_or_else(&self.connect, Ok)?;
-        // Require stable offsets. Otherwise they may be behind the state of a task that was just active on this
-        // instance.
+        // Without `require_stable`, the offsets may be behind the state of a task that was just active here.
         let request = GroupRequest::FetchOffsets {
             identity: None,
             partitions,

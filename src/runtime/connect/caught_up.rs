@@ -29,11 +29,9 @@ pub(crate) struct CatchUp {
     since_ms: i64,
     admin: Box<dyn Admin>,
     positions: PositionReader,
-    /// The time at which each split (a partition of a source) last caught up, by the split's key in the positions
-    /// topic.
+    /// When each split (a partition of a source) last caught up, by the split's key in the positions topic.
     caught_up_times: BTreeMap<Vec<u8>, Option<i64>>,
-    /// The (start, end) offsets of each partition. They are fetched only once, so that new input cannot prolong the
-    /// wait.
+    /// The (start, end) offsets of each partition. They are fetched once, so that new input cannot prolong the wait.
     ends: Option<Vec<(TopicPartition, (i64, i64))>>,
     groups: BTreeMap<String, Box<dyn GroupClient>>,
     waker: Arc<ThreadWaker>,

@@ -12,8 +12,7 @@ const VERSION: u8 = 1;
 pub(crate) struct Position {
     /// The number of commits of this split, by all instances that have owned it.
     pub(crate) sequence: u64,
-    /// All messages with timestamps up to this time are in Kafka, unless they exceed `max_disorder`. It never
-    /// decreases.
+    /// All messages with timestamps up to this time are in Kafka, assuming `max_disorder` holds. It never decreases.
     pub(crate) watermark_ms: Option<i64>,
     /// When the split last caught up, on its owner's wall clock. All messages that existed then are in Kafka.
     pub(crate) caught_up_ms: Option<i64>,

@@ -37,8 +37,7 @@ use crate::{
 const BATCH_RECORDS: usize = 1_000;
 const BATCH_BYTES: usize = 4 << 20;
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
-/// An unchanged offset is committed again this often. Otherwise it could expire, or stay overwritten by a previous
-/// owner.
+/// An unchanged offset is committed again this often, because it can expire or be overwritten by a previous owner.
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 type Writer = AdapterTask<Vec<SinkRecord>, FromWriter>;

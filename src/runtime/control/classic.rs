@@ -267,8 +267,7 @@ impl ClassicControl {
                 plan,
                 inputs,
             } => {
-                // The coordinator retains a topic's offsets only while a member subscribes to it, so subscribe to new
-                // inputs.
+                // Subscribe to new inputs, because the group retains only the offsets of subscribed topics.
                 let has_new_topics = inputs.iter().any(|topic| !self.topics.contains(topic));
                 if has_new_topics {
                     self.topics = inputs;
@@ -489,8 +488,7 @@ impl Member {
         self.rejections = 0;
         self.handle_status(&instructions, now);
         self.revoke_changed_tasks(&instructions);
-        // A restarted static member inherits an assignment that lists its old endpoint. Rejoin to announce the new
-        // endpoint.
+        // A restarted static member inherits an assignment with its old endpoint. Rejoin to announce the new endpoint.
         if let Some((host, port)) = &self.link.config.user_endpoint
             && !std::mem::replace(&mut self.address_checked, true)
             && !instructions

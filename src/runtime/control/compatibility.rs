@@ -212,8 +212,7 @@ impl Compatibility {
 }
 
 impl Admission {
-    /// Adds the excluded members to `plan`. An active task is withheld while an excluded member owns one of its
-    /// partitions.
+    /// Adds the excluded members to `plan`. Withholds each active task that has a partition which such a member owns.
     pub(super) fn add_excluded_members(self, plan: &mut BTreeMap<String, Instructions>) {
         for instructions in plan.values_mut() {
             instructions

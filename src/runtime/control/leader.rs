@@ -61,8 +61,7 @@ pub(super) enum ToLeader {
         generation: i32,
         members: Vec<JoinedMember>,
     },
-    /// A restarted static member became the leader without a rebalance. It assigns nothing, but must monitor the
-    /// topics.
+    /// A restarted static member became the leader without a rebalance. It only needs to monitor the topics.
     Watch {
         member: u64,
     },

@@ -50,8 +50,7 @@ impl StatusMonitor {
         })
     }
 
-    /// Handles a new group status, which replaces the previous one. Returns whether it requests an application
-    /// shutdown.
+    /// Replaces the group status. Returns whether the new status requests an application shutdown.
     pub(super) fn on_status(&mut self, member: &str, status: &[GroupStatus], now: Duration) -> bool {
         let mut shutdown = false;
         let mut pending = None;

@@ -49,8 +49,7 @@ struct Member {
 
 /// The topology descriptions with which members try to join.
 struct JoinTopologies {
-    /// The same topology with its copartition groups in different orders. The group accepts only the order it has
-    /// stored.
+    /// The same topology with its copartition groups in different orders. The group accepts only its stored order.
     arrangements: Vec<Arc<TopologyDescription>>,
     /// Whether an input topic has gained partitions, so that the descriptions declare the existing partition counts.
     input_has_grown: bool,

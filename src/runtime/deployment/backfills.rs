@@ -29,8 +29,7 @@ pub(super) struct BackfillDryRun<'a> {
     pub(super) topology: &'a Topology,
     pub(super) config: &'a StreamsConfig,
     pub(super) offsets: &'a [OffsetToCommit],
-    /// The row count of each scanned changelog. A changelog that is not listed is assumed to have rows unless it is
-    /// empty.
+    /// The row count of each scanned changelog. Any other changelog is assumed to have rows unless it is empty.
     pub(super) rows: &'a BTreeMap<String, usize>,
 }
 

@@ -143,8 +143,7 @@ impl Deployment {
         match admin.committed(group) {
             Ok(offsets) if offsets.is_empty() => {}
             Err(error) if error.code != UNSTABLE_OFFSET_COMMIT => return Err(error.into()),
-            // There are offsets, or an open transaction, so the group is in use. Each task checks its offsets when it
-            // opens.
+            // Offsets or an open transaction show that the group is in use. Each task checks its own offsets later.
             _ => return Ok(()),
         }
         if with_rows.is_empty() {
@@ -174,8 +173,7 @@ impl Deployment {
             .groups
             .commit(&self.config.application_id, &[offset], REQUEST_TIMEOUT);
         match committed {
-            // The commit was rejected because the classic group has members. One of them has already committed an
-            // offset.
+            // The classic group has members, so another instance has already committed an offset.
             Err(error) if error.class == ErrorClass::Migrated && self.config.group.is_classic() => Ok(()),
             committed => Ok(committed?),
         }

@@ -1,5 +1,4 @@
-//! Removes stale offset metadata of *returning* operators, which an earlier version removed and this version adds
-//! again.
+//! Removes stale offset metadata of *returning* operators: those that were removed earlier and are now added again.
 //!
 //! While the topology does not read a topic, no task commits its offsets, so their metadata still describes the removed
 //! operator. A task would wrongly conclude that the changelog was lost, or that it has already sent the operator the

@@ -108,8 +108,7 @@ impl Review {
         self.old.generation
     }
 
-    /// Runs the review. Returns the manifest to record, or `None` if it is already stored, not needed or not
-    /// accessible.
+    /// Runs the review. Returns the manifest to record, or `None` if it is already stored, unneeded or inaccessible.
     pub(super) fn run(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<Option<ReviewedManifest>> {
         let policy = self.config.topology_changes;
         let has_other_topics = self.old.internal_topics() != self.new.internal_topics();
@@ -263,8 +262,7 @@ impl Review {
         Ok(())
     }
 
-    /// Rejects the removal of a topic's history while its warm start is incomplete. Only the previous version can
-    /// finish it.
+    /// Rejects the removal of a topic's history during a warm start, which only the previous version can finish.
     fn check_removed_history(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let removed = self
             .old

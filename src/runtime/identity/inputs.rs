@@ -138,8 +138,7 @@ impl TaskLogMetadata<'_> {
         let implies_earlier_offset = match log.kind {
             // Records are purged only after a commit, so a log start offset above 0 proves that an offset existed.
             SourceKind::Repartition => first > 0,
-            // Start offsets are committed before a store is written, so a crash cannot explain state without any
-            // offset.
+            // Start offsets are committed before any store write, so a crash cannot explain state without offsets.
             _ => evidence.holds_input && !evidence.has_offsets && !evidence.local_is_current,
         };
         let has_no_affected_records = first == end && last.is_none_or(|last| last >= first);

@@ -195,8 +195,8 @@ impl MoveRequest<'_> {
         check_placement(database, stores.to_vec(), placement).map_err(|error| error.task(name))
     }
 
-    /// Commits the request for the move. Fails if the committed offsets no longer equal `examined_offsets`, or if the group has
-    /// members.
+    /// Commits the request for the move. Fails if the committed offsets no longer equal `examined_offsets`, or if the
+    /// group has members.
     fn commit(&mut self, topics: &[String], examined_offsets: &Offsets) -> Result<()> {
         let Some(mut groups) = self.reader.cluster.group_admin(&self.reader.client_id())? else {
             return Ok(());
