@@ -11,7 +11,7 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A guard that stops the closing of windows when `finish` returns or is cancelled.
+/// A guard that tells the stream threads to stop closing windows when `finish` returns or is cancelled.
 struct Finishing<'a>(&'a ThreadControls);
 
 impl Drop for Finishing<'_> {
@@ -25,7 +25,7 @@ impl KafkaStreams {
     /// suppressed updates, unmatched records of outer joins and records in the grace period of a join.
     ///
     /// Call it after the input has ended, concurrently on every instance. The instance keeps running. Records that
-    /// arrive later for the closed windows are late, also after a restart. No punctuation runs because of it.
+    /// arrive later for the closed windows are late, also after a restart. This call triggers no punctuation.
     ///
     /// # Errors
     /// The error that stopped the application, or `Timeout`.
@@ -38,8 +38,8 @@ impl KafkaStreams {
             let progress = running.progress.clone();
             let left = blocking(move || progress.remaining()).await?;
             let stage = (left.records == 0).then_some(left.open_stage);
-            // Act only on a stage that is seen twice in a row, because offsets can become visible before the results of
-            // their transaction.
+            // `stage` is the first stage with open windows, or `u32::MAX` if all are closed. Act only if two polls in a
+            // row agree, because committed offsets can become visible before the output of their transaction.
             match std::mem::replace(&mut before, stage).filter(|before| Some(*before) == stage) {
                 Some(u32::MAX) => return Ok(()),
                 Some(stage) => finishing.0.finish_stages(stage + 1),

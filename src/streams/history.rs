@@ -1,5 +1,5 @@
-//! The inputs of a warm start, which supply the records of a source topic from before a cut-over time. Each is read,
-//! serialized and sorted on a thread of its own, as in a replay.
+//! The history inputs of a warm start. A history input, such as a file, supplies the records of a source topic from
+//! before a *cut-over* time. Each input is read, serialized and sorted on its own thread, as in a replay.
 
 use std::{
     sync::{
@@ -38,10 +38,10 @@ const QUEUED_ROWS: usize = 1_024;
 const SORT_BYTES: usize = 64 << 20;
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(20);
 
-/// Matches an input with the serdes of its topic.
+/// Combines an input with the serdes that the topology uses for its topic.
 type Bind = Box<dyn FnOnce(&Topology) -> Result<Source> + Send>;
 
-/// The history inputs of a builder. The mutex only keeps the builder `Sync`.
+/// The history inputs of a builder. The mutex exists only to make the builder `Sync`.
 #[derive(Default)]
 pub(super) struct Inputs(Mutex<Vec<Bind>>);
 
@@ -49,8 +49,8 @@ impl KafkaStreamsBuilder {
     /// Supplies the records of a source topic from before the cut-over that
     /// [`Consumed::history_before`](crate::prelude::Consumed::history_before) sets. Rows from the cut-over on are left out.
     ///
-    /// Start-up copies them to an internal topic exactly once, however many instances start or crash. The input is not
-    /// read once that is complete, so the files may be gone by then. The application
+    /// Start-up copies the records to an internal topic exactly once, however many instances start or crash. Once that
+    /// copy is complete, the input is not read again, so its files may be deleted. The application
     /// [is ready](crate::StreamsHandle::is_ready) when it has processed the history. Requires exactly-once or
     /// [`read_committed`](Self::read_committed).
     ///
@@ -94,7 +94,7 @@ impl Inputs {
     }
 }
 
-/// A message from the reader thread. `None` marks the end; a panic only disconnects the channel.
+/// A message from the reader thread. `Ok(None)` ends the input. If the thread panics, the channel closes without it.
 type Message = Result<Option<SourceRecord>>;
 
 struct Reader {
@@ -158,6 +158,7 @@ fn owned(row: RawRow<'_>) -> SourceRecord {
 impl Iterator for Reader {
     type Item = Result<Option<SourceRecord>>;
 
+    /// Yields `Ok(None)` if no row has arrived in time, so that the caller does not block.
     fn next(&mut self) -> Option<Self::Item> {
         match self.rows.recv_timeout(RECEIVE_TIMEOUT) {
             Ok(Ok(None)) => None,

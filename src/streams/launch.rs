@@ -41,8 +41,7 @@ use crate::{
 impl KafkaStreamsBuilder {
     /// Starts an instance on the cluster at `bootstrap_servers`. Returns once it has loaded its global stores and
     /// its [history](Self::history), which takes time proportional to their size, and joined the group.
-    /// An invalid setup fails within 30 s. Requires a
-    /// tokio runtime with time enabled.
+    /// An invalid setup fails within 30 s. Requires a tokio runtime with time enabled.
     ///
     /// # Errors
     /// By kind: `Configuration`, `BrokerUnavailable`, `UnsupportedBroker`, `MissingSourceTopic`, `IncorrectlyPartitioned`,
@@ -199,12 +198,12 @@ impl KafkaStreams {
             .is_ok()
     }
 
-    /// Closes the instance if its start has failed.
+    /// Returns the instance, or closes it if its start has failed. `in_time` is the result of `until_joined`.
     pub(super) async fn started(self, in_time: bool) -> Result<Self> {
         let limit = self.join_timeout;
         match self.state.error() {
-            // A stream thread joined and then failed on a record. Whether the caller gets a handle must not depend on
-            // that timing.
+            // A stream thread joined the group and then failed on a record. Return the instance anyway, so that the
+            // result of `start` does not depend on how early that record arrives.
             Some(error)
                 if self.state.are_globals_ready()
                     && matches!(error.kind(), ErrorKind::Processing | ErrorKind::Production) =>
@@ -253,7 +252,7 @@ fn deploy(
         }
         let mut deployment = Deployment::new(topology, &config, cluster.clone());
         let deployed = startup.deploy(&mut deployment, cluster.as_ref(), admin, &config);
-        // Streams groups may have been enabled meanwhile, or another instance may have created the group.
+        // Choose again: streams groups may have been enabled meanwhile, or another instance may have created the group.
         match ProtocolChoice::new(startup, cluster.as_ref(), given, Duration::ZERO) {
             Ok(later) if later.protocol != choice.protocol => choice = later,
             _ => {

@@ -62,7 +62,8 @@ impl CloseOptions {
 }
 
 /// A running application instance. Dropping it closes it cleanly within 10 s. The drop blocks, except on a tokio
-/// thread, where the runtime waits at shutdown instead. Call [`close`](KafkaStreams::close) to await completion.
+/// thread. There the instance closes in the background, and the runtime waits for it when it shuts down. Call
+/// [`close`](KafkaStreams::close) to await completion.
 #[must_use = "dropping the handle closes the application"]
 pub struct KafkaStreams {
     instance: Instance,
@@ -121,8 +122,8 @@ impl KafkaStreams {
     /// unresponsive, a partition has no leader, or a user function does not return. The [state](Self::state) does not
     /// show stalls, so alert on this.
     ///
-    /// It also reports source, changelog and global partitions that could not be read for half a minute, with the last error,
-    /// and a [source](KafkaStreamsBuilder::source) or sink that has made no progress for as long.
+    /// It also reports source, changelog and global partitions that could not be read for 30 s, with the last error,
+    /// and a [source](KafkaStreamsBuilder::source) or sink that has made no progress for 30 s.
     pub fn stall(&self) -> Option<Stall> {
         self.handle.stall()
     }

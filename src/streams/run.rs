@@ -23,7 +23,7 @@ impl KafkaStreamsBuilder {
     /// first. Requires a tokio runtime with time and I/O enabled.
     ///
     /// # Errors
-    /// Those of `start`, the error that stopped the instance, or `Timeout` if closing took too long.
+    /// The errors of `start`, the error that stopped the instance, or `Timeout` if closing took too long.
     pub async fn run(self, topology: Topology, options: CloseOptions) -> Result<()> {
         self.config.validate()?;
         let cluster = self.config.cluster()?;
@@ -62,7 +62,7 @@ impl KafkaStreamsBuilder {
                 };
             }
             app = &mut creating => match app {
-                // A dry run has succeeded.
+                // With `move_dry_run`, a successful start-up ends with this error.
                 Err(error) if error.kind() == ErrorKind::ShutdownRequested => return Ok(()),
                 app => app?,
             },

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// Records a wake-up.
+/// A `Waker` that only sets a flag, which makes its actor ready for the next step.
 #[derive(Debug, Default)]
 pub(super) struct WakeFlag(AtomicBool);
 

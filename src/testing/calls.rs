@@ -13,6 +13,7 @@ use crate::{
     dsl::engine::calls::{BoxFuture, Spawn, Stepped},
 };
 
+/// An executor that uses simulated time, and injects latency and lost responses.
 struct Simulated {
     executor: Arc<dyn Spawn>,
     world: SharedWorld,
@@ -52,6 +53,7 @@ impl Spawn for Simulated {
         self.executor.sleep_until(deadline)
     }
 
+    /// Returns the latency of the next call, and whether its response is lost.
     fn interference(&self) -> Option<(Duration, bool)> {
         let mut world = lock(&self.world);
         world.count_event("async call");

@@ -69,7 +69,7 @@ pub(super) fn is_denied(code: i32) -> bool {
     .contains(&code)
 }
 
-/// The pending events, in reverse order.
+/// The pending events with their times in microseconds. The next event is last.
 pub(super) struct Changes {
     pending: Vec<(u64, Change)>,
 }

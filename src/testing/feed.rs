@@ -1,4 +1,4 @@
-//! Produces the input while the application runs, some of it in aborted transactions.
+//! Produces the input while the application runs. Some records are first written in a transaction that is aborted.
 
 use std::sync::Arc;
 
@@ -108,8 +108,8 @@ impl Feed {
     }
 }
 
-/// Draws the send times, either uniformly or in bursts. Bursts leave pauses in the input, in which a task's new owner
-/// reaches the same offsets as its previous owner.
+/// Draws the send times, either uniformly or in bursts. Bursts leave pauses in the input. During a pause, the new owner
+/// of a task can commit the same offsets as its previous owner, a case that the simulation should cover.
 fn send_times(records: usize, lasting_us: u64, random: &mut Random) -> Vec<u64> {
     if random.chance(667) {
         return (0..records).map(|_| random.between(0, lasting_us)).collect();

@@ -1,5 +1,5 @@
-//! Supplies the files of a simulated warm start: they hold the input whose timestamps precede the *cut-over*, the time
-//! from which the application reads its topics instead.
+//! Supplies the history of a simulated warm start: the input records from before the *cut-over*. The cut-over is the
+//! timestamp from which the application reads its source topics instead.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub(super) fn warm_start(
                 timestamp: row.timestamp.unwrap_or(0),
                 headers: Vec::new(),
             });
-            // Each row takes a step, so that skipping already loaded rows takes long enough to need heartbeats.
+            // Yield `None` before each row. Skipping already loaded rows then takes long enough to need heartbeats.
             Ok(Box::new(records.flat_map(|record| [Ok(None), Ok(Some(record))])) as Records)
         });
         (topic.to_string(), open)

@@ -49,7 +49,7 @@ pub(super) struct Instance {
     /// The version of the application that the instance runs.
     pub(super) topology: Topology,
     pub(super) config: Arc<crate::StreamsConfig>,
-    /// Whether an operator has stopped the instance, so that it is not restarted.
+    /// Whether the simulation has stopped the instance on purpose, so that it is not restarted automatically.
     pub(super) held: bool,
     pub(super) disk: MemoryDisk,
     /// An earlier snapshot of the disk, for rollbacks.
@@ -91,7 +91,6 @@ pub(super) struct Machines {
     services_notified: bool,
 }
 
-/// The result of a step.
 pub(super) enum StepOutcome {
     Continued,
     /// The instance has shut down cleanly.

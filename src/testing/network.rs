@@ -73,7 +73,7 @@ impl InstanceNetwork {
     }
 }
 
-/// Picks one of the request failures that a client cannot distinguish.
+/// Picks how a request fails: it is lost, its response is lost, or it arrives late. The client cannot tell which.
 fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, back: u64) -> Vec<(u64, Leg)> {
     let now = world.now_us;
     let broken = world.random.chance(500);
@@ -112,10 +112,12 @@ fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, back: u64
 /// Picks a retriable error code for the request kind, such as NOT_COORDINATOR.
 fn retriable_error(world: &mut World, kind: RequestKind) -> i32 {
     let codes: &[i32] = match kind {
+        // COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
         RequestKind::Heartbeat
         | RequestKind::CommitOffsets
         | RequestKind::FetchOffsets
         | RequestKind::DescribeMember => &[14, 15, 16],
+        // LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS.
         RequestKind::Produce => &[5, 6, 19],
         // CONCURRENT_TRANSACTIONS: the markers of the last transaction are still being written.
         _ => &[14, 15, 16, 51],
@@ -157,6 +159,7 @@ impl Network for InstanceNetwork {
         });
     }
 
+    /// Decides the outcome of a blocking request.
     fn fate(&self, kind: RequestKind) -> Delivery {
         let mut world = lock(&self.world);
         if kind == RequestKind::Admin {

@@ -61,8 +61,8 @@ pub enum Observation {
         stable: i64,
         /// The application's committed offset, if it reads the topic.
         committed: Option<i64>,
-        /// Visible records after that offset. A transaction that times out after the last instance stops adds none, but
-        /// advances the log end.
+        /// The number of visible records after `committed`. It can be 0 although `committed` is below `end`, because a
+        /// transaction that times out after the last instance has stopped still advances the log end.
         left: u64,
     },
     /// A row of a key-value store on the disk of an instance.

@@ -5,11 +5,11 @@ use std::time::Duration;
 use super::world::{SharedWorld, lock};
 use crate::runtime::coarse_clock::CoarseClock;
 
-/// The clock of the stream threads of one run of an instance, from its start to its stop.
+/// The clock of an instance's stream threads. It is read after each record, and then advances by the record's cost.
 pub(super) struct SlowFunctions {
     pub(super) instance: usize,
     pub(super) world: SharedWorld,
-    /// The simulated time of that start, which is the origin of the clock.
+    /// The simulated time at which the instance was last started. The clock counts from this time.
     pub(super) started_us: u64,
 }
 

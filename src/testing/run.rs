@@ -64,7 +64,7 @@ pub(super) struct Simulation<'a> {
     compacted: bool,
     /// In a scripted simulation, the errors that stopped instances, which the script checks.
     script_errors: Option<Vec<(usize, crate::Error)>>,
-    /// The errors that rejected a deployment, or `None` unless a rejection is currently allowed.
+    /// The errors with which instances rejected a deployment. `None` while a rejection would fail the simulation.
     rejections: Option<Vec<crate::Error>>,
 }
 
@@ -235,7 +235,8 @@ impl<'a> Simulation<'a> {
         Ok(left)
     }
 
-    /// Returns a task with stores that no instance has opened. It may have a migration to do, which no offset shows.
+    /// Returns a stateful task that no instance has opened. Such a task may still have to migrate its state, and its
+    /// committed offsets do not show that.
     fn unopened_task(&mut self) -> Step<Option<TaskId>> {
         let stateful = self
             .plan
@@ -273,7 +274,7 @@ impl<'a> Simulation<'a> {
         lock(&self.world).now_us
     }
 
-    /// Ends all faults.
+    /// Ends all faults, and returns the current time.
     fn end_faults(&mut self) -> u64 {
         let mut world = lock(&self.world);
         world.end_faults();
@@ -301,8 +302,9 @@ impl<'a> Simulation<'a> {
         now
     }
 
-    /// Runs until `until_us`, or until `done` holds at a periodic check. Returns whether it held.
+    /// Runs until `until_us`, or until `done` returns true at a periodic check. Returns whether `done` returned true.
     fn advance(&mut self, until_us: u64, mut done: impl FnMut(&mut Self) -> Step<bool>) -> Step<bool> {
+        // The current simulated millisecond, and the number of steps within it.
         let mut in_this_ms = (0, 0);
         loop {
             let now = self.now();
@@ -487,8 +489,8 @@ impl<'a> Simulation<'a> {
             Ok(StepOutcome::Failed(error)) | Err(error) => Some(error),
         };
         if let Some(error) = error {
-            // Runs with a script or a deployment are long enough for an injected outage to outlast `startup_timeout`. A
-            // start that fails for that reason is no violation.
+            // An injected outage can outlast `startup_timeout` in the long runs that have a script or a deployment. A
+            // start that fails for that reason does not fail the simulation.
             let is_outage = !was_up
                 && matches!(
                     error.kind(),
@@ -581,8 +583,8 @@ impl<'a> Simulation<'a> {
     }
 }
 
-/// Returns whether a supervisor restarts an instance after this error. `denied` means that it was recently denied an
-/// ACL.
+/// Returns whether a supervisor restarts an instance after this error. `denied` means that a request of the instance
+/// recently failed authorization.
 fn restarts_after(plan: &Plan, error: &crate::Error, denied: bool) -> bool {
     (plan.restart_after)(error)
         || plan.denials && (denied || is_denial(error))

@@ -46,6 +46,7 @@ pub(super) struct Plan {
     pub(super) topics: Vec<(String, i32)>,
     pub(super) input: Vec<Input>,
     pub(super) faults: Faults,
+    /// The length of the fault period, in which input is produced and faults are injected.
     pub(super) lasting: Duration,
     pub(super) watches: Vec<(String, MakeWatch)>,
     pub(super) on_error: ErrorHandler,
@@ -86,7 +87,7 @@ pub(super) struct Rollout {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RolloutKind {
-    /// A full restart, whose rejection fails the run.
+    /// A full restart. If the new version is rejected, the run fails.
     Required,
     /// A full restart that may be rejected.
     Tentative,
@@ -100,7 +101,6 @@ impl Rollout {
     }
 }
 
-/// An input record.
 #[derive(Clone)]
 pub(super) struct Input {
     pub(super) topic: Arc<str>,
@@ -163,8 +163,8 @@ impl Simulator {
         self.roll_out(at, Version { config, topology }, RolloutKind::Required)
     }
 
-    /// Like [`deploy`](Self::deploy), but after a rejection the previous version continues to the end. A rolling restart
-    /// that fails becomes a full one. For Millstream's own tests; not a stable interface.
+    /// Like [`deploy`](Self::deploy), but if the new version is rejected, the previous version runs to the end. If a
+    /// rolling restart fails, all instances are restarted together. For Millstream's own tests; not a stable interface.
     #[doc(hidden)]
     #[must_use]
     pub fn try_deploy(self, at: Duration, (config, topology): (StreamsConfig, Topology), is_rolling: bool) -> Self {
@@ -359,7 +359,7 @@ impl Simulator {
     }
 
     /// Selects the errors after which an instance is restarted, such as a corrupt global store. Default: none, so any
-    /// error that stops an instance fails the run. Repeated failures still miss the recovery deadline.
+    /// error that stops an instance fails the run. Endless restarts also fail it, at the recovery deadline.
     #[must_use]
     pub fn restart_after(mut self, f: impl Fn(&crate::Error) -> bool + Send + Sync + 'static) -> Self {
         self.plan.restart_after = Arc::new(f);
@@ -497,7 +497,7 @@ impl Plan {
 
     pub(super) fn recovery_bound_us(&self) -> u64 {
         let timeouts = micros(self.config.transaction_timeout).max(SESSION_TIMEOUT_MS.unsigned_abs() * 1_000);
-        // A request in flight may arrive, and fence a client, twenty seconds later.
+        // The extra minute also covers a delayed request, which may arrive and fence a client twenty seconds late.
         timeouts + micros(self.config.effective_commit_interval()) + micros(self.settling) + 60_000_000
     }
 

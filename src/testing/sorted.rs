@@ -1,4 +1,4 @@
-//! Compares the results of a simulation with those of the test driver on the input in event-time order.
+//! Compares the results of a simulation with the results of the test driver, which gets the input sorted by timestamp.
 
 use std::collections::{BTreeMap, BTreeSet};
 

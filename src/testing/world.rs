@@ -29,7 +29,7 @@ pub(super) enum Leg {
     Lose(NetworkError),
 }
 
-/// An in-flight message with its remaining legs, in reverse order.
+/// An in-flight message. `legs` has its remaining stages with their due times, and the next stage is last.
 pub(super) struct InFlight {
     pub(super) instance: usize,
     pub(super) connection: Connection,
@@ -54,7 +54,8 @@ pub(super) struct NetworkConditions {
     pub(super) storm_until_us: u64,
     /// The probability that a message is slow, per mille.
     pub(super) slow_per_mille: u32,
-    /// The group coordinator is unavailable until this time. The next fields do the same for transactions and writes.
+    /// The group coordinator is unavailable until this time. The next two fields apply to the transaction coordinator
+    /// and the partition leaders.
     pub(super) group_unavailable_until_us: u64,
     pub(super) transactions_unavailable_until_us: u64,
     pub(super) leaders_unavailable_until_us: u64,
@@ -94,10 +95,11 @@ pub(super) struct World {
     pub(super) observed: Vec<Observed>,
     /// The time of each instance's last authorization failure.
     denied_at_us: Vec<Option<u64>>,
-    /// The time spent on the current blocking request.
+    /// The time that the current step has spent in blocking requests and slow user functions.
     pub(super) blocked_us: u64,
     /// Whether producers retry EndTxn internally, as librdkafka does.
     pub(super) clients_retry: bool,
+    /// The messages in flight, by the due time of their next stage and then by a sequence number.
     messages: BTreeMap<(u64, u64), InFlight>,
     sent: u64,
     /// The arrival times of each connection's last request and last response, which keep messages in order.
@@ -272,6 +274,7 @@ impl World {
         self.network = NetworkConditions::healthy(instances);
     }
 
+    /// Adds a line to the trace.
     pub(super) fn note(&mut self, actor: &str, what: &str, detail: impl FnOnce() -> String) {
         self.trace.add(self.now_us, actor, what, detail);
     }

@@ -1,4 +1,4 @@
-//! Fuzzes the decoders: changelogs and state files can hold any bytes, so none may panic or trust a length.
+//! Fuzzes the decoders. Changelogs and state files can hold any bytes, so no decoder may panic or trust a length field.
 
 #[path = "../../fuzz/replay.rs"]
 mod replay;
@@ -113,7 +113,7 @@ fn decoders_of_the_log_of_stream_joins_take_any_bytes() {
     let unpack = |bytes: &[u8]| unpacked(&spec(DUPLICATES), vec![(key[..].into(), bytes.into())]);
     decode_everything("log-piece", |bytes| {
         let Ok(rows) = unpack(bytes) else { return };
-        // A row key includes the segment, but not the two length fields.
+        // The 8-byte segment number of each decoded key replaces two 4-byte length fields, so the totals are equal.
         let lengths = rows.iter().map(|(key, value)| key.len() + value.len());
         assert_eq!(lengths.sum::<usize>(), bytes.len());
     });

@@ -52,11 +52,11 @@ pub trait UpdateContext {
     fn headers(&self) -> &Headers;
     /// Returns an owned copy.
     fn to_record_context(&self) -> RecordContext;
-    /// Returns the topic, partition and offset if these and the timestamp are known to be the whole context.
+    /// Returns the topic, partition and offset, but only if the context is known to have no headers and no raw record.
     fn origin(&self) -> Option<(Rc<str>, i32, i64)> {
         None
     }
-    /// Returns the partition and offset if [`origin`](Self::origin) returns them with `topic`, compared by pointer.
+    /// Returns the partition and offset of [`origin`](Self::origin), if its topic is the same `Rc` as `topic`.
     fn place_in(&self, topic: &Rc<str>) -> Option<(i32, i64)> {
         let (of, partition, offset) = self.origin()?;
         Rc::ptr_eq(&of, topic).then_some((partition, offset))

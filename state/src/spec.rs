@@ -50,7 +50,7 @@ pub enum StoreKind {
         /// Capacity.
         max_entries: usize,
     },
-    /// Raw ordered bytes owned by one operator (outer-join store, subscription store ...): key -> bytes, no timestamp.
+    /// Ordered keys and values without timestamps, private to one operator, such as the subscription store of a join.
     Raw,
     /// The buffered updates of a suppressed table, in emission order.
     Suppress,
@@ -82,7 +82,7 @@ pub enum StoreBackend {
 /// Selects the changes that are logged with their record's headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LoggedHeaders {
-    /// No changes, as in the timestamped stores of Kafka Streams.
+    /// No change is logged with headers, as in the timestamped stores of Kafka Streams.
     #[default]
     Never,
     /// Only deletions, as in Kafka Streams' header-aware tables.
@@ -219,7 +219,7 @@ pub struct ChangelogRecord<'a> {
     pub headers: Option<&'a Headers>,
 }
 
-/// Returns the share of the state memory budget for the stream threads' row caches. The rest is for the database.
+/// Returns the part of the state memory budget that the stream threads use to cache rows. The rest is for RocksDB.
 pub fn row_cache_bytes(state_memory_bytes: usize) -> usize {
     state_memory_bytes / 4
 }

@@ -17,7 +17,7 @@ use crate::{
     task::Output,
 };
 
-/// The maximum number of records that a task processes in one turn.
+/// The maximum number of records that a task processes in one batch.
 pub(super) const BATCH_RECORDS: usize = 1000;
 pub(super) const BACKOFF: Duration = Duration::from_millis(100);
 
@@ -43,7 +43,7 @@ pub(crate) struct ThreadContext {
     pub(crate) sources: Arc<SourceCounts>,
 }
 
-/// The handles that each part of a thread keeps a copy of.
+/// The shared handles of a stream thread. Each component of the thread, such as its `Committer`, keeps a copy.
 #[derive(Clone)]
 pub(super) struct ThreadHandles {
     pub(super) output: Rc<Output>,

@@ -1,6 +1,7 @@
 //! The loop of a stream thread: handle group events, fetch, process a bounded batch, punctuate, and commit if due.
 //!
-//! The loop coordinates four parts. Each uses only those after it: `Committer`, `TaskExecutor`, `Shutdown` and `TaskManager`.
+//! The loop coordinates `Committer`, `TaskExecutor`, `Shutdown` and `TaskManager`. Each may use only the later ones in
+//! this list. A *step* is one iteration of the loop, and a *round* is one pass over the tasks within a step.
 
 mod committer;
 mod context;
@@ -38,7 +39,7 @@ use crate::{
     task::{Output, Task},
 };
 
-/// The length of a round during a commit. It is short, because the commit's next request waits for its end.
+/// The time limit of a round during a commit. It is short, because the commit's next request waits for the round.
 const OVERLAP_ROUND: Duration = Duration::from_millis(2);
 
 /// Processes and commits the tasks that are assigned to one group member.
@@ -125,7 +126,8 @@ impl StreamThread {
         self.tasks.poll_offsets();
         self.check_membership_failure()?;
         if self.committer.is_flushing() && self.events.iter().any(|event| matches!(event, ToThread::Lost)) {
-            // Under at-least-once, only an abort keeps stale values from being written after those of the new owner.
+            // The tasks were lost during an at-least-once flush. Abort, or the remaining records could arrive after the
+            // new owner's records and overwrite them with stale values.
             self.committer.abort(tasks_lost_error());
         }
         if !self.committer.is_idle() {
@@ -197,7 +199,7 @@ impl StreamThread {
         Ok((work, at))
     }
 
-    /// Runs one round if the commit allows it. `next` is the wake-up time that the commit needs.
+    /// Runs one round if the commit in flight allows it. `next` says when the commit needs its next step.
     fn work_during_commit(&mut self, next: Next, now: Now) -> Next {
         let Next::WaitUntil(at) = next else { return next };
         match self.overlap_round(now) {
@@ -289,7 +291,8 @@ impl StreamThread {
         Ok(false)
     }
 
-    /// Commits the remaining work. A leaving thread then waits for its tasks to be revoked; a staying one closes them.
+    /// Commits the remaining work. A thread that leaves the group then waits for its tasks to be revoked. A thread that
+    /// remains in the group closes its tasks itself.
     fn step_shutdown(&mut self, now: Now) -> Result<Next> {
         let remains_in_group = self.cx.stop.remains_in_group();
         if (remains_in_group || self.committer.is_due(&mut self.tasks, now, false)) && self.tasks.anything_to_commit() {
@@ -304,7 +307,8 @@ impl StreamThread {
         Ok(Next::WaitUntil(now.elapsed + self.cx.config.poll_interval))
     }
 
-    /// Reports a rejected membership without waiting for the first producer, which may never become ready either.
+    /// Fails if the group has rejected this member while the first producer is still initializing. Events are normally
+    /// handled only after that, but the producer may never become ready.
     fn check_membership_failure(&mut self) -> Result<()> {
         let failed = |event: &ToThread| matches!(event, ToThread::Failed(_));
         if self.committer.is_initializing()
@@ -316,8 +320,8 @@ impl StreamThread {
         Ok(())
     }
 
-    /// Chooses an abort for errors of the producer or a database, and fails the thread for all others. `can_abort` is
-    /// false for an error of the commit itself.
+    /// Decides how to recover. After an error of the producer or of a database, the thread aborts. After any other
+    /// error, it fails. `can_abort` is false if the error came from the commit itself.
     fn recovery_from(&mut self, error: Error, can_abort: bool) -> Recovery {
         match self.output.error() {
             Some(cause) if cause.class != ErrorClass::Fatal && can_abort => {
@@ -389,8 +393,8 @@ impl StreamThread {
     }
 }
 
-/// Returns whether a database failed. The thread then aborts and reopens it, which recovers from the disk and the
-/// changelog.
+/// Returns whether the database of a task failed. The thread then aborts and reopens the database, which recovers its
+/// rows from the disk and the changelog.
 fn may_reopen(error: &Error) -> bool {
     let failed = matches!(
         error.state_error(),

@@ -31,8 +31,8 @@ struct Failing {
 
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a thread may take to stop after another has failed. It could wait forever if the brokers caused the
-/// failure.
+/// How long a thread may take to stop gracefully after another thread has failed. If the brokers caused that failure,
+/// the graceful stop might otherwise never finish.
 const STOP_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
 /// The shutdown state of a stream thread.

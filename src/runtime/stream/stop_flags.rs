@@ -18,7 +18,6 @@ pub enum UncaughtAction {
     ShutdownApplication,
 }
 
-/// Requests from the instance to its stream threads.
 #[derive(Debug, Default)]
 pub(crate) struct StopFlags {
     requested: AtomicBool,
@@ -33,7 +32,8 @@ pub(crate) struct StopFlags {
     paused: AtomicBool,
     /// The requested number of stream threads, or 0 if unchanged. Threads with higher indices stop.
     threads: AtomicUsize,
-    /// The number of stages whose operators close all their windows; see `streams/finish.rs`.
+    /// Set by `KafkaStreams::finish`. An operator closes all its windows if fewer than this many topics are between it
+    /// and the application's input.
     finished_stages: AtomicU32,
 }
 
@@ -45,7 +45,7 @@ impl StopFlags {
 
     /// Requests a graceful stop without leaving the group.
     pub(crate) fn request_remaining_in_group(&self) {
-        // Store `remains_in_group` first, so that a thread that sees the request does not leave.
+        // Store `remains_in_group` first, so that a thread that sees `requested` does not leave the group.
         self.remains_in_group.store(true, SeqCst);
         self.requested.store(true, SeqCst);
     }
@@ -108,7 +108,7 @@ impl StopFlags {
 
     /// Requests an immediate stop without a commit.
     pub(crate) fn request_kill(&self) {
-        // Store `kill` first, so that a thread that sees the request does not stop gracefully.
+        // Store `kill` first, so that a thread that sees `requested` does not start a graceful stop.
         self.kill.store(true, SeqCst);
         self.requested.store(true, SeqCst);
     }

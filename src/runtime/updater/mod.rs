@@ -1,4 +1,4 @@
-//! The state updater, which opens, restores and closes the databases of all tasks off the stream threads.
+//! The state updater, a separate thread that opens, restores and closes the databases of all tasks.
 //!
 //! Opening and closing share one queue, so a task that moves between threads of the process is closed before it is
 //! reopened.
@@ -57,7 +57,7 @@ pub(crate) struct OpenRequest {
     pub(crate) inputs: Vec<TopicPartition>,
     /// The source partitions of the application that have had a committed offset.
     pub(crate) coverage: Lineage,
-    /// Final results for which the retention of their stores is extended.
+    /// Window results that are not emitted yet. The retention of their stores must be extended to cover them.
     pub(crate) retained: Vec<ExpiredResults>,
     pub(crate) reply: Sender<Opened>,
     pub(crate) waker: Arc<dyn Waker>,
@@ -260,7 +260,7 @@ impl StateUpdater {
         self.clean_up(now);
         let mut next = self.standbys.step(&mut self.parts, now);
         let parts = &mut self.parts;
-        // The tracker detects the end of a warm start, so until then it runs even without tasks.
+        // The horizon tracker also detects the end of a warm start, so during a warm start it runs even without tasks.
         if let Some(horizon) = &mut parts.horizon
             && (self.has_opened_task || parts.state.awaits_history())
         {
@@ -301,7 +301,7 @@ impl StateUpdater {
             .step(&self.parts.engine, self.parts.state.state(), wanted, now);
     }
 
-    /// Advances one request. Returns no stage once the response has been sent.
+    /// Advances one request. Returns its next stage, or `None` once the response has been sent, and when to step again.
     fn advance(&mut self, request: &OpenRequest, stage: Stage, now: Now) -> (Result<Option<Stage>>, Next) {
         match stage {
             Stage::Opening { retry_at, .. } => (Ok(Some(stage)), Next::WaitUntil(retry_at)),
@@ -315,9 +315,9 @@ impl StateUpdater {
                 stores.update(&task, self.parts.consumer.as_ref(), now.elapsed);
                 let restoring = |task, prepared, next| (Ok(Some(Stage::Restoring(task, prepared))), next);
                 match progress {
-                    // Hold the task until this version's manifest is recorded. If the task committed first and the process
-                    // died, the next deployment would be compared with the previous version's manifest, and could drop
-                    // the pending work of this version.
+                    // Do not start the task until the manifest, which describes this version of the topology, is stored
+                    // in Kafka. If the task committed first and the process died, the next deployment would be compared
+                    // with the previous version's manifest, and could drop the pending work of this version.
                     Ok(Progress::Done) if self.parts.upkeep.has_unrecorded_manifest() => {
                         let pause = if std::mem::replace(&mut self.has_opened_task, true) {
                             BACKOFF
@@ -364,6 +364,7 @@ impl StateUpdater {
             tracing::warn!(task = task_name(request.task), error = %e, "could not record the restoration time in the local state");
         }
         if let Some(checkpoints) = prepared.standby {
+            // Detects a promotion that reread changelog records that the standby replica had already applied.
             let misfit = restored > offsets_advanced(&database, &checkpoints);
             add(&self.parts.metrics.standby_takeovers, 1);
             add(&self.parts.metrics.standby_misfits, u64::from(misfit));
@@ -462,7 +463,7 @@ impl UpdaterParts {
     }
 }
 
-/// Converts a client error. An unknown topic is retriable, because it may be being created.
+/// Converts a client error. An unknown topic is retriable, because its creation may still be in progress.
 pub(super) fn retry_if_transient(error: ClusterError) -> Error {
     let retry = matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) || error.is_unknown_topic();
     if retry {
@@ -494,7 +495,7 @@ pub(super) fn open_database(engine: &StateEngine, name: &str, subtopology: &Subt
     };
     opened.map_err(|e| {
         let kind = match e {
-            // The previous owner is still closing it.
+            // The previous owner of the task is still closing the database.
             StateError::Locked { .. } => ErrorKind::Retry,
             _ => ErrorKind::State,
         };

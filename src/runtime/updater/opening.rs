@@ -1,4 +1,4 @@
-//! Opens tasks in batches, which share their requests and open their databases in parallel.
+//! Opens tasks in batches. The tasks of a batch share their broker requests, and their databases open in parallel.
 
 use std::{thread, time::Duration};
 
@@ -40,7 +40,7 @@ struct Planned<'a> {
 impl StateUpdater {
     /// Opens these tasks, each of which comes with its deadline.
     pub(super) fn open_all(&mut self, mut due: Vec<(OpenRequest, Duration)>, now: Now) {
-        // A task that has failed before is opened alone, so that it cannot delay a shared request again.
+        // A task that has failed to open before gets its own batch, so that it cannot delay other tasks again.
         let is_new = |deadline: &Duration| *deadline == now.elapsed + OPEN_TIMEOUT;
         due.sort_by_key(|(request, deadline)| (!is_new(deadline), request.task.subtopology));
         let groups = due.chunk_by(|(a, _), (b, deadline)| is_new(deadline) && a.task.subtopology == b.task.subtopology);
@@ -107,8 +107,8 @@ impl StateUpdater {
         })
     }
 
-    /// Opens the databases in parallel. Errors, such as the lock of a standby replica, are ignored, because `open`
-    /// tries again and handles them.
+    /// Opens the databases in parallel. This can fail, for example because a standby replica still holds the lock.
+    /// Errors are ignored here, because `open` tries again and handles them.
     fn open_databases(&self, subtopology: &Subtopology, plans: &mut [Result<Planned<'_>>]) {
         let specs = store_specs(subtopology);
         let engine = &self.parts.engine;
@@ -180,8 +180,8 @@ impl StateUpdater {
         history.apply(&mut inputs);
         checked_logs.history_ends = history.ends;
         for table in &mut tables {
-            // If the source topic was recreated, `apply` has reset the limit, because none of its records is
-            // processed.
+            // The table is restored from its source topic up to the offset `limit`. If that topic was recreated,
+            // `log_metadata.apply` has reset the limit, because no record of the new topic is processed yet.
             let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
             table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
         }
@@ -248,8 +248,8 @@ impl StateUpdater {
         partitions.into_iter().map(input).collect()
     }
 
-    /// Returns the target offset of a reset by duration. It is needed even with a committed offset, which may be out of
-    /// range.
+    /// Returns the start offset for `OffsetReset::ByDuration`. It is looked up even if there is a committed offset,
+    /// because the committed offset may be out of range.
     fn duration_reset_offset(
         &mut self,
         partition: &TopicPartition,
@@ -270,6 +270,7 @@ impl StateUpdater {
 fn should_retry(error: &Error, now: Duration, deadline: Duration) -> bool {
     match error.kind() {
         ErrorKind::Retry => now < deadline,
+        // `deadline - OPEN_TIMEOUT` is the time of the first attempt.
         ErrorKind::ChangelogLost => now + OPEN_TIMEOUT < deadline + CHANGELOG_LOSS_DELAY,
         _ => false,
     }
@@ -281,7 +282,8 @@ fn checkpoints(standby: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIn
     changelogs.iter().map(of).collect()
 }
 
-/// Extends the retention of stores, and wipes those that must be restored with it. Returns whether any was wiped.
+/// Extends the retention of the stores in `retained`. A store that has already deleted the results is wiped, so that
+/// they are restored from the changelog. Returns whether any store was wiped.
 fn extend_retentions(
     database: &mut TaskDatabase,
     retained: &[ExpiredResults],

@@ -18,7 +18,6 @@ use crate::cluster::Admin;
 /// The timeout is short, because a request blocks restoration.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A periodic timer.
 struct PeriodicTimer {
     interval: Duration,
     next: Option<Duration>,
@@ -29,7 +28,7 @@ impl PeriodicTimer {
         Self { interval, next: None }
     }
 
-    /// Returns whether the interval has passed. The first one starts with the first call.
+    /// Returns whether the interval has passed. The first call starts the first interval.
     fn is_due(&mut self, now: Duration) -> bool {
         let due = now >= *self.next.get_or_insert(now + self.interval);
         if due {

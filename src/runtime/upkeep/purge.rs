@@ -1,4 +1,5 @@
-//! Deletes processed records from repartition and history topics, which have unlimited retention and would fill the brokers' disks.
+//! Deletes processed records from repartition topics and from the history topics of a warm start. These topics have
+//! unlimited retention, and would otherwise fill the brokers' disks.
 //!
 //! It purges only the topology's own topics, and only up to offsets that this instance has committed.
 
@@ -53,7 +54,7 @@ impl PurgeableOffsets {
         std::mem::take(&mut *self.lock())
     }
 
-    /// Keeps offsets for the next attempt, unless newer ones have been committed since.
+    /// Returns offsets to the map after a failed purge, unless newer offsets have been committed since.
     fn put_back(&self, offsets: Offsets) {
         let mut committed = self.lock();
         for (partition, offset) in offsets {
@@ -62,7 +63,6 @@ impl PurgeableOffsets {
     }
 }
 
-/// Periodically deletes processed records.
 pub(super) struct Purge {
     processed: Arc<PurgeableOffsets>,
     timer: PeriodicTimer,
@@ -100,7 +100,7 @@ impl Purge {
         let below: Vec<(TopicPartition, i64)> = offsets.iter().map(|(p, o)| (p.clone(), *o)).collect();
         match admin.delete_records(&below, REQUEST_TIMEOUT) {
             Ok(()) => tracing::debug!(topic, "processed records were deleted"),
-            // The topic was recreated. The next commit reports an offset of the new one.
+            // The topic was recreated. The next commit reports an offset of the new topic.
             Err(e) if e.code == OFFSET_OUT_OF_RANGE || e.is_unknown_topic() => {
                 tracing::debug!(topic, error = %e, "nothing to delete");
             }
@@ -111,8 +111,8 @@ impl Purge {
         }
     }
 
-    /// Logs a failure. It warns only once, because the usual cause is a missing ACL and the application works without
-    /// it.
+    /// Logs a failed purge. It warns only once, because the usual cause is a missing ACL, and the application keeps
+    /// working without purging.
     fn log_failure(&mut self, topic: &str, error: &ClusterError) {
         if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown)
             || std::mem::replace(&mut self.has_warned, true)

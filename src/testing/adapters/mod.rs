@@ -29,7 +29,7 @@ async fn with_timeout<T>(method: &str, call: impl Future<Output = T>) -> Checked
     result.map_err(|_| violation("waiting", format!("`{method}` did not return within {TIMEOUT:?}")))
 }
 
-/// Makes a call that must succeed.
+/// Awaits a call of the adapter, and reports a violation if it fails or times out.
 async fn call<T>(method: &str, call: impl Future<Output = Checked<T>>) -> Checked<T> {
     with_timeout(method, call)
         .await?

@@ -1,4 +1,4 @@
-//! Writes to a sink as successive owners do, and compares the target with the results of their writes.
+//! Checks a sink adapter: writes as successive owners of a partition would, then verifies what the target contains.
 
 use std::{collections::BTreeMap, time::SystemTime};
 
@@ -7,9 +7,10 @@ use crate::connect::{ConnectError, ConnectErrorKind, Sink, SinkPartition, SinkRe
 
 /// Checks a sink against a running system whose target is empty.
 ///
-/// Keys are decimal text, and values are JSON such as `{"n":7}`. One record has no key and a value that is not text; the
-/// sink may reject it. `read_back` is called once, at the end. With an independent client, it returns the `n` of each
-/// value in the target, in the target's order, or sorted if there is none. It skips any other value.
+/// Keys are decimal text, and values are JSON such as `{"n":7}`. One record has no key and a value that is not text;
+/// the sink may reject it. `read_back` is called once, at the end. It must read the target with an independent client,
+/// and return the `n` of each value in the target's order, or sorted if the target has no order. It must skip values of
+/// any other form.
 ///
 /// # Errors
 ///
@@ -58,7 +59,7 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
     }
     let recreated = run.partition(0, "b");
     let mut writer = run.open(&recreated, None, "topic ID").await?;
-    // These writes end at the offset that the former writer has read, so only the topic ID can fence that writer.
+    // After these writes the stored offset is 323, as `former` expects, so only the topic ID can fence `former`.
     run.write(&mut *writer, [3, 322]).await?;
     if let Some(former) = &mut former {
         run.write_as_zombie(&mut **former, 323).await?;
@@ -70,11 +71,11 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
     run.compare(&read_back().await)
 }
 
-/// How often the target may have a record.
+/// What happened to a record, which determines how often the target may contain it.
 #[derive(Clone, Copy, PartialEq)]
 enum Expected {
     Written,
-    /// The next record has the same key, so a target with one value per key does not have this one.
+    /// The next record has the same key, so a target that keeps one value per key has overwritten this record.
     Replaced,
     /// The record was in a rejected batch, and was then written alone.
     Retried,

@@ -20,8 +20,8 @@ const SMALL: Limit = Limit {
 
 /// Checks a source against a running system whose queue or stream is empty.
 ///
-/// `publish` sends each text as the body of one message, in order and with an independent client, and returns once the
-/// system has them. It must give each message a unique ID if the system does not.
+/// `publish` must send each text as the body of one message, in order and with an independent client. It must return
+/// only once the system has stored the messages, and must give each message a unique ID if the system does not.
 ///
 /// # Errors
 ///
@@ -103,13 +103,13 @@ struct Split {
     name: String,
     reader: Box<dyn SourceReader>,
     position: Option<Vec<u8>>,
-    /// The reader has reported that it has delivered all its messages below this number.
+    /// The reader has reported `caught_up`, so it must have delivered all its messages with a lower number than this.
     complete_below: usize,
     latest: Option<usize>,
 }
 
 impl Split {
-    /// Retries, because the system may not have noticed yet that the previous reader is gone.
+    /// Opens a reader. Retries, because the system may not have noticed yet that the previous reader is gone.
     async fn open(source: &dyn Source, name: String, position: Option<Vec<u8>>) -> Checked<Self> {
         let deadline = Instant::now() + TIMEOUT;
         let reader = loop {
@@ -156,7 +156,7 @@ struct Ledger {
     published: usize,
     stored: BTreeSet<usize>,
     ids: BTreeMap<usize, Vec<u8>>,
-    /// Messages below this number were published before a reader was dropped. The system may return them at any time.
+    /// Messages below this number were published before a reader was dropped. They may be redelivered at any time.
     disturbed_below: usize,
 }
 
@@ -299,7 +299,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Drops the readers twice with two batches in flight: before the older one is stored, and before it is acknowledged.
+    /// Drops the readers while they have two unacknowledged batches. The first time, neither batch has been stored. The
+    /// second time, the older batch has been stored.
     async fn fail_with_batches_in_flight(&mut self) -> Checked {
         for stores_second in [false, true] {
             for split in &mut self.splits {
@@ -329,7 +330,8 @@ impl Run<'_> {
         self.reopen().await
     }
 
-    /// One message is available, so the read of its split must not wait for the batch to fill.
+    /// Reads with a long wait, then drops the readers. One message is available, and must be returned without waiting
+    /// for the batch to fill.
     async fn fail_after_a_long_read(&mut self) -> Checked {
         let limit = Limit::new(7, 1 << 20, TIMEOUT * 2);
         let reads = self.splits.iter_mut().map(|split| {
@@ -344,7 +346,7 @@ impl Run<'_> {
         self.reopen().await
     }
 
-    /// An acknowledgement can be lost with its connection, so a message may return, but not every time.
+    /// An acknowledgement can be lost with its connection, so a message may be redelivered, but not every time.
     async fn check_acknowledged_are_not_redelivered(&mut self) -> Checked {
         for _ in 0..3 {
             self.catch_up().await?;

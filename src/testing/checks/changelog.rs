@@ -1,8 +1,8 @@
 //! Compares a store with its changelog.
 //!
-//! Under exactly-once they must match row by row. Under at-least-once, as in Kafka Streams, two instances may run a
-//! task until one learns that it has lost it. Both write to the changelog and neither reads the other's writes, so a
-//! row may be older than the changelog if another producer wrote last.
+//! Under exactly-once they must match row by row. Under at-least-once, as in Kafka Streams, two instances may run the
+//! same task until the old owner learns that it has lost the task. Both write to the changelog, and neither reads the
+//! other's writes. A row may therefore be older than the changelog, if another producer wrote its key last.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,9 +45,9 @@ fn by_key(rows: &[Row]) -> BTreeMap<&[u8], &[u8]> {
 }
 
 impl ConcurrentWrites<'_> {
-    /// Returns whether concurrent writes explain a row that differs from the changelog. The store's own producer is
-    /// taken to be the one that wrote the last record. Another producer must have written the key last, and the row
-    /// must be absent or have an earlier value of the key, unless compaction may have removed that value.
+    /// Returns whether concurrent writes explain a row that differs from the changelog. The producer of the last
+    /// changelog record is assumed to own the store, and another producer must have written this key last. The row must
+    /// also be absent or hold an earlier value of the key, unless compaction may have removed that value.
     fn explain(&self, key: &[u8], row: Option<&[u8]>) -> bool {
         let owner = self.below.last().map(|l| l.writer);
         let mut of_key = self.below.iter().rev().filter(|l| l.record.key.as_deref() == Some(key));
@@ -69,6 +69,7 @@ mod tests {
     use super::*;
     use crate::testing::SeenRecord;
 
+    /// Builds a changelog from the key, the value and the producer ID of each record.
     fn logged(all: &[(&str, &str, i64)]) -> Vec<Logged> {
         let records = all.iter().zip(0..).map(|((key, value, writer), offset)| Logged {
             record: SeenRecord {

@@ -26,10 +26,9 @@ const GLOBAL_TASK: &str = "global";
 
 type Changelogs = BTreeMap<TopicPartition, Vec<Logged>>;
 
-/// A record of a changelog.
 pub(super) struct Logged {
     pub(super) record: SeenRecord,
-    /// Producer id.
+    /// The ID of the producer that wrote the record.
     pub(super) writer: i64,
 }
 
@@ -50,7 +49,7 @@ impl Checker {
         let records = self.check_visible_records()?;
         let mut rows = 0;
         let changelogs = self.changelogs(plan)?;
-        // Disks keep the tasks of earlier versions, whose IDs may have had another meaning.
+        // Disks keep the tasks of earlier versions. Check the disks only if each task ID always had the same stores.
         let is_like_last = |earlier: &Topology| {
             earlier.subtopologies().len() <= plan.topology.subtopologies().len()
                 && stores_by_task(earlier) == stores_by_task(&plan.topology)
@@ -241,15 +240,15 @@ impl Checker {
     }
 }
 
-/// Returns the producer ID and epoch of the batch that contains `offset`, or -1 if there is none. `batches` is in
-/// offset order.
+/// Returns the producer ID and epoch of the batch that contains `offset`, or -1 if there is none. `batches` has the
+/// last offset, the producer ID and the epoch of each batch, in offset order.
 fn writer_of(batches: &[(i64, i64, i16)], offset: i64) -> (i64, i16) {
     let batch = batches.partition_point(|(last, ..)| *last < offset);
     batches.get(batch).map_or((-1, -1), |(_, id, epoch)| (*id, *epoch))
 }
 
-/// Returns the changelog of a store that must match it row by row. Other kinds of stores expire rows at different times
-/// than their changelogs.
+/// Returns the changelog of a persistent key-value store, which must match the store row by row. Returns `None` for
+/// other stores, which may expire rows at different times than their changelogs.
 fn comparable(store: &StoreDefinition) -> Option<&InternalTopic> {
     let on_disk = store.spec.backend == StoreBackend::Persistent;
     let is_plain = matches!(store.spec.kind, StoreKind::KeyValue { .. });

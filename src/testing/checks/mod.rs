@@ -1,7 +1,7 @@
 //! Invariants that are checked during every simulation.
 //!
 //! In an ordered topology, a *marker* is a record in a repartition topic that only reports the progress of its writer.
-//! *Due work* is work that time triggers, such as a timer. Tasks commit its next time in their offset metadata.
+//! *Due work* is work that time triggers, such as a timer. A task's offset metadata says when its next work is due.
 
 mod changelog;
 mod end_state;
@@ -53,7 +53,7 @@ pub(super) struct Checker {
     drained: Option<BTreeMap<TopicPartition, i64>>,
     /// The highest input timestamp, if the topology is ordered.
     seen: i64,
-    /// The last committed offset and the next due time of each input.
+    /// For each input partition, the last committed offset and the time at which its task's next work is due.
     due: BTreeMap<TopicPartition, (i64, i64)>,
 }
 
@@ -113,14 +113,14 @@ impl Checker {
         self.drained = (topology.has_async() || topology.has_deadlines()).then(BTreeMap::new);
     }
 
-    /// Forgets the tracked offsets, and tracks those of this application from now on.
+    /// Switches to tracking the offsets of `application_id`, and forgets the offsets tracked so far.
     pub(super) fn follow(&mut self, application_id: &str) {
         application_id.clone_into(&mut self.application_id);
         self.committed.clear();
         self.due.clear();
     }
 
-    /// Lists the end offset of every partition, and the committed offsets.
+    /// Describes each end offset and committed offset as text, so that comparing two results reveals any write.
     pub(super) fn written(&mut self) -> Check<BTreeSet<String>> {
         let offsets = self.cluster.committed_offsets(&self.application_id).into_iter();
         let mut written = BTreeSet::from_iter(
@@ -167,8 +167,8 @@ impl Checker {
         Ok(())
     }
 
-    /// Checks that committed offsets never decrease under exactly-once. Called after every possible change, to track
-    /// the highest offsets.
+    /// Checks that committed offsets never decrease under exactly-once. It must be called whenever they may have
+    /// changed, because it also records the highest offsets.
     pub(super) fn check_committed_offsets(&mut self) -> Check {
         for committed in self.cluster.committed_offsets(&self.application_id) {
             let end = self.bounds(&committed.partition, Isolation::ReadUncommitted)?.1;
@@ -269,11 +269,11 @@ impl Checker {
         Ok(true)
     }
 
-    /// Describes any unprocessed input or open transaction. With `to_the_end`, the committed offsets must also cover
-    /// trailing control records.
+    /// Describes any unprocessed input or open transaction. With `to_the_end`, the committed offsets must also be past
+    /// the transaction markers at the end of each partition, and no async call or due work may be pending.
     pub(super) fn unfinished_work(&mut self, plan: &Plan, to_the_end: bool) -> Check<Option<String>> {
         let open = self.cluster.open_transactions();
-        // Markers that follow the wall clock are written indefinitely, so some transaction may always be open.
+        // In some topologies, idle tasks write markers forever, so a transaction with only markers may always be open.
         let time = plan.topology.event_time();
         let never_rests = time.idle_delay().is_some() || time.ordering_slack().is_some_and(|slack| !slack.is_zero());
         if let Some(id) = open.first()

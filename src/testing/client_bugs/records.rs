@@ -146,6 +146,7 @@ impl Consumer for BuggyConsumer {
 /// A batch without tombstones. The last record is always kept, because it marks the end of the batch.
 struct WithoutTombstones {
     batch: Box<dyn RecordBatch>,
+    /// The indices of the records of `batch` that are kept.
     left: Vec<usize>,
 }
 

@@ -26,7 +26,7 @@ fn partitions<'a>(checker: &'a Checker, topic: &str) -> &'a [Vec<SeenRecord>] {
 }
 
 impl External {
-    /// Describes what has yet to be copied. Fails if a message has been lost or repeated, or a record is out of place.
+    /// Describes what the sources and sinks have yet to copy. Fails if anything was lost, repeated or misplaced.
     pub(in crate::testing) fn unfinished_work(&self, checker: &Checker) -> Check<Option<String>> {
         let systems = self.lock();
         systems.violation.clone().map_or(Ok(()), Err)?;
@@ -67,7 +67,7 @@ impl External {
         Ok(left)
     }
 
-    /// Checks once more after the instances have stopped, and reports the events.
+    /// Checks once more after the instances have stopped, and adds the event counts to those of the simulation.
     pub(in crate::testing) fn finish(&self, checker: &Checker) -> Check {
         self.unfinished_work(checker)?;
         let happened = std::mem::take(&mut self.lock().happened);
@@ -100,8 +100,8 @@ fn stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Check<usi
     Ok(partitions.iter().map(Vec::len).sum())
 }
 
-/// Returns how many records the target lacks. It must hold a prefix of the records that it accepts, without duplicates
-/// if it stores offsets.
+/// Returns how many committed records the target lacks. The target must hold a prefix of the committed records, not
+/// counting those that it rejects. It may hold duplicates only if it does not store offsets.
 fn unpublished(target: &Target, partition: i32, committed: &[SeenRecord]) -> Check<usize> {
     let mut expected = committed.iter().filter(|record| !target.rejects(record.offset));
     let mut offsets = BTreeSet::new();

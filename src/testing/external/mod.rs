@@ -1,6 +1,6 @@
 //! Systems outside Kafka, from which sources read the input of a simulation and to which sinks publish its output.
 //!
-//! They share no code with the runtime, and do the worst that the contract of the adapters allows.
+//! They share no code with the runtime, and behave as badly as the `Source` and `Sink` contracts allow.
 
 mod check;
 mod source;
@@ -39,8 +39,8 @@ pub(super) struct Adapters {
 #[derive(Clone)]
 pub(super) struct External(Arc<Mutex<Systems>>);
 
-/// The state of all external systems. It has its own random generator and event counts, because readers are dropped
-/// while the simulation holds the lock of the `World`, which has the shared ones.
+/// The state of all external systems. It cannot use the random generator and the event counts of the `World`, because
+/// readers are dropped while the simulation holds the lock of the `World`.
 struct Systems {
     random: Random,
     happened: Happened,
@@ -141,7 +141,7 @@ struct Link {
 }
 
 impl Link {
-    /// Applies a request after a delay. It can fail before or after its effect.
+    /// Applies a request after a delay. An injected failure can happen before or after the request has taken effect.
     async fn request<T>(&self, apply: impl FnOnce(&mut Systems) -> Result<T, ConnectError>) -> Result<T, ConnectError> {
         let (latency_us, is_slow) = {
             let mut systems = self.systems();

@@ -1,4 +1,4 @@
-//! A queue that redelivers, or a log that is read from a position.
+//! The simulated system that a source reads from: a queue that redelivers messages, or a log with read positions.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -9,15 +9,15 @@ use crate::{
     testing::{instance::EPOCH_MS, random::Random, simulator::Input},
 };
 
-/// The redelivery window. It is much shorter than the time for which a dead connection or a zombie keeps unacknowledged
-/// messages from other readers.
+/// How long an acknowledged message can still be redelivered. This is much shorter than the time for which a dead
+/// connection or a zombie can hide unacknowledged messages from other readers.
 const WINDOW_US: u64 = 100_000;
 /// A queue redelivers a message if its reader neither acknowledges it nor extends its lease for this long.
 const LEASE_US: u64 = 4_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// The message can be delivered from this time on. Each delivery postpones that time by the lease.
+    /// The message can be delivered from this time on. Each delivery sets the time to `LEASE_US` later.
     Due(u64),
     /// The message was acknowledged, but is delivered once more if it is read before this time.
     Redeliverable(u64),
@@ -48,7 +48,7 @@ impl Broker {
         }
     }
 
-    /// A key always goes to the same split. Some messages are followed by an invalid one.
+    /// Adds a message to the split of its key. At random, also adds an invalid message after it.
     pub(super) fn publish(&mut self, input: Input, now_us: u64, random: &mut Random) {
         let split = input.key.iter().flatten().map(|byte| usize::from(*byte)).sum::<usize>() % self.splits.len();
         let valid = Message {
@@ -128,7 +128,7 @@ struct Cursor {
     split: usize,
     /// The position in a log.
     next: usize,
-    /// The unacknowledged batches.
+    /// The unacknowledged batches, as indices of the split's entries.
     held: VecDeque<Vec<usize>>,
     /// The last acknowledged batch, whose acknowledgement may be lost with the connection.
     acknowledged: Vec<usize>,

@@ -81,8 +81,8 @@ impl Faults {
         self.retain(|| random.chance(667))
     }
 
-    /// Disables each kind for which `stays` returns false. It is also called for disabled kinds, so that enabling one
-    /// kind does not change the random draws of the others.
+    /// Disables each kind for which `stays` returns false. `stays` is also called for kinds that are already disabled,
+    /// so that enabling one kind does not change the random draws of the other kinds.
     fn retain(self, mut stays: impl FnMut() -> bool) -> Self {
         let mut keep = |allowed: bool| stays() && allowed;
         Self {

@@ -16,7 +16,7 @@ const HOUR_MS: u64 = 3_600_000;
 /// Follow-up work that a fault requires from the simulation loop.
 pub(crate) enum Consequence {
     None,
-    /// Time advances while all instances are paused.
+    /// Time advances by this many microseconds while all instances are paused.
     Leap(u64),
     /// Topics were compacted.
     Compacted,
@@ -57,16 +57,20 @@ pub(crate) enum FaultKind {
     PowerCut,
     Erase,
     Restart,
+    /// Restarts without leaving the group.
     RestartAsMember,
     Pause,
     Stall,
     SlowFunctions,
+    /// Raises the failure rate of requests for a while.
     Storm,
     CutOff,
     /// Lasts long enough for the instance's tasks to be reassigned.
     CutOffForLong,
+    /// Makes a coordinator or the partition leaders unavailable for a while.
     Move,
     ClockJump,
+    /// Advances time while all instances are paused.
     Leap,
     DiskError,
     KillAll,
@@ -77,7 +81,6 @@ pub(crate) enum FaultKind {
     Compact,
 }
 
-/// Injects one fault.
 pub(crate) fn inject_fault(
     world: &mut World,
     instances: &mut [Instance],
@@ -154,7 +157,6 @@ pub(crate) fn inject_fault(
     Consequence::None
 }
 
-/// Injects a network or broker fault.
 fn inject_network_fault(world: &mut World, victim: usize, fault: FaultKind) {
     let now = world.now_us;
     match fault {

@@ -14,7 +14,7 @@ use crate::{
 
 /// How long a rolling restart waits for each instance.
 const ROLLING_TIMEOUT_US: u64 = 5 * SECOND;
-/// How long the input flows between two restarts.
+/// How long the old and the new version process input together between two restarts of a rolling restart.
 const MIXED_US: u64 = 100 * MS;
 /// If no instance has started after this time, the faults are ended.
 const START_TIMEOUT_US: u64 = 15 * SECOND;
@@ -42,7 +42,7 @@ impl Simulation<'_> {
         Ok(is_accepted)
     }
 
-    /// Postpones the remaining input, so that each version gets its share however long it takes to start.
+    /// Runs `work` while the input is paused, so that each version receives its input however long it takes to start.
     pub(super) fn without_input<T>(&mut self, work: impl FnOnce(&mut Self) -> Step<T>) -> Step<T> {
         let (began, delay_us) = (self.now(), std::mem::replace(&mut self.feed.delay_us, u64::MAX));
         let outcome = work(self);

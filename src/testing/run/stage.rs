@@ -1,4 +1,4 @@
-//! A simulation that a script drives, for events that need an operator and a model of the application's results.
+//! A simulation that a test script drives. The script acts as the operator, and checks the results itself.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Moves a simulated application to more partitions, and kills the move at random requests.
+//! Moves the state of a simulated application to more partitions, and kills the moving process at random requests.
 //!
-//! A move blocks its thread, so it runs while no instance does, on a network without delays.
+//! The move is blocking code that cannot be stepped. It runs while all instances are down, on a network without delays.
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
@@ -33,11 +33,11 @@ const MAX_KILLS: u64 = 5;
 /// If the old application has not caught up after this time, the faults are ended.
 const CATCH_UP_US: u64 = 5 * SECOND;
 
-/// A network that simulates a kill by unwinding the sender after a number of steps. A request and its response are one
-/// step each.
+/// A network that simulates a kill: after a number of steps, it unwinds the stack of the sender as a panic would. A
+/// request and its response are one step each.
 struct Kill {
     steps: AtomicI64,
-    /// Whether reads count as steps. They far outnumber writes, so counting them would leave few kills for the writes.
+    /// Whether reads count as steps. Reads far outnumber writes, so counting them makes few kills hit a write.
     counts_reads: bool,
 }
 
@@ -118,8 +118,8 @@ impl Simulation<'_> {
         };
         let was_ready = self.advance(self.now() + CATCH_UP_US, has_caught_up)?;
         self.stop_all()?;
-        // The checker tracks the highest offsets, but the move reads the last committed ones. Under at-least-once these
-        // may be lower, so the checker must start afresh from them.
+        // The checker tracks the highest offsets ever committed, but the move reads the last committed offsets. Under
+        // at-least-once the last offsets may be lower, so reset the checker.
         self.checker.follow(&self.plan.config.application_id);
         if was_ready && self.unfinished_work()?.is_none() {
             return Ok(());

@@ -1,5 +1,5 @@
 //! An in-memory model of RocksDB's durability: an applied batch survives a process crash, but only a flushed one is
-//! guaranteed to survive a power failure.
+//! guaranteed to survive a power failure. A *family* holds the rows of one store, like a RocksDB column family.
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -27,6 +27,7 @@ pub struct MemoryDisk {
 struct Inner {
     tasks: BTreeMap<String, Files>,
     writes_to_fail: u32,
+    /// How many more calls of `is_behind` report a compaction backlog.
     checks_behind: u32,
 }
 
@@ -93,8 +94,8 @@ impl MemoryDisk {
         all
     }
 
-    /// Corrupts one task's files, or returns `false` if there is no task. `which` receives the task count and picks
-    /// one. Open engines fail on their next access.
+    /// Corrupts one task's files, or returns `false` if there is no task. `which` receives the number of tasks and
+    /// returns the index of the task to corrupt. Open engines fail on their next access.
     pub fn corrupt_task(&self, which: impl FnOnce(usize) -> usize) -> bool {
         let mut inner = self.lock();
         let nth = which(inner.tasks.len());
@@ -143,7 +144,7 @@ impl MemoryDisk {
         self.lock().tasks.remove(task);
     }
 
-    /// Unlike in RocksDB, families are identified by position, so a task whose stores have changed starts empty.
+    /// Unlike RocksDB, this model identifies families by position, so it empties a task whose stores have changed.
     pub(crate) fn open_stores(&self, task: &str, specs: &[StoreSpec]) -> Result<DiskDatabase> {
         let stores: Vec<Arc<str>> = specs.iter().map(|spec| spec.name.clone()).collect();
         self.lock()
@@ -235,7 +236,7 @@ impl Database for DiskDatabase {
     }
 
     fn checkpoint(&self, family: usize) -> Checkpoint {
-        // Checkpoints are read on opening, so they are known even if the files are now corrupt.
+        // The real database reads its checkpoints when it is opened, so return them even if the files are now corrupt.
         let inner = self.disk.lock();
         let files = inner.tasks.get(&self.task);
         files.map_or(Checkpoint::default(), |files| files.rows.checkpoint(family))

@@ -1,6 +1,7 @@
 //! Classifies a failure to open a database as a lock conflict, an I/O error or corruption.
 //!
-//! The class decides whether to wait, fail or wipe the task, so words in the path must not influence it.
+//! The class decides whether the caller waits, fails or wipes the task. It is derived from RocksDB's error message,
+//! from which the path is removed first, so that a directory name cannot change the class.
 use std::io;
 use std::path::Path;
 

@@ -8,8 +8,8 @@ use crate::{StoreKind, StoreSpec, format::is_append_only};
 
 /// The format version of most stores. It is raised when the row encoding changes; older formats stay readable.
 const FORMAT: u32 = 1;
-/// The format of untimestamped stores with duplicates: rows, chunks and a log. Format 2 has no log, and format 1 has
-/// only rows.
+/// The format version of window stores with duplicates and no timestamps, which stream-stream joins use. Format 1 has
+/// only single rows. Format 2 adds chunks of several rows, and format 3 adds a log of rows in arrival order.
 const LOG: u32 = 3;
 
 /// The properties that determine a store's row encoding.
@@ -29,7 +29,7 @@ pub(crate) enum Change {
     None,
     /// The rows are unreadable, but can be restored from the changelog.
     Rows,
-    /// The changelog is incompatible too, or there is none.
+    /// The rows are unreadable and cannot be restored: the changelog is incompatible too, or there is no changelog.
     Kind,
 }
 
@@ -60,7 +60,7 @@ impl Layout {
                 ..
             } => (
                 "window with duplicates",
-                // Untimestamped stores keep their original layout name.
+                // The text is stored on disk, and has never mentioned timestamps for a store without them.
                 format!(
                     "{}segments of {segment_interval_ms} ms",
                     if timestamped { "timestamped, " } else { "" }

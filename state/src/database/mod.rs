@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use crate::Result;
 
-/// A committed row as bytes.
+/// The key and the value of a committed row.
 pub(crate) type RawRow = (Box<[u8]>, Box<[u8]>);
 
 /// A range of keys in unsigned byte order.
@@ -43,8 +43,8 @@ impl Checkpoint {
     }
 }
 
-/// The default means that there is no checkpoint. It differs from the checkpoint of an unlogged store whose windows all
-/// start at 0.
+/// The default means that there is no checkpoint. Its timestamp is -1 and not 0, because a store without a changelog
+/// has no offset either, and its highest timestamp can be 0.
 impl Default for Checkpoint {
     fn default() -> Self {
         Self {
@@ -70,7 +70,7 @@ pub(crate) trait BatchWriter {
     }
 }
 
-/// Takes the key and the value of a row, or `None` for its deletion.
+/// A callback that receives the key and the value of a row. The value is `None` for a deletion.
 pub(crate) type RowSink<'a> = &'a mut dyn FnMut(&[u8], Option<&[u8]>) -> Result<()>;
 /// A function that passes distinct rows to a sink, in key order.
 pub(crate) type SortedRows<'a> = &'a mut dyn FnMut(RowSink<'_>) -> Result<()>;
@@ -91,8 +91,8 @@ pub(crate) trait Database: Send {
     }
     /// Returns at most `max_rows` rows of a range, in order or in reverse.
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>>;
-    /// Returns the first rows of a range that have the given key prefix and suffix length. Other rows may be
-    /// included.
+    /// Like `page` in ascending order, but the caller needs only the keys that match `group`: a key prefix, and the
+    /// number of bytes that follow it. The result may include other rows of the range.
     fn page_with_prefix(
         &self,
         family: usize,
@@ -109,7 +109,7 @@ pub(crate) trait Database: Send {
     fn disk_bytes(&self, _family: usize) -> Result<u64> {
         Ok(0)
     }
-    /// Returns whether writes should wait for flushes or compactions. It is cheap enough for every processing round.
+    /// Returns whether writes should wait for flushes or compactions. It is cheap enough to call very often.
     fn is_behind(&self) -> bool {
         false
     }

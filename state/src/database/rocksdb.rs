@@ -1,9 +1,9 @@
 //! The RocksDB backend: one database per task, with a column family for each store and one for the checkpoints.
 //!
-//! Every batch goes through the write-ahead log, unsynced. The page cache survives `kill -9`, so a restarted instance
-//! restores only the transaction that was in flight. Without the log, a crash would lose the memtables: with 16 MiB and
-//! 80-byte rows, the last 200,000 updates. Checkpoints are written in the same batch as the rows, so data and offsets
-//! agree after a power failure too.
+//! Every batch goes through the write-ahead log, without `fsync`. The page cache survives `kill -9`, so a restarted
+//! instance restores only the transaction that was in flight. Without the log, a crash would lose the memtables. A 16
+//! MiB memtable with 80-byte rows holds the last 200,000 updates. Checkpoints (changelog offsets) are written in the
+//! same batch as the rows, so rows and offsets agree after a power failure too.
 mod backlog;
 mod budget;
 mod heads;
@@ -29,7 +29,7 @@ use crate::database::layout::{Change, Layout};
 use crate::{Result, StateError, StoreSpec};
 
 const CHECKPOINT_FAMILY: &str = "millstream-marks";
-/// The key prefix of layouts in the checkpoint family. Store names contain no zero byte.
+/// The key prefix of store layouts in the checkpoint family. No store name collides with it: names have no zero byte.
 const LAYOUT_PREFIX: &[u8] = b"\0layout ";
 /// The key prefix of metadata entries in the checkpoint family.
 const NOTE_PREFIX: &[u8] = b"\0note ";
@@ -47,7 +47,7 @@ pub(crate) struct RocksDatabase {
     checkpoints: Vec<Checkpoint>,
     /// The options of each family.
     family_options: Vec<Options>,
-    /// The memtable accounting. Only the writer has it.
+    /// Tracks the memory of this database's memtables. `None` in a read-only handle.
     account: Option<Arc<Account>>,
     poisoned: bool,
 }
@@ -119,7 +119,8 @@ impl RocksDatabase {
         }
     }
 
-    /// Rejects rows that a changed topology would misread, or discards them if the changelog can restore them.
+    /// Compares the store's layout with the layout on disk. If the rows would be misread, wipes them if the changelog
+    /// can restore them, and fails otherwise.
     fn check_layout(&mut self, family: usize, spec: &StoreSpec) -> Result<()> {
         let wanted = Layout::of_store(spec);
         let row = [LAYOUT_PREFIX, spec.name.as_bytes()].concat();
@@ -243,6 +244,7 @@ fn open_error(path: &Path, error: &rocksdb::Error) -> StateError {
     super::failure::opening(path, error.kind() == ErrorKind::IOError, error.as_ref())
 }
 
+/// Encodes one byte that says whether there is an offset, then the offset, then the highest timestamp.
 fn encode_checkpoint(checkpoint: Checkpoint) -> [u8; CHECKPOINT_BYTES] {
     let mut bytes = [0; CHECKPOINT_BYTES];
     bytes[0] = u8::from(checkpoint.offset.is_some());
@@ -477,7 +479,7 @@ impl Database for RocksDatabase {
         })
     }
 
-    /// A bulk load bypasses the memtables, so it may use their share of the memory budget.
+    /// A bulk load bypasses the memtables, so it may use the memory that is budgeted for this database's memtables.
     fn load_bytes(&self) -> usize {
         let memory = self.account.as_ref().map_or(0, |account| account.share());
         (memory / self.families.len().max(1)).min(MAX_LOAD_BYTES)
@@ -490,9 +492,9 @@ impl Database for RocksDatabase {
         if self.checkpoints.get(family) == Some(&Checkpoint::default()) && self.is_empty(family)? {
             return Ok(());
         }
-        // IMPORTANT: the checkpoint is deleted and synced first. A crash in between then leaves rows without an offset,
-        // which restoration wipes again, and never a checkpoint without its rows. Dropping a family syncs the manifest,
-        // so after a power failure it would outlive a deletion that was only in the log.
+        // IMPORTANT: delete the checkpoint and sync the log before dropping the family. A crash in between then leaves
+        // rows without a checkpoint, which restoration wipes again, and never a checkpoint without its rows. The sync
+        // is needed because the drop is durable immediately, while a power failure can undo an unsynced deletion.
         self.database
             .delete_cf(self.handle(CHECKPOINT_FAMILY)?, &name)
             .and_then(|()| self.database.flush_wal(true))
@@ -520,7 +522,7 @@ impl Database for RocksDatabase {
         if self.poisoned {
             return Err(StateError::Poisoned);
         }
-        // A synced log holds everything: flushing memtables would only write small files.
+        // Syncing the write-ahead log makes all writes durable. Flushing the memtables would only create small files.
         self.database.flush_wal(true).map_err(|error| {
             self.poisoned = true;
             self.error(&error)

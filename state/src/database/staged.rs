@@ -1,5 +1,5 @@
 //! The writes of an in-flight commit, which are called *staged*. The task reads them as if they were committed; queries
-//! and the disk do not see them yet.
+//! and the disk do not see them yet. A *family* holds the rows of one store, and a *note* is a named metadata entry.
 use std::ops::Bound;
 
 use super::{BatchWriter, Checkpoint, Database, KeyRange, RawRow, directed, is_valid_range, write_row};
@@ -27,7 +27,7 @@ struct Family {
     checkpoint: Option<Checkpoint>,
 }
 
-/// Positions in [`Batch::bytes`].
+/// A staged row. Its key and its value are stored one after the other in [`Batch::bytes`], at these positions.
 struct Row {
     start: usize,
     key_end: usize,
@@ -73,6 +73,7 @@ impl Batch {
         let bytes = &self.bytes;
         for Family { rows, .. } in &mut self.families {
             if !rows.is_sorted_by(|a, b| a.key(bytes) < b.key(bytes)) {
+                // Among equal keys, the newest write sorts first, and `dedup_by` keeps the first.
                 rows.sort_unstable_by(|a, b| (a.key(bytes), b.start).cmp(&(b.key(bytes), a.start)));
                 rows.dedup_by(|older, newest| older.key(bytes) == newest.key(bytes));
             }
@@ -225,7 +226,7 @@ impl StagedCommit {
 }
 
 impl Family {
-    /// Returns `None` if the batch does not change the row.
+    /// Returns the staged value, `Some(None)` if the batch deletes the row, or `None` if the batch does not change it.
     fn get<'a>(&self, bytes: &'a [u8], key: &[u8]) -> Option<Option<&'a [u8]>> {
         match self.rows.binary_search_by(|row| row.key(bytes).cmp(key)) {
             Ok(at) => Some(self.rows[at].value(bytes)),
@@ -316,7 +317,7 @@ mod tests {
     use super::*;
     use crate::database::memory::MemoryDatabase;
 
-    /// A key with a value or a deletion, or else the deletion of everything below the key.
+    /// A key and a change: `Some(Some(_))` is a put, `Some(None)` deletes the key, and `None` deletes all lower keys.
     type Write = (u8, Option<Option<u8>>);
 
     fn writes() -> impl Strategy<Value = Vec<Write>> {

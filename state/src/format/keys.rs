@@ -14,8 +14,9 @@ pub(crate) fn sorted_time(bytes: [u8; 8]) -> i64 {
     i64::from_be_bytes(bytes) ^ i64::MIN
 }
 
-/// The window or session times at the end of a row key, after its group (segment and record key). Up to 16 bytes,
-/// zero-padded into a number that sorts like the bytes, since all suffixes in a store have the same length.
+/// The window or session times at the end of a row key. The part before them (segment and record key) is the *group*. A
+/// suffix has up to 16 bytes, padded with zeros to a `u128`. All suffixes in a store have the same length, so these
+/// numbers sort like the bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Suffix(u128);
 
@@ -98,7 +99,8 @@ pub(crate) fn split(key: &[u8], suffix_bytes: usize) -> Option<(&[u8], Suffix)> 
 /// The number of trailing rows that are searched linearly.
 const LAST_ROWS: usize = 4;
 
-/// Finds the position or insertion point of a suffix. Starts at the end, because rows mostly arrive in time order.
+/// Like `binary_search`, where `end` returns the suffix of a row. It checks the last rows first, because rows mostly
+/// arrive in time order.
 pub(crate) fn place<R>(rows: &[R], suffix: &Suffix, end: impl Fn(&R) -> &Suffix) -> Result<usize, usize> {
     let older = rows.len().saturating_sub(LAST_ROWS);
     for (at, row) in rows.iter().enumerate().skip(older).rev() {
@@ -129,8 +131,8 @@ pub(crate) fn hash_of(key: &[u8]) -> u64 {
     FxBuildHasher.hash_one(key)
 }
 
-/// Sorts positions by their keys. Most comparisons are between integers, which for windows hold the end of the key and
-/// the time.
+/// Sorts positions by their keys. To make comparisons cheap, it skips the prefix that all keys share and compares the
+/// next 16 bytes as an integer. For window keys, these bytes hold the end of the record key and the time.
 pub(crate) fn sort_by_keys<'k, P: Copy>(positions: &mut [P], key: impl Fn(P) -> &'k [u8]) {
     let Some(first) = positions.first().map(|position| key(*position)) else {
         return;

@@ -7,7 +7,7 @@ use crate::StoreKind;
 /// Length of the segment number that starts a window or session key.
 pub(crate) const PREFIX_BYTES: usize = 8;
 
-/// Returns the length of a row key after the record key, or 0 for unsegmented stores.
+/// Returns the number of bytes that follow the record key in a window or session row key, or 0 for other stores.
 pub(crate) fn suffix_bytes(kind: &StoreKind) -> usize {
     match kind {
         StoreKind::Window { .. } => 12,

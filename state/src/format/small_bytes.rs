@@ -6,10 +6,10 @@ use std::hash::{Hash, Hasher};
 
 /// A key. Most window and session keys fit inline too: segment and times take 20 or 24 bytes.
 pub(crate) type Key = Packed<38>;
-/// A value: counters and sums, with or without a timestamp.
+/// A value. Counters and sums fit inline, with or without a timestamp.
 pub(crate) type Value = Packed<22>;
 
-/// Bytes, up to `N` of them without an allocation. `N` must be below 256.
+/// A byte string that needs no heap allocation for up to `N` bytes. `N` must be below 256.
 #[derive(Clone)]
 pub(crate) enum Packed<const N: usize> {
     /// The length and the bytes.

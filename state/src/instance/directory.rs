@@ -28,7 +28,8 @@ pub(crate) struct Directory {
 }
 
 impl Drop for Directory {
-    /// Closing the file is not enough: a child process that another thread is starting shares the lock until its `exec`.
+    /// Unlocks explicitly. Closing the file is not enough, because a child process that another thread has just forked
+    /// shares the lock until it calls `exec`.
     fn drop(&mut self) {
         if let Err(error) = self.lock.unlock() {
             tracing::warn!(directory = %self.path.display(), %error, "could not unlock the state directory");

@@ -82,7 +82,7 @@ impl StateEngine {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Sets the expected number of open databases, so that those opened from now on share the limits of the process.
+    /// Sets the expected number of open databases. Databases that are opened later divide the process's limits by it.
     #[doc(hidden)]
     #[cfg_attr(
         not(feature = "rocksdb"),
@@ -190,7 +190,7 @@ impl StateEngine {
     /// [`StateError::Locked`] if the task is now in use; [`StateError::Io`].
     pub fn wipe_idle_task(&self, task: &str) -> Result<()> {
         let in_memory = |open: &HashMap<_, _>| open.get(task) == Some(&false);
-        // A task that is open without files does not start to use them before it is closed.
+        // A task that is open only in memory does not use its files, so they can be deleted without its lock.
         let _lock = match self.lock(task, true) {
             Err(_) if in_memory(&self.inner.open.lock().unwrap_or_else(PoisonError::into_inner)) => None,
             lock => Some(lock?),

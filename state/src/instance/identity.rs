@@ -1,10 +1,11 @@
 //! Detects a state directory that was copied or belongs to another cluster.
 //!
-//! A copied directory duplicates the process ID, and two instances with the same ID fence each other. A copy is
-//! recognised by the creation time of the process ID file or, where that is preserved (disk snapshots, container
-//! images), by the host name. A disk that moved to another host looks the same, but a new ID is harmless there.
+//! A copied directory duplicates the process ID, and two instances with the same ID fence each other. A directory
+//! counts as a copy if the creation time of its process ID file has changed. Disk snapshots and container images
+//! preserve that time, so a changed host name counts too. A disk that has only moved to another host then also gets a
+//! new process ID, which is harmless.
 //!
-//! State from another cluster has checkpoints that refer to different changelogs.
+//! State from another cluster is unusable, because its checkpoints are offsets in that cluster's changelogs.
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! Implements `commit_when_idle`: decides when a thread that has run out of input commits before its interval ends.
 //!
-//! A thread has one commit in flight and pauses after each, so slow brokers get fewer and larger commits.
+//! A thread has at most one commit in flight, and pauses after each commit. Slow brokers therefore get fewer and larger
+//! commits. A *round* is one pass of the thread over its tasks.
 
 use std::time::Duration;
 
@@ -19,18 +20,21 @@ use crate::{
 const MIN_PERIOD: Duration = Duration::from_millis(5);
 /// The shortest pause after a commit. The brokers write its transaction markers meanwhile.
 const MIN_PAUSE: Duration = Duration::from_millis(2);
-/// How long beyond the pause a commit waits for repartitioned records. The open transaction of another thread can hide them.
+/// How long after the pause a commit still waits to fetch the records that this thread wrote to its repartition topics.
+/// The wait needs a limit, because an open transaction of another thread can hide those records.
 const READ_BACK_TIMEOUT: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct IdleCommit {
-    /// Whether a record or an async result was processed since the last commit began. Other progress, such as markers
-    /// and punctuations, waits for the interval.
+    /// Whether a record or an async result was processed since the last commit began. Other work, such as a punctuation
+    /// or an ordering marker, does not trigger an idle commit.
     pub(super) has_results: bool,
     began_at: Duration,
     last_duration: Duration,
+    /// The end of the pause after the last commit.
     not_before: Duration,
-    /// The last offsets that the previous commit has written to inputs of this thread, until they have been fetched.
+    /// The input partitions of this thread that the last commit wrote to, each with the last written offset. An entry
+    /// is removed once that offset has been fetched.
     unread: Vec<(TopicPartition, i64)>,
 }
 
@@ -41,16 +45,16 @@ impl IdleCommit {
 
     pub(super) fn committed(&mut self, now: Duration) {
         let duration = now.saturating_sub(self.began_at);
-        // One slow commit, such as the first, must not delay the next.
+        // Use the shorter of the last two commits, so that one slow commit, such as the first, causes no long pause.
         let usual = duration.min(std::mem::replace(&mut self.last_duration, duration));
         self.not_before = (now + MIN_PAUSE.max(usual / 2)).max(self.began_at + MIN_PERIOD);
     }
 }
 
 impl Committer {
-    /// Makes the next idle commit wait for the records that the last commit wrote to this thread's own inputs. Otherwise
-    /// those records would be delayed by a further commit. Little time is lost, because the coordinator rejects the next
-    /// commit anyway until the records are visible.
+    /// Makes the next idle commit wait until the thread has fetched the records that the last commit wrote to its own
+    /// repartition topics. Otherwise these records would miss the next commit. The wait costs little, because the
+    /// transaction coordinator rejects the next commit anyway until the records are visible.
     pub(super) fn await_repartitioned(&mut self, tasks: &TaskManager) {
         if self.cx.config.commit_when_idle {
             let written = |input: &TopicPartition| {
@@ -62,7 +66,7 @@ impl Committer {
         }
     }
 
-    /// Returns whether to commit after a round that did `work`.
+    /// Returns whether the thread should commit now. `work` is the outcome of the round that has just ended.
     pub(in crate::runtime::stream) fn idle_commit_is_due(
         &mut self,
         tasks: &TaskManager,
@@ -85,7 +89,8 @@ impl Committer {
             work.wake_by(*not_before + READ_BACK_TIMEOUT);
             return false;
         }
-        // A thread with many tasks pauses between rounds, so each of its rounds may find a few records.
+        // A thread with many tasks pauses between rounds that find few records. It may then never have an empty round,
+        // so such a pause also counts as idle.
         let is_idle = !work.made_progress || executor.is_paused(now);
         // A thread with a backlog also runs out of records while it waits for a fetch, so check the lag.
         let mut running = tasks.running();

@@ -38,9 +38,9 @@ pub(super) enum CommitPurpose {
 
 /// The thread fails after this many consecutive aborts.
 const MAX_ABORTS: u32 = 20;
-/// The number of aborts over which the backoff grows.
+/// The backoff grows with each consecutive abort, up to this number of aborts.
 const BACKOFF_STEPS: u32 = 10;
-/// The errors of a commit by a member that the group has removed.
+/// The error codes with which a commit fails if the group has removed the member.
 const REMOVED_MEMBER_ERRORS: [i32; 2] = [codes::UNKNOWN_MEMBER_ID, codes::FENCED_MEMBER_EPOCH];
 /// The longest wait during a commit, in case a client misses a wake-up.
 const POLL: Duration = Duration::from_millis(20);
@@ -50,7 +50,7 @@ const COMMIT_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 /// Streams.
 const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The other parts of the thread, which take part in a commit.
+/// The other components of the stream thread, which a commit needs to access.
 pub(super) struct Participants<'a> {
     pub(super) tasks: &'a mut TaskManager,
     pub(super) executor: &'a mut TaskExecutor,
@@ -68,14 +68,15 @@ pub(super) struct Committer {
     overlap: overlap::Overlap,
     next_commit: Duration,
     idle_commit: idle_commit::IdleCommit,
-    /// The number of the instance's commit requests that have been served.
+    /// The value of `StopFlags::commit_request_count` when the last commit began.
     served_commit_requests: u64,
     aborts_in_a_row: u32,
-    /// The identity under which the group rejected the last commit.
+    /// The member ID and epoch of the last failed commit, if it failed because the group had removed the member.
     rejected_as: Option<GroupIdentity>,
-    /// The signature of the last commit. It identifies the commit in the offset metadata if the outcome is unknown.
+    /// The ID of the last commit, which is written to the offset metadata. If the outcome of a commit is unknown, the
+    /// thread reads the offsets back and looks for this ID.
     signature: i64,
-    /// The longest step since the last commit or abort.
+    /// The duration of the longest iteration of the thread's loop since the last commit or abort.
     longest_step: Duration,
 }
 
@@ -136,7 +137,7 @@ impl Committer {
         self.limit.room()
     }
 
-    /// Adds a round to the open transaction.
+    /// Counts the records of a processing round towards the limit of the open transaction.
     pub(super) fn count_round(&mut self, tasks: &mut TaskManager, work: &RoundOutcome, began: Duration) {
         self.limit.add(work.records, self.output.records_sent(), began);
         if self.limit.is_reached() {
@@ -149,6 +150,7 @@ impl Committer {
         self.longest_step = self.longest_step.max(duration);
     }
 
+    /// Returns whether to commit now. `commits_early` is true if `commit_when_idle` calls for a commit.
     pub(super) fn is_due(&self, tasks: &mut TaskManager, now: Now, commits_early: bool) -> bool {
         let mut needed = self.output.in_transaction();
         let mut bytes = 0;
@@ -169,8 +171,9 @@ impl Committer {
         needed && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
     }
 
-    /// Under at-least-once, changelog records are held until their output is acknowledged. This sends them while the
-    /// thread is idle, because a table that is restored to a state behind its output would retract old values twice.
+    /// Sends held changelog records while the thread is idle. Under at-least-once, a changelog record is held until the
+    /// output of the same update is acknowledged. It should not wait for the next commit: after a crash, the restored
+    /// table would be older than its output, and would retract old values a second time.
     pub(super) fn log_held_changes(&self, tasks: &TaskManager, now: Now) -> Result<()> {
         if self.output.accepts_changes(now.elapsed) {
             tasks.running().try_for_each(|task| task.release_sent_changes())?;
@@ -278,9 +281,9 @@ impl Committer {
                 parts.recorder.record_commit(tasks.running(), now);
                 for task in tasks.running_mut() {
                     let positions = self.output.take_positions(task.id());
-                    // A successful commit proves ownership, so record that the local state is complete as of now.
+                    // A successful commit proves that the thread still owns the task, so its state is up to date now.
                     task.graph().state().is_whole_at_ms(now.wall_ms);
-                    // An error leaves `purpose` unchanged, so a pending revocation follows the recovery.
+                    // If this fails, `purpose` stays set, so a pending revocation still runs after the abort.
                     task.committed(positions)?;
                     for (partition, offset) in task.committed_offsets() {
                         self.cx.updater.processed.record_commit(partition, offset);
@@ -295,8 +298,8 @@ impl Committer {
                     wrote |= task.output_acknowledged()?;
                 }
                 if wrote && matches!(self.purpose, CommitPurpose::Revoke(_)) {
-                    // Commit again before revoking, or the next owner would repeat the output of the rows that were
-                    // just deleted.
+                    // Operators may just have deleted the rows whose output is now acknowledged. Commit again before
+                    // revoking, or the next owner would restore these rows and repeat their output.
                     let purpose = std::mem::replace(&mut self.purpose, CommitPurpose::Regular);
                     return self.begin(purpose, parts, now);
                 }
@@ -317,7 +320,7 @@ impl Committer {
         Ok(())
     }
 
-    /// Describes work since the last commit that took long enough to be the reason for an abort.
+    /// Describes the longest step since the last commit, if it was slow enough to explain a transaction timeout.
     fn describe_long_step(&mut self, tasks: &TaskManager) -> Option<String> {
         let (step, timeout) = (
             std::mem::take(&mut self.longest_step),
@@ -333,10 +336,11 @@ impl Committer {
         })
     }
 
-    /// Restarts every task from its last commit. The next heartbeat shows whether it is still assigned.
+    /// Restarts every task from its last commit. The next heartbeat shows whether the tasks are still assigned.
     fn restart_tasks(&mut self, tasks: &mut TaskManager, cause: ClusterError, now: Now) -> Result<()> {
         add(&self.cx.metrics.aborts, 1);
-        // A removed member fails every commit until a heartbeat makes it rejoin, however long that takes.
+        // A member that the group has removed fails every commit until a heartbeat makes it rejoin. That can take long,
+        // so these aborts increase the backoff but never reach `MAX_ABORTS`.
         let rejected_as = self
             .link
             .shared

@@ -1,7 +1,8 @@
 //! Processes records while an exactly-once commit is in flight.
 //!
-//! The tasks stage the store writes of that commit, and the output of later records is held. Both are dropped if the commit
-//! fails, so the thread never depends on more than one unresolved commit.
+//! The store writes of that commit are *staged*: tasks can read them, but they are not in the database yet. The output
+//! of later records is held in memory. If the commit fails, the staged writes and the held output are dropped, so the
+//! thread never depends on more than one unresolved commit.
 
 use super::{CommitPurpose, Committer};
 use crate::{
@@ -11,11 +12,11 @@ use crate::{
     task::Task,
 };
 
-/// Processing overlaps a commit only while the longest step is below the transaction timeout divided by this. Longer
-/// steps could make the transaction expire.
+/// Processing overlaps a commit only while every iteration of the thread's loop takes less than `transaction_timeout /
+/// STEP_TIMEOUT_DIVISOR`. A longer one could delay the commit until the transaction expires.
 const STEP_TIMEOUT_DIVISOR: u32 = 20;
 
-/// The response to an error.
+/// How the thread reacts to an error.
 pub(in crate::runtime::stream) enum Recovery {
     Abort(ClusterError),
     Fail(Error),
@@ -24,8 +25,8 @@ pub(in crate::runtime::stream) enum Recovery {
 #[derive(Default)]
 pub(super) struct Overlap {
     has_begun: bool,
-    /// The recovery from an error in the overlapping work. It is deferred, because the commit in flight may already
-    /// have succeeded.
+    /// Set if processing failed during the commit. The thread reacts only after the commit has ended, because the
+    /// commit may already have succeeded.
     recovery: Option<Recovery>,
 }
 
@@ -44,8 +45,8 @@ impl Committer {
         self.overlap.recovery.take()
     }
 
-    /// Returns whether processing may continue during this commit. That requires a regular commit that is not the first
-    /// after an abort, so that each abort is followed by progress.
+    /// Returns whether processing may continue during this commit. Only a regular commit allows that. The first commit
+    /// after an abort does not, which guarantees that the thread makes progress between two aborts.
     pub(in crate::runtime::stream) fn may_overlap(&self, tasks: &TaskManager) -> bool {
         let config = &self.cx.config;
         let is_plain = matches!(self.purpose, CommitPurpose::Regular) && !tasks.has_preparations();
@@ -64,7 +65,8 @@ impl Committer {
             return Ok(());
         };
         self.overlap.has_begun = true;
-        // Rounds end at `uncommitted_bytes`, so only a single record with a huge output can reach this limit.
+        // `may_overlap` stops processing at `uncommitted_limit`, so only a single record with a huge output can reach
+        // twice that size.
         self.output
             .begin_overlap(commit, self.cx.config.uncommitted_limit().saturating_mul(2));
         tasks.running_mut().try_for_each(Task::stage)

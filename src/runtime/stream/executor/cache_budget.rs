@@ -1,8 +1,9 @@
-//! Bounds the downstream work that waits in the record caches of a thread.
+//! Limits the time that a commit can spend on flushing the record caches of a thread.
 //!
-//! A commit needs empty caches, so it cannot interrupt their flush. Instead, each flush is timed, and the caches hold
-//! no more updates than can be flushed within a fraction of the transaction timeout. The oldest excess updates are
-//! flushed round by round. Cheap work never reaches the budget. A cache that fills before its first flush is sampled.
+//! Flushing a cached update runs the downstream operators, and a commit must wait until all caches are empty. Each
+//! flush is therefore timed, and the caches hold only as many updates as can be flushed within the *budget*, a fraction
+//! of the transaction timeout. If they hold more, the oldest updates are flushed between batches of records. To learn
+//! the cost of a cache that has never been flushed, single updates, called *samples*, are flushed early.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,16 +17,16 @@ use crate::{
     task::Task,
 };
 
-/// A cache of unknown cost flushes one sample for this many updates that wait in its sub-topology.
+/// While the cost of a cache is unknown, it flushes one sample per this many cached updates of its sub-topology.
 const UPDATES_PER_SAMPLE: usize = 64;
 /// The number of flushed updates after which the cost counts as known.
 const SAMPLES: usize = 32;
-/// The maximum weight of earlier measurements, in updates.
+/// Earlier measurements count as at most this many updates in an average, so that the average can still change.
 const MAX_WEIGHT: usize = 1024;
-/// With room for this many updates, the caches are checked after each batch instead of each record.
+/// If this many more updates fit into the budget, the caches are checked after each batch instead of each record.
 const AMPLE_ROOM: usize = 64 * BATCH_RECORDS;
 
-/// Measurements of one cache, shared by the tasks of a sub-topology. They outlive an abort.
+/// The measured cost of flushing one cache, shared by the tasks of a sub-topology. It is kept after an abort.
 #[derive(Clone, Default)]
 struct Cost {
     /// Updates flushed so far.
@@ -34,17 +35,18 @@ struct Cost {
     weight: usize,
     /// Average seconds to flush one update.
     own_seconds: f64,
-    /// Average number of updates that one update adds to each cache of the task.
+    /// For each cache of the task, the average number of updates that it receives when this cache flushes one update.
     downstream_updates: Vec<f64>,
     /// `own_seconds` plus the cost of `downstream_updates`.
     total_seconds: f64,
-    /// Updates in this cache in all tasks.
+    /// The number of updates that this cache holds now, summed over all tasks.
     waiting_updates: usize,
 }
 
 impl Cost {
     fn record(&mut self, updates: usize, seconds: f64, downstream_updates: &[usize], budget: f64) {
-        // The very first update pays for metadata and connections. A long flush shows that the averages are outdated.
+        // Discard the first measurement, which includes metadata requests and connection setup. Also discard the
+        // averages if a flush exceeds the budget, because they are then outdated.
         if self.flushed == 1 || seconds > budget {
             self.weight = 0;
         }
@@ -64,13 +66,13 @@ impl Cost {
     }
 }
 
-/// The budget of one thread. After [`begin_turn`](Self::begin_turn), all calls must be for that task.
+/// The budget of one thread. [`begin_turn`](Self::begin_turn) selects a task, and later calls must pass that task.
 pub(super) struct CacheBudget {
     seconds: f64,
     clock: Arc<dyn CoarseClock>,
     /// The costs by sub-topology, in the order of [`TaskGraph::table_caches`].
     costs: BTreeMap<u32, Vec<Cost>>,
-    /// The current task's part of [`Cost::waiting_updates`].
+    /// For each cache, the updates of the current task that are included in [`Cost::waiting_updates`].
     counted: Vec<usize>,
 }
 
@@ -81,7 +83,7 @@ impl CacheBudget {
             available = available.saturating_sub(config.effective_commit_interval());
         }
         Self {
-            // Use a third of the time. A smaller share would reduce deduplication where it saves the most work. The
+            // Use a third of the time. With less, the caches would deduplicate fewer of the most expensive updates. The
             // rest is reserved for a cache that overflows just before the commit, and for the commit itself.
             seconds: (available / 3).max(LONGEST_ROUND).as_secs_f64(),
             clock,
@@ -137,12 +139,12 @@ impl CacheBudget {
                 .sum::<f64>()
     }
 
-    /// Returns whether the task has to flush before it takes more records.
+    /// Returns whether the task must flush its caches before it processes more records.
     pub(super) fn blocks(&self, task: &Task) -> bool {
         cached_updates(task.graph()) > 0 && task.is_dirty() && self.seconds_left() < 0.0
     }
 
-    /// Returns the number of [`cached_updates`] at which the task must end its batch, if that is within reach.
+    /// Returns the number of [`cached_updates`] at which the task must end its batch, or `None` if there is ample room.
     pub(super) fn limit(&self, task: &Task) -> Option<usize> {
         let left = self.seconds_left().max(0.0);
         let room = self.caches(task).map(|(cache, cost)| match cost.next_sample(cache) {
@@ -188,7 +190,7 @@ impl CacheBudget {
         }
         let work = |(cache, cost): (&TableCache, &Cost)| cache.updates() as f64 * cost.total_seconds;
         let (index, (_, cost)) = filled().max_by(|a, b| work(a.1).total_cmp(&work(b.1)))?;
-        // The estimate is trusted for no more updates than it was measured on.
+        // The estimate may be wrong, so flush at most one update more than the number that has been measured so far.
         (self.seconds_left() < 0.0).then(|| {
             (
                 index,
@@ -221,7 +223,7 @@ impl CacheBudget {
         for (before, after) in downstream_updates.iter_mut().zip(&self.counted) {
             *before = after.saturating_sub(*before);
         }
-        // Measure failed flushes too: one whose transaction timed out is the most important sample.
+        // Measure failed flushes too, because a flush that made the transaction time out matters most.
         let updates = match &result {
             Ok(()) => held.min(most),
             Err(_) => held.saturating_sub(cache.updates()).max(1),

@@ -78,8 +78,8 @@ pub(super) fn fetch(
     Ok(())
 }
 
-/// Returns the result of a fetch if it continues the log that the task has read. Otherwise reassigns the partition at
-/// the task's next offset, and returns `Fetched::Nothing`.
+/// Checks that the partition was not recreated or truncated since the task last read it, and returns `fetched`. If it
+/// was, reassigns the partition at the task's next offset, and returns `Fetched::Nothing`.
 fn check(
     task: &mut Task,
     consumer: &mut dyn Consumer,
@@ -135,7 +135,7 @@ fn offset_rejected(
     Ok(())
 }
 
-/// Waits up to `timeout` for a partition that is unknown to the brokers, because its topic may be being recreated.
+/// Waits up to `timeout` for a partition that is unknown to the brokers. Its topic may be about to be recreated.
 fn wait_for_partition(
     task: &mut Task,
     input: usize,

@@ -1,8 +1,9 @@
-//! Processes tasks in timestamp order if the order of their output affects a downstream operator, such as a window or a
-//! join. A backlog then reaches that operator in the same order as live input would.
+//! Processes the records of several tasks in timestamp order, if the order of their output affects a downstream
+//! operator such as a window or a join. A backlog then reaches that operator in the same order as live input would.
 //!
-//! A record waits only for earlier records: those that are buffered, being fetched, or written by this thread and not yet
-//! read back. The earliest buffered record therefore waits for I/O alone, which rules out a deadlock.
+//! A record waits only for records with earlier timestamps. These may be buffered, being fetched, or written by this
+//! thread to a repartition topic and not yet fetched. The earliest buffered record therefore waits only for I/O, so
+//! there is no deadlock. A *round* is one pass of the thread over its tasks.
 
 use std::{
     cmp::Reverse,
@@ -33,7 +34,7 @@ use crate::{
 /// How long to wait for a fetch if other threads have tasks too. Those threads keep processing, so a longer wait would
 /// make this thread's records late.
 const SHARED_FETCH_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a record may take from its commit to the consumer.
+/// The maximum expected time from the commit of a record until the consumer has fetched it.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
@@ -43,12 +44,13 @@ pub(in crate::runtime::stream) struct Interleaving {
     last_round: Option<Duration>,
 }
 
+/// The state that this thread's tasks of one interleaved sub-topology share.
 struct Group {
     plan: InterleavingPlan,
     sources: Vec<SourceProgress>,
-    /// A task that cannot process yet, and when the group started to wait for such a task.
+    /// A task that is still restoring or migrating, and the time since which the other tasks have been waiting.
     restoring: Option<(TaskId, Duration)>,
-    /// Rotates the tasks, so that none starves when timestamps are equal.
+    /// The number of rounds so far. It rotates the order of the tasks, so that no task starves on equal timestamps.
     rounds: usize,
     /// The stream time of each task when its caches were last flushed.
     flushed_at: BTreeMap<TaskId, i64>,
@@ -104,7 +106,7 @@ impl Interleaving {
             .for_each(|written| written.clear());
     }
 
-    /// Returns the lowest `value` among the sources that feed each source.
+    /// For each source topic, returns the lowest `value` of the source topics upstream of it.
     fn lowest_upstream<T: Ord>(&self, value: impl Fn(&SourceProgress) -> T) -> Vec<Option<T>> {
         let find = |(id, source): &(u32, usize)| self.groups.get(id)?.sources.get(*source);
         let lists = self.groups.values().flat_map(|group| &group.plan.upstream);
@@ -113,8 +115,9 @@ impl Interleaving {
             .collect()
     }
 
-    /// Readers wait for their writers only during a backlog. With live input that would add latency, and a writer whose
-    /// timestamps lag permanently would block the reader's other inputs.
+    /// Decides for each repartition topic whether its readers wait for the upstream tasks. They wait only during a
+    /// backlog. With live input, waiting would add latency, and an upstream task whose timestamps always lag would
+    /// block the reader's other inputs.
     fn begin_round(&mut self, waits: bool, timeouts: Timeouts, now: Duration) {
         if self
             .last_round
@@ -130,6 +133,7 @@ impl Interleaving {
         }
     }
 
+    /// Sets, for each source that waits for upstream tasks, the earliest timestamp that is still pending upstream.
     fn propagate(&mut self) {
         let earliest = self.lowest_upstream(|source| source.earliest);
         for (source, earliest) in self.sources().zip(earliest) {
@@ -139,6 +143,7 @@ impl Interleaving {
 }
 
 impl Group {
+    /// Makes the group wait for `task`, which is not ready yet. The timestamp -1 makes downstream readers wait too.
     fn wait_for(&mut self, task: Option<TaskId>, now: Duration) {
         self.restoring = task.map(|task| (task, self.restoring.map_or(now, |(_, since)| since)));
         let Some((task, since)) = self.restoring else { return };
@@ -221,8 +226,8 @@ impl TaskExecutor {
         Ok((processed, now))
     }
 
-    /// Returns whether tasks wait for each other indefinitely, and the timeouts. Such waiting helps only if this thread
-    /// has all tasks.
+    /// Returns whether tasks wait for each other without a time limit, and the timeouts of empty inputs. An unlimited
+    /// wait helps only if this thread has all tasks of the application.
     fn waiting_policy(&self, manager: &TaskManager) -> (bool, Timeouts) {
         let (config, topology) = (&self.cx.config, &self.cx.topology);
         let has_all_tasks = topology.subtopologies().iter().all(|part| {
@@ -277,7 +282,7 @@ impl InterleavedPass<'_> {
         Ok(())
     }
 
-    /// Processes the records of `tasks` in timestamp order, until one has to wait or the round is over.
+    /// Processes the records of `tasks` in timestamp order, until the next record has to wait or the round is over.
     fn merge(&mut self, tasks: &mut [&mut Task], group: &mut Group, round: &mut Round<'_>) -> Result<usize> {
         let mut awaited = vec![i64::MAX; group.sources.len()];
         let mut heads = BinaryHeap::new();
@@ -329,7 +334,7 @@ impl InterleavedPass<'_> {
         }
         self.caches.begin_turn(task);
         if self.caches.blocks(task) {
-            // The task's regular turn will flush its caches.
+            // `TaskExecutor::work` flushes the caches later in this round.
             return Ok(0);
         }
         let limit = self.caches.limit(task);
@@ -341,8 +346,8 @@ impl InterleavedPass<'_> {
         Ok(records)
     }
 
-    /// Flushes cached updates that could become late before the next task runs. Others are flushed once per commit
-    /// interval of event time, as with live input.
+    /// Flushes a cache immediately if downstream operators could drop its updates as late once another task has run.
+    /// Other caches that feed such operators are flushed once per commit interval of event time, as with live input.
     fn flush_delayed(&mut self, task: &Task, group: &mut Group) -> Result<()> {
         let stream_time = task.graph().stream_time();
         let flushed_at = group.flushed_at.entry(task.id()).or_insert(stream_time);

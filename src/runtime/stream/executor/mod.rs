@@ -1,4 +1,5 @@
-//! The processing *round* of a stream thread, in which each task gets one *turn* to fetch, process and punctuate.
+//! Runs the tasks of a stream thread. A *round* is one pass over the tasks. In a round, each task has one *turn*, in
+//! which it fetches, processes and punctuates.
 
 mod cache_budget;
 mod fetch;
@@ -102,8 +103,8 @@ impl TaskExecutor {
         Ok(Some(self.next_round))
     }
 
-    /// Gives each task one bounded turn, until the round's time is up or `remaining_records` is used up. Also
-    /// returns the time at the end of the round.
+    /// Runs one round, which ends early after `length` or after `remaining_records` records. Returns the outcome of the
+    /// round and the time at its end.
     pub(super) fn work(
         &mut self,
         manager: &mut TaskManager,
@@ -112,7 +113,7 @@ impl TaskExecutor {
         (length, remaining_records): (Duration, usize),
     ) -> Result<(RoundOutcome, Duration)> {
         let (mut work, tasks) = (RoundOutcome::default(), manager.active().len());
-        // Each group of interleaved tasks has a round of its own.
+        // Each interleaved sub-topology runs a separate `Round`, so divide the record limit among all rounds.
         let remaining_records = remaining_records.div_ceil(1 + self.interleaving.groups());
         let bounds = (round::length(length, tasks), remaining_records);
         self.begin_round(manager, now);
@@ -228,8 +229,8 @@ fn serve(consumer: &mut dyn Consumer) -> Result<()> {
     }
 }
 
-/// Returns ranges that cover all tasks, starting after the one that used up the last round, so that a slow task cannot
-/// starve the others.
+/// Returns the ranges of task IDs in the order of their turns. The round starts after the task at which the last round
+/// ran out of time, so that a slow task cannot starve the other tasks.
 fn task_ranges(interrupted_task: Option<TaskId>) -> impl Iterator<Item = (Bound<TaskId>, Bound<TaskId>)> {
     let (first, second) = match interrupted_task {
         Some(id) => ((Excluded(id), Unbounded), Some((Unbounded, Included(id)))),

@@ -1,6 +1,7 @@
-//! Schedules when the tasks of an ordered topology send markers and publish the times they have seen.
+//! Decides when the tasks of a topology with ordered repartition topics report their progress to other tasks.
 //!
-//! A *marker* is a record in a repartition topic by which a task promises its readers that it will send nothing older.
+//! A task reports in two ways. It writes *markers* to repartition topics: records that tell the readers that it will
+//! send nothing older. It also *publishes* the highest timestamp that it has seen, in its offset metadata.
 
 use std::time::Duration;
 
@@ -12,11 +13,11 @@ use crate::{
 };
 
 const MARKER_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum delay of a commit that other tasks wait for, regardless of the commit interval.
+/// If other tasks wait for a commit, it begins within this time, regardless of the commit interval.
 const PUBLISH_WITHIN: Duration = Duration::from_millis(500);
 
 impl TaskExecutor {
-    /// Sends due markers after each round. Returns the deadline for a commit that other tasks are waiting for.
+    /// Sends the markers that are due. Returns the deadline for the next commit, if other tasks are waiting for it.
     pub(in crate::runtime::stream) fn send_due_markers(
         &mut self,
         manager: &mut TaskManager,
@@ -29,10 +30,11 @@ impl TaskExecutor {
         }
         let (shared, config) = (&self.cx.updater.horizon, &self.cx.config);
         let (horizon, since) = (shared.get(), now.elapsed.saturating_sub(self.markers_sent_at));
-        // Readers see a transaction only when it commits, so its markers are written last.
+        // Readers see markers only when their transaction commits, so prefer to write them just before a commit.
         let is_visible_soon =
             !config.exactly_once() || commits_early || manager.is_commit_requested() || now.elapsed >= next_commit;
-        // Markers add every partition to the transaction. With enough slack, no reader is waiting for them.
+        // A marker goes to every partition, which makes a transaction expensive. If the ordering slack covers two
+        // marker intervals, readers do not wait for markers, so an early commit needs no extra ones.
         let are_awaited = self.cx.topology.event_time().ordering_slack() < Some(2 * MARKER_INTERVAL);
         let markers_are_due = match is_visible_soon {
             true => since >= MARKER_INTERVAL || (commits_early && are_awaited),

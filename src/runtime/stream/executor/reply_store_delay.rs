@@ -1,21 +1,21 @@
 //! Under `commit_when_idle`, briefly delays the tasks of a reply store, so that they store replies in batches. A *reply
 //! store* keeps the reply to each request, so that a retry of the request gets the same reply.
 //!
-//! Only retries wait for these tasks, and without the delay each task would add a changelog partition and an offset to
-//! every transaction.
+//! Without the delay, each of these tasks would add a changelog partition and an offset to every transaction. The delay
+//! affects only retries, because the reply to a first attempt is sent before it is stored.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::round::RoundOutcome;
 use crate::{cluster::TaskId, runtime::stream::context::ThreadContext, task::Task};
 
-/// The longest wait. It also delays a retry that has arrived before its result.
+/// The maximum delay. It also applies to a retry that is already waiting in the store for the result of its request.
 const PERIOD_MS: u64 = 50;
 /// The tasks of consecutive partitions resume this far apart.
 const STAGGER_MS: u64 = 9;
 
 pub(super) struct ReplyStoreDelay {
-    /// The topic of retries, by sub-topology.
+    /// For each sub-topology with a reply store, the topic on which retried requests arrive.
     retries: BTreeMap<u32, String>,
     /// When each task resumes. An entry stays until its task has no input, so a backlog is delayed only once.
     resume_at: BTreeMap<TaskId, Duration>,

@@ -1,4 +1,5 @@
-//! Limits the duration of a processing round, which delays commits, group events, punctuations and shutdown.
+//! Limits the duration of a *round*, which is one pass of a stream thread over its tasks. Commits, group events,
+//! punctuations and shutdown all have to wait until the round ends.
 
 use std::time::Duration;
 
@@ -10,21 +11,21 @@ use crate::{
     },
 };
 
-/// The usual length of a round, plus the record in progress. It is far below a commit interval and far above the
-/// overhead of the thread's loop.
+/// The usual time limit of a round. The record in progress is still completed. The limit is far below a commit
+/// interval, and far above the overhead of the thread's loop.
 pub(in crate::runtime::stream) const LONGEST_ROUND: Duration = Duration::from_millis(20);
 
-/// A round visits every task, with or without records. These constants keep that overhead small with many tasks.
+/// A round visits every task, even an idle one. With many tasks, longer rounds and pauses keep that overhead small.
 const LENGTH_PER_TASK: Duration = Duration::from_micros(40);
 const PAUSE_PER_TASK: Duration = Duration::from_micros(15);
 const MANY_TASKS: usize = 64;
 
-/// Returns the length of a round that would take `usual` with few tasks.
+/// Returns the time limit of a round: `usual`, or more if there are many tasks.
 pub(super) fn length(usual: Duration, tasks: usize) -> Duration {
     usual.max(LENGTH_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
 }
 
-/// Returns how long to let records accumulate after a round that found few.
+/// Returns the pause after a round. With many tasks and few records, the thread lets more records accumulate.
 pub(super) fn pause(tasks: usize, records: u64) -> Duration {
     if tasks < MANY_TASKS || records >= 2 * tasks as u64 {
         return Duration::ZERO;
@@ -32,10 +33,10 @@ pub(super) fn pause(tasks: usize, records: u64) -> Duration {
     LONGEST_ROUND.min(PAUSE_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
 }
 
-/// One round of a stream thread.
 pub(super) struct Round<'a> {
     clock: &'a dyn CoarseClock,
     stop: &'a StopFlags,
+    /// The tick count of the coarse clock when this round last read it.
     seen_ticks: u64,
     length: Duration,
     ends_at: Duration,
@@ -89,8 +90,8 @@ impl<'a> Round<'a> {
         !self.is_over
     }
 
-    /// Returns a check like `has_time`, with a full round length counted from now. On a backlog, records use up every
-    /// round, which would otherwise leave time for only one wall-clock timer or expiry per turn.
+    /// Returns a closure like `has_time` that allows a full round length from now. On a backlog, records use up the
+    /// time of every round. Without the extra time, a task would handle only one wall-clock timer or expiry per round.
     pub(super) fn fresh_time_budget(&mut self) -> impl FnMut() -> bool {
         let ends_at = self.at + self.length;
         move || self.has_time() || (self.at < ends_at && !self.stop.requested())
@@ -102,7 +103,6 @@ impl<'a> Round<'a> {
     }
 }
 
-/// The outcome of one round.
 #[derive(Default)]
 pub(in crate::runtime::stream) struct RoundOutcome {
     /// Whether any work was done, in which case there may be more.

@@ -14,7 +14,7 @@ use crate::{
 
 /// The shortest and the longest interval between two lookups of a task's end offsets.
 const LOOKUP_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
-/// Lookups block the thread, so they are limited to about `1 / LOOKUP_SHARE` of its time.
+/// End offset lookups block the thread, so they may take only about `1 / LOOKUP_SHARE` of its time.
 const LOOKUP_SHARE: u32 = 10;
 
 /// Advances the time of a task, and returns whether work is left. `tasks` is the number of tasks of the thread.
@@ -48,7 +48,8 @@ pub(super) fn advance(
         round.has_time();
     }
     task.resume_timers(consumer);
-    // Records that waited for the emission are already buffered, so nothing else would wake the thread.
+    // A task processes no input while its time hook emits results. Its input may already be buffered when the hook
+    // finishes, so no fetch would wake the thread. Report that work is left in that case too.
     let was_emitting = task.graph().is_emitting();
     task.advance_time(now.wall_ms, cx.stop.finished_stages(), || round.can_continue())?;
     Ok((was_emitting || task.graph().is_emitting()) && !task.graph().is_full())

@@ -1,7 +1,8 @@
 //! Writes the rows of a table to its changelog after the source-table optimisation was switched off.
 //!
-//! The task does this before it processes input, with its own producer, so the writes are fenced like any others. They may span many
-//! commits. Until the last one changes the [`TableMarker`], the table is restored from its source topic and the backfill starts over.
+//! The task does this before it processes input. It uses its normal producer, so the writes are fenced. The backfill
+//! may span many commits, and the last commit changes the [`TableMarker`] in the offset metadata, which says where the
+//! table is restored from. If the task restarts earlier, it restores from the source topic and backfills again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,22 +25,24 @@ use crate::{
 const MAX_ATTEMPTS: u32 = 10;
 
 enum Stage {
-    /// Commits the marker first, so that a partly written changelog is never mistaken for a complete one.
+    /// Commits the `TableMarker` first, so that a partly written changelog is never mistaken for a complete one.
     Begin,
     AwaitCommit,
-    /// Logs the rows of the local store, which may have some that retention has deleted from the source topic.
+    /// Logs the rows of the local store. They may include rows that retention has deleted from the source topic.
     Rows(Rows),
     /// Replays the source topic: the changelog of a versioned store needs the history in its original order.
     History,
-    /// Reads what the changelog held before, and deletes the keys that the table no longer has.
+    /// Reads the changelog records from before the backfill, and writes tombstones for keys that the table lacks.
     StaleKeys,
     Done,
 }
 
 struct Backfill {
     replay: Replay,
+    /// The committed offset of the source partition.
     processed: i64,
     changelog: TopicPartition,
+    /// The end offset of the changelog before the backfill began.
     stale_end: i64,
     logger: Rc<TaskCollector>,
     /// The keys whose tombstones were already replayed from the source topic, with their original timestamps.
@@ -56,7 +59,7 @@ pub(super) struct Backfills {
 }
 
 impl Backfills {
-    /// Takes over the source tables of a task that was just built.
+    /// Schedules a backfill for each source table of a newly built task that needs one.
     pub(super) fn begin(&mut self, task: &mut Task, tables: Vec<SourceTable>, logger: &Rc<TaskCollector>) {
         for table in tables {
             task.set_table_marker(&table.replay.partition, table.marker);
@@ -250,7 +253,7 @@ impl Backfill {
     }
 }
 
-/// Passes one batch to `each`. Returns whether `end` is reached, or `None` if nothing has arrived.
+/// Passes one fetched batch to `each`. Returns whether the offset `end` is reached, or `None` if nothing has arrived.
 fn read(
     consumer: &mut dyn Consumer,
     partition: &TopicPartition,

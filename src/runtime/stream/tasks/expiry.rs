@@ -1,11 +1,11 @@
 //! Keeps the offsets of idle partitions from expiring, and makes an expiry detectable.
 //!
-//! A stateless task remembers only its offset, yet its output may be part of the state downstream. Each thread
-//! therefore probes which source partitions of the application have an offset (the *coverage*), and records that in the
-//! metadata of its own offsets.
+//! If the offset of a stateless task expires, the task cannot notice that. Reprocessing its input would still corrupt
+//! the state downstream. Each thread therefore sends *probes*, which are offset fetches, to find out which source
+//! partitions have an offset. It stores this set, the *coverage*, in the metadata of its own offsets.
 //!
-//! Offsets are recommitted only after a successful probe, because a commit would fail during an outage that an idle
-//! application can otherwise survive.
+//! Idle offsets are committed again only after a probe has succeeded. During a broker outage the commit would fail, and
+//! could stop an idle application that would otherwise survive the outage.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,14 +23,13 @@ use crate::{
 };
 
 const RECOMMIT_INTERVAL: Duration = Duration::from_secs(60);
-/// A probe reads the offsets of this many partitions at the start of each topic, and as many after those that are covered.
+/// A probe fetches the offsets of this many partitions from partition 0, and of this many after the covered partitions.
 const PROBED_PARTITIONS: i32 = 32;
 
-/// The probes of one thread.
 pub(super) struct OffsetExpiry {
-    /// The ID of each source topic, and the number of its leading partitions that have had an offset.
+    /// The coverage: for each source topic, its ID and a count `n`. Partitions `0..n` have had a committed offset.
     covered: BTreeMap<Arc<str>, (Option<LogId>, i32)>,
-    /// The probe in flight, and whether a recommit follows it.
+    /// The request ID of the probe in flight, and whether idle offsets are committed again after its response.
     probe: Option<(RequestId, bool)>,
     probe_at: Duration,
     backoff: Duration,

@@ -1,7 +1,8 @@
-//! Runs the [`KeyMigration`] of a task, and its [`Mover`] if it has one, before it processes input or serves queries.
+//! Converts the stored keys of a task after their encoding has changed, before it processes input or serves queries.
+//! [`KeyMigration`] rewrites the keys. If they now belong to other partitions, a [`Mover`] also sends the rows there.
 //!
-//! Rows move through the task's own producer, so the writes are fenced, and standby replicas follow them. A marker in the
-//! committed offsets says that all keys were checked; later owners of the task then check only a sample.
+//! Rows are written with the task's own producer, so the writes are fenced and reach standby replicas. The flag
+//! `keys_checked` in the offset metadata says that all keys were checked. Later owners then check only a sample.
 
 use super::{TaskManager, slot::Slot};
 use crate::{
@@ -19,17 +20,20 @@ use crate::{
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
+    /// Checks a sample of the keys, if an earlier owner has checked them all.
     Sample,
-    /// Commits the removal of the marker before keys change. Otherwise the next owner would check only a sample, which
-    /// cannot reveal an interrupted migration. Without the marker, the next start also looks for misplaced rows.
+    /// Commits `keys_checked = false` before any key changes. Otherwise the next owner would check only a sample, and
+    /// could miss an interrupted migration. Without the flag, the next start also looks for rows in wrong partitions.
     Unmark,
+    /// Checks all keys.
     Check,
+    /// Rewrites the keys that have an old encoding.
     Move,
     /// Commits, then reopens the task, because processors may have read its stores in `init`.
     Reopen,
-    /// The keys are current, and rows move between partitions.
+    /// The keys have the current encoding, and the `Mover` sends rows to other partitions.
     Transfer,
-    /// Waits for the checks of the thread's downstream tasks, so that it sends no record to a wrong partition.
+    /// Waits until the thread's downstream tasks are checked, so that no record is sent to a wrong partition.
     Checked,
 }
 
@@ -38,14 +42,14 @@ pub(super) struct PendingKeyMigration {
     migration: KeyMigration,
     stage: Stage,
     view: Option<CommittedView>,
-    /// The sub-topologies whose rows are placed by the keys that this task writes.
+    /// The sub-topologies that read this task's output, and whose stores are partitioned by its keys.
     downstream: Vec<u32>,
     /// The task's mover, and the input partitions of all tasks that take part in the move.
     mover: Option<(Mover, Vec<TopicPartition>)>,
-    /// Whether rows are shared between partitions. Only the marker shows that they were copied, so it must be
-    /// committed, or every start would request another move.
+    /// Whether a store has rows that a move copies to every partition. Only `keys_checked` shows that this was done, so
+    /// the flag must be committed. Otherwise every start would request another move.
     has_shared_rows: bool,
-    /// Whether the task processes the input from before a move.
+    /// Whether the task is processing the records that were repartitioned before the move was requested.
     pub(super) is_draining: bool,
 }
 
@@ -90,7 +94,7 @@ impl PendingKeyMigration {
 }
 
 impl TaskManager {
-    /// Takes over a task that was just built. Returns its view if the task can start immediately.
+    /// Starts checking the keys of a newly built task. If no check is needed, returns `view` for queries to use.
     pub(super) fn check_keys(&mut self, task: &mut Task, view: Option<CommittedView>) -> Option<CommittedView> {
         let mover = self.mover_of(task);
         let (topology, application_id, id) = (&self.cx.topology, &self.cx.config.application_id, task.id());

@@ -1,6 +1,6 @@
-//! Migrates a task whose state was written under other settings, after any key migration and changelog backfill. The
-//! task may have to *back-fill* a new operator with the rows of its table, emit results that a shorter retention has
-//! expired, or rank its `top_n` lists again.
+//! Migrates a task whose state was written by another version of the topology. This runs after any key migration and
+//! changelog backfill. The task may have to send the existing rows of a table to a new operator (a *back-fill*), emit
+//! window results that a shorter retention would drop, or rank its `top_n` lists again.
 //!
 //! A migration needs the task to be opened in a special mode, so the task commits and is reopened before and after it.
 //! The progress is part of the task's commits, so any later owner continues it.
@@ -27,9 +27,9 @@ const BACKFILL_STEP: Duration = Duration::from_millis(20);
 enum OpenMode {
     #[default]
     Plain,
-    /// With a retention that covers these expired results, so that the task emits them normally.
+    /// Extends the retention of the stores to cover these expired results, so that the task emits them normally.
     Retaining(Vec<ExpiredResults>),
-    /// Only to send the rows of its tables to new operators.
+    /// Only sends the rows of its tables to new operators, and processes no input.
     Backfilling,
     /// Like `Plain`, but its `top_n` lists are not current yet.
     Reranking,
@@ -38,7 +38,7 @@ enum OpenMode {
 #[derive(Default)]
 struct Migration {
     mode: OpenMode,
-    /// Set while the task commits before it is reopened.
+    /// The mode in which the task is reopened. It is set while the task commits before that.
     next: Option<OpenMode>,
 }
 
@@ -83,7 +83,7 @@ impl Migrations {
         }
     }
 
-    /// Returns the results that the task's stores must retain when it is opened.
+    /// Returns the expired results for which the retention of the task's stores is extended when it is opened.
     pub(super) fn retained(&self, id: TaskId) -> Vec<ExpiredResults> {
         match self.0.get(&id).map(|migration| &migration.mode) {
             Some(OpenMode::Retaining(results)) => results.clone(),
@@ -112,7 +112,8 @@ impl TaskManager {
         let needs_backfill = plan_backfill(task, &self.backfills.stores(id), &self.cx)?;
         let mut mode = self.migrations.0.remove(&id).unwrap_or_default().mode;
         let mut expired = task.graph().expired_results();
-        // A move starts with the old input, and both migrations must precede any input.
+        // Moving rows between partitions begins by processing pending input. A back-fill and expired results must both
+        // come before any input, so neither can be combined with a move.
         if task.move_phase().is_some() && (needs_backfill || !expired.is_empty()) {
             let message = "rows must move between partitions, and the deployment also adds an operator to a table or \
                 shortens a retention";
@@ -182,7 +183,7 @@ impl TaskManager {
     }
 }
 
-/// Returns whether the task needs a back-fill, and fails if that cannot be exact.
+/// Returns whether the task needs a back-fill. Fails if the back-fill cannot produce the correct state.
 fn plan_backfill(task: &Task, replayed: &[Arc<str>], cx: &ThreadContext) -> Result<bool> {
     let obstacles = cx
         .topology
@@ -216,8 +217,8 @@ fn backfill(task: &mut Task, cx: &ThreadContext) -> Result<bool> {
     Ok(task.graph().needs_backfill())
 }
 
-/// Returns the highest value of the metadata entry `name` among the offsets of a topic. An offset without that entry
-/// counts with its partition time.
+/// Returns the highest value of the metadata entry `name` among the offsets of a topic. For an offset without that
+/// entry, the partition time in its metadata is used instead.
 fn highest_metadata_value(offsets: &[OffsetToCommit], topic: &str, name: &str) -> Option<i64> {
     let mark = |offset: &OffsetToCommit| {
         let metadata = CommittedMetadata::decode(&offset.metadata);

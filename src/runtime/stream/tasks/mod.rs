@@ -43,7 +43,7 @@ use crate::{
     task::{Output, Task, task_name},
 };
 
-/// The memory for records that an ordered topology holds, beyond which they go to disk.
+/// The memory for records that wait for their turn in an ordered topology. Further records are spilled to disk.
 const HELD_IN_MEMORY_BYTES: usize = 16 << 20;
 
 /// Owns the tasks of a thread and the consumer of their input.
@@ -160,7 +160,7 @@ impl TaskManager {
             && !self.migrations.has_unemitted_results()
     }
 
-    /// Returns whether a task waits for a commit of its own: of its start positions, a migration or a back-fill.
+    /// Returns whether any task must still commit its start offsets, or complete a migration or a backfill.
     pub(super) fn has_preparations(&self) -> bool {
         !self.starts.waiting.is_empty()
             || !self.key_migrations.is_empty()

@@ -23,7 +23,7 @@ use crate::{
     task::{LoggedStore, Task, TaskCollector, TaskParts, order::Stamper, task_name},
 };
 
-/// The offset fetch request in flight, if any.
+/// The ID of the offset fetch in flight, if any, and the tasks that wait for its response.
 pub(super) type OffsetFetch = Option<(RequestId, Vec<TaskId>)>;
 
 impl TaskManager {
@@ -138,7 +138,8 @@ impl TaskManager {
                 self.starts.waiting.push((opened.ticket, opened.task, task));
                 Ok(())
             }
-            // Another owner may have committed after the offsets were read. Reading them again rules that out.
+            // An offset seems lost, but another owner may have committed it after the fetch. Open the task once more,
+            // which fetches the offsets again, before reporting the loss.
             Err(e)
                 if wanted
                     && e.kind() == ErrorKind::OffsetsLost
@@ -152,7 +153,8 @@ impl TaskManager {
                     .inspect_err(|_| self.restart_task(opened.task))?;
                 let view = task.database.view();
                 self.starts.suspected_offset_loss.remove(&opened.task);
-                // Operators read their stores while they are built. After an error that the thread survives, the task starts over.
+                // Operators read their stores while they are built, which can fail. The task is then opened again, in
+                // case the thread survives the error.
                 let mut task = self
                     .build(opened.task, task, now)
                     .inspect_err(|_| self.restart_task(opened.task))?;

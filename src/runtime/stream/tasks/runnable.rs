@@ -9,7 +9,7 @@ use crate::{
     task::Task,
 };
 
-/// The tasks, borrowed separately from their consumer and from what may block them.
+/// Separate borrows of the fields of a `TaskManager`, so that a caller can use the tasks and the consumer together.
 pub(in crate::runtime::stream) struct Runnable<'a> {
     pub(in crate::runtime::stream) slots: Slots<'a>,
     pub(in crate::runtime::stream) consumer: &'a mut dyn Consumer,
@@ -46,13 +46,13 @@ impl Preparations<'_> {
         self.key_migrations.contains_key(&id)
     }
 
-    /// Returns whether a key migration blocks a task's input. Before its rows move, a task still processes the records
-    /// from before the move request.
+    /// Returns whether a key migration blocks a task's input. It does not while the task processes the records that
+    /// were repartitioned before the rows were requested to move to other partitions.
     pub(in crate::runtime::stream) fn is_blocked_by_keys(&self, id: TaskId) -> bool {
         self.key_migrations.get(&id).is_some_and(|pending| !pending.is_draining)
     }
 
-    /// Returns whether a task takes no input until it has migrated to changed operators.
+    /// Returns whether a task must not process input until its state has been migrated to a changed topology.
     pub(in crate::runtime::stream) fn is_blocked_by_operators(&self, id: TaskId) -> bool {
         self.migrations.blocks(id)
     }
@@ -61,7 +61,7 @@ impl Preparations<'_> {
         self.backfills.is_pending(id)
     }
 
-    /// Advances the back-fill of a task, if it has one, and returns whether it made progress.
+    /// Advances the changelog backfill of a task. Returns whether it made progress, or `None` if there is no backfill.
     pub(in crate::runtime::stream) fn step_backfill(
         &mut self,
         task: &mut Task,

@@ -4,9 +4,9 @@ use crate::task::{Phase, Task};
 
 /// A task in one of its phases.
 pub(super) enum Slot {
-    /// Its committed offsets are not known yet.
+    /// The task is assigned, but its committed offsets are not known yet.
     Created,
-    /// Being restored by the state updater, under this ticket.
+    /// The state updater is restoring the task. The number is the `ticket` that identifies the `OpenRequest`.
     Restoring(u64),
     Running(Box<Task>),
 }

@@ -1,7 +1,8 @@
-//! Commits the start positions of new inputs before their tasks are built, and reopens tasks whose input was replaced.
+//! Commits the start offset of an input that has no committed offset, before its task is built. Also reopens tasks
+//! whose input topic may have been recreated.
 //!
-//! Without that commit, a crash would make `OffsetReset::Latest` skip records, and would leave state without offsets, which looks
-//! like expired offsets.
+//! Without that commit, a restart after a crash would apply `OffsetReset::Latest` again and skip records. The task
+//! would also have state but no offsets, which looks as if its offsets had expired.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +19,11 @@ use crate::{
 /// Restored tasks that wait for the commit of their start positions.
 #[derive(Default)]
 pub(super) struct StartOffsets {
-    /// The waiting tasks, each with its ticket.
+    /// The waiting tasks. The number is the *ticket*, which identifies one attempt to open a task.
     pub(super) waiting: Vec<(u64, TaskId, OpenedTask)>,
     /// Tasks whose offsets are being read a second time.
     confirming: Vec<(u64, TaskId, OpenedTask, RequestId)>,
+    /// Whether the commit in flight is a commit of start offsets.
     in_flight: bool,
     /// Tasks that seemed to have lost an offset at the last attempt to open them.
     pub(super) suspected_offset_loss: BTreeSet<TaskId>,
@@ -36,9 +38,9 @@ pub(in crate::runtime::stream) enum RequiredCommit {
 }
 
 impl TaskManager {
-    /// Fetches a task's offsets again, because they were read before its topic IDs. If a topic was recreated in
-    /// between, an offset without an ID would be mistaken for one of the new topic. Brokers delete offsets with their
-    /// topic, so an offset that still exists belongs to the current ID.
+    /// Fetches a task's offsets again, because the first fetch came before the lookup of its topic IDs. If a topic was
+    /// recreated in between, an old offset without a topic ID would be applied to the new topic. Brokers delete the
+    /// offsets of a deleted topic, so an offset that the second fetch still finds belongs to the current topic.
     pub(super) fn confirm_offsets(&mut self, ticket: u64, task: TaskId, opened: OpenedTask) {
         let request = self
             .offsets
@@ -66,7 +68,7 @@ impl TaskManager {
         }
     }
 
-    /// Queues the task again, so that it is built like any other, or closed if its ticket is outdated.
+    /// Passes the task to `task_opened` again, which builds it, or closes it if its ticket is outdated.
     fn requeue_opened(&self, ticket: u64, task: TaskId, opened: OpenedTask) {
         // The send cannot fail, because this thread owns the receiver.
         let _never = self.opened.0.send(Opened {
@@ -103,7 +105,7 @@ impl TaskManager {
         has_starts.then(|| RequiredCommit::StartOffsets(offsets.collect()))
     }
 
-    /// Returns true if the outcome is a successful commit of start positions, in which running tasks had no part.
+    /// Returns true if `outcome` is a successful commit of start offsets. Such a commit does not affect running tasks.
     pub(in crate::runtime::stream) fn finish_start_offsets_commit(&mut self, outcome: &Outcome, now: Now) -> bool {
         if !std::mem::take(&mut self.starts.in_flight) {
             return false;

@@ -1,6 +1,6 @@
-//! Connects the [`Mover`] of a task to its stream thread, and fetches the offsets that show the progress of other
-//! tasks. A mover sends the rows whose keys now hash to another partition to the changelog of that partition, under
-//! *staged* keys that the receiving task then merges into its store.
+//! Moves rows between tasks after a new key encoding has changed their partitions. The [`Mover`] of a task writes each
+//! such row to the changelog of its new partition, under a temporary *staged* key. The receiving task then merges the
+//! row into its store. Tasks wait for each other by fetching each other's committed offsets.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::{
     task::{CommittedInput, MovePhase, Task, task_name},
 };
 
-/// The committed offsets of the sub-topologies whose tasks wait for each other.
+/// The committed offsets of all tasks that take part in a move. Their metadata shows the progress of each task.
 #[derive(Default)]
 pub(super) struct PeerOffsets {
     request: Option<(RequestId, Vec<TopicPartition>)>,
@@ -41,7 +41,8 @@ impl PeerOffsets {
 }
 
 impl TaskManager {
-    /// Builds the operators of a task. While its stores can have staged keys, no processor may read them.
+    /// Builds the operators of a task. From `MovePhase::Send` on, its stores can contain staged keys that no processor
+    /// may read, so the processors are not initialized.
     pub(super) fn build_graph(
         &self,
         id: TaskId,
@@ -54,7 +55,7 @@ impl TaskManager {
         }
     }
 
-    /// Empties the stores that cannot take part in a move, because their rows would be in the wrong partition.
+    /// Empties the stores that have no changelog. Their rows cannot be moved, and would be in the wrong partition.
     pub(super) fn discard_unlogged(&self, id: TaskId, task: &mut OpenedTask) -> Result<()> {
         let is_merging = MovePhase::of_inputs(&task.inputs) == Some(MovePhase::Merge);
         let stores = self
@@ -79,7 +80,7 @@ impl TaskManager {
     /// Returns the mover of a task that was just built, and the input partitions of all tasks that it waits for.
     pub(super) fn mover_of(&mut self, task: &Task) -> Option<(Mover, Vec<TopicPartition>)> {
         task.move_phase()?;
-        // Earlier responses may be from an earlier move.
+        // Discard the fetched offsets and the request in flight, because they may describe an earlier move.
         if let Some((request, _)) = std::mem::take(&mut self.peers).request {
             self.offsets.cancel(request);
         }

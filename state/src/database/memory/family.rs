@@ -14,7 +14,7 @@ use crate::database::{Checkpoint, KeyRange, RawRow, directed};
 use crate::format::small_bytes::{Key, Value};
 
 pub(super) const SHARDS: usize = 64;
-/// Selects the shard from the middle bits of the hash, because the table uses the lowest and highest.
+/// The shard is selected by the middle bits of the hash, because each `HashMap` uses the lowest and highest bits.
 const SHARD_SHIFT: u32 = 40;
 
 pub(super) type Hasher = BuildHasherDefault<FxHasher>;
@@ -24,7 +24,7 @@ type Shard = HashMap<Key, Value, Hasher>;
 enum Rows {
     /// Rows indexed by their whole key.
     Single(Vec<Shard>),
-    /// Windows and sessions.
+    /// Window and session rows, grouped by their record key.
     Grouped(Grouped),
 }
 
@@ -42,7 +42,7 @@ pub(super) fn shard_of(key: &[u8]) -> usize {
 }
 
 impl Family {
-    /// `suffix_bytes` is the length of a row key after the record key, or 0.
+    /// `suffix_bytes` is the length of the window or session times at the end of a row key, or 0 for other stores.
     pub(super) fn new(suffix_bytes: usize) -> Self {
         Self {
             rows: match Grouped::new(suffix_bytes) {

@@ -1,5 +1,5 @@
-//! In-memory window and session rows, grouped by key and sorted by time. A put takes one lookup, and a read visits no
-//! rows of other keys.
+//! In-memory window and session rows. A row key consists of a *group* (segment number and record key) and a *suffix*
+//! (the times). The rows of a group are stored together, so a put takes one lookup and a read visits no other group.
 use std::collections::HashMap;
 use std::ops::Bound;
 
@@ -85,7 +85,7 @@ impl Grouped {
         let Some((group, suffix)) = split(key, self.suffix_bytes) else {
             return false;
         };
-        // An empty group stays until its segment expires, because a growing session is removed and reinserted.
+        // Keep an empty group until its segment expires. A session that grows is removed and then inserted again.
         let rows = self
             .shards
             .get_mut(shard_of(group))

@@ -1,4 +1,4 @@
-//! A non-persistent database.
+//! A non-persistent database. A *family* holds the rows of one store, and a *note* is a named metadata entry.
 mod family;
 mod grouped;
 
@@ -11,7 +11,6 @@ use crate::format::small_bytes::{Key, Value};
 use crate::format::suffix_bytes;
 use crate::{Result, StoreSpec};
 
-/// An in-memory database with one family of rows per store.
 #[derive(Clone)]
 pub(crate) struct MemoryDatabase {
     families: Vec<Family>,
@@ -19,7 +18,7 @@ pub(crate) struct MemoryDatabase {
 }
 
 impl MemoryDatabase {
-    /// Creates families that are not grouped by window or session. This affects only speed.
+    /// Creates empty families. Unlike `of`, it does not group window and session rows, which affects only speed.
     pub(crate) fn new(families: usize) -> Self {
         Self {
             families: vec![Family::new(0); families],

@@ -23,7 +23,7 @@ pub(super) fn is_behind<'a>(database: &DB, mut families: impl Iterator<Item = &'
         let files = property(database, family, "rocksdb.num-files-at-level0");
         files >= PAUSE_AT_FILES || waiting_memtables(database, family) >= PAUSE_AT_MEMTABLES
     });
-    // Background work that has failed never catches up. The next write reports the error.
+    // After a background error, the backlog never clears. Do not pause then, so that the next write reports the error.
     is_behind && property(database, "default", "rocksdb.background-errors") == 0
 }
 

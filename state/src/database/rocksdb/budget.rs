@@ -1,4 +1,4 @@
-//! Resources shared by all databases of a process, and the options that limit each one's share.
+//! The memory, open files and disk space that the databases of a process share, and the resulting RocksDB options.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -16,20 +16,20 @@ const MIB: usize = 1 << 20;
 const MEMTABLE_BYTES: usize = 16 * MIB;
 /// The arena block size, which is the minimum that a non-empty memtable allocates.
 const ARENA_BYTES: usize = 64 << 10;
-/// A memtable's Bloom filter is a tenth of its size.
+/// The size of a memtable divided by the size of its Bloom filter.
 const FILTER_PART: usize = 10;
 /// Uses one insert hint for all rows of a memtable.
 const HINTS: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.0";
 /// Disables preallocation, which reserves tens of megabytes on disk for each database's log and manifest.
 const NO_PREALLOCATION: &str = "allow_fallocate=false";
-/// The disk space for all write-ahead logs, and its bounds for one database.
+/// The disk space for all write-ahead logs, followed by the minimum and maximum for one database.
 const WAL_BYTES: usize = 1024 * MIB;
 const WAL_BYTES_PER_DATABASE: (usize, usize) = (MIB, 64 * MIB);
 const BLOCK_BYTES: usize = 4096;
-/// The number of files compacted at once for short-lived rows. Most expire before a second compaction, and few are
-/// read.
+/// The number of level 0 files that triggers a compaction in a stream-stream join store. Its rows are short-lived: most
+/// expire before a second compaction, and few are ever read.
 const SHORT_LIVED_COMPACTION_TRIGGER: i32 = 8;
-/// Few short-lived rows reach a level where compression pays off.
+/// The compression of each level in such a store. Few of its rows live long enough for compression to pay off.
 const SHORT_LIVED_COMPRESSION: [DBCompressionType; 3] =
     [DBCompressionType::None, DBCompressionType::None, DBCompressionType::Lz4];
 
@@ -48,7 +48,7 @@ impl Budget {
         let memory_bytes = memory_bytes - row_cache_bytes(memory_bytes);
         let write_bytes = memory_bytes / 2;
         Self {
-            // A HyperClockCache does not split into shards that are smaller than a filter block.
+            // Unlike an LRU cache, a HyperClockCache is not split into shards that may be too small for a filter block.
             cache: Cache::new_hyper_clock_cache(memory_bytes - write_bytes, 0),
             write_memory: WriteMemory::new(write_bytes, memtable_limit(write_bytes)),
             write_bytes,
@@ -74,7 +74,7 @@ impl Budget {
         options.create_missing_column_families(true);
         let (least, most) = WAL_BYTES_PER_DATABASE;
         options.set_max_total_wal_size((WAL_BYTES / databases).clamp(least, most) as u64);
-        // One flush thread and two for compactions, so that small ones continue during a full merge.
+        // One flush thread and two compaction threads, so that small compactions continue during a full one.
         options.set_max_background_jobs(3);
         // Syncing a large file at once, or deleting it on a stream thread, would delay commits by seconds.
         options.set_bytes_per_sync(MIB as u64);
@@ -84,9 +84,10 @@ impl Budget {
         options
     }
 
-    /// Opens the account of a database with these families, and returns the options of its stores.
+    /// Registers a database with the memtable budget. Returns its `Account`, and the options of each of its stores.
     pub(super) fn of_stores(&self, families: Vec<String>, specs: &[StoreSpec]) -> (Arc<Account>, Vec<Options>) {
-        // Sized for a store's memtable when all stores are busy. A larger memtable only gets more false positives.
+        // Size the Bloom filter for the memtable that a store gets when all stores are busy. If the memtable grows
+        // larger, the filter only has more false positives.
         let usual_bytes =
             memtable_limit(self.write_bytes).min(self.write_bytes / (self.databases() * specs.len()).max(1));
         let filter_bytes = usual_bytes / FILTER_PART;
@@ -109,7 +110,8 @@ impl Budget {
         (account, options)
     }
 
-    /// Returns twice the memtable limit, so that RocksDB never starts a flush itself. It would not report that flush.
+    /// Returns twice the memtable limit, so that RocksDB never starts a flush itself. `WriteMemory` would not learn of
+    /// such a flush, and would keep counting the flushed bytes.
     fn write_buffer_bytes(&self) -> usize {
         2 * memtable_limit(self.write_bytes)
     }
@@ -154,8 +156,8 @@ fn options_from(text: &str) -> Options {
     options.unwrap_or_default()
 }
 
-/// Returns whether rows are long-lived. The other stores are queues, whose reads must skip tombstones, and leveled
-/// compaction drops those sooner.
+/// Returns whether the rows of a store are long-lived, which suits universal compaction. The other stores are queues.
+/// Their reads must skip tombstones, and leveled compaction removes tombstones sooner.
 fn has_long_lived_rows(kind: &StoreKind) -> bool {
     matches!(
         kind,
@@ -163,8 +165,9 @@ fn has_long_lived_rows(kind: &StoreKind) -> bool {
     )
 }
 
-/// Merges files of similar size, and all files once the newer ones are twice as large as the oldest. Flushes are small
-/// because all stores share the write buffers, so leveled compaction would rewrite a whole level for a few of them.
+/// Merges files of similar size, and merges all files once the newer files are twice as large as the oldest. All stores
+/// share the write buffers, so flushed files are small. Leveled compaction would rewrite a whole level for a few of
+/// them.
 fn use_universal_compaction(options: &mut Options) {
     let mut universal = UniversalCompactOptions::default();
     universal.set_size_ratio(50);

@@ -1,11 +1,12 @@
-//! The prefix extractor that lets RocksDB skip SST files without windows or sessions of a key. The prefix, or *head*,
-//! of each row is added to the Bloom filters along with the whole key.
+//! The prefix extractor that lets RocksDB skip the SST files that have no window or session of a record key. A row key
+//! consists of a segment number, the record key and the times. Its prefix, or *head*, is added to the Bloom filters
+//! along with the whole row key.
 //!
-//! IMPORTANT: rows with the same head must be contiguous. When a filter skips a file, RocksDB does not continue with
-//! the next file if that starts with another head, so later rows would be missed. Stripping a fixed-length suffix does
-//! not work, because rows of longer keys sort between those of shorter ones. Instead, the head ends with the first
-//! bytes that look like a timestamp. If these are inside the record key, several keys share the head and the filters
-//! skip less.
+//! IMPORTANT: rows with the same head must be contiguous. When a filter skips a file and the next file starts with
+//! another head, RocksDB ends the scan, so it would miss later rows. The head therefore cannot be the row key without
+//! its times: the rows of a longer record key can sort between two rows of a shorter record key. Instead, the head ends
+//! with the first bytes that look like a timestamp. If such bytes occur inside the record key, several record keys
+//! share one head, and the filters skip fewer files.
 use std::ops::Bound;
 
 use rocksdb::SliceTransform;
@@ -13,7 +14,7 @@ use rocksdb::SliceTransform;
 use crate::database::KeyRange;
 use crate::format::PREFIX_BYTES;
 
-/// Identifies the rule. RocksDB ignores filters that were built under another name.
+/// The name of this prefix extractor. RocksDB ignores prefix filters that were built under another name.
 const NAME: &str = "millstream.heads.1";
 /// The first bytes of millisecond timestamps from November 2004 to September 2039.
 const TIME: [u8; 3] = [0, 0, 1];

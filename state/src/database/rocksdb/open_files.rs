@@ -4,10 +4,11 @@
 const RESERVED: usize = 256;
 /// The file descriptors for a database's logs, lock, manifest and directories.
 const FIXED: usize = 8;
-/// The bounds of one database's share: RocksDB's minimum, and a maximum that is rarely reached.
+/// The minimum and maximum `max_open_files` of a database. RocksDB requires the minimum; the maximum is rarely reached.
 const PER_DATABASE: (usize, usize) = (20, 512);
 
-/// Raises the soft limit to the hard one, as the JVM does, and returns it. The usual soft limit suffices for only 100 tasks.
+/// Raises the soft limit to the hard limit, as the JVM does, and returns the new limit. The usual soft limit suffices
+/// for only 100 tasks.
 #[cfg(unix)]
 pub(super) fn raise_limit() -> usize {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -18,7 +19,7 @@ pub(super) fn raise_limit() -> usize {
         let current = Some(*to);
         *to > soft && setrlimit(Resource::Nofile, Rlimit { current, ..limit }).is_ok()
     };
-    // macOS reports no hard limit, but rejects high soft ones.
+    // macOS reports no hard limit, but rejects a high soft limit, so try a lower value second.
     let wanted = [1 << 20, 10_240].map(|wanted| limit.maximum.unwrap_or(u64::MAX).min(wanted));
     usize::try_from(wanted.into_iter().find(raise).unwrap_or(soft)).unwrap_or(usize::MAX)
 }

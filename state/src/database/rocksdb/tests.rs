@@ -8,7 +8,7 @@ use crate::{StoreBackend, StoreKind};
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
 const SEGMENTS: [i64; 4] = [0, 1, 40_808, 40_809];
-/// The start of the first segment, a time far too early for its segment number, and times in 2025.
+/// A time for each of `SEGMENTS`: zero, a time that is far too early for its segment, and two times in 2025.
 const TIMES: [i64; 4] = [0, 100_000, 1_762_905_600_000, 1_762_948_800_000];
 
 /// A window store and a session store, with key suffixes of 12 and 16 bytes.
@@ -68,7 +68,7 @@ fn row_key(family: usize, group: &[u8], time: i64) -> Vec<u8> {
     [group, &time.to_be_bytes(), &behind].concat()
 }
 
-/// A database with its model and its directory.
+/// A database, and for each store a sorted map of the rows that it should contain.
 struct Fixture {
     database: Option<RocksDatabase>,
     models: [Model; 2],
@@ -271,7 +271,8 @@ fn reads_match_sorted_map_across_sst_files() {
     }
 }
 
-/// The SST file where the key's rows would start has none of them, and the next file starts with a row of a longer key.
+/// The scan for a key starts in an SST file that has no row of that key. The next file starts with a row of a longer
+/// key, and the wanted row comes after it.
 #[test]
 fn row_after_longer_key_is_found_in_later_sst_file() {
     let (mut fixture, mut rng) = (Fixture::new(), Rng(7));
@@ -283,7 +284,7 @@ fn row_after_longer_key_is_found_in_later_sst_file() {
         keys.iter().for_each(|key| batch.put(0, key, &[], &rng.value(300)));
         Ok(())
     };
-    // Compaction would move a single file without rewriting it.
+    // Write the rows twice, because compaction would move a single file without splitting it.
     for compact in [false, true] {
         fixture.database.as_mut().unwrap().apply(fill).unwrap();
         fixture.flush(compact);
@@ -347,7 +348,7 @@ fn a_backlog_of_compactions_is_reported_instead_of_blocking_writes() {
         files += 1;
         assert!(files <= 40, "no backlog is reported");
     }
-    // RocksDB applies its limits only while it compacts.
+    // RocksDB applies its write stall limits only while automatic compactions are enabled.
     set(&fixture, &[("disable_auto_compactions", "false")]);
     let database = &fixture.database().database;
     for stall in ["rocksdb.is-write-stopped", "rocksdb.actual-delayed-write-rate"] {

@@ -1,9 +1,9 @@
-//! The memory budget of all memtables in the process, and the choice of the one to flush when it is exceeded.
+//! Limits the total size of all memtables in the process, and chooses the memtable to flush when the limit is exceeded.
 //!
-//! The memtable with the largest product of size and age is flushed. RocksDB's `WriteBufferManager` flushes the
-//! writer's memtable, and a choice by size alone never selects an idle task. Either way, idle tasks would keep their
-//! memory and busy ones would write tiny files. Usage counts bytes written, not reserved, so nearly empty memtables
-//! cost little.
+//! It flushes the memtable with the largest product of size and age. The simpler choices are worse: RocksDB's
+//! `WriteBufferManager` flushes the memtable of the current writer, and a choice by size alone never selects an idle
+//! task. In both cases, idle tasks would keep their memory and busy tasks would write tiny files. The size of a
+//! memtable is the bytes written to it, not the bytes reserved, so nearly empty memtables cost little.
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -14,13 +14,12 @@ use super::backlog::{self, PAUSE_AT_MEMTABLES};
 /// The memtable overhead per row.
 const ROW_OVERHEAD: usize = 32;
 
-/// The process-wide memtable budget.
 pub(super) struct WriteMemory {
     limit: usize,
     /// The size limit of one memtable. Larger ones are slower.
     memtable_limit: usize,
     used: AtomicUsize,
-    /// The total bytes written, which is the clock for the age of memtables.
+    /// The total bytes ever written. The age of a memtable is the growth of this counter since its first write.
     written: AtomicU64,
     /// The budget left for memtable Bloom filters, which are allocated in full when a memtable is created.
     filters_left: AtomicUsize,
@@ -32,9 +31,9 @@ pub(super) struct Account {
     memory: Arc<WriteMemory>,
     families: Vec<Family>,
     filter_bytes: usize,
-    /// Whether a backlog may have arisen since the last check that found none.
+    /// Whether a memtable was flushed since `is_behind` last returned false. Only a flush can create a backlog.
     has_flushed: AtomicBool,
-    /// Lets other threads flush the database. `None` while its families are being changed.
+    /// The database, for other threads to flush. `None` while its column families are being changed.
     database: Mutex<Option<Weak<DB>>>,
 }
 
@@ -46,6 +45,7 @@ struct Family {
 }
 
 impl Family {
+    /// Returns the size of the memtable multiplied by its age. The memtable with the highest cost is flushed first.
     fn cost(&self, now: u64) -> u128 {
         self.bytes.load(Relaxed) as u128 * u128::from(now.saturating_sub(self.since.load(Relaxed)))
     }
@@ -80,7 +80,7 @@ impl WriteMemory {
         })
     }
 
-    /// Opens an account for a database. It gets memtable filters only if there is room for all its families.
+    /// Registers a database. It gets memtable Bloom filters only if `filter_bytes` fit into the filter budget.
     pub(super) fn account(self: &Arc<Self>, families: Vec<String>, filter_bytes: usize) -> Arc<Account> {
         let take = |left: usize| left.checked_sub(filter_bytes);
         let taken = self.filters_left.fetch_update(Relaxed, Relaxed, take).is_ok();
@@ -133,7 +133,7 @@ impl Account {
         self.filter_bytes > 0
     }
 
-    /// Returns an equal share of the budget for each database.
+    /// Returns the memtable limit divided by the number of databases.
     pub(super) fn share(&self) -> usize {
         self.memory.limit / lock(&self.memory.databases).len().max(1)
     }
@@ -143,7 +143,7 @@ impl Account {
         *lock(&self.database) = Some(Arc::downgrade(database));
     }
 
-    /// Stops other threads from flushing the database. None accesses it after this returns.
+    /// Stops other threads from flushing the database. No other thread is flushing it after this returns.
     pub(super) fn forbid_flushes(&self) {
         *lock(&self.database) = None;
     }
@@ -155,7 +155,7 @@ impl Account {
 
     /// Accounts for a written batch.
     pub(super) fn add(&self, added: &AddedBytes) {
-        // Update the total first, because a concurrent flush subtracts the family's bytes from both.
+        // Update `used` first. A concurrent flush subtracts the family's bytes from `used`, which must not underflow.
         let all: usize = added.0.iter().sum();
         let used = self.memory.used.fetch_add(all, Relaxed) + all;
         let now = self.memory.written.fetch_add(all as u64, Relaxed);
@@ -176,7 +176,7 @@ impl Account {
     /// Returns whether the writer should pause. Queries RocksDB only after a flush.
     pub(super) fn is_behind(&self, database: &DB) -> bool {
         let names = self.families.iter().map(|family| family.name.as_str());
-        // This runs in every processing round, and a load is cheaper than a swap.
+        // This is called very often, so try an atomic load first, which is cheaper than a swap.
         let has_flushed = self.has_flushed.load(Relaxed) && self.has_flushed.swap(false, Relaxed);
         let is_behind = has_flushed && backlog::is_behind(database, names);
         if is_behind {
@@ -189,7 +189,7 @@ impl Account {
         self.families.iter().max_by_key(|family| family.cost(now))
     }
 
-    /// Flushes a memtable in the background. Only a writer that has ignored [`is_behind`](Self::is_behind) waits.
+    /// Starts a background flush. It blocks only if the writer has ignored [`is_behind`](Self::is_behind).
     fn flush(&self, family: &Family) {
         let guard = lock(&self.database);
         let Some(database) = guard.as_ref().and_then(Weak::upgrade) else {
@@ -203,7 +203,7 @@ impl Account {
         let flushed = database.flush_cf_opt(handle, &options);
         self.release_bytes(family);
         self.has_flushed.store(true, Relaxed);
-        // The owner's next write fails too, and the error is handled there.
+        // Only log the error. The next write of the task that owns the database fails too, and the task handles that.
         if let Err(error) = flushed {
             tracing::debug!(%error, "a memtable could not be written to the disk");
         }
