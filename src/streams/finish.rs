@@ -36,8 +36,8 @@ impl KafkaStreams {
         loop {
             self.handle.caught_up(timeout.saturating_sub(start.elapsed())).await?;
             let progress = running.progress.clone();
-            let left = blocking(move || progress.remaining()).await?;
-            let stage = (left.records == 0).then_some(left.open_stage);
+            let remaining_work = blocking(move || progress.remaining()).await?;
+            let stage = (remaining_work.records == 0).then_some(remaining_work.open_stage);
             // `stage` is the first stage with open windows, or `u32::MAX` if all are closed. Act only if two polls in a
             // row agree, because committed offsets can become visible before the output of their transaction.
             match std::mem::replace(&mut before, stage).filter(|before| Some(*before) == stage) {

@@ -39,11 +39,11 @@ const SORT_BYTES: usize = 64 << 20;
 const RECEIVE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Combines an input with the serdes that the topology uses for its topic.
-type Bind = Box<dyn FnOnce(&Topology) -> Result<Source> + Send>;
+type BindToTopology = Box<dyn FnOnce(&Topology) -> Result<Source> + Send>;
 
 /// The history inputs of a builder. The mutex exists only to make the builder `Sync`.
 #[derive(Default)]
-pub(super) struct Inputs(Mutex<Vec<Bind>>);
+pub(super) struct Inputs(Mutex<Vec<BindToTopology>>);
 
 impl KafkaStreamsBuilder {
     /// Supplies the records of a source topic from before the cut-over that
@@ -127,7 +127,7 @@ fn read(mut source: Source, settings: &SourceSettings, progress: &SourceProgress
     let topic = source.topic.clone();
     let cancelled = |_| Error::new(ErrorKind::IllegalState, "the load has ended");
     let outcome = source.read(settings, progress, |row| {
-        sender.send(Ok(Some(owned(row)))).map_err(cancelled)
+        sender.send(Ok(Some(to_source_record(row)))).map_err(cancelled)
     });
     let (read, skipped) = (progress.read.load(Relaxed), progress.skipped.load(Relaxed));
     if outcome.is_ok() && skipped > 0 {
@@ -142,7 +142,7 @@ fn read(mut source: Source, settings: &SourceSettings, progress: &SourceProgress
     sender.send(outcome.map(|()| None)).ok();
 }
 
-fn owned(row: RawRow<'_>) -> SourceRecord {
+fn to_source_record(row: RawRow<'_>) -> SourceRecord {
     let (record, parsed, mut headers) = (row.record(), Headers::new(), Vec::new());
     record.headers.read_into(&parsed);
     parsed.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));

@@ -192,8 +192,8 @@ impl KafkaStreams {
         // No timeout, because loading time depends on the size of the global topics. The global thread detects a
         // stalled load.
         self.state.until(|s| s.are_globals_ready() || has_ended(s)).await;
-        let known = |s: &StateMachine| s.all_joined() || has_ended(s);
-        tokio::time::timeout(self.join_timeout, self.state.until(known))
+        let has_joined_or_ended = |s: &StateMachine| s.all_joined() || has_ended(s);
+        tokio::time::timeout(self.join_timeout, self.state.until(has_joined_or_ended))
             .await
             .is_ok()
     }
@@ -241,11 +241,11 @@ fn deploy(
     (cluster, admin): (&Arc<dyn Cluster>, &mut dyn Admin),
     topology: &Topology,
     patterns: &Patterns,
-    given: &StreamsConfig,
+    user_config: &StreamsConfig,
 ) -> Result<(Arc<StreamsConfig>, Deployment)> {
-    let mut choice = ProtocolChoice::new(startup, cluster.as_ref(), given, given.startup_timeout)?;
+    let mut choice = ProtocolChoice::new(startup, cluster.as_ref(), user_config, user_config.startup_timeout)?;
     loop {
-        let config = Arc::new(given.clone().group_protocol(choice.protocol));
+        let config = Arc::new(user_config.clone().group_protocol(choice.protocol));
         config.validate_for_given_cluster()?;
         if !patterns.is_empty() && !config.group.is_classic() {
             return Err(startup::patterns_unsupported());
@@ -253,7 +253,7 @@ fn deploy(
         let mut deployment = Deployment::new(topology, &config, cluster.clone());
         let deployed = startup.deploy(&mut deployment, cluster.as_ref(), admin, &config);
         // Choose again: streams groups may have been enabled meanwhile, or another instance may have created the group.
-        match ProtocolChoice::new(startup, cluster.as_ref(), given, Duration::ZERO) {
+        match ProtocolChoice::new(startup, cluster.as_ref(), user_config, Duration::ZERO) {
             Ok(later) if later.protocol != choice.protocol => choice = later,
             _ => {
                 deployed?;

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// An executor that uses simulated time, and injects latency and lost responses.
-struct Simulated {
+struct SimulatedExecutor {
     executor: Arc<dyn Spawn>,
     world: SharedWorld,
     started_us: u64,
@@ -27,7 +27,7 @@ pub(super) fn executor(instance: usize, world: &SharedWorld, plan: &Plan, starte
     let flag = Arc::new(WakeFlag::default());
     let woken = flag.clone();
     let stepped = Stepped::new(Arc::new(move || woken.wake()));
-    let runtime = Arc::new(Simulated {
+    let runtime = Arc::new(SimulatedExecutor {
         executor: stepped.spawner(),
         world: world.clone(),
         started_us,
@@ -40,7 +40,7 @@ pub(super) fn executor(instance: usize, world: &SharedWorld, plan: &Plan, starte
     )
 }
 
-impl Spawn for Simulated {
+impl Spawn for SimulatedExecutor {
     fn spawn(&self, future: BoxFuture<()>) {
         self.executor.spawn(future);
     }

@@ -40,19 +40,19 @@ impl InstanceNetwork {
                 false => vec![(now + REQUEST_TIMEOUT_US, Leg::Lose(NetworkError::TimedOut))],
             };
         }
-        let (out, back) = (world.latency_us(), world.latency_us());
-        let arrival = world.arrival(connection, out);
+        let (request_latency_us, response_latency_us) = (world.latency_us(), world.latency_us());
+        let arrival = world.arrival(connection, request_latency_us);
         if let Some((event, code)) = self.rejection(world, kind) {
             world.count_event(event);
-            let response_us = world.response_arrival(connection, arrival, back);
+            let response_us = world.response_arrival(connection, arrival, response_latency_us);
             return vec![(arrival, Leg::Refuse(code)), (response_us, Leg::Respond)];
         }
         let storm = now < world.network.storm_until_us;
         let per_mille = world.network.failure_per_mille * if storm { 20 } else { 1 };
         if world.random.chance(per_mille.min(700)) {
-            return request_failure(world, kind, arrival, back);
+            return request_failure(world, kind, arrival, response_latency_us);
         }
-        let response_us = world.response_arrival(connection, arrival, back);
+        let response_us = world.response_arrival(connection, arrival, response_latency_us);
         vec![(arrival, Leg::Arrive), (response_us, Leg::Respond)]
     }
 
@@ -74,7 +74,7 @@ impl InstanceNetwork {
 }
 
 /// Picks how a request fails: it is lost, its response is lost, or it arrives late. The client cannot tell which.
-fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, back: u64) -> Vec<(u64, Leg)> {
+fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, response_latency_us: u64) -> Vec<(u64, Leg)> {
     let now = world.now_us;
     let broken = world.random.chance(500);
     let end = |at: u64| match broken {
@@ -93,7 +93,7 @@ fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, back: u64
                 RequestKind::Produce => "answer of Produce lost",
                 _ => "answer lost",
             });
-            vec![(arrival, Leg::Arrive), end(arrival + back)]
+            vec![(arrival, Leg::Arrive), end(arrival + response_latency_us)]
         }
         _ => {
             world.count_event(match kind {

@@ -103,7 +103,7 @@ pub(super) struct World {
     messages: BTreeMap<(u64, u64), InFlight>,
     sent: u64,
     /// The arrival times of each connection's last request and last response, which keep messages in order.
-    order: BTreeMap<Connection, (u64, u64)>,
+    last_arrivals: BTreeMap<Connection, (u64, u64)>,
 }
 
 pub(super) type SharedWorld = Arc<Mutex<World>>;
@@ -126,7 +126,7 @@ impl World {
             clients_retry: false,
             messages: BTreeMap::new(),
             sent: 0,
-            order: BTreeMap::new(),
+            last_arrivals: BTreeMap::new(),
         }
     }
 
@@ -201,16 +201,16 @@ impl World {
 
     /// Returns the arrival time of a connection's next request, which never overtakes an earlier one.
     pub(super) fn arrival(&mut self, connection: Connection, latency_us: u64) -> u64 {
-        let order = self.order.entry(connection).or_default();
-        order.0 = order.0.max(self.now_us + latency_us);
-        order.0
+        let last_arrivals = self.last_arrivals.entry(connection).or_default();
+        last_arrivals.0 = last_arrivals.0.max(self.now_us + latency_us);
+        last_arrivals.0
     }
 
     /// Like `arrival`, for a response.
     pub(super) fn response_arrival(&mut self, connection: Connection, from_us: u64, latency_us: u64) -> u64 {
-        let order = self.order.entry(connection).or_default();
-        order.1 = order.1.max(from_us + latency_us);
-        order.1
+        let last_arrivals = self.last_arrivals.entry(connection).or_default();
+        last_arrivals.1 = last_arrivals.1.max(from_us + latency_us);
+        last_arrivals.1
     }
 
     pub(super) fn latency_us(&mut self) -> u64 {

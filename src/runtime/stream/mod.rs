@@ -252,12 +252,12 @@ impl StreamThread {
                 ToThread::Assign(lists) => self.tasks.assign(lists, &mut self.recorder, now),
                 ToThread::Revoke(lists) => {
                     fail_point("revoke.start");
-                    let skipped = is_injected(Mutant::NoCommitOnRevoke)
+                    let skips_commit = is_injected(Mutant::NoCommitOnRevoke)
                         || (self.shutdown.is_leaving() && is_injected(Mutant::NoLastCommit));
                     if self.shutdown.is_leaving() && is_injected(Mutant::LastBatchDropped) {
                         self.tasks.running_mut().for_each(Task::drop_what_was_fetched);
                     }
-                    if self.tasks.anything_to_commit() && !skipped {
+                    if self.tasks.anything_to_commit() && !skips_commit {
                         self.begin_commit(CommitPurpose::Revoke(lists), now)?;
                         return Ok(true);
                     }

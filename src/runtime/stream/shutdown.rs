@@ -41,7 +41,7 @@ pub(super) struct Shutdown {
     cx: Rc<ThreadContext>,
     link: Rc<MemberLink>,
     /// When the shutdown began.
-    leaving: Option<Duration>,
+    leaving_since: Option<Duration>,
     failing: Option<Failing>,
     has_ended: bool,
 }
@@ -52,14 +52,14 @@ impl Shutdown {
             output,
             cx,
             link,
-            leaving: None,
+            leaving_since: None,
             failing: None,
             has_ended: false,
         }
     }
 
     pub(super) fn is_leaving(&self) -> bool {
-        self.leaving.is_some()
+        self.leaving_since.is_some()
     }
 
     pub(super) fn is_failing(&self) -> bool {
@@ -76,13 +76,13 @@ impl Shutdown {
 
     /// Starts or continues the shutdown. Returns whether the time for a graceful stop has run out.
     pub(super) fn begin(&mut self, now: Now) -> bool {
-        let since = match self.leaving {
+        let since = match self.leaving_since {
             Some(since) => since,
             None => {
                 if !self.cx.stop.remains_in_group() {
                     self.link.leave(self.cx.stop.is_application_wide());
                 }
-                *self.leaving.insert(now.elapsed)
+                *self.leaving_since.insert(now.elapsed)
             }
         };
         now.elapsed >= since + STOP_TIMEOUT_AFTER_FAILURE && self.cx.state.error().is_some()
@@ -119,8 +119,12 @@ impl Shutdown {
                 ToThread::Failed(_) | ToThread::ShutdownRequested => {}
             }
         }
-        let settled = !self.output.in_transaction() || !matches!(self.output.poll_abort(), Ok(Step::Pending));
-        if (failing.has_left_group && settled) || now.elapsed >= failing.deadline || self.cx.stop.is_kill_requested() {
+        let transaction_has_ended =
+            !self.output.in_transaction() || !matches!(self.output.poll_abort(), Ok(Step::Pending));
+        if (failing.has_left_group && transaction_has_ended)
+            || now.elapsed >= failing.deadline
+            || self.cx.stop.is_kill_requested()
+        {
             self.finish();
             return Next::Stopped;
         }
@@ -130,8 +134,8 @@ impl Shutdown {
     pub(super) fn finish(&mut self) {
         fail_point("close.left");
         self.has_ended = true;
-        let replaced = matches!(&self.failing, Some(f) if f.action == UncaughtAction::ReplaceThread);
-        let state = if replaced {
+        let is_replaced = matches!(&self.failing, Some(f) if f.action == UncaughtAction::ReplaceThread);
+        let state = if is_replaced {
             ThreadState::Starting
         } else {
             ThreadState::Dead

@@ -296,9 +296,9 @@ impl StateUpdater {
     fn clean_up(&mut self, now: Now) {
         let Self { tasks, standbys, .. } = self;
         let opening = |task: &str| tasks.iter().any(|(request, _)| task_name(request.task) == task);
-        let wanted = |task: &str| opening(task) || standbys.contains(task);
+        let is_in_use = |task: &str| opening(task) || standbys.contains(task);
         self.cleaner
-            .step(&self.parts.engine, self.parts.state.state(), wanted, now);
+            .step(&self.parts.engine, self.parts.state.state(), is_in_use, now);
     }
 
     /// Advances one request. Returns its next stage, or `None` once the response has been sent, and when to step again.
@@ -365,9 +365,9 @@ impl StateUpdater {
         }
         if let Some(checkpoints) = prepared.standby {
             // Detects a promotion that reread changelog records that the standby replica had already applied.
-            let misfit = restored > offsets_advanced(&database, &checkpoints);
+            let has_reread_records = restored > offsets_advanced(&database, &checkpoints);
             add(&self.parts.metrics.standby_takeovers, 1);
-            add(&self.parts.metrics.standby_misfits, u64::from(misfit));
+            add(&self.parts.metrics.standby_misfits, u64::from(has_reread_records));
         }
         let opened = OpenedTask {
             database,
@@ -418,7 +418,7 @@ impl UpdaterParts {
         lookups: &mut Lookups,
     ) -> Result<Vec<Changelog>> {
         let with_records = inputs.map(LoggedStores::of).unwrap_or_default();
-        let mut wanted = Vec::new();
+        let mut stores_to_restore = Vec::new();
         for (index, store) in subtopology.stores.iter().enumerate() {
             let table = in_source(tables).find(|table| table.replay.store_name == store.spec.name);
             let (topic, limit) = match (table, &store.changelog) {
@@ -428,13 +428,13 @@ impl UpdaterParts {
             };
             let partition = TopicPartition::new(topic, task.partition);
             let logged = limit.is_none() && with_records.contains(&store.spec.name);
-            wanted.push((StoreIndex(index as u32), partition, limit, logged));
+            stores_to_restore.push((StoreIndex(index as u32), partition, limit, logged));
         }
-        let partitions: Vec<TopicPartition> = wanted.iter().map(|(_, p, ..)| p.clone()).collect();
+        let partitions: Vec<TopicPartition> = stores_to_restore.iter().map(|(_, p, ..)| p.clone()).collect();
         let bounds = lookups
             .offsets(self.admin.as_mut(), &partitions, Isolation::ReadUncommitted)
             .map_err(retry_if_transient)?;
-        let with_bounds = wanted.into_iter().zip(bounds);
+        let with_bounds = stores_to_restore.into_iter().zip(bounds);
         Ok(with_bounds
             .map(|((store, partition, limit, logged), (first, end))| Changelog {
                 store,
@@ -540,10 +540,10 @@ fn respond(request: &OpenRequest, result: Result<OpenedTask>) {
 
 /// Returns how many offsets the database has advanced beyond `checkpoints`.
 fn offsets_advanced(database: &TaskDatabase, checkpoints: &[(StoreIndex, i64)]) -> u64 {
-    let of = |(store, checkpoint): &(StoreIndex, i64)| {
+    let advance_of_store = |(store, checkpoint): &(StoreIndex, i64)| {
         u64::try_from(database.offset(*store).unwrap_or(0) - checkpoint).unwrap_or(0)
     };
-    checkpoints.iter().map(of).sum()
+    checkpoints.iter().map(advance_of_store).sum()
 }
 
 pub(super) fn earlier_wakeup(a: Next, b: Next) -> Next {

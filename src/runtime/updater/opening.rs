@@ -26,7 +26,7 @@ const OPENING_THREADS: usize = 4;
 const CHANGELOG_LOSS_DELAY: Duration = Duration::from_secs(10);
 
 /// The offsets and metadata that were fetched for a task before it is opened.
-struct Planned<'a> {
+struct OpeningPlan<'a> {
     request: &'a OpenRequest,
     subtopology: &'a Subtopology,
     inputs: Vec<CommittedInput>,
@@ -63,8 +63,9 @@ impl StateUpdater {
 
     fn open_batch(&mut self, batch: &[(OpenRequest, Duration)], wall_ms: i64) -> Vec<Result<Stage>> {
         let (topology, requests) = (self.parts.topology.clone(), batch.iter().map(|(request, _)| request));
-        let is_theirs = |s: &&Subtopology| requests.clone().all(|request| request.task.subtopology == s.id);
-        let Some(subtopology) = topology.subtopologies().iter().find(is_theirs) else {
+        let is_subtopology_of_batch =
+            |s: &&Subtopology| requests.clone().all(|request| request.task.subtopology == s.id);
+        let Some(subtopology) = topology.subtopologies().iter().find(is_subtopology_of_batch) else {
             let unknown = "the group assigned a task this topology does not have";
             return requests
                 .map(|_| Err(Error::new(ErrorKind::Topology, unknown)))
@@ -88,14 +89,14 @@ impl StateUpdater {
         request: &'a OpenRequest,
         lookups: &mut Lookups,
         wall_ms: i64,
-    ) -> Result<Planned<'a>> {
+    ) -> Result<OpeningPlan<'a>> {
         let mut inputs = self.inputs(subtopology, request, lookups, wall_ms)?;
         let (parts, task) = (&mut self.parts, request.task);
         let history = HistoryInputs::add(parts, request, &mut inputs, wall_ms)?;
         let tables = parts.source_tables(subtopology, task, &request.committed)?;
         let changelogs = parts.changelogs(subtopology, task, Some(&inputs), &tables, lookups)?;
         let log_metadata = TaskLogMetadata::take(parts, request, subtopology, &inputs, &changelogs, lookups)?;
-        Ok(Planned {
+        Ok(OpeningPlan {
             request,
             subtopology,
             inputs,
@@ -109,7 +110,7 @@ impl StateUpdater {
 
     /// Opens the databases in parallel. This can fail, for example because a standby replica still holds the lock.
     /// Errors are ignored here, because `open` tries again and handles them.
-    fn open_databases(&self, subtopology: &Subtopology, plans: &mut [Result<Planned<'_>>]) {
+    fn open_databases(&self, subtopology: &Subtopology, plans: &mut [Result<OpeningPlan<'_>>]) {
         let specs = store_specs(subtopology);
         let engine = &self.parts.engine;
         let mut tasks: Vec<_> = plans
@@ -138,8 +139,8 @@ impl StateUpdater {
         });
     }
 
-    fn open(&mut self, plan: Planned<'_>, wall_ms: i64) -> Result<Stage> {
-        let Planned {
+    fn open(&mut self, plan: OpeningPlan<'_>, wall_ms: i64) -> Result<Stage> {
+        let OpeningPlan {
             request,
             subtopology,
             mut inputs,
@@ -153,17 +154,18 @@ impl StateUpdater {
         let name = task_name(task);
         let mut standby = None;
         let mut database = match self.standbys.take(task, &mut self.parts) {
-            Some(mut kept) => {
+            Some(mut standby_database) => {
                 self.parts
-                    .discard_foreign_rows(&name, &mut kept, &changelogs, &tables)?;
-                standby = Some(checkpoints(&kept, &changelogs));
+                    .discard_foreign_rows(&name, &mut standby_database, &changelogs, &tables)?;
+                standby = Some(checkpoints(&standby_database, &changelogs));
                 if is_injected(Mutant::CopyIsNotUsed) {
                     for changelog in &changelogs {
-                        kept.wipe(changelog.store)
+                        standby_database
+                            .wipe(changelog.store)
                             .map_err(|e| Error::new(ErrorKind::State, e.to_string()))?;
                     }
                 }
-                kept
+                standby_database
             }
             None => {
                 let mut opened = database.map_or_else(|| self.parts.open_database(subtopology, &name), Ok)?;
@@ -278,8 +280,8 @@ fn should_retry(error: &Error, now: Duration, deadline: Duration) -> bool {
 
 /// Returns the checkpoint of each store of a standby replica.
 fn checkpoints(standby: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIndex, i64)> {
-    let of = |c: &Changelog| (c.store, standby.offset(c.store).unwrap_or(c.bounds.first));
-    changelogs.iter().map(of).collect()
+    let checkpoint_of = |c: &Changelog| (c.store, standby.offset(c.store).unwrap_or(c.bounds.first));
+    changelogs.iter().map(checkpoint_of).collect()
 }
 
 /// Extends the retention of the stores in `retained`. A store that has already deleted the results is wiped, so that

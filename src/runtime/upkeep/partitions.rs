@@ -25,15 +25,15 @@ impl PartitionCountRefresh {
         if !self.timer.is_due(now) {
             return self.timer.next();
         }
-        self.known.compare(&counts(admin, &self.known.topics()));
+        self.known.compare(&fetch_counts(admin, &self.known.topics()));
         self.views
-            .update_partition_counts(&counts(admin, &self.views.counted_topics()));
+            .update_partition_counts(&fetch_counts(admin, &self.views.counted_topics()));
         self.timer.next()
     }
 }
 
 /// Returns no counts if the request fails.
-fn counts(admin: &mut dyn Admin, topics: &[String]) -> Vec<(String, i32)> {
+fn fetch_counts(admin: &mut dyn Admin, topics: &[String]) -> Vec<(String, i32)> {
     if topics.is_empty() {
         return Vec::new();
     }

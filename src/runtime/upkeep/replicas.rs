@@ -23,18 +23,18 @@ impl ReplicationCheck {
         if changelogs.is_empty() {
             return;
         }
-        let alone = match admin.single_replicas(&changelogs, REQUEST_TIMEOUT) {
-            Ok(alone) => alone,
+        let unreplicated_topics = match admin.single_replicas(&changelogs, REQUEST_TIMEOUT) {
+            Ok(unreplicated_topics) => unreplicated_topics,
             Err(error) => {
                 tracing::debug!(%error, "could not look up the replication factor of changelogs");
                 return;
             }
         };
-        if !alone.is_empty() {
+        if !unreplicated_topics.is_empty() {
             tracing::warn!(
                 "changelogs with one replica: {}. Losing one broker would lose state: set replication_factor before \
                  the first start, or give the topics more replicas with kafka-reassign-partitions",
-                alone.join(", ")
+                unreplicated_topics.join(", ")
             );
         }
     }

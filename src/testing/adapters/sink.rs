@@ -52,8 +52,8 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
 
     let mut former = Some(run.open(&first, Some(323), "stored offset").await?);
     if run.stores_offsets {
-        run.race(&first, Some(323)).await?;
-        run.race(&run.partition(2, "a"), None).await?;
+        run.check_zombies_are_fenced(&first, Some(323)).await?;
+        run.check_zombies_are_fenced(&run.partition(2, "a"), None).await?;
     } else {
         former = None;
     }
@@ -150,14 +150,14 @@ impl Run<'_> {
 
     /// Two former owners wake up after the new owner has written a record. One writes the same offset, and the other a
     /// higher one. Both must be fenced.
-    async fn race(&mut self, partition: &SinkPartition, next: Option<i64>) -> Checked {
-        let mut level = self.open(partition, next, "stored offset").await?;
-        let mut ahead = self.open(partition, next, "stored offset").await?;
+    async fn check_zombies_are_fenced(&mut self, partition: &SinkPartition, next: Option<i64>) -> Checked {
+        let mut same_offset_zombie = self.open(partition, next, "stored offset").await?;
+        let mut higher_offset_zombie = self.open(partition, next, "stored offset").await?;
         let mut owner = self.open(partition, next, "stored offset").await?;
         let offset = next.unwrap_or(0);
         self.write(&mut *owner, [offset]).await?;
-        self.write_as_zombie(&mut *level, offset).await?;
-        self.write_as_zombie(&mut *ahead, offset + 5).await?;
+        self.write_as_zombie(&mut *same_offset_zombie, offset).await?;
+        self.write_as_zombie(&mut *higher_offset_zombie, offset + 5).await?;
         self.write(&mut *owner, [offset + 1]).await?;
         self.open(partition, Some(offset + 2), "stored offset").await.map(drop)
     }

@@ -133,8 +133,8 @@ impl Split {
         let count = batch.messages.len();
         let observed = format!("a batch has {count} messages under a limit of {}", limit.messages);
         require(count <= limit.messages, "limits", observed)?;
-        let but_last = batch.messages.iter().rev().skip(1);
-        let bytes: usize = but_last.map(|m| m.value.as_ref().map_or(0, Vec::len)).sum();
+        let all_but_last = batch.messages.iter().rev().skip(1);
+        let bytes: usize = all_but_last.map(|m| m.value.as_ref().map_or(0, Vec::len)).sum();
         let observed = format!("a message follows {bytes} bytes under a limit of {}", limit.bytes);
         require(bytes < limit.bytes, "limits", observed)?;
         Ok(batch)
@@ -157,7 +157,7 @@ struct Ledger {
     stored: BTreeSet<usize>,
     ids: BTreeMap<usize, Vec<u8>>,
     /// Messages below this number were published before a reader was dropped. They may be redelivered at any time.
-    disturbed_below: usize,
+    published_before_drop: usize,
 }
 
 impl Ledger {
@@ -171,7 +171,7 @@ impl Ledger {
             published: 0,
             stored: BTreeSet::new(),
             ids: BTreeMap::new(),
-            disturbed_below: 0,
+            published_before_drop: 0,
         }
     }
 
@@ -204,12 +204,12 @@ impl Ledger {
     fn store(&mut self, split: &mut Split, batch: &Batch) -> Checked {
         for message in &batch.messages {
             let number = self.identify(message)?;
-            let is_disturbed = number < self.disturbed_below;
+            let is_from_before_drop = number < self.published_before_drop;
             let is_new = self.stored.insert(number);
-            if self.window.is_some() && is_disturbed {
+            if self.window.is_some() && is_from_before_drop {
                 continue;
             }
-            let rule = if is_disturbed { "position" } else { "delivery" };
+            let rule = if is_from_before_drop { "position" } else { "delivery" };
             let may_repeat = self.window.is_some() && !self.is_ordered;
             require(is_new || may_repeat, rule, format!("message {number} arrived twice"))?;
             let observed = format!("message {number} was published before a read that reported it, and arrived later");
@@ -227,8 +227,8 @@ impl Ledger {
         Ok(())
     }
 
-    fn loss(&self, number: usize) -> ConnectError {
-        let rule = match (number < self.disturbed_below, self.window) {
+    fn lost_message_error(&self, number: usize) -> ConnectError {
+        let rule = match (number < self.published_before_drop, self.window) {
             (false, _) => "delivery",
             (true, None) => "position",
             (true, Some(_)) => "redelivery",
@@ -245,7 +245,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Reads, stores and acknowledges one batch of each split.
-    async fn round(&mut self, limit: Limit) -> Checked<Vec<Batch>> {
+    async fn read_each_split(&mut self, limit: Limit) -> Checked<Vec<Batch>> {
         let mut batches = Vec::new();
         for split in &mut self.splits {
             let batch = split.read(limit).await?;
@@ -261,10 +261,10 @@ impl Run<'_> {
         let mut progress_at = Instant::now();
         while let Some(missing) = (0..self.ledger.published).find(|n| !self.ledger.stored.contains(n)) {
             if progress_at.elapsed() > max_wait {
-                return Err(self.ledger.loss(missing));
+                return Err(self.ledger.lost_message_error(missing));
             }
             let before = self.ledger.stored.len();
-            self.round(limit).await?;
+            self.read_each_split(limit).await?;
             if self.ledger.stored.len() > before {
                 progress_at = Instant::now();
             }
@@ -275,7 +275,7 @@ impl Run<'_> {
     async fn catch_up(&mut self) -> Checked {
         let start = Instant::now();
         let is_done = |b: &Batch| b.messages.is_empty() && b.caught_up && b.backlog.unwrap_or(0) == 0;
-        while !self.round(SMALL).await?.iter().all(is_done) {
+        while !self.read_each_split(SMALL).await?.iter().all(is_done) {
             let observed = "nothing is left, but reads do not report it, or report a backlog";
             require(start.elapsed() < TIMEOUT, "caught up", observed)?;
         }
@@ -285,13 +285,13 @@ impl Run<'_> {
     async fn check_empty_reads_wait(&mut self) -> Checked {
         let start = Instant::now();
         for _ in 0..3 {
-            self.round(SMALL).await?;
+            self.read_each_split(SMALL).await?;
         }
         require(start.elapsed() >= WAIT, "waiting", "empty reads return at once")
     }
 
     async fn reopen(&mut self) -> Checked {
-        self.ledger.disturbed_below = self.ledger.published;
+        self.ledger.published_before_drop = self.ledger.published;
         let splits: Vec<_> = self.splits.drain(..).map(|s| (s.name, s.position)).collect();
         for (name, position) in splits {
             self.splits.push(Split::open(self.source, name, position).await?);
@@ -351,8 +351,8 @@ impl Run<'_> {
         for _ in 0..3 {
             self.catch_up().await?;
             self.reopen().await?;
-            let mut batches = self.round(SMALL).await?;
-            batches.extend(self.round(SMALL).await?);
+            let mut batches = self.read_each_split(SMALL).await?;
+            batches.extend(self.read_each_split(SMALL).await?);
             if batches.iter().all(|batch| batch.messages.is_empty()) {
                 return Ok(());
             }

@@ -22,11 +22,11 @@ pub(super) struct ConcurrentWrites<'a> {
 pub(super) fn difference(rows: &[Row], expected: &[Row], concurrent: Option<&ConcurrentWrites<'_>>) -> Option<String> {
     let (found, wanted) = (by_key(rows), by_key(expected));
     let keys: BTreeSet<&[u8]> = found.keys().chain(wanted.keys()).copied().collect();
-    let wrong = |key: &&[u8]| {
+    let is_wrong_row = |key: &&[u8]| {
         let row = found.get(key).copied();
         row != wanted.get(key).copied() && !concurrent.is_some_and(|r| r.explain(key, row))
     };
-    let key = keys.into_iter().find(wrong)?;
+    let key = keys.into_iter().find(is_wrong_row)?;
     let what = match (found.get(key), wanted.get(key)) {
         (Some(_), Some(_)) => "another value",
         (Some(_), None) => "a row too many",
@@ -89,7 +89,7 @@ mod tests {
         (key.as_bytes().into(), value.as_bytes().into())
     }
 
-    fn found(rows: &[Row], expected: &[Row], log: &[(&str, &str, i64)]) -> Option<String> {
+    fn difference_with_log(rows: &[Row], expected: &[Row], log: &[(&str, &str, i64)]) -> Option<String> {
         let below = logged(log);
         let concurrent = ConcurrentWrites {
             below: &below,
@@ -102,14 +102,17 @@ mod tests {
     fn a_row_may_be_older_than_the_changelog_only_if_another_producer_wrote_last() {
         let (rows, expected) = ([row("a", "2"), row("b", "1")], [row("a", "1"), row("b", "1")]);
         let overtaken = [("a", "2", 8), ("a", "1", 5), ("b", "1", 8)];
-        assert_eq!(found(&rows, &expected, &overtaken), None);
+        assert_eq!(difference_with_log(&rows, &expected, &overtaken), None);
         assert!(difference(&rows, &expected, None).is_some_and(|what| what.starts_with("another value at key a")));
 
         let own = [("a", "2", 8), ("a", "1", 8), ("b", "1", 8)];
-        assert!(found(&rows, &expected, &own).is_some(), "its own record is newer");
+        assert!(
+            difference_with_log(&rows, &expected, &own).is_some(),
+            "its own record is newer"
+        );
         let never = [("a", "3", 8), ("a", "1", 5), ("b", "1", 8)];
         assert!(
-            found(&rows, &expected, &never).is_some(),
+            difference_with_log(&rows, &expected, &never).is_some(),
             "no producer wrote this value"
         );
     }

@@ -50,11 +50,11 @@ impl Checker {
         let mut rows = 0;
         let changelogs = self.changelogs(plan)?;
         // Disks keep the tasks of earlier versions. Check the disks only if each task ID always had the same stores.
-        let is_like_last = |earlier: &Topology| {
+        let has_same_stores = |earlier: &Topology| {
             earlier.subtopologies().len() <= plan.topology.subtopologies().len()
                 && stores_by_task(earlier) == stores_by_task(&plan.topology)
         };
-        for (instance, disk) in disks.filter(|_| plan.earlier.iter().all(is_like_last)) {
+        for (instance, disk) in disks.filter(|_| plan.earlier.iter().all(has_same_stores)) {
             rows += self.check_stores(plan, instance, disk, compacted, &changelogs)?;
         }
         Ok((records, rows))
@@ -144,9 +144,11 @@ impl Checker {
                 Err(error) if error.is_corruption() => continue,
                 Err(error) => return Err(text(error)),
             };
-            let mut fresh = StateEngine::in_memory().open_task(&task, &specs).map_err(text)?;
+            let mut restored_database = StateEngine::in_memory().open_task(&task, &specs).map_err(text)?;
             for (index, store) in (0..).map(StoreIndex).zip(&subtopology.stores) {
-                let Some(changelog) = comparable(store) else { continue };
+                let Some(changelog) = comparable_changelog(store) else {
+                    continue;
+                };
                 let place = at(&changelog.full_name(&self.application_id).into(), id.partition);
                 let log = changelogs.get(&place).map_or(&[][..], Vec::as_slice);
                 let checkpoint = database.offset(index).unwrap_or(0);
@@ -155,9 +157,9 @@ impl Checker {
                 }
                 let below = &log[..log.partition_point(|l| l.record.offset < checkpoint)];
                 let records: Vec<ChangelogRecord<'_>> = below.iter().map(|l| change(&l.record)).collect();
-                fresh.restore(index, &records, checkpoint).map_err(text)?;
+                restored_database.restore(index, &records, checkpoint).map_err(text)?;
                 let rows = database.rows(index).map_err(text)?;
-                let expected = fresh.rows(index).map_err(text)?;
+                let expected = restored_database.rows(index).map_err(text)?;
                 let concurrent =
                     (self.isolation == Isolation::ReadUncommitted).then_some(ConcurrentWrites { below, compacted });
                 if let Some(what) = changelog::difference(&rows, &expected, concurrent.as_ref()) {
@@ -178,7 +180,7 @@ impl Checker {
     fn changelogs(&mut self, plan: &Plan) -> Check<Changelogs> {
         let mut changelogs = Changelogs::new();
         let stores = plan.topology.subtopologies().iter().flat_map(|s| &s.stores);
-        for (store, changelog) in stores.filter_map(|store| Some((store, comparable(store)?))) {
+        for (store, changelog) in stores.filter_map(|store| Some((store, comparable_changelog(store)?))) {
             for place in self.partitions(&changelog.full_name(&self.application_id))? {
                 let log = self.changelog(&place)?;
                 self.observe_changes(&store.spec.name, &log);
@@ -249,7 +251,7 @@ fn writer_of(batches: &[(i64, i64, i16)], offset: i64) -> (i64, i16) {
 
 /// Returns the changelog of a persistent key-value store, which must match the store row by row. Returns `None` for
 /// other stores, which may expire rows at different times than their changelogs.
-fn comparable(store: &StoreDefinition) -> Option<&InternalTopic> {
+fn comparable_changelog(store: &StoreDefinition) -> Option<&InternalTopic> {
     let on_disk = store.spec.backend == StoreBackend::Persistent;
     let is_plain = matches!(store.spec.kind, StoreKind::KeyValue { .. });
     store.changelog.as_ref().filter(|_| on_disk && is_plain)

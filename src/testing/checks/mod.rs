@@ -52,7 +52,7 @@ pub(super) struct Checker {
     /// the topology has no async operators and no timers or TTLs.
     drained: Option<BTreeMap<TopicPartition, i64>>,
     /// The highest input timestamp, if the topology is ordered.
-    seen: i64,
+    highest_timestamp: i64,
     /// For each input partition, the last committed offset and the time at which its task's next work is due.
     due: BTreeMap<TopicPartition, (i64, i64)>,
 }
@@ -96,7 +96,7 @@ impl Checker {
             world: world.clone(),
             repartitions: Vec::new(),
             purged: BTreeMap::new(),
-            seen: -1,
+            highest_timestamp: -1,
             due: BTreeMap::new(),
             drained: None,
         };
@@ -193,7 +193,7 @@ impl Checker {
                     committed.offset
                 ));
             }
-            self.seen = self.seen.max(time_seen(&committed.metadata).unwrap_or(-1));
+            self.highest_timestamp = self.highest_timestamp.max(time_seen(&committed.metadata).unwrap_or(-1));
             let due = (committed.offset, next_due_time(&committed.metadata).unwrap_or(i64::MAX));
             let known = self.due.entry(committed.partition.clone()).or_insert(due);
             // Under at-least-once, this may be an earlier commit that arrived late.
@@ -275,9 +275,10 @@ impl Checker {
         let open = self.cluster.open_transactions();
         // In some topologies, idle tasks write markers forever, so a transaction with only markers may always be open.
         let time = plan.topology.event_time();
-        let never_rests = time.idle_delay().is_some() || time.ordering_slack().is_some_and(|slack| !slack.is_zero());
+        let writes_markers_forever =
+            time.idle_delay().is_some() || time.ordering_slack().is_some_and(|slack| !slack.is_zero());
         if let Some(id) = open.first()
-            && !(to_the_end && never_rests && self.only_markers_are_unstable()?)
+            && !(to_the_end && writes_markers_forever && self.only_markers_are_unstable()?)
         {
             return Ok(Some(format!("the transaction of {id} is open")));
         }
@@ -292,7 +293,7 @@ impl Checker {
         {
             return Ok(Some("async operators hold records, or timers are due".into()));
         }
-        let mut due = self.due.iter().filter(|(_, (_, due))| *due <= self.seen);
+        let mut due = self.due.iter().filter(|(_, (_, due))| *due <= self.highest_timestamp);
         if to_the_end && let Some((place, _)) = due.find(|(place, _)| is_read(&place.topic)) {
             return Ok(Some(format!(
                 "the task of {}-{} has due work",

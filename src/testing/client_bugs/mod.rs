@@ -79,9 +79,9 @@ fn with_injected_bug(config: &ConsumerConfig) -> ConsumerConfig {
 
 /// Shifts the offsets up or down by one if that bug is injected.
 fn offsets(offsets: &[OffsetToCommit]) -> Vec<OffsetToCommit> {
-    let by = i64::from(is_injected(Mutant::OffsetTooHigh)) - i64::from(is_injected(Mutant::OffsetTooLow));
+    let shift = i64::from(is_injected(Mutant::OffsetTooHigh)) - i64::from(is_injected(Mutant::OffsetTooLow));
     let moved = |offset: &OffsetToCommit| OffsetToCommit {
-        offset: offset.offset + by,
+        offset: offset.offset + shift,
         ..offset.clone()
     };
     offsets.iter().map(moved).collect()

@@ -70,9 +70,9 @@ impl Producer for BuggyProducer {
     }
 
     fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64)) {
-        let more = if is_injected(Mutant::MarkTooHigh) { 3 } else { 0 };
+        let extra_offsets = if is_injected(Mutant::MarkTooHigh) { 3 } else { 0 };
         self.0
-            .take_acknowledged(&mut |topic, partition, offset| f(topic, partition, offset + more));
+            .take_acknowledged(&mut |topic, partition, offset| f(topic, partition, offset + extra_offsets));
     }
 }
 
@@ -147,23 +147,23 @@ impl Consumer for BuggyConsumer {
 struct WithoutTombstones {
     batch: Box<dyn RecordBatch>,
     /// The indices of the records of `batch` that are kept.
-    left: Vec<usize>,
+    kept_indices: Vec<usize>,
 }
 
 impl WithoutTombstones {
     fn of(batch: Box<dyn RecordBatch>) -> Self {
-        let is_left = |index: &usize| batch.get(*index).value.is_some() || *index + 1 == batch.len();
-        let left = (0..batch.len()).filter(is_left).collect();
-        Self { batch, left }
+        let is_kept = |index: &usize| batch.get(*index).value.is_some() || *index + 1 == batch.len();
+        let kept_indices = (0..batch.len()).filter(is_kept).collect();
+        Self { batch, kept_indices }
     }
 }
 
 impl RecordBatch for WithoutTombstones {
     fn len(&self) -> usize {
-        self.left.len()
+        self.kept_indices.len()
     }
 
     fn get(&self, index: usize) -> RawRecord<'_> {
-        self.batch.get(self.left[index])
+        self.batch.get(self.kept_indices[index])
     }
 }

@@ -41,7 +41,8 @@ impl External {
                     .filter(|entry| !entry.is_valid)
                     .map(|entry| &entry.message.key),
             );
-            let stored = stored_messages(broker, partitions(checker, topic)).map_err(|e| format!("{topic}: {e}"))?;
+            let stored =
+                count_stored_messages(broker, partitions(checker, topic)).map_err(|e| format!("{topic}: {e}"))?;
             let missing = entries().filter(|entry| entry.is_valid).count() - stored;
             if broker.is_queue && entries().any(|entry| matches!(entry.state, State::Due(_))) {
                 left = Some(format!("messages for {topic} are not acknowledged"));
@@ -58,7 +59,8 @@ impl External {
         }
         for (topic, target) in &systems.targets {
             for (partition, seen) in (0..).zip(partitions(checker, topic)) {
-                let missing = unpublished(target, partition, seen).map_err(|e| format!("{topic}-{partition}: {e}"))?;
+                let missing =
+                    count_unpublished(target, partition, seen).map_err(|e| format!("{topic}-{partition}: {e}"))?;
                 if missing > 0 {
                     left = Some(format!("{missing} records of {topic}-{partition} are not published"));
                 }
@@ -77,7 +79,7 @@ impl External {
 }
 
 /// Returns how many messages are in the topic. Fails on a duplicate, or if a log's messages are out of order.
-fn stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Check<usize> {
+fn count_stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Check<usize> {
     let mut published = ByKey::new();
     for entry in broker.splits.iter().flatten().filter(|entry| entry.is_valid) {
         let message = &entry.message;
@@ -102,7 +104,7 @@ fn stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Check<usi
 
 /// Returns how many committed records the target lacks. The target must hold a prefix of the committed records, not
 /// counting those that it rejects. It may hold duplicates only if it does not store offsets.
-fn unpublished(target: &Target, partition: i32, committed: &[SeenRecord]) -> Check<usize> {
+fn count_unpublished(target: &Target, partition: i32, committed: &[SeenRecord]) -> Check<usize> {
     let mut expected = committed.iter().filter(|record| !target.rejects(record.offset));
     let mut offsets = BTreeSet::new();
     for written in target.written.get(&partition).into_iter().flatten() {

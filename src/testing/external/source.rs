@@ -112,7 +112,7 @@ impl Source for Link {
             cursor: Cursor {
                 split: number(split.as_bytes())?,
                 next: position.map_or(Ok(0), number)?,
-                held: VecDeque::new(),
+                unacknowledged: VecDeque::new(),
                 acknowledged: Vec::new(),
             },
         }))
@@ -129,17 +129,17 @@ struct Cursor {
     /// The position in a log.
     next: usize,
     /// The unacknowledged batches, as indices of the split's entries.
-    held: VecDeque<Vec<usize>>,
+    unacknowledged: VecDeque<Vec<usize>>,
     /// The last acknowledged batch, whose acknowledgement may be lost with the connection.
     acknowledged: Vec<usize>,
 }
 
 impl Cursor {
     fn read(&mut self, systems: &mut Systems, topic: &str) -> Result<Batch, ConnectError> {
-        if self.held.len() > 1 {
+        if self.unacknowledged.len() > 1 {
             systems.violation = Some("a source reads while two batches are unacknowledged".into());
         }
-        let (now_us, most) = (systems.now_us, 1 + systems.random.below(12));
+        let (now_us, max_messages) = (systems.now_us, 1 + systems.random.below(12));
         let broker = systems.sources.get_mut(topic).ok_or_else(unknown_topic)?;
         let (is_queue, entries) = (broker.is_queue, &mut broker.splits[self.split]);
         let is_due = |n: &usize| match entries[*n].state {
@@ -149,8 +149,8 @@ impl Cursor {
             State::Done => false,
         };
         let mut due: Vec<usize> = (0..entries.len()).filter(is_due).collect();
-        let caught_up = due.len() <= most;
-        due.truncate(most);
+        let caught_up = due.len() <= max_messages;
+        due.truncate(max_messages);
         let mut repeated = 0;
         for n in due.iter().filter(|_| is_queue) {
             let state = &mut entries[*n].state;
@@ -168,7 +168,7 @@ impl Cursor {
             backlog: None,
         };
         *systems.happened.entry("message redelivered").or_default() += repeated;
-        self.held.extend(Some(due).filter(|due| !due.is_empty()));
+        self.unacknowledged.extend(Some(due).filter(|due| !due.is_empty()));
         Ok(batch)
     }
 
@@ -177,7 +177,7 @@ impl Cursor {
             true => State::Redeliverable(systems.now_us + WINDOW_US),
             false => State::Done,
         };
-        let batch = self.held.pop_front();
+        let batch = self.unacknowledged.pop_front();
         self.acknowledged = batch.ok_or_else(|| ConnectError::fatal("there is nothing to acknowledge"))?;
         let entries = &mut systems.sources.get_mut(topic).ok_or_else(unknown_topic)?.splits[self.split];
         let is_due = |entry: &Entry| matches!(entry.state, State::Due(_));
@@ -191,7 +191,7 @@ impl Cursor {
         let Some(broker) = systems.sources.get_mut(topic) else {
             return;
         };
-        for n in self.held.iter().flatten() {
+        for n in self.unacknowledged.iter().flatten() {
             if let State::Due(at_us) = &mut broker.splits[self.split][*n].state {
                 *at_us = until_us;
             }

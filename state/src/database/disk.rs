@@ -28,7 +28,7 @@ struct Inner {
     tasks: BTreeMap<String, Files>,
     writes_to_fail: u32,
     /// How many more calls of `is_behind` report a compaction backlog.
-    checks_behind: u32,
+    backlog_checks_left: u32,
 }
 
 /// A snapshot of a simulated disk.
@@ -132,7 +132,7 @@ impl MemoryDisk {
     /// Makes the next `checks` backlog checks report a compaction backlog, except for tasks whose name ends in `1`.
     #[doc(hidden)]
     pub fn fall_behind(&self, checks: u32) {
-        self.lock().checks_behind = checks;
+        self.lock().backlog_checks_left = checks;
     }
 
     /// Returns the tasks that have a directory.
@@ -229,8 +229,8 @@ impl Database for DiskDatabase {
 
     fn is_behind(&self) -> bool {
         let mut inner = self.disk.lock();
-        let left = inner.checks_behind;
-        inner.checks_behind = left.saturating_sub(1);
+        let left = inner.backlog_checks_left;
+        inner.backlog_checks_left = left.saturating_sub(1);
         // Only some tasks report the backlog, so that the others continue while these are paused.
         left > 0 && !self.task.ends_with('1')
     }

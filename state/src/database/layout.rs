@@ -10,7 +10,7 @@ use crate::{StoreKind, StoreSpec, format::is_append_only};
 const FORMAT: u32 = 1;
 /// The format version of window stores with duplicates and no timestamps, which stream-stream joins use. Format 1 has
 /// only single rows. Format 2 adds chunks of several rows, and format 3 adds a log of rows in arrival order.
-const LOG: u32 = 3;
+const APPEND_ONLY_FORMAT: u32 = 3;
 
 /// The properties that determine a store's row encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub(crate) struct Layout {
     kind: String,
     format: u32,
     /// The options that affect only how rows are stored locally, such as the segment interval.
-    filing: String,
+    options: String,
 }
 
 /// The effect of a layout change on existing rows.
@@ -37,13 +37,13 @@ impl Layout {
     pub(crate) fn of_store(spec: &StoreSpec) -> Self {
         let mut layout = Self::of(&spec.kind);
         if spec.keeps_headers() {
-            layout.filing.push_str(", with headers");
+            layout.options.push_str(", with headers");
         }
         layout
     }
 
     pub(crate) fn of(kind: &StoreKind) -> Self {
-        let (name, filing) = match *kind {
+        let (name, options) = match *kind {
             StoreKind::KeyValue { timestamped } => ("key-value", format!("timestamped {timestamped}")),
             StoreKind::Window {
                 timestamped,
@@ -83,8 +83,12 @@ impl Layout {
         };
         Self {
             kind: name.to_owned(),
-            format: if is_append_only(kind) { LOG } else { FORMAT },
-            filing,
+            format: if is_append_only(kind) {
+                APPEND_ONLY_FORMAT
+            } else {
+                FORMAT
+            },
+            options,
         }
     }
 
@@ -94,11 +98,11 @@ impl Layout {
         let text = String::from_utf8_lossy(bytes);
         let parts = || {
             let (kind, filed) = text.split_once(KIND_SEPARATOR)?;
-            let (format, filing) = filed.strip_prefix(FORMAT_PREFIX)?.split_once(", ")?;
+            let (format, options) = filed.strip_prefix(FORMAT_PREFIX)?.split_once(", ")?;
             let layout = Self {
                 kind: kind.to_owned(),
                 format: format.parse().ok()?,
-                filing: filing.to_owned(),
+                options: options.to_owned(),
             };
             (layout.to_string() == text).then_some(layout)
         };
@@ -109,14 +113,14 @@ impl Layout {
                 .map_or(&*text, |(kind, _)| kind)
                 .to_owned(),
             format: 0,
-            filing: String::new(),
+            options: String::new(),
         })
     }
 
     /// Compares with the layout on disk. `logged` is whether the rows can be restored from a changelog.
     pub(crate) fn differs_from(&self, found: &Self, logged: bool) -> Change {
-        let is_read = (1..=self.format).contains(&found.format);
-        if self.kind == found.kind && self.filing == found.filing && is_read {
+        let is_readable = (1..=self.format).contains(&found.format);
+        if self.kind == found.kind && self.options == found.options && is_readable {
             Change::None
         } else if self.kind == found.kind && logged {
             Change::Rows
@@ -131,8 +135,8 @@ const FORMAT_PREFIX: &str = "format ";
 
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, format, filing } = self;
-        write!(f, "{kind}{KIND_SEPARATOR}{FORMAT_PREFIX}{format}, {filing}")
+        let Self { kind, format, options } = self;
+        write!(f, "{kind}{KIND_SEPARATOR}{FORMAT_PREFIX}{format}, {options}")
     }
 }
 

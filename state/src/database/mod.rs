@@ -175,9 +175,9 @@ pub(crate) fn directed<I: DoubleEndedIterator>(mut items: I, reverse: bool) -> i
 
 /// Merges newer rows into a page. Both must be sorted in the same direction.
 pub(crate) fn add_newer(page: &mut Vec<RawRow>, newer: impl Iterator<Item = RawRow>, reverse: bool, max_rows: usize) {
-    let of_database = page.len();
+    let database_rows = page.len();
     page.extend(newer.take(max_rows));
-    if of_database == page.len() || of_database == 0 {
+    if database_rows == page.len() || database_rows == 0 {
         return;
     }
     page.sort_by(|(a, _), (b, _)| if reverse { b.cmp(a) } else { a.cmp(b) });

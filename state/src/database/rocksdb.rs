@@ -66,12 +66,12 @@ impl RocksDatabase {
         let mut names: BTreeSet<&str> = families.iter().map(String::as_str).collect();
         names.extend(existing.iter().map(String::as_str));
         names.extend([CHECKPOINT_FAMILY, "default"]);
-        let written = families
+        let written_families = families
             .iter()
             .map(String::as_str)
             .chain([CHECKPOINT_FAMILY])
             .map(str::to_owned);
-        let (account, family_options) = budget.of_stores(written.collect(), specs);
+        let (account, family_options) = budget.of_stores(written_families.collect(), specs);
         let descriptors = names.iter().map(|name| {
             let family = families.iter().position(|family| family == name);
             let options = family.and_then(|family| family_options.get(family)).cloned();
@@ -197,11 +197,11 @@ impl RocksDatabase {
             None => file.delete(key).map_err(failed),
         })?;
         file.finish().map_err(failed)?;
-        let mut how = IngestExternalFileOptions::default();
-        how.set_move_files(true);
+        let mut ingest_options = IngestExternalFileOptions::default();
+        ingest_options.set_move_files(true);
         let added = self
             .database
-            .ingest_external_file_cf_opts(self.family(family)?, &how, vec![&path]);
+            .ingest_external_file_cf_opts(self.family(family)?, &ingest_options, vec![&path]);
         added.map_err(|error| self.error(&error))
     }
 
@@ -254,11 +254,11 @@ fn encode_checkpoint(checkpoint: Checkpoint) -> [u8; CHECKPOINT_BYTES] {
 }
 
 fn decode_checkpoint(bytes: &[u8]) -> Option<Checkpoint> {
-    let (known, rest) = bytes.split_first()?;
+    let (has_offset, rest) = bytes.split_first()?;
     let (offset, rest) = rest.split_first_chunk::<8>()?;
     let max_timestamp_ms = i64::from_be_bytes(rest.try_into().ok()?);
     Some(Checkpoint {
-        offset: (*known == 1).then(|| i64::from_be_bytes(*offset)),
+        offset: (*has_offset == 1).then(|| i64::from_be_bytes(*offset)),
         max_timestamp_ms,
     })
 }

@@ -158,7 +158,7 @@ impl StagedCommit {
 
     /// Merges the staged rows into pages of the database. Callers treat a short page as the end of the range, so this
     /// keeps reading when staged deletions have removed rows.
-    fn merged(
+    fn merged_page(
         &self,
         family: usize,
         range: KeyRange<'_>,
@@ -176,16 +176,19 @@ impl StagedCommit {
         };
         let within = count(range.0, false).unwrap_or(0)..count(range.1, true).unwrap_or(family.rows.len());
         let mut staged = directed(family.rows.get(within).unwrap_or_default().iter(), reverse).peekable();
-        let mut rest = (range.0.map(Box::<[u8]>::from), range.1.map(Box::<[u8]>::from));
+        let mut unread_range = (range.0.map(Box::<[u8]>::from), range.1.map(Box::<[u8]>::from));
         if matches!(range.0, Bound::Included(lo) | Bound::Excluded(lo) if *lo < *family.deleted_below)
             || (range.0 == Bound::Unbounded && !family.deleted_below.is_empty())
         {
-            rest.0 = Bound::Included(family.deleted_below.as_slice().into());
+            unread_range.0 = Bound::Included(family.deleted_below.as_slice().into());
         }
         let owned = |row: &Row| Some((row.key(bytes).into(), row.value(bytes)?.into()));
         let mut page: Vec<RawRow> = Vec::new();
         while page.len() < max_rows {
-            let rows = read((rest.0.as_ref().map(|key| &**key), rest.1.as_ref().map(|key| &**key)))?;
+            let rows = read((
+                unread_range.0.as_ref().map(|key| &**key),
+                unread_range.1.as_ref().map(|key| &**key),
+            ))?;
             let last = rows
                 .last()
                 .filter(|_| rows.len() >= max_rows)
@@ -215,8 +218,8 @@ impl StagedCommit {
                 }
             }
             match last {
-                Some(last) if reverse => rest.1 = Bound::Excluded(last),
-                Some(last) => rest.0 = Bound::Excluded(last),
+                Some(last) if reverse => unread_range.1 = Bound::Excluded(last),
+                Some(last) => unread_range.0 = Bound::Excluded(last),
                 None => break,
             }
         }
@@ -265,7 +268,7 @@ impl Database for StagedCommit {
     }
 
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>> {
-        self.merged(family, range, (reverse, max_rows), |range| {
+        self.merged_page(family, range, (reverse, max_rows), |range| {
             self.base.page(family, range, reverse, max_rows)
         })
     }
@@ -277,7 +280,7 @@ impl Database for StagedCommit {
         range: KeyRange<'_>,
         max_rows: usize,
     ) -> Result<Vec<RawRow>> {
-        self.merged(family, range, (false, max_rows), |range| {
+        self.merged_page(family, range, (false, max_rows), |range| {
             self.base.page_with_prefix(family, group, range, max_rows)
         })
     }

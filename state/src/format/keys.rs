@@ -62,8 +62,8 @@ impl Suffix {
 
     /// The time and the field that follows it, for a suffix of this length.
     pub(crate) fn times(self, suffix_bytes: usize) -> [i64; 2] {
-        let behind = self.after_time(suffix_bytes.saturating_sub(8));
-        [self.time().cast_signed(), behind.cast_signed()]
+        let second_field = self.after_time(suffix_bytes.saturating_sub(8));
+        [self.time().cast_signed(), second_field.cast_signed()]
     }
 }
 
@@ -75,9 +75,9 @@ pub(crate) fn left_aligned(bytes: &[u8]) -> u64 {
     if let Some((half, [])) = bytes.split_first_chunk::<4>() {
         return u64::from(u32::from_be_bytes(*half)) << 32;
     }
-    let mut filled = [0; 8];
-    filled.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
-    u64::from_be_bytes(filled)
+    let mut padded = [0; 8];
+    padded.iter_mut().zip(bytes).for_each(|(to, from)| *to = *from);
+    u64::from_be_bytes(padded)
 }
 
 /// Like `left_aligned`, for up to 16 bytes.

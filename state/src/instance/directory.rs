@@ -60,10 +60,10 @@ fn open_private(path: &Path) -> io::Result<File> {
 
 /// Writes a file atomically.
 pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let aside = path.with_extension("tmp");
-    fs::write(&aside, bytes)?;
-    File::open(&aside)?.sync_all()?;
-    fs::rename(&aside, path)
+    let temporary_path = path.with_extension("tmp");
+    fs::write(&temporary_path, bytes)?;
+    File::open(&temporary_path)?.sync_all()?;
+    fs::rename(&temporary_path, path)
 }
 
 impl Directory {
@@ -222,8 +222,8 @@ fn is_task(name: &str) -> bool {
 /// Rejects names that could escape the state directory.
 fn check_name(name: &str) -> Result<()> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
-    let good = !name.is_empty() && name.len() <= 249 && name.bytes().all(legal) && name != "." && name != "..";
-    if good {
+    let is_valid = !name.is_empty() && name.len() <= 249 && name.bytes().all(legal) && name != "." && name != "..";
+    if is_valid {
         Ok(())
     } else {
         Err(StateError::InvalidName(name.chars().take(249).collect()))

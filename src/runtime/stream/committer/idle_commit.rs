@@ -35,7 +35,7 @@ pub(super) struct IdleCommit {
     not_before: Duration,
     /// The input partitions of this thread that the last commit wrote to, each with the last written offset. An entry
     /// is removed once that offset has been fetched.
-    unread: Vec<(TopicPartition, i64)>,
+    unfetched_offsets: Vec<(TopicPartition, i64)>,
 }
 
 impl IdleCommit {
@@ -46,8 +46,8 @@ impl IdleCommit {
     pub(super) fn committed(&mut self, now: Duration) {
         let duration = now.saturating_sub(self.began_at);
         // Use the shorter of the last two commits, so that one slow commit, such as the first, causes no long pause.
-        let usual = duration.min(std::mem::replace(&mut self.last_duration, duration));
-        self.not_before = (now + MIN_PAUSE.max(usual / 2)).max(self.began_at + MIN_PERIOD);
+        let usual_duration = duration.min(std::mem::replace(&mut self.last_duration, duration));
+        self.not_before = (now + MIN_PAUSE.max(usual_duration / 2)).max(self.began_at + MIN_PERIOD);
     }
 }
 
@@ -57,12 +57,12 @@ impl Committer {
     /// transaction coordinator rejects the next commit anyway until the records are visible.
     pub(super) fn await_repartitioned(&mut self, tasks: &TaskManager) {
         if self.cx.config.commit_when_idle {
-            let written = |input: &TopicPartition| {
+            let last_written_offset = |input: &TopicPartition| {
                 let offset = self.output.last_offset(&input.topic, input.partition)?;
                 Some((input.clone(), offset))
             };
             let inputs = tasks.running().flat_map(|task| task.partitions());
-            self.idle_commit.unread = inputs.filter_map(written).collect();
+            self.idle_commit.unfetched_offsets = inputs.filter_map(last_written_offset).collect();
         }
     }
 
@@ -81,11 +81,15 @@ impl Committer {
             work.wake_by(self.idle_commit.not_before);
             return false;
         }
-        let IdleCommit { unread, not_before, .. } = &mut self.idle_commit;
-        if !unread.is_empty() && now.elapsed < *not_before + READ_BACK_TIMEOUT {
-            unread.retain(|(input, offset)| tasks.consumer().end(input).is_some_and(|end| end <= *offset));
+        let IdleCommit {
+            unfetched_offsets,
+            not_before,
+            ..
+        } = &mut self.idle_commit;
+        if !unfetched_offsets.is_empty() && now.elapsed < *not_before + READ_BACK_TIMEOUT {
+            unfetched_offsets.retain(|(input, offset)| tasks.consumer().end(input).is_some_and(|end| end <= *offset));
             // Run another round, because the last of these records may have arrived after their task's turn.
-            work.made_progress |= unread.is_empty();
+            work.made_progress |= unfetched_offsets.is_empty();
             work.wake_by(*not_before + READ_BACK_TIMEOUT);
             return false;
         }

@@ -152,23 +152,23 @@ impl Committer {
 
     /// Returns whether to commit now. `commits_early` is true if `commit_when_idle` calls for a commit.
     pub(super) fn is_due(&self, tasks: &mut TaskManager, now: Now, commits_early: bool) -> bool {
-        let mut needed = self.output.in_transaction();
+        let mut has_uncommitted_work = self.output.in_transaction();
         let mut bytes = 0;
         for task in tasks.running() {
-            needed |= task.needs_commit();
+            has_uncommitted_work |= task.needs_commit();
             bytes += task.uncommitted_bytes();
         }
-        if !needed {
+        if !has_uncommitted_work {
             self.cx.state.mark_progress(self.cx.index, now.elapsed);
         }
-        if needed && bytes > self.cx.config.uncommitted_limit() {
+        if has_uncommitted_work && bytes > self.cx.config.uncommitted_limit() {
             add(&self.cx.metrics.forced_commits, 1);
             return true;
         }
         if self.served_commit_requests != self.cx.stop.commit_request_count() {
             tasks.request_commit();
         }
-        needed && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
+        has_uncommitted_work && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
     }
 
     /// Sends held changelog records while the thread is idle. Under at-least-once, a changelog record is held until the
@@ -191,7 +191,7 @@ impl Committer {
         self.idle_commit.commit_begins(now.elapsed);
         let span = parts.recorder.commit_begins(self.cx.index, now);
         let _within = span.enter();
-        let signed = self.cx.config.exactly_once();
+        let is_exactly_once = self.cx.config.exactly_once();
         self.served_commit_requests = self.cx.stop.commit_request_count();
         let mut offsets = Vec::new();
         let Runnable {
@@ -202,17 +202,17 @@ impl Committer {
                 parts.executor.flush_caches(task)?;
                 fail_point("commit.caches_flushed");
             }
-            if signed {
+            if is_exactly_once {
                 task.log_progress(true, now.wall_ms)?;
             }
             task.release_changes()?;
             task.update_epochs(consumer);
-            offsets.extend(task.offsets_to_commit(signed));
+            offsets.extend(task.offsets_to_commit(is_exactly_once));
             if is_injected(Mutant::StateBeforeTransaction) {
                 task.write_state_early()?;
             }
         }
-        if signed {
+        if is_exactly_once {
             self.limit.begin_commit(self.output.records_sent(), now.elapsed);
         }
         self.cx.metrics.committing.fetch_or(self.thread_bit(), SeqCst);
@@ -258,9 +258,9 @@ impl Committer {
             }
             CommitStep::Done(outcome) if parts.tasks.finish_start_offsets_commit(&outcome, now) => Ok(Next::Again),
             CommitStep::Done(outcome) => {
-                let settled = self.handle_outcome(outcome, parts, now);
+                let result = self.handle_outcome(outcome, parts, now);
                 self.cx.metrics.committing.fetch_and(!self.thread_bit(), SeqCst);
-                settled.map(|()| Next::Again)
+                result.map(|()| Next::Again)
             }
         }
     }
@@ -292,12 +292,12 @@ impl Committer {
                 self.await_repartitioned(tasks);
                 self.output.forget_positions();
                 self.end_overlap();
-                let mut wrote = false;
+                let mut has_new_writes = false;
                 for task in tasks.running_mut() {
-                    wrote |= !self.cx.config.exactly_once() && task.log_progress(false, now.wall_ms)?;
-                    wrote |= task.output_acknowledged()?;
+                    has_new_writes |= !self.cx.config.exactly_once() && task.log_progress(false, now.wall_ms)?;
+                    has_new_writes |= task.output_acknowledged()?;
                 }
-                if wrote && matches!(self.purpose, CommitPurpose::Revoke(_)) {
+                if has_new_writes && matches!(self.purpose, CommitPurpose::Revoke(_)) {
                     // Operators may just have deleted the rows whose output is now acknowledged. Commit again before
                     // revoking, or the next owner would restore these rows and repeat their output.
                     let purpose = std::mem::replace(&mut self.purpose, CommitPurpose::Regular);

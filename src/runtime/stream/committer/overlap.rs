@@ -49,15 +49,15 @@ impl Committer {
     /// after an abort does not, which guarantees that the thread makes progress between two aborts.
     pub(in crate::runtime::stream) fn may_overlap(&self, tasks: &TaskManager) -> bool {
         let config = &self.cx.config;
-        let is_plain = matches!(self.purpose, CommitPurpose::Regular) && !tasks.has_preparations();
+        let is_regular_commit = matches!(self.purpose, CommitPurpose::Regular) && !tasks.has_preparations();
         let is_healthy = self.aborts_in_a_row == 0 && self.output.can_overlap();
         let is_quick = self.longest_step < config.transaction_timeout / STEP_TIMEOUT_DIVISOR;
-        let used = || tasks.running().map(Task::uncommitted_bytes).sum::<usize>() + self.output.held_bytes();
-        is_plain
+        let used_bytes = || tasks.running().map(Task::uncommitted_bytes).sum::<usize>() + self.output.held_bytes();
+        is_regular_commit
             && is_healthy
             && is_quick
             && !tasks.is_commit_requested()
-            && (!self.overlap.has_begun || used() < config.uncommitted_limit())
+            && (!self.overlap.has_begun || used_bytes() < config.uncommitted_limit())
     }
 
     pub(in crate::runtime::stream) fn begin_overlap(&mut self, tasks: &mut TaskManager) -> Result<()> {

@@ -73,7 +73,7 @@ pub(super) struct CacheBudget {
     /// The costs by sub-topology, in the order of [`TaskGraph::table_caches`].
     costs: BTreeMap<u32, Vec<Cost>>,
     /// For each cache, the updates of the current task that are included in [`Cost::waiting_updates`].
-    counted: Vec<usize>,
+    task_updates: Vec<usize>,
 }
 
 impl CacheBudget {
@@ -88,7 +88,7 @@ impl CacheBudget {
             seconds: (available / 3).max(LONGEST_ROUND).as_secs_f64(),
             clock,
             costs: BTreeMap::new(),
-            counted: Vec::new(),
+            task_updates: Vec::new(),
         }
     }
 
@@ -98,14 +98,14 @@ impl CacheBudget {
             .flatten()
             .for_each(|cost| cost.waiting_updates = 0);
         for task in tasks.filter(|task| task.is_dirty()) {
-            self.counted.clear();
+            self.task_updates.clear();
             self.recount(task);
         }
     }
 
     pub(super) fn begin_turn(&mut self, task: &Task) {
-        self.counted.clear();
-        self.counted
+        self.task_updates.clear();
+        self.task_updates
             .extend(task.graph().table_caches().iter().map(TableCache::updates));
         self.recount(task);
     }
@@ -114,10 +114,10 @@ impl CacheBudget {
         let caches = task.graph().table_caches();
         let costs = self.costs.entry(task.id().subtopology).or_default();
         costs.resize_with(caches.len(), Cost::default);
-        self.counted.resize(caches.len(), 0);
-        for ((cache, cost), counted) in caches.iter().zip(costs).zip(&mut self.counted) {
-            let before = std::mem::replace(counted, cache.updates());
-            cost.waiting_updates = cost.waiting_updates.saturating_sub(before) + *counted;
+        self.task_updates.resize(caches.len(), 0);
+        for ((cache, cost), task_updates) in caches.iter().zip(costs).zip(&mut self.task_updates) {
+            let before = std::mem::replace(task_updates, cache.updates());
+            cost.waiting_updates = cost.waiting_updates.saturating_sub(before) + *task_updates;
         }
     }
 
@@ -178,18 +178,18 @@ impl CacheBudget {
     /// Returns the index of the next cache to flush, and the number of updates to flush from it.
     fn next_flush(&self, task: &Task) -> Option<(usize, usize)> {
         let waiting_updates: usize = self.caches(task).map(|(_, cost)| cost.waiting_updates).sum();
-        let filled = || {
+        let non_empty_caches = || {
             self.caches(task)
                 .enumerate()
                 .filter(|(_, (cache, _))| cache.updates() > 0)
         };
-        let sampled =
-            filled().find(|(_, (cache, cost))| cost.next_sample(cache).is_some_and(|at| waiting_updates >= at));
+        let sampled = non_empty_caches()
+            .find(|(_, (cache, cost))| cost.next_sample(cache).is_some_and(|at| waiting_updates >= at));
         if let Some((index, _)) = sampled {
             return Some((index, 1));
         }
         let work = |(cache, cost): (&TableCache, &Cost)| cache.updates() as f64 * cost.total_seconds;
-        let (index, (_, cost)) = filled().max_by(|a, b| work(a.1).total_cmp(&work(b.1)))?;
+        let (index, (_, cost)) = non_empty_caches().max_by(|a, b| work(a.1).total_cmp(&work(b.1)))?;
         // The estimate may be wrong, so flush at most one update more than the number that has been measured so far.
         (self.seconds_left() < 0.0).then(|| {
             (
@@ -207,7 +207,7 @@ impl CacheBudget {
         task.flush_caches()
     }
 
-    pub(super) fn flush(&mut self, task: &Task, index: usize, most: usize) -> Result<()> {
+    pub(super) fn flush(&mut self, task: &Task, index: usize, max_updates: usize) -> Result<()> {
         let Some(cache) = task
             .graph()
             .table_caches()
@@ -216,17 +216,18 @@ impl CacheBudget {
         else {
             return Ok(());
         };
-        let (held, mut downstream_updates, start) = (cache.updates(), self.counted.clone(), self.clock.now());
-        let result = cache.flush(most);
+        let (cached_before, mut downstream_updates, start) =
+            (cache.updates(), self.task_updates.clone(), self.clock.now());
+        let result = cache.flush(max_updates);
         let seconds = self.clock.now().saturating_sub(start).as_secs_f64();
         self.recount(task);
-        for (before, after) in downstream_updates.iter_mut().zip(&self.counted) {
+        for (before, after) in downstream_updates.iter_mut().zip(&self.task_updates) {
             *before = after.saturating_sub(*before);
         }
         // Measure failed flushes too, because a flush that made the transaction time out matters most.
         let updates = match &result {
-            Ok(()) => held.min(most),
-            Err(_) => held.saturating_sub(cache.updates()).max(1),
+            Ok(()) => cached_before.min(max_updates),
+            Err(_) => cached_before.saturating_sub(cache.updates()).max(1),
         };
         let costs = self.costs.entry(task.id().subtopology).or_default();
         if let Some(cost) = costs.get_mut(index) {

@@ -51,7 +51,7 @@ pub(super) fn fetch(
         if fetched.is_err() {
             task.update_epochs(consumer);
         }
-        let checked = check(task, consumer, cx, (input, &partition), fetched);
+        let checked = check_log_continuity(task, consumer, cx, (input, &partition), fetched);
         match checked.map_err(|e| e.task(task.name().clone()))? {
             Ok(Fetched::Records(records)) => {
                 if let Some(misplaced) = task.add_records(input, records)?
@@ -80,7 +80,7 @@ pub(super) fn fetch(
 
 /// Checks that the partition was not recreated or truncated since the task last read it, and returns `fetched`. If it
 /// was, reassigns the partition at the task's next offset, and returns `Fetched::Nothing`.
-fn check(
+fn check_log_continuity(
     task: &mut Task,
     consumer: &mut dyn Consumer,
     cx: &ThreadContext,

@@ -231,17 +231,17 @@ impl TaskExecutor {
     fn waiting_policy(&self, manager: &TaskManager) -> (bool, Timeouts) {
         let (config, topology) = (&self.cx.config, &self.cx.topology);
         let has_all_tasks = topology.subtopologies().iter().all(|part| {
-            let own = || {
+            let own_tasks = || {
                 manager
                     .active()
                     .map(|(id, _)| id)
                     .filter(|id| id.subtopology == part.id)
             };
-            let partitions = own()
+            let partitions = own_tasks()
                 .next_back()
                 .map_or(1, |id| id.partition + 1)
                 .max(self.cx.sources.partitions(part));
-            usize::try_from(partitions) == Ok(own().count())
+            usize::try_from(partitions) == Ok(own_tasks().count())
         });
         let fetch = match config.max_task_idle {
             None => Duration::ZERO,
@@ -303,7 +303,7 @@ impl InterleavedPass<'_> {
                     .map(|other| awaited[*other])
                     .fold(next, i64::min)
             });
-            let empty = task.empty_inputs();
+            let empty_inputs_before = task.empty_inputs();
             let records = self.process(task, group, round)?;
             if records == 0 {
                 self.work.wake_by(self.now.elapsed + BACKOFF);
@@ -314,7 +314,7 @@ impl InterleavedPass<'_> {
             }
             processed += records;
             round.count(records);
-            if task.empty_inputs() > empty {
+            if task.empty_inputs() > empty_inputs_before {
                 self.refill(task, group)?;
                 task.note_awaited(&group.sources, &mut awaited);
             }
@@ -357,8 +357,8 @@ impl InterleavedPass<'_> {
             *flushed_at = stream_time;
         }
         for (index, cache) in task.graph().table_caches().iter().enumerate() {
-            let mut delaying = group.plan.caches.iter();
-            if delaying.any(|(store, can_be_late)| *store == cache.store() && (*can_be_late || is_due)) {
+            let mut delaying_caches = group.plan.caches.iter();
+            if delaying_caches.any(|(store, can_be_late)| *store == cache.store() && (*can_be_late || is_due)) {
                 self.caches.flush(task, index, usize::MAX)?;
             }
         }

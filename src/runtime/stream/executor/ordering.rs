@@ -29,16 +29,16 @@ impl TaskExecutor {
             return Ok(None);
         }
         let (shared, config) = (&self.cx.updater.horizon, &self.cx.config);
-        let (horizon, since) = (shared.get(), now.elapsed.saturating_sub(self.markers_sent_at));
+        let (horizon, since_markers) = (shared.get(), now.elapsed.saturating_sub(self.markers_sent_at));
         // Readers see markers only when their transaction commits, so prefer to write them just before a commit.
         let is_visible_soon =
             !config.exactly_once() || commits_early || manager.is_commit_requested() || now.elapsed >= next_commit;
         // A marker goes to every partition, which makes a transaction expensive. If the ordering slack covers two
         // marker intervals, readers do not wait for markers, so an early commit needs no extra ones.
-        let are_awaited = self.cx.topology.event_time().ordering_slack() < Some(2 * MARKER_INTERVAL);
+        let readers_await_markers = self.cx.topology.event_time().ordering_slack() < Some(2 * MARKER_INTERVAL);
         let markers_are_due = match is_visible_soon {
-            true => since >= MARKER_INTERVAL || (commits_early && are_awaited),
-            false => since >= PUBLISH_WITHIN,
+            true => since_markers >= MARKER_INTERVAL || (commits_early && readers_await_markers),
+            false => since_markers >= PUBLISH_WITHIN,
         };
         let mut publishes = false;
         let Runnable {

@@ -42,8 +42,8 @@ pub(super) fn advance(
                 tracing::debug!(task = &**task.name(), %error, "could not look up end offsets; time does not advance")
             }
         }
-        let share = LOOKUP_SHARE.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
-        let pause = cx.clock.now().saturating_sub(start).saturating_mul(share);
+        let pause_factor = LOOKUP_SHARE.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
+        let pause = cx.clock.now().saturating_sub(start).saturating_mul(pause_factor);
         task.time.next_lookup_at = now.elapsed + pause.clamp(LOOKUP_INTERVAL.0, LOOKUP_INTERVAL.1);
         round.has_time();
     }

@@ -46,7 +46,7 @@ struct Backfill {
     stale_end: i64,
     logger: Rc<TaskCollector>,
     /// The keys whose tombstones were already replayed from the source topic, with their original timestamps.
-    deleted: BTreeSet<Vec<u8>>,
+    deleted_keys: BTreeSet<Vec<u8>>,
     stage: Stage,
 }
 
@@ -78,7 +78,7 @@ impl Backfills {
                 changelog,
                 stale_end,
                 logger: logger.clone(),
-                deleted: BTreeSet::new(),
+                deleted_keys: BTreeSet::new(),
                 stage: Stage::Begin,
             });
         }
@@ -106,7 +106,7 @@ impl Backfills {
         &mut self,
         task: &mut Task,
         consumer: &mut dyn Consumer,
-        commit: &mut bool,
+        commit_requested: &mut bool,
     ) -> Result<Option<bool>> {
         let Some(pending) = self.pending.get_mut(&task.id()) else {
             return Ok(None);
@@ -125,11 +125,11 @@ impl Backfills {
                 .at(backfill.changelog.topic.clone(), backfill.changelog.partition)
                 .advised("the log names the cause; if a row is too large, raise max.message.bytes of the changelog and restart"));
         }
-        let moved = backfill.step(task, consumer).map_err(|e| e.task(task.name().clone()))?;
-        if moved {
+        let made_progress = backfill.step(task, consumer).map_err(|e| e.task(task.name().clone()))?;
+        if made_progress {
             task.require_commit();
         }
-        *commit |= matches!(backfill.stage, Stage::AwaitCommit | Stage::Done);
+        *commit_requested |= matches!(backfill.stage, Stage::AwaitCommit | Stage::Done);
         if matches!(backfill.stage, Stage::Done) {
             tracing::info!(
                 task = &**task.name(),
@@ -145,7 +145,7 @@ impl Backfills {
             );
             pending.pop();
         }
-        Ok(Some(moved))
+        Ok(Some(made_progress))
     }
 }
 
@@ -168,7 +168,7 @@ impl Backfill {
                 let rows = rows
                     .take(BATCH_RECORDS)
                     .collect::<std::result::Result<Vec<_>, _>>()
-                    .map_err(failed)?;
+                    .map_err(backfill_error)?;
                 for row in &rows {
                     self.log(&row.key, Some(&row.value), row.timestamp, Some(&row.headers))?;
                 }
@@ -218,7 +218,7 @@ impl Backfill {
         for change in (0..changes.len()).map(|index| changes.get(index)) {
             let Some(key) = change.key else { continue };
             if change.value.is_none() && self.stale_end > 0 {
-                self.deleted.insert(key.to_vec());
+                self.deleted_keys.insert(key.to_vec());
             }
             self.log(key, change.value, change.timestamp, None)?;
         }
@@ -234,8 +234,10 @@ impl Backfill {
                 continue;
             };
             let is_stale = match &stores {
-                (Some(store), _) => store.get(key, &mut value).map_err(failed)?.is_none(),
-                (_, Some(store)) => store.get(key).map_err(failed)?.is_none() && !self.deleted.contains(key),
+                (Some(store), _) => store.get(key, &mut value).map_err(backfill_error)?.is_none(),
+                (_, Some(store)) => {
+                    store.get(key).map_err(backfill_error)?.is_none() && !self.deleted_keys.contains(key)
+                }
                 (None, None) => false,
             };
             if is_stale {
@@ -249,7 +251,7 @@ impl Backfill {
         let timestamp = (timestamp >= 0).then_some(timestamp);
         self.logger
             .log(self.replay.store, key, value, timestamp, headers)
-            .map_err(failed)
+            .map_err(backfill_error)
     }
 }
 
@@ -275,6 +277,6 @@ fn read(
     }
 }
 
-fn failed(error: StateError) -> Error {
+fn backfill_error(error: StateError) -> Error {
     Error::new(ErrorKind::State, "could not backfill the changelog of a source table").caused_by(error)
 }

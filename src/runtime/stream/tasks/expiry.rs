@@ -174,11 +174,11 @@ impl TaskManager {
         if recommits {
             expiry.recommit_at = now.elapsed + RECOMMIT_INTERVAL;
             let found: BTreeSet<_> = offsets.iter().map(|o| &o.partition).collect();
-            let missed = std::mem::take(&mut expiry.missing);
+            let previously_missing = std::mem::take(&mut expiry.missing);
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {
                 // Recommit a missing offset only after one more interval: its topic may just have been deleted, and
                 // brokers would reject the commit.
-                task.recommit(|p| found.contains(p) || missed.contains(p));
+                task.recommit(|p| found.contains(p) || previously_missing.contains(p));
                 task.repeat_markers();
                 expiry
                     .missing

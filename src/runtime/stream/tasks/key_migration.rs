@@ -56,14 +56,14 @@ pub(super) struct PendingKeyMigration {
 impl PendingKeyMigration {
     /// Advances the key migration. Returns whether to call again immediately.
     fn step(&mut self, task: &mut Task, commit: &mut bool, now: Now) -> Result<bool> {
-        let checked = if self.mover.is_some() {
+        let stage_after_check = if self.mover.is_some() {
             Stage::Transfer
         } else {
             Stage::Checked
         };
         self.stage = match self.stage {
             Stage::Sample if !task.keys_checked => Stage::Check,
-            Stage::Sample if self.migration.sample_is_current()? => checked,
+            Stage::Sample if self.migration.sample_is_current()? => stage_after_check,
             Stage::Sample => {
                 task.keys_checked = false;
                 task.require_commit();
@@ -79,7 +79,7 @@ impl PendingKeyMigration {
                 if self.has_shared_rows {
                     task.require_commit();
                 }
-                checked
+                stage_after_check
             }
             Stage::Unmark | Stage::Check | Stage::Move => {
                 task.require_commit();
@@ -98,16 +98,21 @@ impl TaskManager {
     pub(super) fn check_keys(&mut self, task: &mut Task, view: Option<CommittedView>) -> Option<CommittedView> {
         let mover = self.mover_of(task);
         let (topology, application_id, id) = (&self.cx.topology, &self.cx.config.application_id, task.id());
-        let keyed = |part: &Subtopology| keyed_stores(topology, application_id, part.stores.iter().map(|s| &s.spec));
+        let keyed_stores_of =
+            |part: &Subtopology| keyed_stores(topology, application_id, part.stores.iter().map(|s| &s.spec));
         let mut inputs = task.graph().sources().iter();
         task.by_input = inputs.any(|input| topology.is_partitioned_by_input(input));
         let sinks = task.graph().sinks();
         let (own, others): (Vec<_>, Vec<_>) = topology.subtopologies().iter().partition(|s| s.id == id.subtopology);
-        let stores: Vec<_> = own.into_iter().flat_map(keyed).collect();
+        let stores: Vec<_> = own.into_iter().flat_map(keyed_stores_of).collect();
         let downstream: Vec<u32> = others
             .into_iter()
             .filter(|part| part.sources.iter().any(|source| sinks.contains(source)))
-            .filter(|part| keyed(part).iter().any(|keys| keys.repartition_topic().is_some()))
+            .filter(|part| {
+                keyed_stores_of(part)
+                    .iter()
+                    .any(|keys| keys.repartition_topic().is_some())
+            })
             .map(|part| part.id)
             .collect();
         task.keys_checked &= !stores.is_empty();
@@ -144,21 +149,21 @@ impl TaskManager {
 
     /// Advances each pending task by one step, and returns whether there is more to do immediately.
     pub(super) fn migrate_keys(&mut self, now: Now) -> Result<bool> {
-        let (mut more, mut awaited) = (false, Vec::new());
+        let (mut has_more_work, mut awaited) = (false, Vec::new());
         for id in self.key_migrations.keys().copied().collect::<Vec<_>>() {
             let task = self.slots.get_mut(&id).and_then(Slot::running_mut);
             let (Some(task), Some(pending)) = (task, self.key_migrations.get_mut(&id)) else {
                 continue;
             };
             let stepped = pending.step(task, &mut self.commit_requested, now);
-            more |= stepped.map_err(|error| error.task(task.name().clone()))?;
+            has_more_work |= stepped.map_err(|error| error.task(task.name().clone()))?;
             if let (Stage::Transfer, Some((mover, inputs))) = (pending.stage, &mut pending.mover) {
                 let step = mover.step(task, self.peers.metadata(inputs).as_deref());
                 let step = step.map_err(|error| error.task(task.name().clone()))?;
                 pending.is_draining = step == MoveStep::Process;
                 match step {
                     MoveStep::Process => {}
-                    MoveStep::Again => more = true,
+                    MoveStep::Again => has_more_work = true,
                     MoveStep::Commit => self.commit_requested = true,
                     MoveStep::Wait => awaited.extend_from_slice(inputs),
                     MoveStep::Reopen => pending.stage = Stage::Reopen,
@@ -166,7 +171,7 @@ impl TaskManager {
             }
             if pending.stage == Stage::Reopen && !task.is_dirty() {
                 self.restart_task(id);
-                more = true;
+                has_more_work = true;
             } else if pending.stage == Stage::Checked {
                 if let Some(view) = pending.view.take() {
                     self.cx.views.publish_active(id, self.link.member, view);
@@ -176,7 +181,7 @@ impl TaskManager {
                 }
             }
         }
-        Ok(self.watch_peers(awaited, now)? || more)
+        Ok(self.watch_peers(awaited, now)? || has_more_work)
     }
 
     fn awaits_downstream(&self, id: TaskId) -> bool {

@@ -151,7 +151,7 @@ impl TaskManager {
 
     /// Advances each migration by one step, and returns whether there is more to do immediately.
     pub(super) fn migrate(&mut self) -> Result<bool> {
-        let (mut more, mut reopened) = (false, Vec::new());
+        let (mut has_more_work, mut reopened) = (false, Vec::new());
         for (id, migration) in &mut self.migrations.0 {
             let task = self.slots.get_mut(id).and_then(Slot::running_mut);
             let Some(task) = task.filter(|_| !self.key_migrations.contains_key(id) && !self.backfills.is_pending(*id))
@@ -163,7 +163,7 @@ impl TaskManager {
                 OpenMode::Retaining(all) => all.iter().all(|results| task.graph().has_emitted(results)),
                 OpenMode::Backfilling => {
                     let unfinished = backfill(task, &self.cx)?;
-                    more |= unfinished;
+                    has_more_work |= unfinished;
                     !unfinished
                 }
                 OpenMode::Reranking => !task.graph().is_reranking(),
@@ -175,19 +175,19 @@ impl TaskManager {
             } else if is_done {
                 migration.mode = migration.next.replace(OpenMode::Plain).unwrap_or_default();
                 reopened.push(*id);
-                more = true;
+                has_more_work = true;
             }
         }
         reopened.into_iter().for_each(|id| self.restart_task(id));
-        Ok(more)
+        Ok(has_more_work)
     }
 }
 
 /// Returns whether the task needs a back-fill. Fails if the back-fill cannot produce the correct state.
-fn plan_backfill(task: &Task, replayed: &[Arc<str>], cx: &ThreadContext) -> Result<bool> {
+fn plan_backfill(task: &Task, source_table_stores: &[Arc<str>], cx: &ThreadContext) -> Result<bool> {
     let obstacles = cx
         .topology
-        .plan_backfill(task.graph(), replayed, cx.config.exactly_once());
+        .plan_backfill(task.graph(), source_table_stores, cx.config.exactly_once());
     for obstacle in obstacles.map_err(|error| task_build_error(*error, task.name().clone()))? {
         let error = backfill_error(obstacle).task(task.name().clone());
         if cx.config.topology_changes != TopologyChanges::Always {
@@ -220,9 +220,13 @@ fn backfill(task: &mut Task, cx: &ThreadContext) -> Result<bool> {
 /// Returns the highest value of the metadata entry `name` among the offsets of a topic. For an offset without that
 /// entry, the partition time in its metadata is used instead.
 fn highest_metadata_value(offsets: &[OffsetToCommit], topic: &str, name: &str) -> Option<i64> {
-    let mark = |offset: &OffsetToCommit| {
+    let value_of_offset = |offset: &OffsetToCommit| {
         let metadata = CommittedMetadata::decode(&offset.metadata);
         CommittedMetadata::value_of(&metadata.processors, name).unwrap_or(metadata.partition_time)
     };
-    offsets.iter().filter(|o| *o.partition.topic == *topic).map(mark).max()
+    offsets
+        .iter()
+        .filter(|o| *o.partition.topic == *topic)
+        .map(value_of_offset)
+        .max()
 }

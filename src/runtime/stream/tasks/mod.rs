@@ -245,10 +245,10 @@ impl TaskManager {
 
     /// Returns the per-task budgets, in bytes, for the record cache and for committed rows.
     fn memory_per_task(&self) -> (usize, usize) {
-        let (config, shares) = (&self.cx.config, self.threads() * self.slots.len().max(1));
+        let (config, task_count) = (&self.cx.config, self.threads() * self.slots.len().max(1));
         (
-            config.record_cache_limit() / shares,
-            row_cache_bytes(config.state_memory_limit()) / shares,
+            config.record_cache_limit() / task_count,
+            row_cache_bytes(config.state_memory_limit()) / task_count,
         )
     }
 

@@ -128,27 +128,28 @@ impl TaskManager {
     }
 
     fn task_opened(&mut self, opened: Opened, now: Now) -> Result<()> {
-        let wanted = matches!(self.slots.get(&opened.task), Some(Slot::Restoring(t)) if *t == opened.ticket);
+        let is_current_attempt =
+            matches!(self.slots.get(&opened.task), Some(Slot::Restoring(t)) if *t == opened.ticket);
         match opened.result {
-            Ok(task) if wanted && !task.checked_logs.unconfirmed.is_empty() => {
+            Ok(task) if is_current_attempt && !task.checked_logs.unconfirmed.is_empty() => {
                 self.confirm_offsets(opened.ticket, opened.task, task);
                 Ok(())
             }
-            Ok(task) if wanted && !task.checked_logs.start_offsets.is_empty() => {
+            Ok(task) if is_current_attempt && !task.checked_logs.start_offsets.is_empty() => {
                 self.starts.waiting.push((opened.ticket, opened.task, task));
                 Ok(())
             }
             // An offset seems lost, but another owner may have committed it after the fetch. Open the task once more,
             // which fetches the offsets again, before reporting the loss.
             Err(e)
-                if wanted
+                if is_current_attempt
                     && e.kind() == ErrorKind::OffsetsLost
                     && self.starts.suspected_offset_loss.insert(opened.task) =>
             {
                 self.restart_task(opened.task);
                 Ok(())
             }
-            Ok(mut task) if wanted => {
+            Ok(mut task) if is_current_attempt => {
                 self.discard_unlogged(opened.task, &mut task)
                     .inspect_err(|_| self.restart_task(opened.task))?;
                 let view = task.database.view();
@@ -176,7 +177,7 @@ impl TaskManager {
             }
             Err(e) => {
                 // After a recoverable error, the task is opened again.
-                if let Some(slot) = self.slots.get_mut(&opened.task).filter(|_| wanted) {
+                if let Some(slot) = self.slots.get_mut(&opened.task).filter(|_| is_current_attempt) {
                     if !is_injected(Mutant::FailedRestoreForgotten) {
                         slot.transition_to(Slot::Created);
                     }

@@ -24,19 +24,19 @@ pub(super) struct PeerOffsets {
     request: Option<(RequestId, Vec<TopicPartition>)>,
     fetch_at: Duration,
     /// The partitions of the last request, and its response.
-    known: (Vec<TopicPartition>, Vec<OffsetToCommit>),
+    last_response: (Vec<TopicPartition>, Vec<OffsetToCommit>),
 }
 
 impl PeerOffsets {
     /// Returns the offset metadata of these partitions, if it has been fetched.
     pub(super) fn metadata(&self, partitions: &[TopicPartition]) -> Option<Vec<String>> {
-        let (requested, offsets) = &self.known;
-        let of = |partition: &TopicPartition| {
+        let (requested, offsets) = &self.last_response;
+        let metadata_of = |partition: &TopicPartition| {
             requested.binary_search(partition).ok()?;
             let found = offsets.binary_search_by(|offset| offset.partition.cmp(partition));
             Some(found.map_or(String::new(), |index| offsets[index].metadata.clone()))
         };
-        partitions.iter().map(of).collect()
+        partitions.iter().map(metadata_of).collect()
     }
 }
 
@@ -102,24 +102,26 @@ impl TaskManager {
         Some((Mover::new(stores.collect()), inputs))
     }
 
-    /// Handles the last response, or fetches the offsets of `wanted` again. Returns whether there was a response.
-    pub(super) fn watch_peers(&mut self, mut wanted: Vec<TopicPartition>, now: Now) -> Result<bool> {
+    /// Handles a response, or fetches the offsets of `awaited_partitions` again. Returns whether a response arrived.
+    pub(super) fn watch_peers(&mut self, mut awaited_partitions: Vec<TopicPartition>, now: Now) -> Result<bool> {
         if let Some((request, requested)) = self.peers.request.take() {
             match self.offsets.response(request) {
                 None => self.peers.request = Some((request, requested)),
                 Some(Ok(GroupResponse::FetchOffsets(mut offsets))) => {
                     offsets.sort_by(|a, b| a.partition.cmp(&b.partition));
-                    self.peers.known = (requested, offsets);
+                    self.peers.last_response = (requested, offsets);
                     return Ok(true);
                 }
                 Some(Err(error)) if error.class == ErrorClass::Fatal => return Err(error.into()),
                 Some(_) => tracing::debug!("could not read the progress of other tasks; retrying"),
             }
-        } else if !wanted.is_empty() && now.elapsed >= self.peers.fetch_at {
-            wanted.sort();
-            wanted.dedup();
-            let request = self.offsets.send(GroupRequest::fetch_offsets(wanted.clone()));
-            (self.peers.request, self.peers.fetch_at) = (Some((request, wanted)), now.elapsed + BACKOFF);
+        } else if !awaited_partitions.is_empty() && now.elapsed >= self.peers.fetch_at {
+            awaited_partitions.sort();
+            awaited_partitions.dedup();
+            let request = self
+                .offsets
+                .send(GroupRequest::fetch_offsets(awaited_partitions.clone()));
+            (self.peers.request, self.peers.fetch_at) = (Some((request, awaited_partitions)), now.elapsed + BACKOFF);
             self.offsets.collect_responses();
         }
         Ok(false)

@@ -109,14 +109,14 @@ impl Family {
 
     /// Deletes all keys below `end`.
     pub(super) fn delete_below(&mut self, end: &[u8]) {
-        let gone = self.order.get_mut().map(|order| {
+        let deleted_keys = self.order.get_mut().map(|order| {
             let kept = order.split_off(end);
             std::mem::replace(order, kept)
         });
-        match (&mut self.rows, gone) {
+        match (&mut self.rows, deleted_keys) {
             (Rows::Grouped(grouped), _) => grouped.remove_below(end),
-            (Rows::Single(shards), Some(gone)) => {
-                for key in gone {
+            (Rows::Single(shards), Some(deleted_keys)) => {
+                for key in deleted_keys {
                     if let Some(shard) = shards.get_mut(shard_of(&key)) {
                         shard.remove(&*key);
                     }
@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn range_reads_match_sorted_map() {
         let everything = (Bound::Unbounded, Bound::Unbounded);
-        for (asked_at, suffix_bytes) in [(0, 0), (250, 0), (999, 0), (0, 3), (250, 2), (999, 1)] {
+        for (first_scan_at, suffix_bytes) in [(0, 0), (250, 0), (999, 0), (0, 3), (250, 2), (999, 1)] {
             let (mut family, mut model) = (Family::new(suffix_bytes), BTreeMap::new());
             for n in 0..1_000_u32 {
                 // Cycles through 200 keys, some of them long.
@@ -219,7 +219,7 @@ mod tests {
                     family.put(Key::from(key.as_bytes()), Value::from(value.as_bytes()));
                     model.insert(key.into_bytes(), value.into_bytes());
                 }
-                if n == asked_at {
+                if n == first_scan_at {
                     assert_eq!(family.page(everything, false, usize::MAX).len(), model.len());
                 }
             }

@@ -101,7 +101,7 @@ impl Grouped {
     }
 
     pub(super) fn remove_below(&mut self, end: &[u8]) {
-        let mut left = 0;
+        let mut remaining_rows = 0;
         for shard in &mut self.shards {
             shard.retain(|group, rows| {
                 match end.strip_prefix(&**group) {
@@ -112,11 +112,11 @@ impl Grouped {
                     None if **group < *end => return false,
                     None => {}
                 }
-                left += rows.len();
+                remaining_rows += rows.len();
                 !rows.is_empty()
             });
         }
-        self.rows = left;
+        self.rows = remaining_rows;
     }
 
     /// All keys, in no order.

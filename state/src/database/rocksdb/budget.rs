@@ -17,9 +17,9 @@ const MEMTABLE_BYTES: usize = 16 * MIB;
 /// The arena block size, which is the minimum that a non-empty memtable allocates.
 const ARENA_BYTES: usize = 64 << 10;
 /// The size of a memtable divided by the size of its Bloom filter.
-const FILTER_PART: usize = 10;
+const FILTER_SIZE_DIVISOR: usize = 10;
 /// Uses one insert hint for all rows of a memtable.
-const HINTS: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.0";
+const INSERT_HINT_OPTION: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.0";
 /// Disables preallocation, which reserves tens of megabytes on disk for each database's log and manifest.
 const NO_PREALLOCATION: &str = "allow_fallocate=false";
 /// The disk space for all write-ahead logs, followed by the minimum and maximum for one database.
@@ -90,7 +90,7 @@ impl Budget {
         // larger, the filter only has more false positives.
         let usual_bytes =
             memtable_limit(self.write_bytes).min(self.write_bytes / (self.databases() * specs.len()).max(1));
-        let filter_bytes = usual_bytes / FILTER_PART;
+        let filter_bytes = usual_bytes / FILTER_SIZE_DIVISOR;
         let account = self.write_memory.account(families, specs.len() * filter_bytes);
         let of_store = |spec: &StoreSpec| {
             let mut options = self.family_options(suffix_bytes(&spec.kind) > 0);
@@ -133,7 +133,7 @@ impl Budget {
         blocks.set_metadata_block_size(BLOCK_BYTES);
         blocks.set_pin_top_level_index_and_filter(true);
         // A commit's rows are sorted, so each insert can start from the position of the previous one.
-        let mut options = options_from(HINTS);
+        let mut options = options_from(INSERT_HINT_OPTION);
         options.set_block_based_table_factory(&blocks);
         options.set_write_buffer_size(self.write_buffer_bytes());
         options.set_arena_block_size(ARENA_BYTES);

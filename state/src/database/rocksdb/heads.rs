@@ -17,17 +17,17 @@ use crate::format::PREFIX_BYTES;
 /// The name of this prefix extractor. RocksDB ignores prefix filters that were built under another name.
 const NAME: &str = "millstream.heads.1";
 /// The first bytes of millisecond timestamps from November 2004 to September 2039.
-const TIME: [u8; 3] = [0, 0, 1];
+const TIMESTAMP_PREFIX: [u8; 3] = [0, 0, 1];
 /// The first bytes of timestamps in the first segment.
-const FIRST_TIME: [u8; 3] = [0, 0, 0];
+const FIRST_SEGMENT_TIMESTAMP_PREFIX: [u8; 3] = [0, 0, 0];
 
 /// Returns the segment, the key and the first bytes of the timestamp, or `None` if nothing looks like a timestamp.
 pub(super) fn head(row_key: &[u8]) -> Option<&[u8]> {
     let (segment, rest) = row_key.split_first_chunk::<PREFIX_BYTES>()?;
     let time = if *segment == [0; PREFIX_BYTES] {
-        FIRST_TIME
+        FIRST_SEGMENT_TIMESTAMP_PREFIX
     } else {
-        TIME
+        TIMESTAMP_PREFIX
     };
     let at = rest.windows(time.len()).position(|bytes| bytes == time)?;
     row_key.get(..PREFIX_BYTES + at + time.len())

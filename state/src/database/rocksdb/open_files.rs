@@ -1,9 +1,9 @@
 //! The limit of open files, which the databases of a process share.
 
 /// The file descriptors reserved for connections and the application's own files.
-const RESERVED: usize = 256;
+const RESERVED_DESCRIPTORS: usize = 256;
 /// The file descriptors for a database's logs, lock, manifest and directories.
-const FIXED: usize = 8;
+const FIXED_DESCRIPTORS: usize = 8;
 /// The minimum and maximum `max_open_files` of a database. RocksDB requires the minimum; the maximum is rarely reached.
 const PER_DATABASE: (usize, usize) = (20, 512);
 
@@ -31,6 +31,6 @@ pub(super) fn raise_limit() -> usize {
 
 /// Returns the number of files that each database may keep open.
 pub(super) fn share(limit: usize, databases: usize) -> i32 {
-    let share = (limit.saturating_sub(RESERVED) / databases).saturating_sub(FIXED);
+    let share = (limit.saturating_sub(RESERVED_DESCRIPTORS) / databases).saturating_sub(FIXED_DESCRIPTORS);
     i32::try_from(share.clamp(PER_DATABASE.0, PER_DATABASE.1)).unwrap_or(i32::MAX)
 }

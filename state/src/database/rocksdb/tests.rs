@@ -60,12 +60,12 @@ fn group(segment: usize, key: &[u8]) -> Vec<u8> {
 }
 
 fn row_key(family: usize, group: &[u8], time: i64) -> Vec<u8> {
-    let behind = if family == 0 {
+    let sequence_or_start = if family == 0 {
         vec![0; 4]
     } else {
         time.to_be_bytes().to_vec()
     };
-    [group, &time.to_be_bytes(), &behind].concat()
+    [group, &time.to_be_bytes(), &sequence_or_start].concat()
 }
 
 /// A database, and for each store a sorted map of the rows that it should contain.
@@ -292,7 +292,7 @@ fn row_after_longer_key_is_found_in_later_sst_file() {
     let files = fixture.database().database.live_files().unwrap();
     let tables = files.iter().filter(|file| file.column_family_name == "store-windows");
     assert!(tables.count() > 3);
-    let ends = [10, 39].map(|behind| row_key(0, &segment, time + behind));
+    let ends = [10, 39].map(|offset_ms| row_key(0, &segment, time + offset_ms));
     let range = (Bound::Included(&ends[0][..]), Bound::Included(&ends[1][..]));
     let found = fixture.database().page(0, range, false, usize::MAX).unwrap();
     assert_eq!(found.last().map(|(key, _)| &**key), keys.last().map(|key| &key[..]));
@@ -316,7 +316,7 @@ fn rows_with_the_same_head_are_contiguous() {
     for segment in 0..SEGMENTS.len() {
         for key in keys() {
             for time in TIMES {
-                rows.extend((0..40).map(|behind| row_key(0, &group(segment, &key), time + behind)));
+                rows.extend((0..40).map(|offset_ms| row_key(0, &group(segment, &key), time + offset_ms)));
             }
         }
     }

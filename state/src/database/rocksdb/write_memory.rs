@@ -83,7 +83,7 @@ impl WriteMemory {
     /// Registers a database. It gets memtable Bloom filters only if `filter_bytes` fit into the filter budget.
     pub(super) fn account(self: &Arc<Self>, families: Vec<String>, filter_bytes: usize) -> Arc<Account> {
         let take = |left: usize| left.checked_sub(filter_bytes);
-        let taken = self.filters_left.fetch_update(Relaxed, Relaxed, take).is_ok();
+        let has_filter_budget = self.filters_left.fetch_update(Relaxed, Relaxed, take).is_ok();
         let families = families.into_iter().map(|name| Family {
             name,
             bytes: AtomicUsize::new(0),
@@ -92,7 +92,7 @@ impl WriteMemory {
         let account = Arc::new(Account {
             memory: Arc::clone(self),
             families: families.collect(),
-            filter_bytes: if taken { filter_bytes } else { 0 },
+            filter_bytes: if has_filter_budget { filter_bytes } else { 0 },
             has_flushed: AtomicBool::new(true),
             database: Mutex::default(),
         });
@@ -114,11 +114,11 @@ impl WriteMemory {
         let Ok(databases) = self.databases.try_lock() else {
             return;
         };
-        let mut left: Vec<Arc<Account>> = databases.iter().filter_map(Weak::upgrade).collect();
+        let mut candidates: Vec<Arc<Account>> = databases.iter().filter_map(Weak::upgrade).collect();
         let now = self.written.load(Relaxed);
-        left.sort_by_cached_key(|account| account.costliest(now).map(|family| family.cost(now)));
+        candidates.sort_by_cached_key(|account| account.costliest(now).map(|family| family.cost(now)));
         while self.used.load(Relaxed) > self.limit
-            && let Some(fullest) = left.pop()
+            && let Some(fullest) = candidates.pop()
         {
             if let Some(family) = fullest.costliest(now) {
                 fullest.flush(family);
