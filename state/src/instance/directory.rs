@@ -58,7 +58,6 @@ fn open_private(path: &Path) -> io::Result<File> {
     options.open(path)
 }
 
-/// Writes a file atomically.
 pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary_path = path.with_extension("tmp");
     fs::write(&temporary_path, bytes)?;
@@ -257,7 +256,6 @@ mod tests {
         );
     }
 
-    /// Copies the files of a directory.
     fn copy(from: &Path, to: &Path) {
         create_private_dir(to).unwrap();
         for file in fs::read_dir(from).unwrap().map(|file| file.unwrap()) {

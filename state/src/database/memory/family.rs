@@ -107,7 +107,6 @@ impl Family {
         }
     }
 
-    /// Deletes all keys below `end`.
     pub(super) fn delete_below(&mut self, end: &[u8]) {
         let deleted_keys = self.order.get_mut().map(|order| {
             let kept = order.split_off(end);
