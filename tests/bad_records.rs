@@ -16,7 +16,7 @@ use support::{
     RawWriter, close, cluster, cluster_with, exactly_once_app, log, run_app, skip_unreadable, start_app, until, visit,
 };
 
-/// Part of every bad record. It must never appear in logs or errors.
+/// A marker that the bad records contain. It must never appear in logs or errors, which must not leak payloads.
 const CANARY: &[u8] = b"canary-4711";
 
 /// A record that is invalid in a stream of string keys and numeric values.
@@ -127,7 +127,7 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
     for bad in &BAD {
         let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
         let broken = start_app(app(dir.path()), &cluster, copying(TimestampExtractor::Record)).await;
-        // Write after start-up, because `start_on` would return an earlier error itself.
+        // Write the records after start-up. Otherwise `start_on` might itself fail with the error.
         send_around(&cluster, bad);
         let start = Instant::now();
         until(bad.name, || broken.state().is_final()).await;
@@ -188,7 +188,7 @@ async fn missing_timestamp_uses_partition_time_if_configured() {
     close(app).await;
 }
 
-/// Writes numbers as a producer with a different partitioner would.
+/// Writes a number for each key, round-robin over the partitions, like a producer with a different partitioner.
 fn write_with_other_partitioner(cluster: &MemoryCluster, topic: &str, keys: &[String]) {
     let mut writer = RawWriter::new(cluster, topic);
     for (partition, key) in (0..4).cycle().zip(keys) {
@@ -237,7 +237,7 @@ async fn the_warning_about_an_abort_names_work_that_outlasts_a_transaction() {
         .unwrap();
     let builder = StreamsBuilder::new();
     let photos = builder.stream::<String, i64>("photos");
-    // A full batch begins the transaction.
+    // This large value fills a producer batch. Sending it begins the transaction, before `resize` starts to sleep.
     photos.map_values(|_| "x".repeat(300_000)).to("thumbnails");
     let resize = |_: &String, size: &i64| std::thread::sleep(millis(1_500) * u32::try_from(*size).unwrap());
     photos.peek_with(resize, "resize").to("thumbnails");

@@ -1,4 +1,4 @@
-//! Combinations of features: replay and warm start, with versioned global tables, handlers per source, and requests.
+//! Tests replay and warm start, each combined with versioned global tables, per-source error handlers, and requests.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;
@@ -36,7 +36,7 @@ fn take(output: &MemoryOutput<i64, i64>) -> Vec<(i64, i64)> {
     pairs
 }
 
-/// Returns the serialized records of a topic.
+/// Returns the key bytes, value bytes and timestamp of each committed record of a topic.
 fn export(cluster: &MemoryCluster, topic: &str) -> Vec<(Vec<u8>, Vec<u8>, i64)> {
     let mut rows = Vec::new();
     support::visit_records(cluster, topic, Isolation::ReadCommitted, |record| {
@@ -46,7 +46,8 @@ fn export(cluster: &MemoryCluster, topic: &str) -> Vec<(Vec<u8>, Vec<u8>, i64)> 
     rows
 }
 
-/// Writes the limit that is in force for each payment, or -1. A payment above 255 fails.
+/// Builds a topology that joins each payment with the limit in force at its time, and writes that limit, or -1 if there
+/// is none. A payment above 255 fails. With `cut_over`, earlier payments come from the history of a warm start.
 fn limits(cut_over: Option<i64>) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
@@ -126,7 +127,7 @@ async fn a_warm_start_with_old_rules_and_a_failing_row_equals_its_replay() {
     assert_eq!(letters, [999_i64.to_be_bytes().to_vec()]);
 }
 
-/// An input with a single row, which is unreadable.
+/// An input with a single row, which is unreadable. The flag is `true` once that row has been requested.
 struct Unreadable(bool);
 
 impl Input for Unreadable {
@@ -155,7 +156,7 @@ fn the_handler_of_a_source_decides_about_an_unreadable_row_of_a_replay() {
     }
 }
 
-/// Replies with the sum of the payments of a card.
+/// Builds a topology that replies to each payment request with the running total of the payment's card.
 fn totals(payments: Consumed<String, i64>, repartitions: bool) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
@@ -167,7 +168,7 @@ fn totals(payments: Consumed<String, i64>, repartitions: bool) -> Topology {
     builder.build().unwrap()
 }
 
-/// Returns payments of 5 cents, with these IDs and times.
+/// Returns one payment request of 5 cents for each `(correlation ID, timestamp)`. A repeated ID is a retry.
 fn requests(attempts: Vec<(&'static str, i64)>) -> impl Input<Key = String, Value = i64> {
     MemoryInput::<_, String, i64>::new(attempts.into_iter().map(|(id, time)| {
         let row = Row::new(Some("card".to_owned()), Some(5_i64), time);

@@ -1,4 +1,4 @@
-//! `commit_when_idle` in simulated time: how soon results are visible, and how many commits that takes.
+//! Tests `commit_when_idle` in simulated time: how soon results become visible, and how many commits are made.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{collections::BTreeSet, time::Duration};
@@ -11,7 +11,7 @@ use millstream::{
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
-/// Counts downstream of a repartition topic, with a record cache.
+/// Builds a topology that repartitions the records by value and counts them, with a record cache.
 fn topology(event_time: EventTime) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(event_time);
@@ -92,7 +92,7 @@ fn an_idle_application_commits_no_more_often() {
                 commits(stage) - before
             })
         };
-        // The phase of periodic commits may differ.
+        // The two runs may make their periodic commits at different moments, so allow one extra commit.
         assert!(idle_commits(true) <= idle_commits(false) + 1);
     }
 }

@@ -1,7 +1,8 @@
 //! An application stopped by an earlier version resumes on this one, with the same state directory and group.
 //!
-//! `earlier_versions/<commit>/` holds what that version left: the state directory, the topics and the committed offsets. It is never
-//! changed. To add one, run this test in a checkout of the version, with `MILLSTREAM_RECORD` naming the new folder.
+//! `earlier_versions/<commit>/` holds the state directory, the topics and the committed offsets that this commit's
+//! version left behind. Never change such a folder. To add a folder, run this test in a checkout of the earlier
+//! version, with `MILLSTREAM_RECORD` set to the path of the new folder.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod support;
@@ -50,7 +51,7 @@ fn words(cluster: &MemoryCluster, words: &[&str]) {
     writer.flush();
 }
 
-/// The records of a topic with one partition.
+/// Passes each record of a single-partition topic to `f`.
 fn read(cluster: &MemoryCluster, topic: &str, f: impl FnMut(RawRecord<'_>)) {
     visit_partition(cluster, &TopicPartition::new(topic, 0), Isolation::ReadUncommitted, f);
 }
@@ -64,7 +65,7 @@ fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
     counts
 }
 
-/// Counts these words and stops. Returns the number of restored records.
+/// Runs the application on the words `new` until the counts equal `expected`. Returns the number of restored records.
 async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&str, i64)]) -> u64 {
     let starting = KafkaStreams::builder(APP)
         .commit_interval(Duration::from_millis(50))
@@ -83,8 +84,8 @@ async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&st
     restored
 }
 
-/// Copies a state directory without `millstream-home`, which names the recording host and cluster. The topics are
-/// replayed into another cluster.
+/// Copies a state directory, without lock files and RocksDB's info files. `millstream-home` is omitted too. It names
+/// the host and the cluster of the recording, but the test loads the recorded topics into another cluster.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {

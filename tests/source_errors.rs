@@ -1,4 +1,4 @@
-//! Error handlers and dead-letter topics of single sources, and async calls that fail without retries.
+//! Tests error handlers and dead-letter topics that are set per source, and async calls whose errors are not retried.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::{

@@ -1,4 +1,5 @@
-//! Versioned global tables: every run joins a record with the same version.
+//! Tests versioned global tables, with which every run joins a record with the same version. Payments are joined with a
+//! table of rules. A rule takes effect at its stated time, but no sooner than the *lead time* after it was written.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;
@@ -23,7 +24,7 @@ fn rules() -> Consumed<String, Rule> {
     rules.on_error(LogAndContinue).dead_letters("bad-rules")
 }
 
-/// Writes `limit@version` for each payment. `prepare` adds operators before the join.
+/// Builds a topology that writes `<limit>@<time the rule took effect>` for each payment in the stream from `prepare`.
 fn topology_with(prepare: impl FnOnce(&StreamsBuilder) -> KStream<i64, i64>) -> Topology {
     let builder = StreamsBuilder::new();
     let rules = builder.versioned_global_table_with(rules(), seconds(1), Materialized::named("limits"));
@@ -40,7 +41,7 @@ fn topology() -> Topology {
     topology_with(|builder| builder.stream("payments"))
 }
 
-/// Returns what payments at `times` are joined with, after rules with these Kafka timestamps.
+/// Pipes `rules`, each `(Kafka timestamp, JSON or tombstone)`, and then payments at `times`. Returns the join results.
 fn decisions(rules: &[(i64, Option<&str>)], times: &[i64]) -> Vec<String> {
     let driver = TopologyTestDriver::new(&topology()).unwrap();
     for (written, rule) in rules {
@@ -125,7 +126,7 @@ fn limits(cluster: &MemoryCluster) -> Vec<String> {
         .collect()
 }
 
-/// Returns the time of the cluster, which is the timestamp of the rule that this writes.
+/// Writes a rule with the limit 1. Returns the rule's Kafka timestamp, which is the cluster's current time.
 fn write_first_rule(cluster: &MemoryCluster) -> i64 {
     write_rule(cluster, "[1,0]");
     let mut now = -1;
@@ -206,7 +207,7 @@ fn a_corrupt_rule_is_one_dead_letter_for_all_instances_and_restarts() {
     });
 }
 
-/// Checks each decision against the rules topic, and returns the number of different versions used.
+/// Checks that each payment was joined with the rule in force at its time. Returns the number of distinct results.
 fn check(run: &Run, is_exact: bool) -> usize {
     let parse = |bytes: &Option<Vec<u8>>| json::<Rule>().deserialize(bytes.as_deref()?).ok();
     let version = |r: &millstream::testing::SeenRecord| {
@@ -233,7 +234,7 @@ fn check(run: &Run, is_exact: bool) -> usize {
     used.len()
 }
 
-/// Set `SEEDS` for a longer run.
+/// Set the environment variable `SEEDS` to run more than 12 simulations.
 #[test]
 fn with_faults_each_record_is_joined_with_the_version_of_its_time() {
     let seeds = std::env::var("SEEDS").map_or(12, |seeds| seeds.parse().unwrap());

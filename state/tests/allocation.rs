@@ -1,4 +1,4 @@
-//! A put allocates only the row that it stores.
+//! Counts heap allocations, to check that a put allocates memory only for the row that it stores.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;
@@ -17,7 +17,7 @@ fn allocations(mut one: impl FnMut(i64)) -> u64 {
     allocation_counter::measure(|| (0..1_000).for_each(&mut one)).count_total
 }
 
-/// The allocations for a new row: its key and its value. `GROWTH` allows for the growth of the collections.
+/// A new row may allocate twice: for its key and its value. `GROWTH` is the allowance for collections that grow.
 const NEW_ROW: u64 = 2;
 const GROWTH: u64 = 60;
 

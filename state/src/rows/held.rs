@@ -1,5 +1,6 @@
 //! The interface between a store and the rows that it holds in memory. A row is *dirty* until it is committed, and
-//! *clean* while it is cached afterwards.
+//! *clean* while it is cached afterwards. In a window or session store, a row key is `segment ++ record key ++ suffix`.
+//! The *suffix* holds two numbers: a window's start and sequence number, or a session's end and start.
 use std::ops::Bound;
 
 use crate::Result;
@@ -12,7 +13,7 @@ use crate::rows::table::{RowVisitor, ScannedRow, Times};
 pub(crate) struct KeyInSegment<'a> {
     pub(crate) segment: i64,
     pub(crate) key: &'a [u8],
-    /// No such row has a higher suffix.
+    /// An upper bound for the suffix of any row that this key can have in this segment.
     pub(crate) end: Suffix,
     /// A buffer for building row keys.
     pub(crate) buffer: &'a mut Vec<u8>,
@@ -30,11 +31,11 @@ impl KeyInSegment<'_> {
 
 /// In-memory rows layered over a database. Writes reach the database only with the next commit.
 pub(crate) trait HeldRows {
-    /// Writes a row, or deletes it.
+    /// Writes a row, or deletes the row if `value` is `None`.
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64);
     /// Replaces `out` with the row's value and returns its timestamp, which is -1 in stores without timestamps.
     fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>>;
-    /// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
+    /// Returns about `max_rows` rows of a range, in order or in reverse. An empty result means the end of the range.
     fn page(
         &mut self,
         database: &dyn Database,
@@ -42,7 +43,7 @@ pub(crate) trait HeldRows {
         reverse: bool,
         max_rows: usize,
     ) -> Result<Vec<ScannedRow>>;
-    /// Returns the selected rows in a time range, or `None` if the caller must scan.
+    /// Returns the rows of one key in one segment and time range. `None` means that the caller must use `page` instead.
     fn rows_of_key(
         &mut self,
         _: &dyn Database,
@@ -52,8 +53,8 @@ pub(crate) trait HeldRows {
     ) -> Result<Option<Vec<ScannedRow>>> {
         Ok(None)
     }
-    /// Like `rows_of_key`, but passes each row's times, value and timestamp to a callback, until it returns `false`.
-    /// Returns `false` if the caller must scan.
+    /// Like `rows_of_key`, but passes each row's suffix, value and timestamp to the visitor, until the visitor returns
+    /// `false`. This method returns `false` if the caller must use `page` instead.
     fn visit_rows_of_key(
         &mut self,
         _: &dyn Database,
@@ -78,14 +79,14 @@ pub(crate) trait HeldRows {
     fn has_time_index(&self) -> bool {
         false
     }
-    /// Writes the uncommitted rows, which stay dirty until `committed`.
+    /// Adds the dirty rows to `batch`. They stay dirty until `committed` is called. Keys below `expired` have expired.
     fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>);
-    /// Called after the database has applied the dirty rows. Drops the rows below `expired`.
+    /// Called after the database has applied the dirty rows. Drops the rows whose key is below `expired`.
     fn committed(&mut self, expired: Option<&[u8]>);
     /// Discards uncommitted writes and cached rows.
     fn reset(&mut self);
     fn is_dirty(&self) -> bool;
-    /// Returns the number of committed rows that the database does not count because they are packed together.
+    /// Returns how many committed rows the database's row count misses, because several rows share one database row.
     fn uncounted_rows(&self) -> u64 {
         0
     }

@@ -1,7 +1,8 @@
-//! A map with stable positions: a hash table of indexes into a vector of values.
+//! A map from byte keys to values. The values are in a vector, and a hash table maps each key to its index there. That
+//! index is the value's *position*. It changes only when `retain` removes values.
 //!
-//! Repeating the last lookup costs only a key comparison. This is common, because a record reads a few rows of a group
-//! and then writes some.
+//! The map remembers the position of the last lookup, so repeating that lookup costs only a key comparison. Repeats are
+//! common, because processing a record often reads a few windows of one key and then writes some of them.
 use std::cell::Cell;
 
 use hashbrown::HashTable;
@@ -31,7 +32,7 @@ fn key_at<T>(values: &[(Key, T)], position: u32) -> &[u8] {
 }
 
 impl<T> Keyed<T> {
-    /// Returns the position of a value, valid until the next removal, or the hash to insert its key with.
+    /// Returns `Ok(position)` if the key is present. Otherwise returns `Err(hash)`, with the key's hash for `insert`.
     pub(crate) fn look_up(&self, key: &[u8]) -> Result<usize, u64> {
         let last = self.last.get();
         if self.values.get(last).is_some_and(|(known, _)| is_same(known, key)) {
@@ -85,8 +86,8 @@ impl<T> Keyed<T> {
         self.positions.insert_unique(hash, position, hash_at);
     }
 
-    /// Retains the entries that `keep` accepts. The map is likely to grow back, so the allocation shrinks only if it
-    /// was mostly unused.
+    /// Retains the entries for which `keep` returns `true`. The map is likely to grow again, so its memory is released
+    /// only if less than a quarter of its capacity was in use before this call.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&[u8], &mut T) -> bool) {
         let before = self.values.len();
         self.values.retain_mut(|(key, value)| keep(key, value));

@@ -1,5 +1,5 @@
-//! Merges in-memory rows over database rows. Works page by page, because a range may be long and the reader may stop
-//! early.
+//! Merges in-memory rows with database rows for a range scan. If both have a key, the in-memory row wins. The merge
+//! works page by page, because a range may be long and the reader may stop early.
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -45,7 +45,7 @@ pub(crate) fn in_direction<'m, R>(
     directed(rows.range::<[u8], KeyRange<'_>>(range), reverse).map(|(key, row)| (&**key, row))
 }
 
-/// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
+/// Returns about `max_rows` merged rows of a range, in order or in reverse. An empty result means the end of the range.
 pub(crate) fn page<'m, R, I: Iterator<Item = (&'m [u8], R)>>(
     range: KeyRange<'_>,
     reverse: bool,
@@ -97,7 +97,7 @@ pub(crate) fn page<'m, R, I: Iterator<Item = (&'m [u8], R)>>(
             }
         }
         match last {
-            // Every row of the page is deleted in memory, so continue after it.
+            // Uncommitted deletions hide every row of this database page, so continue with the next page.
             Some(last) if rows.is_empty() && reverse => hi = Bound::Excluded(last),
             Some(last) if rows.is_empty() => lo = Bound::Excluded(last),
             _ => return Ok(rows),

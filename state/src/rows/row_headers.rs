@@ -1,15 +1,15 @@
 //! The encoding of record headers in a row.
 //!
-//! Headers precede the value: `bytes of headers(4) ++ headers ++ value`, where a header is
-//! `length(4) ++ name ++ length(4) ++ value` and the length -1 means null. The changelog carries them as record
-//! headers, as in Kafka Streams.
+//! A row is `total length of the headers(4) ++ headers ++ value`. Each header is
+//! `length(4) ++ name ++ length(4) ++ value`, where the length -1 means null. `++` is concatenation, and the numbers
+//! are sizes in bytes. The changelog carries the headers as record headers instead, as in Kafka Streams.
 use crate::Headers;
 
 const NULL: u32 = u32::MAX;
 
-/// Appends a length (4 bytes, -1 for null) and that many bytes.
+/// Appends the length of `part` (4 bytes), followed by its bytes. `None` is written as the length -1.
 pub(crate) fn put_part(out: &mut Vec<u8>, part: Option<&[u8]>) {
-    // The broker would have rejected a record of 4 GiB.
+    // The length fits into a `u32`, because the broker would have rejected a record of 4 GiB.
     let length = part.map_or(NULL, |part| u32::try_from(part.len()).unwrap_or(NULL));
     out.extend_from_slice(&length.to_be_bytes());
     out.extend_from_slice(part.unwrap_or_default());

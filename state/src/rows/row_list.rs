@@ -1,5 +1,6 @@
 //! A reusable buffer of rows in key order.
 
+/// The offsets in `RowList::bytes` at which a row's key and value end.
 #[derive(Debug)]
 struct Ends {
     key: usize,
@@ -31,7 +32,7 @@ impl RowList {
         self.rows.len()
     }
 
-    /// Keys and values.
+    /// Iterates over the key and the value of each row.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut from = 0;
         self.rows.iter().map(move |ends| {

@@ -1,11 +1,12 @@
 //! Segments of window and session stores. A row key starts with its segment number, so that a whole segment can be
 //! dropped at once.
 //!
-//! As in Kafka Streams, a put into a live segment is accepted and one into an expired segment is dropped. Reads are
-//! clipped exactly at `max_timestamp_ms - retention + 1`.
+//! As in Kafka Streams, a put into a *live* (unexpired) segment is accepted, and a put into an expired segment is
+//! dropped. Reads are more exact: they return no row before `max_timestamp_ms - retention + 1`, even from a live
+//! segment. `max_timestamp_ms` is the highest time that was written to the store.
 use crate::StoreKind;
 
-/// The position of the timestamp that selects a changelog key's segment.
+/// Where a changelog key contains the time that selects its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TimestampPosition {
     /// `key ++ start(8) ++ seq(4)`
@@ -43,7 +44,7 @@ impl Segments {
         })
     }
 
-    /// The time in a changelog key.
+    /// Returns the window start or the session end in a changelog key, or `None` if the key is too short.
     pub(crate) fn time_of(&self, key: &[u8]) -> Option<i64> {
         let behind = match self.time_at {
             TimestampPosition::WindowStart => 4,
@@ -57,7 +58,7 @@ impl Segments {
         time.max(0) / self.interval_ms
     }
 
-    /// Returns the first time of a segment, ignoring times before the epoch.
+    /// Returns the first time of a segment. Segment 0 also holds all negative times, but its first time is 0.
     pub(crate) fn first_time(&self, id: i64) -> i64 {
         id.saturating_mul(self.interval_ms)
     }
@@ -72,7 +73,7 @@ impl Segments {
         [&self.id(time).to_be_bytes()[..], key].concat()
     }
 
-    /// Returns the first live segment at a maximum timestamp.
+    /// Returns the number of the oldest segment that has not expired.
     pub(crate) fn first_live_segment(&self, max_timestamp_ms: i64) -> i64 {
         self.id(max_timestamp_ms.saturating_sub(self.retention_ms))
     }

@@ -3,11 +3,11 @@
 /// A window or session of a [`WindowList`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedRow<'a> {
-    /// Windows: start and sequence number. Sessions: end and start.
+    /// `[start, sequence number]` for a window, and `[end, start]` for a session.
     pub(crate) times: [i64; 2],
     /// Value bytes.
     pub value: &'a [u8],
-    /// Time of the last update; -1 in plain stores.
+    /// The time of the last update, or -1 if the store keeps no timestamps.
     pub timestamp: i64,
 }
 
@@ -63,7 +63,7 @@ impl WindowList {
         })
     }
 
-    /// Starts and values of windows.
+    /// Iterates over the start and the value of each window.
     pub fn iter(&self) -> impl Iterator<Item = (i64, &[u8])> {
         self.rows().map(|row| (row.window_start(), row.value))
     }

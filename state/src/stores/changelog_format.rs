@@ -7,17 +7,17 @@ use crate::{ChangelogRecord, StoreKind, format::suffix_bytes, rows::segments::Se
 pub struct ChangelogFormat<'a>(pub &'a StoreKind);
 
 impl ChangelogFormat<'_> {
-    /// Returns the part of a key that the owner of the store supplied.
+    /// Returns the record key in the changelog key `logged`, without the suffix that a window or session store appends.
     pub fn key_in(self, logged: &[u8]) -> &[u8] {
         &logged[..logged.len().saturating_sub(suffix_bytes(self.0))]
     }
 
-    /// Returns the time by which a window or session expires.
+    /// Returns the window start or session end in a changelog key. That time determines when the row expires.
     pub fn window_time(self, logged: &[u8]) -> Option<i64> {
         Segments::of(self.0)?.time_of(logged)
     }
 
-    /// Returns a key without its sequence number, if the store numbers its rows.
+    /// Returns a changelog key without its trailing sequence number, or `None` if this kind of store has none.
     pub fn without_sequence(self, logged: &[u8]) -> Option<&[u8]> {
         let is_numbered = Rekeying::has_duplicates(self.0) || *self.0 == StoreKind::RecordBuffer;
         logged
@@ -26,15 +26,16 @@ impl ChangelogFormat<'_> {
             .map(|(key, _)| key)
     }
 
-    /// Sets the sequence number of a key to `count`, its position in the partition. A store resumes numbering at the
-    /// changelog's end offset, so it would reuse any higher number.
+    /// Sets the sequence number in a changelog key to `count`, the record's position in its partition. A restored store
+    /// continues numbering at the changelog's end offset, so it would assign any higher number a second time.
     pub fn renumber(self, logged: &mut [u8], count: u64) {
         if let Some(start) = self.without_sequence(logged).map(<[u8]>::len) {
             logged[start..].copy_from_slice(&(count as i32 & i32::MAX).to_be_bytes());
         }
     }
 
-    /// Marks a versioned record as moved, so that restoration keeps it even after much newer ones of another partition.
+    /// Adds the `MOVED` header to a record of a versioned store. Restoration then keeps the record, even if records
+    /// copied from another partition have already advanced the store's time past the history retention.
     pub fn mark_as_moved(self, record: &ChangelogRecord<'_>) {
         if let (StoreKind::Versioned { .. }, Some(headers)) = (self.0, record.headers)
             && headers.last(MOVED).is_none()

@@ -1,4 +1,5 @@
-//! The parts that all store types share: rows, record cache and changelog.
+//! The parts that all store types share: rows, record cache and changelog. To *log* an update means to write it to the
+//! changelog. A *row key* is the changelog key, preceded by a segment number in a window or session store.
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
@@ -30,14 +31,14 @@ pub struct CachedUpdate<'a> {
     pub new: Option<(&'a [u8], i64)>,
     /// The value before the first cached update, with its timestamp.
     pub old: Option<(&'a [u8], i64)>,
-    /// The record of the newest update.
+    /// The context of the input record that caused the newest update.
     pub context: &'a RecordContext,
     /// `false` if the row expired before the flush. As in Kafka Streams, it is still logged and forwarded, and counts
     /// as a dropped record.
     pub kept: bool,
 }
 
-/// Applies the rows that leave the record cache, in the way that a store type requires.
+/// The steps of a record cache flush that differ between store types.
 pub(crate) trait CacheFlushTarget {
     /// Returns the part of a row key that is the changelog key.
     fn changelog_key<'k>(&self, row_key: &'k [u8]) -> &'k [u8] {
@@ -47,20 +48,20 @@ pub(crate) trait CacheFlushTarget {
     fn is_visible(&self, _row_key: &[u8]) -> bool {
         true
     }
-    /// Called for each row before it is logged. `present` is false for a deletion. Returns `false` if the row has
-    /// expired.
+    /// Called for each flushed row before it is logged, so that the store can apply its retention or LRU eviction.
+    /// `present` is `false` for a deletion. Returns `false` if the row has expired.
     fn apply_row(&self, row_key: &[u8], present: bool, context: &RecordContext) -> Result<bool>;
 }
 
-/// Receives the key, the last record and the value of a row that is about to leave the record cache. Returns whether it
-/// has replaced the value.
+/// A callback that may replace the value of a row just before the row is flushed from the record cache. It receives the
+/// key, the context of the newest update and the value. It returns whether it has replaced the value.
 #[doc(hidden)]
 pub type Refresh<'a> = &'a mut dyn FnMut(&[u8], &RecordContext, &mut Vec<u8>) -> Result<bool>;
 
 /// Receives the updates that leave the record cache.
 pub(crate) type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<()>;
 
-/// The row structure of a store with a specialized access pattern.
+/// The structure that holds a store's rows instead of `Core::table`, if the store has a special access pattern.
 enum Specialized {
     /// The store uses the general-purpose table.
     No,
@@ -89,7 +90,7 @@ macro_rules! rows {
     };
 }
 
-/// Like [`rows`], with the database.
+/// Like [`rows`], but also borrows the database, for a read. A view of a global store first drops outdated rows.
 macro_rules! read_rows {
     ($core:expr, |$database:ident, $rows:ident| $use:expr) => {{
         $core.refresh();
@@ -104,7 +105,7 @@ pub(crate) struct Core {
     pub(crate) database: Rc<DatabaseCell>,
     /// The rows of a store with random reads and updates. Only such a store has a record cache.
     pub(crate) table: RefCell<Table>,
-    /// The rows of any other store. [`rows`] selects the field.
+    /// The rows of an append-only or time-ordered store. The macro [`rows`] selects between this field and `table`.
     specialized: Specialized,
     /// The highest timestamp written. Retention is measured from it.
     max_timestamp_ms: Cell<i64>,
@@ -116,31 +117,31 @@ pub(crate) struct Core {
     pub(crate) expiry_pending: Cell<bool>,
     /// The segment of each row in the record cache, in segmented stores.
     pub(crate) cached_segments: CachedSegments,
-    /// Sequence numbers distinguish duplicates. Kafka Streams counts rows and changelog records separately, which is
-    /// visible in the changelog after a null value has been written.
+    /// In a store with duplicates, a sequence number makes each key unique. As in Kafka Streams, rows and changelog
+    /// records have separate counters. They diverge when a null value is put, which is logged but adds no row.
     pub(crate) row_sequence: Cell<i32>,
     pub(crate) log_sequence: Cell<i32>,
-    /// Both sequence numbers at the last commit.
+    /// `(row_sequence, log_sequence)` at the last completed commit.
     committed_sequences: Cell<(i32, i32)>,
-    /// Both sequence numbers at a commit that may still be in flight.
+    /// `(row_sequence, log_sequence)` at the start of the latest commit, which may still be in flight.
     staged_sequences: Cell<(i32, i32)>,
     cached: bool,
     cache_bytes: Cell<usize>,
     clean_budget_bytes: Cell<usize>,
     logger: Rc<dyn ChangeLogger>,
-    /// Whether the changelog may hold updates that are still in the record cache. The changelog must then get every
-    /// deletion.
+    /// Whether `admit` has logged an update that may still be in the record cache. If so, a flush must log every
+    /// deletion, even the deletion of a row that was created since the previous flush.
     logged_ahead: Cell<bool>,
     /// The maximum number of updates in the next flush.
     pub(crate) flush_limit: Cell<Option<usize>>,
-    /// A reused buffer for row keys, so that a put allocates only its row. It is taken while in use.
+    /// A reused buffer for row keys, so that a put allocates only its row. A user takes it out and then puts it back.
     key_buffer: Cell<Vec<u8>>,
     /// The number of times that uncommitted writes were discarded, which invalidates anything derived from the rows.
     generation: Cell<u64>,
     /// Notifies a reader of a global store about the global thread's writes.
     watch: Option<Watch>,
     read_only: bool,
-    /// Only stores with timers or a TTL have one.
+    /// The index that orders the rows by time. Only stores with timers or a TTL have this index.
     pub(crate) by_time: OnceCell<Box<TimeIndex>>,
 }
 
@@ -157,7 +158,7 @@ impl Core {
         let sequence = first_sequence(checkpoint);
         let family = index.0 as usize;
         let append_only_rows = AppendOnlyRows::new(&spec, family, clean_budget_bytes);
-        // Duplicates have no record cache in Kafka Streams.
+        // As in Kafka Streams, a store that retains duplicates has no record cache.
         let cached = spec.caching && cache_bytes > 0 && append_only_rows.is_none();
         let (timestamped, suffix_bytes) = (spec.kind.is_timestamped(), suffix_bytes(&spec.kind));
         let table = Table::new(family, timestamped, suffix_bytes, clean_budget_bytes);
@@ -199,10 +200,10 @@ impl Core {
         core
     }
 
-    /// Segments that began after the last commit have no rows in the database.
+    /// Records that the database has no segment after the committed maximum timestamp, so that reads can skip it.
     fn mark_new_segments(&self) {
         let committed = self.committed_max_timestamp_ms.get();
-        // Rows that leave the record cache may have any timestamp.
+        // With a record cache, a committed row may be later than the maximum timestamp, which advances only on flush.
         if self.cached {
             return;
         }
@@ -220,7 +221,7 @@ impl Core {
         self
     }
 
-    /// Makes this a long-lived read-only view, whose cached rows are invalidated by each write.
+    /// Makes this a read-only view of a global store. It drops its cached rows whenever `watch` reports a write.
     pub(crate) fn watching(self, watch: Watch) -> Self {
         Self {
             watch: Some(watch),
@@ -246,7 +247,7 @@ impl Core {
         self.max_timestamp_ms.get()
     }
 
-    /// Drops the cached rows if the writer has changed the store.
+    /// In a view of a global store, drops the cached rows if the global thread has changed the store.
     fn refresh(&self) {
         if let Some(max_timestamp_ms) = self.watch.as_ref().and_then(Watch::take_update) {
             self.table.borrow_mut().reset();
@@ -254,7 +255,7 @@ impl Core {
         }
     }
 
-    /// Reads rows of a table.
+    /// Calls `read` with the database and `self.table`. It does not apply to the structures in `specialized`.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn Database, &mut Table) -> Result<T>) -> Result<T> {
         self.refresh();
         let found = self
@@ -263,7 +264,7 @@ impl Core {
         self.report_error(found)
     }
 
-    /// Reports a read error to the store's writer, if this is a view.
+    /// In a view of a global store, wraps a read error and reports corruption to the global thread.
     fn report_error<T>(&self, found: Result<T>) -> Result<T> {
         match (&self.watch, found) {
             (Some(watch), Err(error)) => Err(watch.failed(&self.spec.name, error)),
@@ -291,7 +292,7 @@ impl Core {
             .map_or(Ok(()), |index| index.update(self, key, value, timestamp))
     }
 
-    /// Returns whether the rows of all keys can be read in time order. This is unrelated to `by_time`.
+    /// Returns whether the windows of all keys can be read in time order. This is not the timer or TTL index `by_time`.
     pub(crate) fn has_time_index(&self) -> bool {
         rows!(self, |rows| HeldRows::has_time_index(rows))
     }
@@ -356,7 +357,7 @@ impl Core {
         max_timestamp_ms
     }
 
-    /// Rewinds the maximum timestamp. Requires that no row has expired since the store was opened.
+    /// Lowers the maximum timestamp to `time`. Requires that no row has expired since the store was opened.
     pub(crate) fn set_max_timestamp_ms(&self, time: i64) -> Result<()> {
         self.max_timestamp_ms.set(time);
         match &self.specialized {
@@ -367,7 +368,7 @@ impl Core {
         }
     }
 
-    /// Announces the hashes of the next row keys, in order. Returns `false` if the store does not prefetch.
+    /// Prefetches the in-memory rows of the next keys, given their hashes in order. Returns `false` if unsupported.
     pub(crate) fn announce_keys(&self, hashes: impl Iterator<Item = u64>) -> bool {
         let is_table = matches!(self.specialized, Specialized::No);
         if is_table {
@@ -381,7 +382,7 @@ impl Core {
     #[inline]
     pub(crate) fn prefetch(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
         if self.watch.is_none() && self.table.borrow().needs_batch_read() {
-            // The later read of the row reports any error.
+            // An error can be ignored, because the later read of the single row reports it.
             let _ = self.read(|database, table| {
                 if database.reads_batches() {
                     table.prefetch(database, keys);
@@ -455,7 +456,7 @@ impl Core {
         visited
     }
 
-    /// Returns a page of about `max_rows` rows in key order, starting at a key. It is empty only at the end.
+    /// Replaces `list` with about `max_rows` rows in key order, from `lo` onwards. An empty list means no more rows.
     pub(crate) fn list(&self, lo: &[u8], max_rows: usize, list: &mut RowList) -> Result<()> {
         read_rows!(self, |database, rows| HeldRows::list(
             rows, database, lo, max_rows, list
@@ -491,7 +492,7 @@ impl Core {
         f(value, wanted.then_some(headers))
     }
 
-    /// Whether an update is large enough to need [`admit`](Self::admit).
+    /// Returns whether the changelog record may be too large, so that [`admit`](Self::admit) must check it.
     #[inline]
     pub(crate) fn needs_admission(&self, key: &[u8], value: Option<&[u8]>, context: &dyn UpdateContext) -> bool {
         let is_large = key.len() + value.map_or(0, <[u8]>::len) > Admission::UNCHECKED_BYTES;
@@ -499,8 +500,8 @@ impl Core {
         (is_large || (logs_headers && !context.headers().is_empty())) && self.spec.logging
     }
 
-    /// Fails if [`log`](Self::log) would reject the update. Must precede every change to the store, so that store and
-    /// changelog stay equal. Returns whether the update has been logged already.
+    /// Fails if [`log`](Self::log) would reject the update. Call this before changing the store, so that the store and
+    /// its changelog stay equal. Returns `true` if the logger had to write the update in order to check it.
     #[inline(never)]
     pub(crate) fn admit(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, headers: &Headers) -> Result<bool> {
         self.as_logged(value, headers, |value, headers| {
@@ -594,7 +595,8 @@ impl Core {
         timestamp: i64,
         context: &dyn UpdateContext,
     ) -> Result<()> {
-        // The time index needs no update unless the row's timestamp decreases.
+        // If the store has a time index, the fast path requires a timestamp that does not decrease. Otherwise the index
+        // would need an update.
         let time = (timestamp, self.by_time.get().is_some());
         if self.database.is_open() && self.table.borrow_mut().update_in_place(row_key, value, time, context) {
             return Ok(());
@@ -607,8 +609,8 @@ impl Core {
         })
     }
 
-    /// Logs and forwards the cached updates. If there is a listener, updates without a net effect are skipped. Returns
-    /// the number of expired rows.
+    /// Logs the cached updates and passes them to `f`. If `f` is given, a row that has neither an old nor a new value
+    /// is skipped. Returns the number of rows that had already expired.
     ///
     /// Nothing is borrowed while `f` runs, because downstream operators may read and write this store.
     pub(crate) fn flush(
@@ -647,7 +649,8 @@ impl Core {
                 if self.logged_ahead.get() {
                     self.log(key, None, context.timestamp, &context.headers)?;
                 }
-                // Earlier rows of this flush may have expired the deleted row, but downstream operators still have it.
+                // The row had an old value, but earlier rows of this flush made it expire. Downstream operators still
+                // have that value, so they must receive the deletion.
                 if update.old().is_some() {
                     f(CachedUpdate {
                         key,
@@ -692,7 +695,7 @@ impl Core {
         self.cached && !self.table.borrow().pending_is_empty()
     }
 
-    /// Deletes the row under the record cache; see [`Table::delete_beneath_cache`].
+    /// Deletes a row from the store but not from the record cache; see [`Table::delete_beneath_cache`].
     pub(crate) fn delete_beneath_cache(&self, row_key: &[u8]) {
         let mut table = self.table.borrow_mut();
         table.delete_beneath_cache(row_key, self.cache_bytes.get());
@@ -714,7 +717,7 @@ impl Core {
         rows!(self, |rows| HeldRows::write(rows, batch, expired));
     }
 
-    /// Called when the rows have been written to the database or to a staged batch.
+    /// Called when the rows have been written to the database, or set aside (*staged*) for a commit that is in flight.
     pub(crate) fn committed(&self) {
         if let Some(index) = self.by_time.get() {
             index.committed();
@@ -735,7 +738,7 @@ impl Core {
             .set((self.row_sequence.get(), self.log_sequence.get()));
     }
 
-    /// Called when the rows of the last [`committed`](Self::committed) are final.
+    /// Called when the commit of the last [`committed`](Self::committed) call has completed and cannot be discarded.
     pub(crate) fn confirmed(&self) {
         self.database.recency(self.index, Recency::confirm);
         self.committed_sequences.set(self.staged_sequences.get());
@@ -765,8 +768,8 @@ impl Core {
     }
 }
 
-/// Returns the first sequence number for duplicates after a restart. Each number corresponds to a changelog record, so
-/// the next offset exceeds all numbers in use. Kafka Streams restarts at 0, where a duplicate can overwrite another.
+/// Returns the first sequence number for duplicates after a restart: the checkpointed changelog offset. Each number in
+/// use has a changelog record, so none is higher. Kafka Streams restarts at 0, and can overwrite earlier rows.
 fn first_sequence(checkpoint: Checkpoint) -> i32 {
     let offset = checkpoint.offset.unwrap_or(0) & i64::from(i32::MAX);
     i32::try_from(offset).unwrap_or(0)

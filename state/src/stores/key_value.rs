@@ -8,7 +8,7 @@ use crate::{
     stores::core::{CacheFlushTarget, CachedUpdate, Core, Refresh},
 };
 
-/// An untyped key-value store, in unsigned byte order. Stores without timestamps report -1.
+/// A key-value store of raw bytes. Keys are in unsigned byte order. A store without timestamps reports -1 for them.
 pub struct KeyValueStore {
     pub(crate) core: Rc<Core>,
     timestamped: bool,
@@ -36,16 +36,16 @@ impl KeyValueStore {
     pub fn name(&self) -> &str {
         &self.core.spec.name
     }
-    /// Returns whether updates are cached. If so, `flush_cache` forwards them and the caller must not.
+    /// Returns whether the record cache is enabled. If so, only `flush_cache` may forward the updates.
     pub fn is_cached(&self) -> bool {
         self.core.is_cached()
     }
-    /// Prefetches the in-memory rows of upcoming keys, given in order. Returns `false` if the store ignores this hint.
-    /// Other keys remain accessible.
+    /// Hints that these keys will be accessed next, in this order, so that their in-memory rows can be prefetched.
+    /// Other keys can still be accessed. Returns `false` if the store ignores such hints.
     pub fn expect<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
         self.core.announce_keys(keys.map(hash_of))
     }
-    /// Like [`expect`](Self::expect) for rows that will be read: also reads those on disk, in one batch.
+    /// Like [`expect`](Self::expect), but also reads the rows that are not in memory from disk, in one batch.
     #[doc(hidden)]
     pub fn expect_reads<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) -> bool {
         let is_used = self.expect(keys.clone());
@@ -74,7 +74,7 @@ impl KeyValueStore {
         self.record_use(key, found.is_some());
         Ok(found)
     }
-    /// Records a read in the LRU order, unless the record cache served it, as in Kafka Streams.
+    /// Marks the key as recently used in an LRU store. As in Kafka Streams, a record cache hit does not count as a use.
     #[inline]
     fn record_use(&self, key: &[u8], found: bool) {
         let tracks_recency = self.max_entries.is_some() && !self.core.is_read_only();
@@ -84,12 +84,12 @@ impl KeyValueStore {
                 .recency(self.core.index, |recency| recency.touch(key));
         }
     }
-    /// Returns whether its rows keep headers.
+    /// Returns whether the store keeps record headers with its rows.
     pub fn keeps_headers(&self) -> bool {
         self.core.spec.keeps_headers()
     }
-    /// Writes a row, or deletes it with `None`, and logs it immediately unless cached. `context` is the current record,
-    /// whose timestamp is logged for plain stores and deletions.
+    /// Writes a row, or deletes it if `value` is `None`. Without a record cache, the update is logged immediately. The
+    /// changelog record has `timestamp`, or the timestamp of `context` for a deletion or a store without timestamps.
     pub fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, context: &dyn UpdateContext) -> Result<()> {
         self.core.check_writable()?;
         let logged_at = || {
@@ -114,9 +114,9 @@ impl KeyValueStore {
         self.core.log(key, value, logged_at(), context.headers())
     }
 
-    /// Records a write or deletion in an LRU store and evicts rows above its capacity. As in Kafka Streams, this
-    /// happens below the record cache: a cached put counts only when flushed, and stays visible in the cache after its
-    /// eviction here.
+    /// Records a write or deletion in an LRU store, and evicts the least recently used rows while there are more than
+    /// `max`. As in Kafka Streams, the LRU store is below the record cache. So a cached put counts as a use only when
+    /// it is flushed, and an evicted row stays visible in the cache.
     fn evict(&self, max: usize, key: &[u8], present: bool, context: &dyn UpdateContext) -> Result<()> {
         let database = &self.core.database;
         database.recency(self.core.index, |recency| {
@@ -148,7 +148,7 @@ impl KeyValueStore {
         }
     }
 
-    /// Reads up to about `max_rows` rows in order from key `lo` into a reusable list, which is empty only at the end.
+    /// Replaces `list` with about `max_rows` rows in key order, from `lo` onwards. An empty list means no more rows.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -174,7 +174,7 @@ impl KeyValueStore {
         })
     }
 
-    /// Returns whether the record cache is over its budget: flush it soon.
+    /// Returns whether the record cache is over its budget. If so, the caller should flush it soon.
     pub fn cache_is_full(&self) -> bool {
         self.core.cache_is_full()
     }
@@ -187,7 +187,7 @@ impl KeyValueStore {
         self.flush_refreshed(None, f)
     }
 
-    /// Like [`flush_cache`](Self::flush_cache), but `refresh` may first replace each value with a newer one.
+    /// Like [`flush_cache`](Self::flush_cache), but first calls `refresh`, which may replace each value.
     #[doc(hidden)]
     pub fn flush_refreshed(
         &self,
@@ -232,13 +232,13 @@ pub struct Row {
     pub key: Rc<[u8]>,
     /// Value bytes.
     pub value: Rc<[u8]>,
-    /// Milliseconds since the epoch; -1 in plain stores.
+    /// The row's timestamp in milliseconds since the epoch, or -1 if the store keeps no timestamps.
     pub timestamp: i64,
     /// The row's headers; empty if the store keeps none.
     pub headers: Headers,
 }
 
-/// An iterator over a key range. It reads owned pages, so the store may be written during iteration.
+/// An iterator over a key range. It copies the rows page by page, so the store may be written during the iteration.
 pub struct Rows {
     scan: Scan,
 }

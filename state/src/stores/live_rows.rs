@@ -1,4 +1,5 @@
-//! Follows a changelog to find out which of its rows a restoration would keep, without storing them.
+//! Reads a changelog to find out which rows a restored store would contain, without storing their keys or values. The
+//! caller can attach a value of its own, a *note*, to each record. It gets back the notes of the rows that remain.
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
@@ -49,17 +50,17 @@ impl<T> LiveRows<T> {
         self.rows.len()
     }
 
-    /// Returns the part of a changelog key that the owner of the store supplied.
+    /// Returns the record key in the changelog key `logged`, without the suffix that a window or session store appends.
     pub fn key_in<'a>(&self, logged: &'a [u8]) -> &'a [u8] {
         ChangelogFormat(&self.kind).key_in(logged)
     }
 
-    /// Applies a record. `current` is its [key](Self::key_in) in the current encoding.
+    /// Applies a changelog record. `current` is its [record key](Self::key_in), converted to the current key encoding.
     pub fn apply(&mut self, record: &ChangelogRecord<'_>, current: &[u8], note: Option<T>) {
         let time = Segments::of(&self.kind).and_then(|segments| segments.time_of(record.key));
         let time = time.unwrap_or(-1);
         let id = match Rekeying::has_duplicates(&self.kind) {
-            // Restoration converts these keys, so a row and its tombstone can have different encodings.
+            // Restoration re-encodes the keys of such a store, so a tombstone matches a row in another encoding.
             true => hash_of(&[current, &record.key[self.key_in(record.key).len()..]].concat()),
             false => hash_of(record.key),
         };

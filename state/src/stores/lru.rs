@@ -11,12 +11,13 @@ use rustc_hash::FxHashMap;
 /// The keys in order of use.
 #[derive(Default)]
 pub(crate) struct Recency {
+    /// A counter that increases with every use of a key. A key's *last use* is the value of this counter at that use.
     clock: u64,
     last_use_by_key: FxHashMap<Arc<[u8]>, u64>,
     keys_by_last_use: BTreeMap<u64, Arc<[u8]>>,
-    /// For each key used or evicted since the last commit, its position in the order at that commit.
+    /// For each key used or removed since the last commit, its last use as of that commit. `None` if the key is new.
     undo_log: FxHashMap<Arc<[u8]>, Option<u64>>,
-    /// The equivalent of `undo_log` for a commit that is in flight.
+    /// The `undo_log` of the commit that is in flight. It is needed if that commit fails.
     staged_undo_log: FxHashMap<Arc<[u8]>, Option<u64>>,
 }
 

@@ -1,7 +1,7 @@
-//! Buffers stream records until a versioned table has caught up.
+//! The buffer of a stream-table join with a grace period. It holds stream records until the table has caught up.
 //!
-//! Records never replace each other. As in the changelog, a row maps `0 ++ time(8) ++ key ++ number(4)` to the record
-//! in the suppression buffer format. Rows are released in key order.
+//! A row key is `0 ++ time(8) ++ record key ++ sequence number(4)`, as in the changelog, so records never replace each
+//! other. The value is the record, encoded as in `suppress/value.rs`. Rows are released in the order of their row keys.
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -31,7 +31,7 @@ pub struct Waited<'a> {
 #[derive(Clone, Copy)]
 struct Earliest {
     time: i64,
-    /// The `Core::generation` for which this is valid.
+    /// The `Core::generation` at which `time` was computed. Discarding uncommitted writes changes the generation.
     generation: u64,
 }
 
@@ -68,7 +68,7 @@ impl RecordBuffer {
         &self.core.spec.name
     }
 
-    /// Buffers a record, or returns `false` if it is more than `grace_ms` older than the newest one accepted.
+    /// Buffers a record. Returns `false` instead if it is more than `grace_ms` older than the newest record so far.
     ///
     /// # Errors
     /// Fails if the changelog cannot be written.
@@ -100,8 +100,8 @@ impl RecordBuffer {
         Ok(true)
     }
 
-    /// Passes records at least `grace_ms` older than the newest to `f`, oldest first, and removes them. While `f` runs,
-    /// the buffer is not borrowed and still contains the record.
+    /// Passes each record that is at least `grace_ms` older than the newest record to `f`, oldest first, and then
+    /// removes the record. While `f` runs, the buffer is not borrowed and still contains the record.
     ///
     /// # Errors
     /// Propagates errors from the database and `f`. The entry then stays buffered.
@@ -114,7 +114,7 @@ impl RecordBuffer {
         self.release_until(until, |row| f(row).map(|()| true)).map(|_| ())
     }
 
-    /// Like `release`, for the records up to a time, while `f` returns `true`. Returns `false` if `f` stopped it.
+    /// Like `release`, but for the records up to the time `until`. If `f` returns `false`, stops and returns `false`.
     ///
     /// # Errors
     /// Same as `release`.
@@ -125,7 +125,7 @@ impl RecordBuffer {
         mut f: impl FnMut(Waited<'_>) -> std::result::Result<bool, E>,
     ) -> std::result::Result<bool, E> {
         let mut page: VecDeque<ScannedRow> = VecDeque::new();
-        // Usually one row is released and the next ends the loop.
+        // Start with a small page: usually one row is released, and the second row is not due yet.
         let mut page_rows = 2;
         loop {
             let earliest = self.earliest()?;
@@ -142,7 +142,7 @@ impl RecordBuffer {
             };
             let (time, key) = self.split(&first.key)?;
             if time > earliest {
-                // The previous bound came from a row that has been removed.
+                // `earliest` was the time of a row that has been removed. Raise it, and compare it with `until` again.
                 self.set_earliest(time);
                 continue;
             }
@@ -170,7 +170,7 @@ impl RecordBuffer {
             .page((Bound::Included(&lo), Bound::Excluded(&hi[..])), false, rows)
     }
 
-    /// Time and key of a row.
+    /// Returns the time and the record key in a row key.
     fn split<'a>(&self, row_key: &'a [u8]) -> Result<(i64, &'a [u8])> {
         let time = time_of(row_key);
         time.zip(Self::key_in(row_key)).ok_or_else(|| self.core.malformed())
@@ -182,7 +182,7 @@ impl RecordBuffer {
         row_key.get(KEY_OFFSET..row_key.len().saturating_sub(NUMBER_BYTES))
     }
 
-    /// Returns a lower bound for the times of the records, or `i64::MAX`.
+    /// Returns a lower bound for the times of the records. `i64::MAX` means that the buffer is empty.
     ///
     /// # Errors
     /// Fails if the database cannot be read.

@@ -1,8 +1,9 @@
-//! Moves the rows of a store to other keys, in the store and in its changelog.
+//! Moves the rows of a store to other keys, in the store and in its changelog, after the key encoding has changed.
 //!
-//! A move logs the row under its new key and then deletes the old one. Without transactions, a crash can leave both, and
-//! merging them would count the row twice. So the result is first logged under the old key as an *intent*, which the next
-//! attempt copies without merging.
+//! A move logs the row under its new key, merged with any row that is already there, and then deletes the old key.
+//! Without transactions, a crash in between leaves both rows, and merging them again would count the moved row twice.
+//! So the merged value is first logged under the old key, marked as an *intent*. If the next attempt finds an intent,
+//! it copies that value to the new key without merging.
 use std::{ops::Bound, rc::Rc};
 
 use super::{core::Core, suppress, transfer::unstaged, versioned};
@@ -40,7 +41,7 @@ impl StoredKey {
     }
 }
 
-/// The current value of a key. Only a versioned store has entries without one.
+/// The current value and timestamp of a key. `value` is `None` only for a deleted key in a versioned store.
 pub(crate) struct Entry {
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) timestamp: i64,
@@ -62,12 +63,14 @@ impl Rekeying {
         self.last_key = None;
     }
 
-    /// Returns whether stores of this kind cannot delete rows, and so need [`rewrite_page`](Self::rewrite_page).
+    /// Returns whether stores of this kind cannot delete single rows. Such stores need
+    /// [`rewrite_page`](Self::rewrite_page) instead of `move_row`.
     pub fn is_append_only(kind: &StoreKind) -> bool {
         is_append_only(kind)
     }
 
-    /// The first byte of the rows that list each key once, in stores with several rows per key.
+    /// Versioned stores and suppression buffers have several rows per key. Returns the first key byte of the kind of
+    /// row that exists exactly once for each key.
     fn tag(&self) -> Option<u8> {
         match self.core.spec.kind {
             StoreKind::Versioned { .. } => Some(versioned::NEWEST),
@@ -113,7 +116,7 @@ impl Rekeying {
         parts.ok_or_else(|| self.core.malformed())
     }
 
-    /// Returns the next page of about `max_rows` keys. It is empty only at the end.
+    /// Returns the next page of about `max_rows` keys. An empty page means that the pass is complete.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -131,8 +134,8 @@ impl Rekeying {
         rows.iter().map(|(key, _)| self.split(key)).collect()
     }
 
-    /// Atomically rewrites the keys of the next page of an append-only store, without logging. Returns `false` at the
-    /// end.
+    /// Replaces each record key in the next page of an append-only store with `new_key(key)`, in one atomic batch.
+    /// Nothing is written to the changelog. Returns `false` when no rows are left.
     ///
     /// # Errors
     /// Propagates errors from the database and `new_key`.
@@ -140,7 +143,7 @@ impl Rekeying {
         &mut self,
         new_key: impl Fn(&[u8]) -> std::result::Result<Vec<u8>, E>,
     ) -> std::result::Result<bool, E> {
-        // Page backwards, so that a crash leaves no gap in the store's log.
+        // Start at the end, so that a crash leaves no gap in the store's local log (`rows/append_only/log.rs`).
         let packed = self.page(true, PACKED_PAGE_ROWS)?;
         let mut rows = append_only::unpacked(&self.core.spec, packed.clone())?;
         for (row_key, _) in &mut rows {
@@ -160,7 +163,8 @@ impl Rekeying {
         Ok(!packed.is_empty())
     }
 
-    /// Moves a row, and returns whether `to` had one already. Without `merge`, the newer of the two is kept.
+    /// Moves a row to the record key `to`, and returns whether `to` already had a row. If so, the two values are
+    /// combined with `merge`. Without `merge`, the row with the later timestamp is kept.
     ///
     /// # Errors
     /// Propagates errors from the database, the changelog and `merge`.
@@ -273,7 +277,7 @@ impl Rekeying {
             && unstaged(&from.key).is_none()
             && self.count()? >= max_entries as u64
         {
-            // Delete the old key first: in a full store, a second copy would evict another row at every restoration.
+            // The store is full. If the changelog had both keys at once, every restoration would evict another row.
             write(&from.key, None)?;
         }
         write(to, entry.value.as_deref())?;

@@ -1,8 +1,8 @@
 //! Rewinds the maximum timestamp of a window or session store after a record with a future timestamp.
 //!
-//! Restoration derives the maximum timestamp from the changelog keys, so the rewind is logged as a marker: a tombstone
-//! for a reserved key whose window is the new time. Readers that do not know the marker delete a row that does not
-//! exist.
+//! Restoration derives the maximum timestamp from the changelog keys, so the rewind must be in the changelog too. It is
+//! logged as a *marker*: a tombstone for a reserved key, with the new maximum timestamp as its window time. A reader
+//! that does not know the marker just deletes a row that does not exist.
 use std::ops::Bound;
 
 use crate::format::{PREFIX_BYTES, is_append_only, suffix_bytes};
@@ -17,8 +17,8 @@ pub(crate) fn is_marker(record: &ChangelogRecord<'_>) -> bool {
     record.value.is_none() && record.key.starts_with(MARKER)
 }
 
-/// Deletes the rows after `limit`, and rewinds the maximum timestamp to `to` or the newest remaining row, if that is
-/// later.
+/// If the store's maximum timestamp is after `limit`, deletes the rows after `limit` and lowers the maximum timestamp.
+/// The new maximum is `to`, or the time of the newest remaining row if that is later.
 pub(crate) fn rewind(core: &Core, limit: i64, to: i64) -> Result<()> {
     let Some(segments) = Segments::of(&core.spec.kind).filter(|_| core.max_timestamp_ms() > limit) else {
         return Ok(());
@@ -37,7 +37,7 @@ pub(crate) fn rewind(core: &Core, limit: i64, to: i64) -> Result<()> {
         }
     }
     let headers = Headers::new();
-    // Join records cannot be deleted. They are unreachable until stream time catches up.
+    // An append-only store (a join buffer) cannot delete rows. Its future rows are hidden until its time reaches them.
     if !is_append_only(&core.spec.kind) {
         for key in future {
             core.put(&key, None, -1)?;

@@ -1,4 +1,5 @@
-//! Reads, writes and expiry in a segmented store.
+//! Reads, writes and expiry in a window or session store. Its rows are grouped by time into *segments*, which expire as
+//! a whole. The retention is measured back from the store's *maximum timestamp*, the highest row time written.
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -10,8 +11,8 @@ use crate::rows::table::{RowVisitor, ScannedRow};
 use crate::stores::core::{CacheFlushTarget, Core, FlushTo, Refresh};
 use crate::{RecordContext, Result, StoreBackend};
 
-/// The widest segment range that `visit_rows` visits in a cached store. A cached row can be any number of segments
-/// ahead, and only a scan skips the empty ones in between.
+/// In a store with a record cache, `visit_rows` leaves a wider range of segments to a scan. A cached row can be any
+/// number of segments ahead of the other rows, and only a scan skips the empty segments in between.
 const MAX_VISITED_SEGMENTS: i64 = 4;
 const MAX_SCANNED_SEGMENTS: i64 = 1_024;
 
@@ -37,13 +38,13 @@ impl Segments {
         alive.then_some(segment)
     }
 
-    /// Flushes the record cache. Only then does the store's maximum timestamp advance.
+    /// Flushes the record cache. A cached row advances the store's maximum timestamp only when it is flushed.
     pub(crate) fn flush(&self, core: &Core, f: Option<FlushTo<'_>>, refresh: Option<Refresh<'_>>) -> Result<u64> {
         core.flush(f, refresh, &InSegments { segments: self, core })
     }
 
-    /// Passes the times, value and timestamp of a key's rows in a time range to `f` while it returns `true`. Returns
-    /// `false` if the caller must scan; `f` may already have received some rows.
+    /// Passes each row of a key in the time range `from..=to` to `f`, until `f` returns `false`. This method returns
+    /// `false` if the caller must use a range scan instead. In that case `f` may already have received some rows.
     pub(crate) fn visit_rows(
         &self,
         core: &Core,
@@ -52,7 +53,7 @@ impl Segments {
         reverse: bool,
         f: RowVisitor<'_>,
     ) -> Result<bool> {
-        // The callback cannot receive headers.
+        // `f` has no parameter for headers, so a store that keeps headers must be scanned.
         if core.spec.keeps_headers() {
             return Ok(false);
         }
@@ -89,9 +90,9 @@ impl Segments {
         Ok(true)
     }
 
-    /// Returns the visible rows of all keys in a time range, in time order. Later calls must request later times.
-    /// Returns `None` if the caller must scan, because the store has no time index or the record cache has rows of
-    /// expired segments.
+    /// Returns the rows of all keys in `from..=to`, in time order. Rows before `seen_from` count as expired. Later
+    /// calls must request later times. Returns `None` if the caller must use a range scan, because the store has no
+    /// time index or the record cache has rows of expired segments.
     pub(crate) fn by_time(
         &self,
         core: &Core,
@@ -114,7 +115,8 @@ impl Segments {
         Ok(Some(found))
     }
 
-    /// Advances `from` to the first non-empty segment, if the range spans very many, as with an extended retention.
+    /// Returns the time at which a scan should start. If the range spans more than `MAX_SCANNED_SEGMENTS`, as it can
+    /// with an extended retention, this skips ahead to the first segment that has a row. Otherwise it is `from`.
     fn skip_empty(&self, core: &Core, from: i64, readable_from: i64) -> i64 {
         let span_ms = core.max_timestamp_ms().saturating_sub(from.max(readable_from));
         if span_ms / MAX_SCANNED_SEGMENTS <= self.first_time(1) {
@@ -128,8 +130,8 @@ impl Segments {
         first.map_or(from, |time| from.max(self.first_time(self.id(time))))
     }
 
-    /// Returns, in order, the segments in which a scan may find rows of this time range. Their number is small for any
-    /// range.
+    /// Returns, in order, the segments in which a scan may find rows in `from..=to`. Even for an unbounded range the
+    /// result is short, because it has only recently retained segments and the segments of cached rows.
     pub(crate) fn ids_to_scan(&self, core: &Core, from: i64, to: i64, readable_from: i64) -> VecDeque<i64> {
         let from = self.skip_empty(core, from, readable_from);
         let range = |first: i64, max_timestamp_ms: i64| {
@@ -154,7 +156,7 @@ impl Segments {
     }
 }
 
-/// A segmented store below its record cache.
+/// Applies the retention of a window or session store to the rows that are flushed from its record cache.
 struct InSegments<'a> {
     segments: &'a Segments,
     core: &'a Core,
@@ -178,11 +180,11 @@ impl CacheFlushTarget for InSegments<'_> {
     }
 }
 
-/// The segments of rows cached since the last commit, which may have expired.
+/// The segments of the rows written to the record cache since the last commit. Some of these segments may have expired.
 #[derive(Default)]
 pub(crate) struct CachedSegments {
     ids: RefCell<BTreeSet<i64>>,
-    /// The segment added last, which the next row usually shares.
+    /// The segment that was added last. The next row is usually in the same segment, which saves an insert.
     last: Cell<Option<i64>>,
 }
 

@@ -26,7 +26,7 @@ pub struct SessionRow {
     pub headers: Headers,
 }
 
-/// An untyped session store, segmented by session end.
+/// A session store of raw bytes. A session's end time determines its segment, and so when it expires.
 pub struct SessionStore {
     core: Rc<Core>,
     segments: Segments,
@@ -94,10 +94,11 @@ impl SessionStore {
         Ok(())
     }
 
-    /// Returns all retained sessions that end in an inclusive time range. This includes expired ones whose segment has
-    /// not been dropped, because an emit-on-close operator may run late. The operator resumes from `latest_end`; after
-    /// a segment's first read, the cost is proportional to the result. Sessions are ordered by end and then, as in
-    /// Kafka Streams, by start on disk and by key in memory.
+    /// Returns the sessions that end in `earliest_end..=latest_end`, for an operator that emits sessions when they
+    /// close. That operator may run late, so the result includes expired sessions whose segment has not been dropped
+    /// yet. The operator's next call continues from `latest_end`. The first read of a segment scans it; later reads
+    /// cost only as much as their result. Sessions are ordered by end. As in Kafka Streams, a persistent store breaks
+    /// ties by start, and an in-memory store by key.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -198,8 +199,8 @@ impl SessionStore {
         Ok(segment.is_some())
     }
 
-    /// Checks that the changelog accepts a session, before the sessions that it replaces are removed. On success the caller
-    /// must [`put`](Self::put) it.
+    /// Checks that the changelog would accept a session. Call this before removing the sessions that are merged into
+    /// it. If the check succeeds, the caller must [`put`](Self::put) the session, because the check may log it.
     ///
     /// # Errors
     /// Same as `put`.
@@ -227,7 +228,7 @@ impl SessionStore {
         self.with_key_in(self.segments.id(end), key, (start, end), f)
     }
 
-    /// Builds the row key for a known segment.
+    /// Passes the row key `segment(8) ++ key ++ end(8) ++ start(8)` to `f`.
     fn with_key_in<R>(&self, segment: i64, key: &[u8], (start, end): (i64, i64), f: impl FnOnce(&mut [u8]) -> R) -> R {
         let suffix = [&end.to_be_bytes()[..], &start.to_be_bytes()];
         self.core.with_row_key(segment, key, &suffix, f)

@@ -6,7 +6,7 @@ use crate::database::{Checkpoint, Database};
 use crate::stores::lru::Recency;
 use crate::{Result, StateError, StoreIndex};
 
-/// The committed state of each store. Every method returns `None` once the task is closed.
+/// Access to the committed state of each store of a task. Every method returns `None` once the task is closed.
 pub(crate) trait CommittedState {
     fn database(&self, store: StoreIndex) -> Option<&dyn Database>;
     fn database_mut(&mut self, store: StoreIndex) -> Option<&mut dyn Database>;
@@ -32,7 +32,7 @@ impl<D: CommittedState + ?Sized> DatabaseCell<D> {
         }
     }
 
-    /// Records how many committed rows of a store its database does not count.
+    /// Records how many committed rows the database's row count misses, because several rows share one database row.
     pub(crate) fn set_uncounted_rows(&self, store: StoreIndex, rows: u64) {
         if let Some(uncounted_rows) = self.inner.borrow().uncounted_rows(store) {
             uncounted_rows.store(rows, Ordering::Relaxed);

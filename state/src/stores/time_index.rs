@@ -1,8 +1,10 @@
 //! Orders the rows of a key-value store by time, for timers and TTL.
 //!
-//! The time of a row is its first eight bytes: the timestamp, or else the start of the value. The index is a local store with
-//! the keys `time(8) ++ key`. Every row has an entry at or before its time. A row that moves to a later time keeps its entry,
-//! which is moved only when it becomes the first of the index.
+//! The time of a row is its timestamp or, in a store without timestamps, the first eight bytes of its value. The index
+//! is a separate store without a changelog. Its keys, called *entries*, are `time(8) ++ key`. Every row has an entry at
+//! or before the row's time. When a row's time increases, its entry is not updated until that entry is the first in the
+//! index. The top bit of a time selects one of two independent orders, the *timelines*. Wall-clock timers use the
+//! second timeline.
 //!
 //! A running task keeps a small index only in memory, because rebuilding it costs less than writing every change.
 use std::cell::{Cell, RefCell};
@@ -18,16 +20,17 @@ use crate::{Headers, KeyValueStore, Result, StateError, StoreKind, StoreSpec};
 const PAGE_ENTRIES: usize = 256;
 /// The memory used by an entry in a `BTreeSet` whose nodes are partly full.
 const ENTRY_BYTES: usize = 64;
-/// The top bit of a time selects one of two independent timelines. Each timeline has its own earliest row.
+/// The bit that is set in the times of the second timeline. Each timeline has its own earliest row.
 const SECOND_TIMELINE: u64 = 1 << 63;
-/// The checkpoint of an index whose entries are not all stored. It matches no offset, so the index is rebuilt.
+/// The checkpoint of an index whose entries are not all in the database. It matches no changelog offset, so the index
+/// is rebuilt when the task opens.
 pub(crate) const NOT_STORED: Checkpoint = Checkpoint {
     offset: None,
     max_timestamp_ms: -2,
 };
 
 impl StoreSpec {
-    /// Returns the store that indexes this key-value store by time. A task that has both maintains the index.
+    /// Returns the spec of the time index for this key-value store. A task opened with both specs maintains the index.
     #[doc(hidden)]
     #[must_use]
     pub fn time_index(&self) -> Self {
@@ -36,7 +39,7 @@ impl StoreSpec {
     }
 }
 
-/// Returns the positions of each indexed store and its index.
+/// Returns a pair of positions in `specs` for each store that has a time index: `(store, index)`.
 pub(crate) fn indexed(specs: &[StoreSpec]) -> Vec<(usize, usize)> {
     let candidates = specs
         .iter()
@@ -57,7 +60,8 @@ pub(crate) fn write_entry(time: u64, key: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(key);
 }
 
-/// The first entries of a timeline, cached in memory. Resuming from `end` skips the tombstones of removed entries.
+/// The first entries of a timeline, cached in memory. The next read starts after `end`, so it does not have to skip the
+/// tombstones of the entries that were already removed.
 struct Head {
     /// All entries up to `end`.
     entries: BTreeSet<Key>,
@@ -122,11 +126,12 @@ fn entry_bytes(entry: &[u8]) -> usize {
     ENTRY_BYTES + Key::heap_bytes(entry.len())
 }
 
+/// Where the entries of an index are kept.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kept {
     /// Nothing has been read or written yet.
     Unknown,
-    /// The heads hold all entries, of this total size, and the store holds none.
+    /// `TimeIndex::heads` holds all entries, which use this many bytes. The index store is empty.
     InMemory(usize),
     InStore,
 }
@@ -139,7 +144,7 @@ pub(crate) struct TimeIndex {
     earliest: [Cell<i64>; 2],
     entry: RefCell<Vec<u8>>,
     kept: Cell<Kept>,
-    /// `kept` when the overlay was last written or staged.
+    /// The value of `kept` when the latest commit began. That commit may still be in flight.
     kept_at_commit: Cell<Kept>,
 }
 
@@ -164,13 +169,13 @@ impl TimeIndex {
         self.committed();
     }
 
-    /// Called after the overlay was written or staged.
+    /// Called after the uncommitted writes were written to the database, or set aside for a commit that is in flight.
     pub(crate) fn committed(&self) {
         self.kept_at_commit.set(self.kept.get());
     }
 
-    /// Returns whether all entries are in the index store after a commit of the overlay or, without `with_overlay`, of
-    /// the staged writes.
+    /// Returns whether the index store will have all entries after a commit. With `with_overlay`, the commit includes
+    /// all uncommitted writes. Otherwise it includes only the writes up to the last call of `committed`.
     pub(crate) fn is_stored(&self, with_overlay: bool) -> bool {
         let kept = if with_overlay { &self.kept } else { &self.kept_at_commit };
         !matches!(kept.get(), Kept::InMemory(_))
@@ -210,7 +215,7 @@ impl TimeIndex {
         Ok(())
     }
 
-    /// Moves the entries from memory to the store, where they stay while the task runs.
+    /// Moves the entries from memory to the index store. They then stay in that store while the task runs.
     fn spill(&self) -> Result<()> {
         for head in &mut *self.heads.borrow_mut() {
             let mut entries = head.entries.iter();
@@ -233,6 +238,7 @@ impl TimeIndex {
     pub(crate) fn update(&self, rows: &Core, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<()> {
         let new = value.map(|value| row_time(rows.spec.kind.is_timestamped(), value, timestamp));
         match (rows.time_of(key)?, new) {
+            // The row's time does not decrease and its timeline bit is unchanged, so the existing entry stays valid.
             (Some(old), Some(new)) if old <= new && (old ^ new) < SECOND_TIMELINE => Ok(()),
             (old, new) => self.move_entry(key, old, new),
         }
@@ -315,8 +321,9 @@ impl KeyValueStore {
         })
     }
 
-    /// If the first row has the [earliest time](Self::earliest_time), writes its key to `key` and returns `true`.
-    /// Otherwise does one step of the work that tightens this bound, and returns `false`.
+    /// If a row has exactly the [earliest time](Self::earliest_time), writes its key to `key` and returns `true`. That
+    /// time is only a lower bound. If no row is known to have it, this takes one step to raise the bound, by loading
+    /// entries or moving an outdated entry, and returns `false`. The caller should then try again.
     ///
     /// # Errors
     /// Fails if the database cannot be read.

@@ -1,18 +1,19 @@
 //! Writes the changelog records that move a row to another partition.
 //!
-//! The destination may have a row with the same key, or get one from a third partition. So a row arrives under a
-//! temporary (*staged*) key, which names its origin, and [`Rekeying::move_row`] merges it later. Rows that never
-//! replace each other get another sequence number instead. In both cases, sending a row twice writes the same record
-//! twice.
+//! The destination partition may already have a row with the same key, or receive such a row from a third partition. So
+//! a row is sent under a temporary *staged* key, which includes the number of the partition that it comes from.
+//! [`Rekeying::move_row`] later merges it into the real key. Stores with duplicates and record buffers never merge
+//! rows, so they only change the row's sequence number. In both cases, a retry writes the same record again.
 use super::{
     rekey::{Rekeying, StoredKey},
     suppress, versioned,
 };
 use crate::{ChangeLogger, Headers, Result, StoreKind};
 
-/// The end of a staged key, after the four bytes of its origin. It is long and random, so that no ordinary key ends with it.
+/// A staged key is `key ++ origin partition(4) ++ TRANSFER_SUFFIX`. The suffix is long and random, so that no ordinary
+/// key ends with it.
 const TRANSFER_SUFFIX: &[u8] = b"\0staged:d41f6a09b7e3";
-/// The key of the reload marker, a tombstone for a window at time zero that does not exist.
+/// The key of the reload marker (see `log_reload`). The marker is a tombstone for a nonexistent window at time zero.
 const RELOAD_MARKER_KEY: &[u8] = b"\xff\0millstream-reload\0\0\0\0\0\0\0\0\0\0\0\0\0";
 
 /// Returns the original key of a staged key, or `None` for an ordinary key.
@@ -38,8 +39,9 @@ impl Rekeying {
         )
     }
 
-    /// Makes every replica of a store with duplicates restore from the beginning. Rows that a task wrote are packed,
-    /// and their sequence numbers can differ from those in the changelog, so a tombstone would not find them.
+    /// If the store retains duplicates, logs a marker that makes every replica restore the store from the beginning. A
+    /// tombstone cannot delete the local copy of a moved row: a task packs the rows that it writes into larger database
+    /// rows, and their sequence numbers can differ from those in the changelog.
     ///
     /// # Errors
     /// Fails if the changelog cannot be written.
@@ -50,7 +52,8 @@ impl Rekeying {
         changelog.log(self.core.index, RELOAD_MARKER_KEY, None, None, None)
     }
 
-    /// Writes a row to the changelog of another partition. Without an `origin`, it replaces a row with the same key.
+    /// Writes a row to the changelog of another partition. `origin` is the partition that the row comes from. If it is
+    /// `None`, the key is not staged, so the row replaces any row with the same key.
     ///
     /// # Errors
     /// Fails if the database cannot be read or the changelog cannot be written.
@@ -63,6 +66,7 @@ impl Rekeying {
             Some(origin) if Self::has_duplicates(kind) || *kind == StoreKind::RecordBuffer => {
                 let mut key = row.logged_key(&row.key);
                 let number = key.last_chunk_mut().ok_or_else(|| core.malformed())?;
+                // Each origin adds a different multiple of 2^20, so that rows from different partitions stay apart.
                 *number = (i32::from_be_bytes(*number).wrapping_add((origin + 1) << 20) & i32::MAX).to_be_bytes();
                 key
             }

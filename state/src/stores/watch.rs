@@ -1,4 +1,4 @@
-//! Change notifications from the writer of the global stores to their readers.
+//! Tells the readers of the global stores, which cache rows, that the global thread has changed a store.
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
@@ -7,7 +7,7 @@ use crate::StateError;
 /// The state that a store's writer publishes to its readers.
 pub(crate) struct Published {
     pub(crate) version: AtomicU64,
-    /// Highest time put so far.
+    /// The highest timestamp that has been written to the store.
     pub(crate) max_timestamp_ms: AtomicI64,
 }
 
@@ -21,7 +21,7 @@ pub(crate) struct Shared {
 pub(crate) struct Watch {
     shared: Arc<Shared>,
     store: usize,
-    /// The last version seen. It starts out invalid, so that the first check reports a change.
+    /// The version at the last check. It starts at `u64::MAX`, so that the first check reports a change.
     seen: std::cell::Cell<u64>,
 }
 
@@ -31,16 +31,17 @@ impl Watch {
         Self { shared, store, seen }
     }
 
-    /// Returns the store's highest time if it has been written since the last call.
+    /// Returns the store's maximum timestamp if the store has changed since the last call, and otherwise `None`.
     pub(crate) fn take_update(&self) -> Option<i64> {
         let published = self.shared.stores.get(self.store)?;
-        // Acquire: a reader that sees the version also sees the rows and the time written before it. A row read between
-        // the write and the version increment is newer than its version, and is invalidated with it.
+        // With `Acquire`, a reader that sees a version also sees the rows and the timestamp written before it. A reader
+        // may cache a new row just before the version is incremented. The increment then invalidates that cached row.
         let version = published.version.load(Ordering::Acquire);
         (self.seen.replace(version) != version).then(|| published.max_timestamp_ms.load(Ordering::Relaxed))
     }
 
-    /// Wraps an error that reopening the task cannot fix.
+    /// Wraps a read error in `StateError::Global`, because reopening the reading task cannot fix it. If the error is a
+    /// corruption, also sets `is_corrupt`, so that the writer deletes the state when it closes.
     pub(crate) fn failed(&self, store: &str, error: StateError) -> StateError {
         if error.is_corruption() {
             self.shared.is_corrupt.store(true, Ordering::Relaxed);

@@ -14,7 +14,7 @@ use crate::stores::key_value::Scan;
 use crate::{Headers, Rekeying, Result, StoreBackend, StoreKind, UpdateContext};
 
 /// Defines the methods that window and session stores have in common, for a type with the fields `core` and `segments`.
-/// They are released as inherent methods of both types, so a trait cannot provide them.
+/// These methods are already public as inherent methods of both types, so moving them to a trait would break the API.
 ///
 /// The time of a row is the start of its window or the end of its session.
 macro_rules! segmented_store_methods {
@@ -35,34 +35,34 @@ macro_rules! segmented_store_methods {
             self.core.max_timestamp_ms()
         }
 
-        /// Returns the lowest row time that can be read once `max_timestamp_ms` was written.
+        /// Returns the earliest row time that is still readable if the highest row time written is `max_timestamp_ms`.
         #[doc(hidden)]
         pub fn readable_from(&self, max_timestamp_ms: i64) -> i64 {
             self.segments.readable_from(max_timestamp_ms)
         }
 
-        /// Like [`readable_from`](Self::readable_from), for the rows that have not been deleted.
+        /// Like [`readable_from`](Self::readable_from), but includes expired rows whose segment is not deleted yet.
         #[doc(hidden)]
         pub fn kept_from(&self, max_timestamp_ms: i64) -> i64 {
             self.segments.kept_from(max_timestamp_ms)
         }
 
-        /// Returns whether its rows keep headers.
+        /// Returns whether the store keeps record headers with its rows.
         pub fn keeps_headers(&self) -> bool {
             self.core.spec.keeps_headers()
         }
 
-        /// Returns whether updates are cached. If so, `flush_cache` forwards them and the caller must not.
+        /// Returns whether the record cache is enabled. If so, only `flush_cache` may forward the updates.
         pub fn is_cached(&self) -> bool {
             self.core.is_cached()
         }
 
-        /// Returns whether the record cache is over its budget: flush it soon.
+        /// Returns whether the record cache is over its budget. If so, the caller should flush it soon.
         pub fn cache_is_full(&self) -> bool {
             self.core.cache_is_full()
         }
 
-        /// Like [`flush_cache`](Self::flush_cache), but `refresh` may first replace each value with a newer one.
+        /// Like [`flush_cache`](Self::flush_cache), but first calls `refresh`, which may replace each value.
         #[doc(hidden)]
         pub fn flush_refreshed(
             &self,
@@ -93,13 +93,13 @@ pub struct WindowRow {
     pub start: i64,
     /// Value bytes.
     pub value: Rc<[u8]>,
-    /// Time of the last update; -1 in plain stores.
+    /// The time of the last update, or -1 if the store keeps no timestamps.
     pub timestamp: i64,
     /// The row's headers; empty if the store keeps none.
     pub headers: Headers,
 }
 
-/// An untyped window store. Rows past the retention are unreadable and are deleted by segment.
+/// A window store of raw bytes. A row older than the retention cannot be read, and is deleted with its segment.
 pub struct WindowStore {
     core: Rc<Core>,
     segments: Segments,
@@ -110,10 +110,10 @@ pub struct WindowStore {
 /// The order of multi-key scans. The rows of one key are always ordered by window start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RowOrder {
-    /// By key and then start on disk, by start and then key in memory, as in Kafka Streams.
+    /// As in Kafka Streams: a persistent store orders by key and then start, an in-memory store by start and then key.
     #[default]
     OfBackend,
-    /// By start and then key: Kafka Streams' store of windows that are emitted when they close.
+    /// By start and then key, like the store that Kafka Streams uses for windows that are emitted when they close.
     ByStart,
     /// Like `ByStart`, but by key and then start if a key bound is given, as in Kafka Streams' key-indexed store.
     ByStartOverAllKeys,
@@ -145,14 +145,14 @@ impl WindowStore {
         }
     }
 
-    /// Prefetches the in-memory rows of upcoming keys and window starts, given in order. Returns `false` if the store
-    /// ignores this hint. Other keys remain accessible.
+    /// Hints that these `(key, window start)` pairs will be accessed next, in this order, so that their in-memory rows
+    /// can be prefetched. Other windows can still be accessed. Returns `false` if the store ignores such hints.
     pub fn expect<'k>(&self, windows: impl Iterator<Item = (&'k [u8], i64)>) -> bool {
         let hash = |(key, start)| self.with_row_key(key, start, 0, |row_key| hash_of(row_key));
         self.core.announce_keys(windows.map(hash))
     }
 
-    /// Like [`expect`](Self::expect) for rows that will be read: also reads those on disk, in one batch.
+    /// Like [`expect`](Self::expect), but also reads the rows that are not in memory from disk, in one batch.
     #[doc(hidden)]
     pub fn expect_reads<'k>(&self, windows: impl Iterator<Item = (&'k [u8], i64)> + Clone) -> bool {
         let is_used = self.expect(windows.clone());
@@ -180,8 +180,8 @@ impl WindowStore {
     /// Fails if the database cannot be read.
     pub fn get_with_headers(&self, key: &[u8], start: i64, value: &mut Vec<u8>) -> Result<Option<(i64, Headers)>> {
         value.clear();
-        // With duplicates, Kafka Streams looks up the store's latest sequence number on disk, and finds nothing in
-        // memory.
+        // This matches Kafka Streams for stores with duplicates. Its persistent store finds only the row with the
+        // latest sequence number. Its in-memory store finds nothing, which sequence number 0 reproduces.
         let sequence = match self.core.spec.backend {
             StoreBackend::Persistent if self.retain_duplicates => self.core.row_sequence.get(),
             _ => 0,
@@ -200,7 +200,7 @@ impl WindowStore {
         self.with_key_in(self.segments.id(start), key, (start, sequence), f)
     }
 
-    /// Builds the row key for a known segment.
+    /// Like `with_row_key`, but the caller supplies the segment.
     fn with_key_in<T>(
         &self,
         segment: i64,
@@ -212,8 +212,8 @@ impl WindowStore {
         self.core.with_row_key(segment, key, &suffix, f)
     }
 
-    /// Writes a row, or deletes it with `None`, and logs it immediately unless cached. Returns `false` and drops the
-    /// row if the window has expired.
+    /// Writes a row, or deletes it if `value` is `None`. Without a record cache, the update is logged immediately.
+    /// Returns `false` and drops the row if the window has expired.
     ///
     /// # Errors
     /// Propagates errors from the database and the changelog.
@@ -252,7 +252,7 @@ impl WindowStore {
         } else {
             context.timestamp()
         };
-        // With duplicates, a deletion is only logged.
+        // Only log the update if the window has expired, or if it is a deletion in a store with duplicates.
         let Some(segment) = segment.filter(|_| value.is_some() || !self.retain_duplicates) else {
             self.log(key, value, start, logged_at, context)?;
             return Ok(segment.is_some());
@@ -272,7 +272,7 @@ impl WindowStore {
         Ok(true)
     }
 
-    /// See [`Core::admit`].
+    /// Fails if the changelog would reject the update. Returns whether the check has logged it; see [`Core::admit`].
     fn admit(
         &self,
         key: &[u8],
@@ -282,7 +282,7 @@ impl WindowStore {
     ) -> Result<bool> {
         let has_timestamp = self.core.spec.kind.is_timestamped() && timestamp >= 0 && value.is_some();
         let logged_at = if has_timestamp { timestamp } else { context.timestamp() };
-        // Advances a copy: a rejected update uses no sequence number.
+        // Advance a clone of the counter, so that a rejected update does not use up a sequence number.
         let sequence = self.next_sequence(&self.core.log_sequence.clone());
         self.with_row_key(key, start, sequence, |row_key| {
             let logged = row_key.get(PREFIX_BYTES..).unwrap_or_default();
@@ -367,7 +367,7 @@ impl WindowStore {
         Ok(())
     }
 
-    /// Windows of lo <= key <= hi (`None` is unbounded).
+    /// Returns the windows with `lo <= key <= hi` (`None` is unbounded) and `from <= start <= to`.
     pub fn fetch_range(
         self: &Rc<Self>,
         lo: Option<&[u8]>,
@@ -379,8 +379,9 @@ impl WindowStore {
         self.rows(Keys::between(lo, hi), from, to, reverse)
     }
 
-    /// Returns all windows with from <= start <= to, by key or by start, for emit-on-close operators, which resume from
-    /// `to`. After a segment's first read, the cost is proportional to the result.
+    /// Returns the windows of all keys with `from <= start <= to`, ordered by key or by start. This is for an operator
+    /// that emits windows when they close, and whose next call continues from `to`. The first read of a segment scans
+    /// that segment. Later reads cost only as much as their result.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -469,7 +470,7 @@ impl Keys {
     }
 }
 
-/// Scans a key range segment by segment. Skips other keys, and expired rows that are not in the record cache.
+/// Scans a key range segment by segment. Skips expired rows, unless they are still in the record cache.
 pub(crate) struct SegmentScans {
     pub(crate) core: Rc<Core>,
     segments: Segments,
@@ -511,7 +512,7 @@ impl SegmentScans {
         }
     }
 
-    /// Returns the rows of a single-key range if they are in memory.
+    /// For a single key, returns its rows in this segment without a range scan. Returns `None` if a scan is needed.
     fn scan_from_memory(&self, segment: i64) -> Result<Option<Scan>> {
         let Some(key) = self.keys.single() else {
             return Ok(None);
@@ -537,8 +538,8 @@ impl SegmentScans {
                 } else {
                     i64::MAX.to_be_bytes()
                 };
-                // A shorter key followed by a large time may sort after a longer key. Like Kafka Streams, truncate the
-                // key at its first byte that is smaller than the first byte of the time.
+                // A row key is `key ++ time`, so the row of a shorter key may sort after the rows of `hi`. So cut `hi`
+                // before its first byte that is smaller than the first byte of the time, as Kafka Streams does.
                 let kept = if single {
                     hi.len()
                 } else {
@@ -559,8 +560,8 @@ impl SegmentScans {
     }
 }
 
-/// Returns the upper bound of a multi-key scan: Kafka Streams' bound `end`, or the key `hi` with the highest possible
-/// suffix if that is larger.
+/// Returns the upper bound of a scan over several keys. This is the larger of two bounds: `end`, which Kafka Streams
+/// uses, and the key `hi` followed by the highest possible suffix.
 fn open_end(prefix: &[u8], hi: &[u8], end: Vec<u8>) -> Bound<Rc<[u8]>> {
     let mut plain = [prefix, hi].concat();
     plain.resize(plain.len() + 16, u8::MAX);
@@ -568,7 +569,7 @@ fn open_end(prefix: &[u8], hi: &[u8], end: Vec<u8>) -> Bound<Rc<[u8]>> {
 }
 
 impl Iterator for SegmentScans {
-    /// The key without segment and suffix, the suffix, the row.
+    /// The record key, the two numbers that `split_row_key` returns, and the row.
     type Item = Result<(Rc<[u8]>, [i64; 2], ScannedRow)>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -607,7 +608,7 @@ impl Iterator for SegmentScans {
     }
 }
 
-/// The key of the record and both times of a row.
+/// Returns the record key in a row key, and `[start, sequence number]` for a window or `[end, start]` for a session.
 pub(crate) fn split_row_key(row_key: &[u8], suffix_bytes: usize) -> Option<(&[u8], [i64; 2])> {
     let row = row_key.get(PREFIX_BYTES..)?;
     let (key, suffix) = row.split_at_checked(row.len().checked_sub(suffix_bytes)?)?;
@@ -623,7 +624,7 @@ pub struct WindowRows {
 }
 
 impl WindowRows {
-    /// All rows, by start and then key.
+    /// Reads all rows and sorts them by start and then key.
     fn by_start(mut self, reverse: bool) -> Self {
         let mut rows: Vec<Result<WindowRow>> = std::iter::from_fn(|| self.advance()).collect();
         rows.sort_by(|a, b| match (a, b) {

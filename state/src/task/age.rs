@@ -1,8 +1,8 @@
-//! Records when a task's state was last complete.
+//! Records when a task's local state was last *complete*, that is, up to date with its changelogs.
 //!
-//! Compaction removes a tombstone after `delete.retention.ms`. State that was last complete before then would keep the
-//! deleted row even after catching up, so that time is stored with the rows. The caller supplies it; this crate reads
-//! no clock.
+//! Compaction removes a tombstone after `delete.retention.ms`. State that has been behind for longer may have missed a
+//! tombstone, and would keep the deleted row even after catching up. To detect this, the time of completeness is stored
+//! with the rows. The caller supplies the time, because this crate reads no clock.
 use crate::{Result, TaskDatabase, TaskState};
 
 const METADATA_KEY: &str = "whole-at-ms";
@@ -16,8 +16,8 @@ fn has_moved(before_ms: Option<i64>, at_ms: i64) -> bool {
 }
 
 impl TaskDatabase {
-    /// Returns when the state was last complete, in milliseconds since the epoch. Falls back to the files' modification
-    /// time, or `None` if unknown.
+    /// Returns when the state was last complete, in milliseconds since the epoch. If no such time is stored, returns
+    /// the modification time of the files. Returns `None` if that is unknown too.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -30,7 +30,7 @@ impl TaskDatabase {
         Ok(noted.map(i64::from_be_bytes))
     }
 
-    /// Records that the state was complete at this time. Written about once a minute.
+    /// Records that the state was complete at `at_ms`. Writes nothing if the stored time differs by less than a minute.
     ///
     /// # Errors
     /// Fails on a database error.
@@ -43,7 +43,8 @@ impl TaskDatabase {
 }
 
 impl TaskState {
-    /// Marks the next commit's state as complete. Returns whether the time is written with it (about once a minute).
+    /// Records that the state of the next commit is complete at `at_ms`. Returns whether that commit will store the
+    /// time, which happens about once a minute.
     pub fn is_whole_at_ms(&self, at_ms: i64) -> bool {
         let changed = has_moved(self.last_complete_time().get(), at_ms);
         if changed {

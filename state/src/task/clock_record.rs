@@ -1,11 +1,12 @@
-//! Persists the clocks of a store's operators in its changelog and in a metadata entry (note) of the database.
+//! Saves the *clocks* of a store's operators: the stream time that each window, join or `suppress` has reached. They
+//! are written to the store's changelog and to a *note*, which is a named metadata entry in the database.
 //!
-//! The changelog record is a tombstone with the clocks in a header. Kafka Streams and earlier releases restore it as the
-//! deletion of a row that does not exist. It follows the rows of each commit, so it stays in the active segment, which
-//! is never compacted.
+//! In the changelog, the *clock record* is a tombstone with the clocks in a header. Kafka Streams and earlier releases
+//! restore it as the deletion of a row that does not exist. It is written after the rows of each commit, so the latest
+//! clock record is in the partition's active log segment, which is never compacted.
 use crate::{Headers, Result, StoreIndex, StoreKind, TaskDatabase, TaskState};
 
-/// The key of the clock record. Every kind of store parses its time as zero.
+/// The key of the clock record. It is padded with zeros, so that every kind of store reads a time of 0 from it.
 const KEY: &[u8] = b"\xff\0\0\0\0\0\0\0\0millstream-clocks\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 const HEADER: &str = "millstream-clocks";
 
@@ -21,7 +22,7 @@ impl TaskDatabase {
         key == Some(KEY)
     }
 
-    /// Stores the clocks from the headers of a clock record. Call this before the checkpoint passes the record.
+    /// Stores the clocks from a clock record's headers. Call this before the checkpoint advances past that record.
     pub fn restore_clocks(&mut self, store: StoreIndex, headers: &Headers) -> Result<()> {
         let mut clocks = Vec::new();
         headers.for_each(|name, value| clocks.extend(value.filter(|_| name == HEADER).unwrap_or_default()));
@@ -51,8 +52,8 @@ impl TaskState {
         Ok(self.committed_note(&note_name(store))?.unwrap_or_default())
     }
 
-    /// Writes the clocks of a store to its changelog, and to the database with the next commit. `timestamp` is for
-    /// changelogs whose retention follows event time.
+    /// Writes the clocks of a store to its changelog now, and to the database with the next commit. `timestamp` becomes
+    /// the record's timestamp for a window or session store, whose changelog retention follows event time.
     pub fn log_clocks(&self, store: StoreIndex, clocks: &[u8], timestamp: i64) -> Result<()> {
         let Some(core) = self.core(store) else { return Ok(()) };
         let headers = Headers::new();

@@ -1,4 +1,5 @@
-//! The committed state of one task: opened, restored and closed away from the stream thread.
+//! The committed state of one task. It is opened, restored and closed on other threads than the stream thread. A
+//! *family* is the position of a store in `specs`, which selects the store's column family in the database.
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,9 +28,9 @@ use crate::task::runs::Runs;
 use crate::task::view::{Readers, ViewOwner};
 use crate::{ChangelogRecord, Headers, Result, StateError, StoreIndex, StoreKind, StoreSpec};
 
-/// The committed state of one task: `Send`, so that it can be restored away from the stream thread.
+/// The committed state of one task. It is `Send`, so that another thread than the stream thread can restore it.
 pub struct TaskDatabase {
-    /// Declared first, so that readers are locked out before the databases close.
+    /// Fields are dropped in order. This field is first, so that readers are locked out before the databases close.
     pub(crate) view_owner: Option<ViewOwner>,
     specs: Vec<StoreSpec>,
     persistent: StagedCommit,
@@ -38,13 +39,13 @@ pub struct TaskDatabase {
     recency: Vec<Recency>,
     /// Per store: the rows that [`restore_later`](Self::restore_later) has buffered.
     loads: Vec<Option<Load>>,
-    /// Per store: the number of rows that the database does not count because they are packed together.
+    /// Per store: how many rows the database's row count misses, because several rows share one database row.
     pub(crate) uncounted_rows: Arc<[AtomicU64]>,
     poisoned: bool,
     directory: Option<PathBuf>,
-    /// The modification time of its files before it was opened, in milliseconds since the epoch.
+    /// The modification time of the database's files before it was opened, in milliseconds since the epoch.
     last_written_ms: Option<i64>,
-    /// Held only by the writer.
+    /// The exclusive lock on the task. It is `None` for a read-only view.
     _lock: Option<TaskLock>,
 }
 
@@ -52,8 +53,8 @@ impl StateEngine {
     /// Opens the task's database with these stores.
     ///
     /// # Errors
-    /// [`StateError::Locked`] when the task is open already; [`StateError::Damaged`] when its files are not
-    /// readable: [`wipe_task`](Self::wipe_task) then makes it empty.
+    /// Returns [`StateError::Locked`] if the task is already open. Returns [`StateError::Damaged`] if its files are not
+    /// readable. In that case, call [`wipe_task`](Self::wipe_task) to start with empty state.
     pub fn open_task(&self, task: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
         let lock = self.lock(task, self.keeps(specs))?;
         let last_written_ms = self.last_written_ms(task);
@@ -148,7 +149,7 @@ impl TaskDatabase {
         }
     }
 
-    /// Returns the positions of an indexed store and its time index, given either of them.
+    /// If `family` is an indexed store or a time index, returns the positions of both: `(store, index)`.
     fn index_pair(&self, family: usize) -> Option<(usize, usize)> {
         indexed(&self.specs)
             .into_iter()
@@ -196,7 +197,8 @@ impl TaskDatabase {
     /// # Errors
     /// Fails if the write fails or a key is too short for its store.
     pub fn restore(&mut self, store: StoreIndex, records: &[ChangelogRecord<'_>], next_offset: i64) -> Result<()> {
-        // Rows that had expired before a rewind are deleted first, as they were in the store that wrote the changelog.
+        // A marker (`stores/rewind.rs`) lowers the maximum timestamp. Restore the records before it separately, so that
+        // the rows that had expired by then are deleted, as they were in the store that wrote the changelog.
         if let Some(at) = records.iter().rposition(is_marker).filter(|at| *at > 0) {
             self.restore(store, &records[..at], records[at].offset)?;
             return self.restore(store, &records[at..], next_offset);
@@ -232,7 +234,7 @@ impl TaskDatabase {
         })
     }
 
-    /// Restores a store in which a record's effect depends on existing rows. Returns `None` for other stores.
+    /// Restores a store in which a record's effect depends on existing rows. Returns `None` for other kinds of store.
     fn restore_dependent_records(
         &mut self,
         store: StoreIndex,
@@ -249,8 +251,8 @@ impl TaskDatabase {
         })
     }
 
-    /// Like [`restore`](Self::restore), but may buffer rows to write larger batches. Until [`settle`](Self::settle),
-    /// they are not readable, and a crash discards them together with their offset.
+    /// Like [`restore`](Self::restore), but may buffer rows to write larger batches. Buffered rows are not readable
+    /// until [`settle`](Self::settle) is called. A crash before that discards them, together with their offset.
     ///
     /// # Errors
     /// Same as `restore`.
@@ -291,8 +293,8 @@ impl TaskDatabase {
         stores.try_for_each(|store| self.write_load(store, true))
     }
 
-    /// Frees the memory of a store's buffered rows. Without `all`, they may only be compacted or spilled to a scratch
-    /// file instead of being written to the database.
+    /// Writes the restored rows that are buffered for a store. If `all` is `false`, the aim is only to free memory. The
+    /// rows may then be deduplicated in memory or moved to a scratch file, instead of being written to the database.
     fn write_load(&mut self, store: StoreIndex, all: bool) -> Result<()> {
         let family = store.0 as usize;
         let Some(mut load) = self.loads.get_mut(family).and_then(Option::take) else {
@@ -304,7 +306,7 @@ impl TaskDatabase {
             return Ok(());
         }
         match self.index_pair(family) {
-            // Updating the index reads the rows that these replace, so an indexed store uses no scratch file.
+            // Updating the time index reads the replaced rows from the database, so this store uses no scratch file.
             Some(pair) => self
                 .indexing(pair)
                 .index_restored_rows(&newest, load.checkpoint.offset)?,
@@ -342,8 +344,8 @@ impl TaskDatabase {
         })
     }
 
-    /// Rebuilds the eviction order from the changelog. That may hold more rows than fit, because tables log no
-    /// tombstone on eviction.
+    /// Restores an LRU store and its eviction order. The changelog may have more than `max_entries` rows, because the
+    /// store of a table logs no tombstone when it evicts a row. So restoration evicts rows too.
     fn restore_lru(
         &mut self,
         family: usize,
@@ -365,7 +367,8 @@ impl TaskDatabase {
                     recency.remove(record.key);
                     continue;
                 }
-                // Rows from other partitions can arrive before the tombstones of those that leave, and must not evict any.
+                // A row that moves here from another partition (`stores/transfer.rs`) can arrive before the tombstones
+                // of the rows that move away. The store is then over capacity only briefly, so nothing must be evicted.
                 if unstaged(record.key).is_some() {
                     continue;
                 }
@@ -443,7 +446,8 @@ impl TaskDatabase {
         Some(self.share()?.map(|reader| reader()))
     }
 
-    /// Writes one batch for the persistent stores, and then updates the in-memory ones, which cannot fail.
+    /// Writes one batch for the persistent stores, and then one for the in-memory stores, which cannot fail. `fill`
+    /// fills each batch. Its first argument is `true` for the in-memory batch.
     pub(crate) fn apply(&mut self, fill: &mut dyn FnMut(bool, &mut dyn BatchWriter) -> Result<()>) -> Result<()> {
         if self.poisoned {
             return Err(StateError::Poisoned);
@@ -456,7 +460,7 @@ impl TaskDatabase {
         Ok(())
     }
 
-    /// Like [`apply`](Self::apply), but only the task reads the writes until the next `apply` makes them final.
+    /// Like [`apply`](Self::apply), but only this task can read the writes until the next `apply` commits them.
     pub(crate) fn stage(&mut self, fill: &dyn Fn(bool, &mut dyn BatchWriter)) -> Result<()> {
         self.settle()?;
         self.persistent.stage(|batch| fill(false, batch));
@@ -532,18 +536,18 @@ fn restore_versions(
     })
 }
 
-/// Returns the key after all windows and sessions that have expired since `before`, if any. A standby that only
-/// restores, possibly for months, must drop them too.
+/// If segments have expired while the maximum timestamp advanced from `before`, returns the key below which rows must
+/// be deleted. Restoration must delete them, because a standby replica may do nothing but restore for months.
 fn newly_expired(spec: &StoreSpec, before: i64, max_timestamp_ms: i64) -> Option<[u8; 8]> {
     let segments = Segments::of(&spec.kind)?;
     let first = segments.first_live_segment(max_timestamp_ms);
     (first > segments.first_live_segment(before)).then(|| first.to_be_bytes())
 }
 
-/// Receives a row's key, value prefix and value, which is `None` for a deletion.
+/// Receives a row's key, the bytes to put before its value (a timestamp or nothing), and its value or `None` to delete.
 type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8], Option<&[u8]>);
 
-/// Converts changelog records to rows for `f`. In segmented stores, advances `max_timestamp_ms` to their times.
+/// Converts changelog records to rows and passes them to `f`. If the keys contain a time, advances `max_timestamp_ms`.
 fn each_row(
     spec: &StoreSpec,
     records: &[ChangelogRecord<'_>],
@@ -590,7 +594,7 @@ fn row_of(spec: &StoreSpec, key: &[u8], record: &ChangelogRecord<'_>, f: RowVisi
     f(key, prefix, kept.as_deref().or(record.value));
 }
 
-/// The database shared by a task's stores. Taken when the task closes.
+/// The database that a task's stores share. The `Option` becomes `None` when the task closes.
 pub(crate) type SharedDatabase = DatabaseCell<Option<TaskDatabase>>;
 
 impl SharedDatabase {

@@ -1,9 +1,9 @@
 //! Global stores. One thread loads them from their topics, and the tasks of all stream threads read them.
 //!
-//! The rows share one database, and the position of each source partition is written in the same batch. A commit makes
-//! its rows visible atomically and then increments the version of each changed store. Readers cache rows until the
-//! version changes, so neither side blocks the other: persistent stores need no lock, and in-memory stores are locked
-//! only while a batch is applied.
+//! All global stores share one database. The *position* (next offset to read) of each source partition is written in
+//! the same batch as the rows. A commit makes its rows visible atomically, and then increments a version counter for
+//! each changed store. Readers cache rows until that counter changes. So readers and the writer rarely block each
+//! other: persistent stores need no lock, and in-memory stores are locked only while a batch is applied.
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -18,7 +18,8 @@ use crate::{
 };
 
 const NAME: &str = crate::instance::directory::GLOBAL;
-/// The stores for the positions of persistent and in-memory stores. User store names contain no space.
+/// Two internal stores hold the positions: one for persistent and one for in-memory stores. Their names contain a
+/// space, so they cannot collide with the name of a user's store.
 const POSITIONS: [(&str, StoreBackend); 2] = [
     ("positions on disk", StoreBackend::Persistent),
     ("positions in memory", StoreBackend::InMemory),
@@ -67,7 +68,7 @@ pub struct GlobalState {
 }
 
 impl GlobalState {
-    /// Opens the database of these stores. A corrupt one is wiped, to be reloaded from its topics.
+    /// Opens the database of these stores. A corrupt database is wiped, and then reloaded from the source topics.
     ///
     /// # Errors
     /// Fails if the database cannot be opened.
@@ -80,7 +81,7 @@ impl GlobalState {
         });
         let specs: Arc<[StoreSpec]> = unlogged.chain(positions).collect();
         let database = match engine.open_task(NAME, &specs) {
-            // The source topics have all rows, so a global store may also change its kind, for example to versioned.
+            // `Incompatible` means that a store changed its kind, for example to versioned. Its topic has all its rows.
             Err(error) if error.is_corruption() || matches!(error, StateError::Incompatible { .. }) => {
                 tracing::warn!(%error, "reloading the global stores from their topics");
                 engine.wipe_task(NAME)?;
@@ -88,7 +89,7 @@ impl GlobalState {
             }
             opened => opened?,
         };
-        // The topics of the stores are their changelogs.
+        // A global store needs no changelog, because it can be reloaded from its source topic.
         let state = TaskState::new(database, Rc::new(NoChangelog), 0);
         let store = |(name, _): (&str, _)| {
             let closed = || StateError::Database(format!("no store {name}"));
@@ -132,7 +133,7 @@ impl GlobalState {
         Ok(found.and(value.try_into().ok().map(i64::from_be_bytes)))
     }
 
-    /// Returns when the state was last complete, in milliseconds since the epoch, if known.
+    /// Returns when the stores were last up to date with their topics, in milliseconds since the epoch, if known.
     pub fn whole_at_ms(&self) -> Option<i64> {
         self.state.last_complete_time().get()
     }
@@ -157,8 +158,8 @@ impl GlobalState {
         for row in of_topic {
             positions.put(&row.key, None, -1, &no_record())?;
         }
-        // Delete and sync the positions first. A crash in between leaves rows without positions, which are cleared
-        // again, and never positions without rows.
+        // Delete and sync the positions before the rows. A crash in between leaves rows without positions, and those
+        // rows are cleared again. The other order could leave positions without rows, which would never be reloaded.
         self.state.commit(&[])?;
         self.state.flush()?;
         self.state.wipe(store)
@@ -200,8 +201,8 @@ impl GlobalState {
         self.state.view()
     }
 
-    /// Discards uncommitted writes and makes the rest durable. Drop the operators first. Corrupt state is deleted, so
-    /// that the next start reloads it.
+    /// Discards uncommitted writes and makes the committed state durable. Drop the operators before calling this. If
+    /// `is_corrupt` is set or a reader has found corruption, the state is deleted, so that the next start reloads it.
     ///
     /// # Errors
     /// Fails on a database error.

@@ -1,7 +1,8 @@
-//! Maintains the [time index](crate::stores::time_index) of a store that is not running: on opening and during restoration.
+//! Maintains a store's [time index](crate::stores::time_index) while its task is being opened or restored.
 //!
-//! The checkpoint of an index holds the changelog offset of its store. If the two differ, the store was written without the
-//! index, or a crash came between the two writes, and the index is rebuilt.
+//! The checkpoint of an index holds the changelog offset of the indexed store. If the store's own checkpoint has
+//! another offset, the index is rebuilt. That happens if the store was written without the index, or after a crash
+//! between the write of the index and the write of the store.
 use std::ops::Bound;
 
 use crate::database::{Checkpoint, Database};
@@ -12,8 +13,8 @@ use crate::{Result, StoreSpec};
 
 const PAGE_ROWS: usize = 1_024;
 
-/// Returns the checkpoint of an index. The store's offset is kept in `max_timestamp_ms`, because the index has no
-/// changelog.
+/// Returns the checkpoint for an index whose store is at `offset`. The index has no changelog, so its own `offset`
+/// field stays `None`, and the store's offset is kept in the `max_timestamp_ms` field.
 pub(super) fn index_checkpoint(offset: Option<i64>) -> Checkpoint {
     Checkpoint {
         offset: None,
@@ -70,8 +71,8 @@ impl<'a> Indexing<'a> {
         self.write(index_checkpoint(offset))
     }
 
-    /// Indexes restored rows before they are written. Removes the entries of replaced rows, because a standby replica
-    /// never consumes them.
+    /// Indexes restored rows before they are written. Also removes the index entries of the rows that they replace. A
+    /// running task removes outdated entries when it reaches them, but a standby replica never reads its index.
     pub(super) fn index_restored_rows(mut self, rows: &NewestRows<'_>, offset: Option<i64>) -> Result<()> {
         let mut old = Vec::new();
         for (key, row) in rows.iter() {

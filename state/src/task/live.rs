@@ -1,5 +1,6 @@
-//! The live state of one task, on its stream thread. The *overlay* holds the writes since the last commit, and a *note*
-//! is a named metadata entry that is committed with them (`notes.rs`).
+//! The live state of one task, on its stream thread. The *overlay* holds the writes since the last commit. The *row
+//! cache* keeps committed rows in memory, and is separate from the record cache. A *note* is a named metadata entry
+//! that is committed with the overlay (`notes.rs`).
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -25,12 +26,12 @@ const DEFAULT_ROW_CACHE_BYTES: usize = 2 << 20;
 /// The minimum row cache size of a store, which is enough for its hot keys.
 const MIN_ROW_CACHE_BYTES: usize = 64 << 10;
 
-/// A time index is read in order, so a small part of its store's row cache is enough.
+/// A time index is read in order, so it needs only 1/8 of the row cache size of a store.
 const INDEX_CACHE_DIVISOR: usize = 8;
 /// The default memory budget for an instance's persistent stores.
 pub const STATE_MEMORY_BYTES: usize = 64 << 20;
 
-/// Returns one store's share of the row cache.
+/// Returns the row cache size of one store: an equal part, but at least `cache_share`, the store's record cache size.
 fn row_cache_share(row_cache_bytes: usize, cache_share: usize, stores: usize) -> usize {
     (row_cache_bytes / stores.max(1))
         .max(cache_share)
@@ -72,14 +73,14 @@ struct Inner {
     globals: Option<Rc<SharedDatabase>>,
     global_cores: Vec<Rc<Core>>,
     notes: PendingNotes,
-    /// The time, as last written, at which the state was complete. See `age.rs`.
+    /// The last stored time at which the state was up to date with its changelogs. See `age.rs`.
     last_complete_time: Cell<Option<i64>>,
 }
 
 /// A task's memory budgets and its access to global stores.
 #[derive(Clone, Copy, Default)]
 pub struct TaskOptions<'a> {
-    /// The record cache of this task; 0 switches caching off for every store.
+    /// The size of this task's record cache. 0 disables caching for every store.
     pub cache_bytes: usize,
     /// Memory for committed rows of this task, so that they need not be read from the database again. See
     /// [`row_cache_bytes`](crate::row_cache_bytes).
@@ -174,7 +175,7 @@ impl TaskState {
         &self.inner.last_complete_time
     }
 
-    /// Returns the stores with uncommitted rows, and their highest times.
+    /// Returns the index and the maximum timestamp of each store that has uncommitted rows.
     pub(crate) fn dirty(&self) -> Vec<(StoreIndex, i64)> {
         let dirty = self.inner.cores.iter().filter(|core| core.is_dirty());
         dirty.map(|core| (core.index, core.max_timestamp_ms())).collect()
@@ -203,7 +204,7 @@ impl TaskState {
         Ok(())
     }
 
-    /// Changes the task's record cache and row cache budgets, as the number of tasks on its thread changes.
+    /// Changes the task's record cache and row cache budgets. Called when the number of tasks on its thread changes.
     pub fn share_memory(&self, cache_bytes: usize, row_cache_bytes: usize) {
         let indexes = || self.inner.cores.iter().filter_map(|core| core.by_time.get());
         let own = (self.inner.cores.len() - indexes().count()).max(1);
@@ -215,7 +216,7 @@ impl TaskState {
         indexes().for_each(|index| index.core.share_memory(0, clean / INDEX_CACHE_DIVISOR));
     }
 
-    /// Enlarges the row cache of the task's own stores until [`return_row_cache`](Self::return_row_cache).
+    /// Enlarges the row caches of the non-global stores until [`return_row_cache`](Self::return_row_cache) is called.
     #[doc(hidden)]
     pub fn lend_row_cache(&self, bytes: usize) {
         let cores = &self.inner.cores;
@@ -226,7 +227,7 @@ impl TaskState {
         }
     }
 
-    /// Frees the cached rows of the stores that have no uncommitted writes.
+    /// Restores the normal row cache budgets, and frees the cached rows of each store that has no uncommitted writes.
     #[doc(hidden)]
     pub fn return_row_cache(&self) {
         for core in &self.inner.cores {
@@ -306,7 +307,7 @@ impl TaskState {
         }
     }
 
-    /// Writes the overlay and its changelog offsets (next to write) to the database. Flush the caches first.
+    /// Writes the overlay to the database, with the next changelog offset of each store. Flush the record caches first.
     ///
     /// # Errors
     /// Fails on a database error, after which all writes are rejected.
@@ -317,8 +318,9 @@ impl TaskState {
         Ok(())
     }
 
-    /// Stages the overlay for an in-flight commit, which excludes later writes. The stores still read the staged rows;
-    /// queries do not. Either [`commit_staged`](Self::commit_staged) or [`discard`](Self::discard) must follow.
+    /// Sets aside (*stages*) the overlay for a commit that is in flight. Later writes are not part of that commit. The
+    /// task's stores can read the staged rows, but interactive queries cannot. The caller must later call either
+    /// [`commit_staged`](Self::commit_staged) or [`discard`](Self::discard).
     ///
     /// # Errors
     /// Fails on a database error.
@@ -347,7 +349,7 @@ impl TaskState {
         Ok(())
     }
 
-    /// Like [`commit`](Self::commit), for what was staged, if anything. The overlay stays uncommitted.
+    /// Like [`commit`](Self::commit), but commits only the staged writes, if any. Later writes stay uncommitted.
     ///
     /// # Errors
     /// Same as `commit`.
@@ -358,7 +360,7 @@ impl TaskState {
         Ok(())
     }
 
-    /// Returns the last checkpoint of each store, advanced to these offsets. Read before the database is borrowed for writing.
+    /// Returns each store's last checkpoint, advanced to `offsets`. Call this before borrowing the database.
     fn checkpoints(&self, offsets: &[(StoreIndex, i64)]) -> Result<Vec<StoreCheckpoint>> {
         self.inner.database.with_mut(|database| {
             let of_store = |core: &Rc<Core>| {
@@ -372,7 +374,7 @@ impl TaskState {
         })
     }
 
-    /// Writes one batch with what is staged, the checkpoints and the notes.
+    /// Writes the staged rows, the checkpoints and the notes in one batch. `with_overlay` adds the overlay.
     fn write(&self, offsets: &[(StoreIndex, i64)], with_overlay: bool) -> Result<()> {
         let cores = &self.inner.cores;
         let mut checkpoints = self.checkpoints(offsets)?;
@@ -406,8 +408,8 @@ impl TaskState {
         Ok(())
     }
 
-    /// Rewinds window and session stores whose maximum timestamp is after `limit` to `to`, and deletes their rows after
-    /// `limit`. Call this only before the first write.
+    /// In each window or session store whose maximum timestamp is after `limit`, deletes the rows after `limit` and
+    /// lowers the maximum timestamp towards `to`. Call this only before the first write.
     ///
     /// # Errors
     /// Propagates errors from the database and the changelog.
@@ -426,7 +428,7 @@ impl TaskState {
         self.inner.notes.clear();
     }
 
-    /// Returns whether the task should pause until flushes and compactions have caught up.
+    /// Returns whether the task should pause until the database's memtable flushes and compactions have caught up.
     #[doc(hidden)]
     pub fn is_behind(&self) -> bool {
         let database = self.inner.database.inner.borrow();
@@ -440,7 +442,7 @@ impl TaskState {
         overlay + database.as_ref().map_or(0, TaskDatabase::staged_bytes)
     }
 
-    /// Returns whether a record cache is over its budget: flush the caches soon.
+    /// Returns whether a record cache is over its budget. If so, the caller should flush the caches soon.
     pub fn cache_is_full(&self) -> bool {
         self.inner.cores.iter().any(|core| core.cache_is_full())
     }
@@ -457,7 +459,7 @@ impl TaskState {
         self.core(store).map_or(0, |core| core.cache_bytes())
     }
 
-    /// Limits the next flush of a store's record cache to its least recently updated rows.
+    /// Limits the next flush of a store's record cache to the `updates` rows that were updated least recently.
     #[doc(hidden)]
     pub fn limit_next_flush(&self, store: StoreIndex, updates: usize) {
         if let Some(core) = self.core(store) {

@@ -1,5 +1,5 @@
-//! Buffers rows during restoration. Most changelogs repeat their keys, and a sorted bulk load is far cheaper than
-//! individual writes.
+//! A *load* is a buffer of restored rows that are sorted and then written to the database in bulk. This is far cheaper
+//! than writing each row. Most changelogs also repeat their keys, and only the newest row of a key must be written.
 use std::mem::size_of;
 
 use crate::database::{Checkpoint, RowSink};
@@ -13,7 +13,7 @@ pub(super) const DELETED: u32 = u32::MAX;
 /// The memory that a row needs for sorting.
 const PLACE_BYTES: usize = size_of::<Place>();
 
-/// The first bytes of a row's key after the common prefix, and the row's position.
+/// A row's sort entry: eight bytes of its key, from after the common prefix, and the row's offset in `Load::bytes`.
 type Place = (u64, usize);
 
 /// The rows of one store in changelog order.
@@ -21,9 +21,9 @@ type Place = (u64, usize);
 pub(crate) struct Load {
     /// The checkpoint that includes these rows.
     pub(crate) checkpoint: Checkpoint,
-    /// Earlier rows that were spilled to the scratch file and are not in the database yet.
+    /// Earlier rows that were moved to a scratch file (`runs.rs`) and are not in the database yet.
     pub(super) spilled_runs: Option<Runs>,
-    /// Concatenated rows: lengths, key and value.
+    /// The encoded rows. Each is the key length, the value length, the key and the value.
     bytes: Vec<u8>,
     rows: usize,
     /// The length of the prefix common to all keys.
@@ -62,7 +62,7 @@ impl Load {
         self.rows += 1;
     }
 
-    /// Returns the lengths of the row at `at`, or `None` at the end.
+    /// Returns the key length and the value length (`None` for a deletion) of the row at offset `at`, if any.
     fn lengths(&self, at: usize) -> Option<(usize, Option<usize>)> {
         let (key, rest) = self.bytes.get(at..)?.split_first_chunk()?;
         let value = u32::from_ne_bytes(*rest.first_chunk()?);
@@ -136,7 +136,7 @@ impl NewestRows<'_> {
         })
     }
 
-    /// Returns whether most rows were replaced, so that the rest can stay buffered.
+    /// Returns whether later rows have replaced more than 3/4 of the rows. If so, `compact` frees enough memory.
     pub(crate) fn is_mostly_replaced(&self) -> bool {
         self.places.len() < self.load.rows / 4
     }

@@ -1,5 +1,5 @@
 //! The state of one task.
-//! - [`committed`]: its databases, opened and restored off the stream thread.
+//! - [`committed`]: the task's databases, which are opened and restored outside the stream thread.
 //! - [`live`]: the committed state plus uncommitted writes, on the stream thread.
 //! - [`load`]: rows that are being restored, before they are written.
 //! - [`view`]: the committed rows, for other threads.

@@ -1,7 +1,7 @@
 //! Notes: named metadata entries in the database of a task.
 //!
-//! An entry that belongs to a commit is written in its batch, so rows and metadata always agree. Entries survive wiping
-//! a store, but not wiping the task.
+//! A note that belongs to a commit is written in the same batch as the commit's rows, so notes and rows always agree.
+//! Wiping a single store keeps the notes. Wiping the whole task deletes them.
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -46,7 +46,7 @@ impl TaskDatabase {
 }
 
 impl TaskState {
-    /// Writes a metadata entry with the next commit. It is discarded if the uncommitted rows are.
+    /// Writes a metadata entry with the next commit. Discarding the uncommitted rows also discards the entry.
     pub fn note(&self, name: &str, value: &[u8]) {
         let mut notes = self.pending_notes().0.borrow_mut();
         notes.insert(name.to_owned(), value.to_vec());

@@ -1,8 +1,8 @@
-//! Collects the sorted loads of a store in a scratch file, and merges them. A *load* is a buffer of restored rows
-//! (`load.rs`); in the file it is called a *run*.
+//! An external merge sort for restoration. Restored rows are buffered in memory (`load.rs`). Each full buffer is sorted
+//! and appended to a scratch file, where it is called a *run*. The runs are then merged and ingested together.
 //!
-//! Each load spans all keys and is as small as its share of the memory. If the database ingested them one by one, compaction
-//! would rewrite every row many times.
+//! A buffer is small, because many stores share the memory, but its keys span the whole key range. If the database
+//! ingested each buffer separately, compaction would rewrite every row many times.
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, binary_heap::PeekMut};
 use std::fs::{self, File};
@@ -17,7 +17,7 @@ use crate::{Result, StateError};
 /// The size limit of the scratch file. It bounds how long a merge occupies the state updater, and how much work a crash
 /// loses.
 const MAX_BYTES: u64 = 128 << 20;
-/// The maximum number of runs. A merge needs a buffer and a key for each.
+/// The maximum number of runs. A merge needs memory for a read buffer and a key for each run.
 const MAX_RUNS: usize = 256;
 const BUFFER_BYTES: usize = 16 << 10;
 const EXTENSION: &str = "runs";
@@ -38,7 +38,7 @@ impl Runs {
         }
     }
 
-    /// Deletes the scratch files left by a killed process. Errors are ignored, because a leftover only takes space.
+    /// Deletes the scratch files left by a killed process. Errors are ignored, because such a file only wastes space.
     pub(crate) fn remove_all(directory: &Path) {
         let paths = fs::read_dir(directory)
             .into_iter()
@@ -123,7 +123,8 @@ impl Drop for Runs {
     }
 }
 
-/// The next row of a run, whose value is still unread. Of equal keys, the newest sorts first.
+/// The next row of a run, whose value has not been read yet. `age` is 0 for the newest run, so among rows with equal
+/// keys the newest row sorts first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Head {
     key: Vec<u8>,
@@ -132,7 +133,7 @@ struct Head {
 }
 
 impl Head {
-    /// Returns false at the end of the run.
+    /// Reads the key and the value length of the run's next row. Returns `false` at the end of the run.
     fn read(&mut self, run: &mut impl BufRead) -> io::Result<bool> {
         if run.fill_buf()?.is_empty() {
             return Ok(false);
@@ -145,7 +146,7 @@ impl Head {
     }
 }
 
-/// The unread part of a run. A file that ends before it is an error.
+/// Reads the remaining byte range of one run. The read fails if the file ends before the end of that range.
 struct Section<'a>(&'a File, Range<u64>);
 
 impl Read for Section<'_> {

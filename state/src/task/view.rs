@@ -18,14 +18,14 @@ use crate::{
 /// Read handles to the persistent and the in-memory database.
 pub(crate) type Readers = [Box<dyn Database + Sync>; 2];
 
-/// The databases shared with readers. Empty once the task has closed.
+/// The databases that are shared with readers. `readers` is `None` during a wipe and after the task has closed.
 #[derive(Default)]
 struct SharedReaders {
     readers: RwLock<Option<Readers>>,
     wipes: AtomicU64,
 }
 
-/// The owner's handle. Dropping it waits for any lookup or page read in progress.
+/// The handle that the `TaskDatabase` holds. Dropping it waits for reads in progress, and then locks readers out.
 pub(crate) struct ViewOwner(Arc<SharedReaders>);
 
 impl ViewOwner {
@@ -79,7 +79,7 @@ impl Drop for ViewOwner {
 #[derive(Clone)]
 pub struct CommittedView {
     specs: Arc<[StoreSpec]>,
-    /// Per store: the number of rows that the database does not count.
+    /// Per store: how many rows the database's row count misses, because several rows share one database row.
     uncounted_rows: Arc<[AtomicU64]>,
     shared: Arc<SharedReaders>,
 }
@@ -113,7 +113,7 @@ impl CommittedView {
             .is_some()
     }
 
-    /// Counts how often a store of the task has been emptied. A read during which this changes may have missed rows.
+    /// Returns how often a store of the task has been wiped. A read during which this changes may have missed rows.
     pub fn wipes(&self) -> u64 {
         self.shared.wipes.load(Ordering::SeqCst)
     }
@@ -155,7 +155,8 @@ impl CommittedView {
         let size = |(family, spec): (usize, &StoreSpec)| {
             let which = usize::from(!spec.is_on_disk());
             let (rows, disk_bytes) = self.shared.with(which, |database| {
-                // RocksDB subtracts two rows for each deletion, so a store that deletes often seems to be empty.
+                // RocksDB's estimate subtracts two rows for each deletion, so a store that deletes often seems to be
+                // empty. If the estimate is small, count the rows instead.
                 const COUNTED: usize = 100;
                 let mut rows = database.approximate_count(family)?;
                 if spec.is_on_disk() && rows < COUNTED as u64 {
@@ -196,7 +197,7 @@ impl SharedReaders {
     }
 }
 
-/// One of the databases, borrowed separately for each read.
+/// The persistent database (`which` is 0) or the in-memory database (1). It takes the lock separately for each read.
 struct BorrowedDatabase {
     shared: Arc<SharedReaders>,
     which: usize,

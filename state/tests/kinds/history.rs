@@ -26,7 +26,7 @@ impl Default for Model {
     }
 }
 
-/// Value, valid from, valid to.
+/// `(value, valid from, valid to)`. The newest version has no `valid to`.
 type Version = (Vec<u8>, i64, Option<i64>);
 
 impl Model {
@@ -34,7 +34,7 @@ impl Model {
         self.observed - HISTORY_MS
     }
 
-    /// All versions of a key, oldest first.
+    /// Returns all versions of a key, oldest first, like `Version` but with the value `None` for a deletion.
     fn all(&self, key: &[u8]) -> Vec<(Option<Vec<u8>>, i64, Option<i64>)> {
         let empty = BTreeMap::new();
         let versions = self.versions.get(key).unwrap_or(&empty);
@@ -79,7 +79,8 @@ impl Kind for Versioned {
         let mut newest_first = versions.iter().rev();
         let deletes_newest = value.is_none() && matches!(newest_first.next(), Some((at, Some(_))) if *at == time);
         if deletes_newest && !matches!(newest_first.next(), Some((_, Some(_)))) {
-            // Kafka Streams represents a deletion as the end of the previous value's validity.
+            // Kafka Streams stores a deletion only as the end of the previous value's validity. Here no value directly
+            // precedes the deletion, so nothing remains at this timestamp.
             versions.remove(&time);
             assert_eq!(valid_to, -1);
             return;
@@ -101,7 +102,7 @@ impl Kind for Versioned {
             present.iter().find(valid_at)
         };
         assert_eq!(store.get_as_of(key, time).unwrap().map(owned).as_ref(), expected);
-        // Clamped to the history retention.
+        // Query only times within the history retention, because the model never drops older versions.
         let (from, to) = (time.max(model.oldest()), (time + 40).max(model.oldest()));
         let mut expected = present;
         expected.retain(|(_, begin, end)| *begin <= to && end.is_none_or(|end| end > from));

@@ -16,7 +16,7 @@ use millstream_state::{StateEngine, StoreSpec, TaskDatabase, TaskState};
 use proptest::prelude::*;
 use support::{Changelog, Logged, STORE};
 
-/// The number of random histories per kind of store. `cargo xtask test --quick` builds without RocksDB and runs fewer.
+/// The number of random step sequences per kind of store. `cargo xtask test --quick` omits RocksDB and runs fewer.
 const HISTORIES: u32 = if cfg!(feature = "rocksdb") { 300 } else { 60 };
 
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ enum Step {
         value: Option<u16>,
         ahead: i16,
     },
-    /// Reads one key around one time, and then all keys.
+    /// Reads one key at `back` milliseconds before the newest time so far, and then scans several keys.
     Read {
         key: u8,
         back: i16,
@@ -35,7 +35,7 @@ enum Step {
     },
     Flush,
     Commit,
-    /// Begins a commit that later steps overlap, or completes it.
+    /// Begins a commit, which stays in flight during later steps. If a commit is already in flight, completes it.
     Overlap,
     Discard,
     Reopen,
@@ -83,7 +83,7 @@ trait Kind: Copy {
 struct Pair<K: Kind> {
     kind: K,
     engine: StateEngine,
-    /// Whether to reopen the files, or only recreate the live state.
+    /// Whether `Step::Reopen` closes and reopens the database files. Otherwise it only creates a new `TaskState`.
     on_disk: bool,
     changelog: Rc<Changelog>,
     committed_records: usize,
@@ -277,7 +277,7 @@ models! {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2 * HISTORIES))]
-    // An LRU store lives in memory only: a restart restores it.
+    // An LRU store is always in memory and is restored after a restart, so there is no on-disk variant of this test.
     #[test]
     fn lru_matches_model(
         steps in prop::collection::vec(step(), 1..120),

@@ -1,4 +1,4 @@
-//! Single-key window reads, as used by joins, must match a full scan regardless of what is cached.
+//! Checks that reading the windows of one key, as joins do, gives the same rows as a full scan, whatever is cached.
 use std::rc::Rc;
 
 use millstream_state::{StateEngine, StateError, StoreIndex, TaskOptions, TaskState, WindowList, WindowStore};

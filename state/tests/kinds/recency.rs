@@ -18,7 +18,7 @@ pub(crate) struct Lru {
 pub(crate) struct Model {
     /// Key and value, least recently used first.
     rows: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Every row written or read. The cache never fills up.
+    /// The record cache: every row that was written or read. In these tests it is large enough never to evict a row.
     cache: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     /// Keys with unflushed updates in the cache, in the order of their last update.
     dirty_keys: Vec<Vec<u8>>,
@@ -40,7 +40,7 @@ impl Model {
         Some(row.1.clone())
     }
 
-    /// A read counts as a use only on a cache miss.
+    /// Reads a key. The read makes the row the most recently used only if it misses the record cache.
     fn get(&mut self, key: &[u8], caching: bool) -> Option<Vec<u8>> {
         if let Some(known) = self.cache.get(key) {
             return known.clone();
@@ -102,7 +102,8 @@ impl Kind for Lru {
         assert_eq!(rows, expected);
     }
 
-    /// Reads are not logged, and tables log no tombstones for evicted rows.
+    /// Replays the changelog. The result can differ from the live store, because reads are not logged and a timestamped
+    /// store logs no tombstone for an evicted row.
     fn restored(&self, _: &Model, records: &[Logged]) -> Model {
         let mut model = Model {
             uncached: true,

@@ -10,15 +10,15 @@ use crate::support::{Logged, context, spec, windows};
 const RETENTION_MS: i64 = 100;
 const SEGMENT_MS: i64 = 50;
 
-/// Key, time, start.
+/// Identifies a row: `(key, window start, 0)` for a window, and `(key, session end, session start)` for a session.
 type Row = (Vec<u8>, i64, i64);
 
 #[derive(Clone)]
 pub(crate) struct Model {
-    /// The values by key and time. A row has more than one only in a store with duplicates.
+    /// The values of each row. A row has several values only in a store with duplicates.
     rows: BTreeMap<Row, Vec<Vec<u8>>>,
     observed: i64,
-    /// The multiplier for the segment length.
+    /// The multiplier for `RETENTION_MS` and `SEGMENT_MS`.
     scale: i64,
     /// The rows in the record cache, including flushed ones.
     cache: BTreeMap<Row, Option<Vec<u8>>>,
@@ -50,8 +50,8 @@ impl Model {
         (self.observed - RETENTION_MS * self.scale + 1).max(0)
     }
 
-    /// A restored store's observed time comes from its changelog, which lacks rows that were created and deleted in the
-    /// cache.
+    /// Returns the model of a restored store. Its observed time comes from the changelog, which lacks rows that were
+    /// created and deleted in the cache. `behind` is the number of bytes that follow the time in a changelog key.
     fn restored(&self, records: &[Logged], behind: usize) -> Self {
         let time = |key: &[u8]| *key[..key.len() - behind].last_chunk::<8>().unwrap();
         let times = records.iter().map(|(key, ..)| i64::from_be_bytes(time(key)));
@@ -76,7 +76,7 @@ impl Model {
         }
     }
 
-    /// The update reaches the store only when the cache is flushed.
+    /// Writes to the record cache. The update reaches `rows` only when the cache is flushed.
     fn put_cached(&mut self, row: Row, value: Option<&[u8]>) {
         self.waiting.retain(|other| *other != row);
         self.waiting.push(row.clone());
@@ -117,7 +117,7 @@ impl Model {
         }
     }
 
-    /// Values of a row: those of the cache, or those of the store that have not expired.
+    /// Returns the values of a row from the cache. If the row is not cached, returns its stored values unless expired.
     fn values(&self, row: &Row) -> Vec<Vec<u8>> {
         match self.cache.get(row) {
             Some(cached) => cached.iter().cloned().collect(),
@@ -126,7 +126,7 @@ impl Model {
         }
     }
 
-    /// Rows of a key (or all) in order of time, with from <= time.
+    /// Returns the rows of `key`, or of all keys, whose time is at least `from`. Each is a `Row` followed by one value.
     fn find(&self, key: Option<&[u8]>, from: i64) -> Vec<(Vec<u8>, i64, i64, Vec<u8>)> {
         let all: BTreeSet<&Row> = self.rows.keys().chain(self.cache.keys()).collect();
         let rows = all

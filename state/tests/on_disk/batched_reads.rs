@@ -1,4 +1,5 @@
-//! Batched reads, and writes that skip reading the old value, give the same results as single reads.
+//! Checks that two optimizations do not change a store's results: prefetching rows in batches (`expect_reads`), and
+//! writing without reading the old value (`skip_old_values`).
 
 use std::collections::BTreeMap;
 
@@ -14,9 +15,9 @@ enum Step {
     Put(u8, Option<u8>),
     Get(u8),
     Expect(Vec<u8>),
-    /// Begins a commit, or completes the one that is in flight.
+    /// Begins a commit. If a commit is already in flight, completes that commit instead.
     Commit,
-    /// Empties the row cache.
+    /// Commits and creates a new `TaskState`, which empties the cache of committed rows.
     Reopen,
 }
 
@@ -30,7 +31,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Returns a value so large that the row cache holds only a few.
+/// Returns a value that is so large that the cache of committed rows holds only a few such values.
 fn value(byte: u8) -> Vec<u8> {
     vec![byte; 12_000]
 }

@@ -1,4 +1,4 @@
-//! A disk snapshot or image is recognised as a copy by its host name.
+//! Checks that a state directory copied from another host, as by a disk snapshot, is recognised by its host name.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Data and offsets agree after a crash at any moment. Corruption is reported, and wiping recovers from it.
+//! Checks that rows and offsets agree after a crash, and that corrupt files are reported and fixed by a wipe.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,7 +17,7 @@ fn with_committed_row(engine: &StateEngine) -> TaskState {
     state
 }
 
-/// Batch n writes n to every key and commits offset n; then the process dies in the middle of batch `last + 1`.
+/// Batch n writes n to every key and commits offset n. The process aborts halfway through batch `last + 1`.
 fn write_and_die(dir: &Path, last: i64) -> ! {
     let database = engine(dir).open_task("0_0", &[key_value()]).unwrap();
     let first = database.offset(STORE).unwrap_or(0) + 1;

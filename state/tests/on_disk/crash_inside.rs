@@ -1,7 +1,7 @@
-//! Rows and offset agree after a process crashes in the middle of a commit, a flush or a wipe.
+//! Checks that rows and offset agree after a process crashes in the middle of a *step*: a commit, a flush or a wipe.
 //!
-//! A second thread of the child process waits until the step has begun, then for a short delay, and aborts the process
-//! if the step is still running.
+//! Each test runs itself in a child process. A second thread of the child waits until the step has begun, and then
+//! waits for a short delay. If the step is still running, that thread aborts the process.
 
 use std::path::Path;
 use std::process::Command;
@@ -18,7 +18,7 @@ const COMMIT: u32 = 1;
 const FLUSH: u32 = 2;
 const WIPE: u32 = 3;
 
-/// The step the working thread is in.
+/// The step that the writing thread is executing, or `OUTSIDE` between steps.
 static PHASE: AtomicU32 = AtomicU32::new(OUTSIDE);
 
 fn engine(dir: &Path) -> StateEngine {
@@ -33,7 +33,7 @@ fn inside<R>(step: u32, f: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Aborts the process if the step is still running `after` its beginning. The first two runs of the step are spared.
+/// Spawns a thread that aborts the process once the step runs longer than `after`. The first two executions may finish.
 fn die_inside(step: u32, after: Duration) {
     std::thread::spawn(move || {
         let mut entered = 0;
@@ -83,7 +83,7 @@ fn work(dir: &Path, wiping: bool) -> ! {
     }
 }
 
-/// Crashes successive child processes inside the step, on the same files. Returns the number of crashes.
+/// Runs one child process per delay, all on the same files, and calls `check` after each. Returns how many crashed.
 fn crashes(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) -> usize {
     if let Ok(order) = std::env::var(CHILD) {
         let (micros, dir) = order.split_once(' ').unwrap();
@@ -107,7 +107,7 @@ fn crashes(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) 
     died
 }
 
-/// Asserts that every row belongs to the round that the offset names.
+/// Asserts that if the committed offset is n, every row was written in round n.
 fn assert_consistent(dir: &Path) {
     let database = engine(dir).open_task("0_0", &[key_value()]).unwrap();
     let offset = database.offset(STORE);

@@ -1,8 +1,8 @@
 //! Every version must read the on-disk formats of all earlier versions.
 //!
 //! `formats/<n>/` holds the output of the first version with format `n`: a task's database, its changelog records and
-//! the expected rows. It is never changed. A version that writes other bytes raises the format in `layout.rs` and adds
-//! a directory: `MILLSTREAM_WRITE_FORMAT=3 cargo test -p millstream-state --test on_disk`.
+//! the expected rows. Never change such a directory. If the written bytes change, raise the format in `layout.rs` and
+//! add a new directory with `MILLSTREAM_WRITE_FORMAT=3 cargo test -p millstream-state --test on_disk`.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -34,7 +34,7 @@ fn specs() -> Vec<StoreSpec> {
     ]
 }
 
-/// One line of a changelog: store, key, value, time.
+/// One changelog record: `(store index, key, value, timestamp)`.
 type Line = (u32, Vec<u8>, Option<Vec<u8>>, i64);
 
 /// Writes, overwrites and deletes in every kind of store, and returns the changelog.
@@ -123,7 +123,7 @@ fn rows_text(database: &TaskDatabase) -> String {
 }
 
 fn directory(format: u32) -> PathBuf {
-    // Read at run time, because a build shared by two clones embeds the directory of either.
+    // Read the variable at run time. If two clones share a build directory, `env!` may give the other clone's path.
     Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap())
         .join("tests/formats")
         .join(format.to_string())
@@ -147,7 +147,7 @@ fn copy_task(from: &Path, to: &Path) {
     }
 }
 
-/// Returns what this version writes, and creates the directory of a new format if requested.
+/// Returns the changelog and the rows that this version writes. With `MILLSTREAM_WRITE_FORMAT`, also saves them.
 fn present() -> (Vec<Line>, String) {
     let dir = tempfile::tempdir().unwrap();
     let engine = engine(dir.path());

@@ -1,4 +1,4 @@
-//! A changed topology must not misread rows of another layout.
+//! Checks that a store never misreads existing rows after a topology change has altered its kind or its row layout.
 
 use crate::support::{STORE, context, engine, open_task, spec};
 use millstream_state::{StateEngine, StateError, StoreKind, StoreSpec};
@@ -49,7 +49,7 @@ fn changed_store_kind_is_rejected_with_details() {
     for part in ["store", "key-value", "window", "new name"] {
         assert!(text.contains(part), "{text}");
     }
-    // The old topology still works: nothing was touched.
+    // The failed attempt changed nothing, so the old topology can still open the task.
     assert_eq!(
         engine.open_task("0_0", &[key_value(true, true)]).unwrap().offset(STORE),
         Some(5)

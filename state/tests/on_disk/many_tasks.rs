@@ -1,4 +1,4 @@
-//! All tasks of a process share the write buffers, and memtables are flushed only when large enough.
+//! Checks that all tasks of a process share one memory budget for RocksDB memtables, without flushing tiny memtables.
 
 use std::fs;
 use std::path::Path;
@@ -41,7 +41,7 @@ fn write(tasks: &[TaskState], bytes: usize) {
     }
 }
 
-/// Counts the memtable flushes in the logs of the databases.
+/// Counts the memtable flushes that RocksDB has recorded in the `LOG` files of all tasks.
 fn flushes(application: &Path) -> usize {
     let tasks = fs::read_dir(application).unwrap().map(|entry| entry.unwrap().path());
     let logs = tasks.filter_map(|task| fs::read_to_string(task.join("LOG")).ok());
@@ -66,7 +66,7 @@ fn idle_tasks_release_write_buffers() {
     let states = open(&engine, 100);
     write(&states, 8 << 20);
     let before = flushes(&dir.path().join("app"));
-    // The other tasks hold the memory, but are no longer written to.
+    // Only two tasks keep writing. The memtables of the 98 idle tasks must not force them to flush tiny files.
     let written = 16 << 20;
     write(&states[..2], written);
     let files = flushes(&dir.path().join("app")) - before;

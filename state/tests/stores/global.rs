@@ -98,7 +98,7 @@ fn a_reader_in_another_thread_never_sees_half_a_batch() {
                 let store = task.key_value("kv").unwrap();
                 let mut highest = 0;
                 while highest < 300 {
-                    // A page is a consistent snapshot: all rows of a batch carry its number.
+                    // Each commit writes its number to all four keys. A scan must never see a mix of numbers.
                     let rows: Vec<_> = store.range(None, None, false).map(Result::unwrap).collect();
                     if let Some(first) = rows.first() {
                         assert_eq!(rows.len(), 4);

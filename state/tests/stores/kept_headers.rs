@@ -28,7 +28,7 @@ fn row(value: &[u8], headers: &Headers) -> Vec<u8> {
     row
 }
 
-/// Value, time and headers of the row that each store has.
+/// Reads key "k" from the key-value, window and session store. Returns the value, timestamp and headers from each.
 fn read(state: &TaskState) -> [(Vec<u8>, i64, Headers); 3] {
     let mut value = Vec::new();
     let keys = state.key_value("kv").unwrap();

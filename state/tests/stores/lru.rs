@@ -79,7 +79,7 @@ fn cached_store_evicts_on_flush() {
         assert_eq!(keys(&store), "abc", "the cache holds them all");
         assert_eq!(flush(&store), "abc");
         assert_eq!(keys(&store), "abc", "and still does");
-        // The store of a table logs no tombstone, as in Kafka Streams.
+        // As in Kafka Streams, a timestamped store, which is what a table uses, logs no tombstone on eviction.
         assert_eq!(logged(&changelog), if timestamped { "+a+b+c" } else { "+a+b-a+c" });
         state.commit(&[(STORE, 4)]).unwrap();
         assert_eq!(keys(&store), "abc");
@@ -110,7 +110,7 @@ fn an_update_that_waits_in_the_cache_survives_the_eviction_of_its_row() {
     put(&store, b"b", 2);
     assert_eq!(flush(&store), "ab");
     logged(&changelog);
-    // c and d evict a and b. The new a is then flushed without a previous value.
+    // During the flush, "c" and "d" evict "a" and "b". So the update of "a" is forwarded without an old value.
     put(&store, b"c", 3);
     put(&store, b"d", 4);
     put(&store, b"a", 5);
@@ -154,7 +154,7 @@ fn discard_restores_rows_and_eviction_order() {
     put(&store, b"a", 1);
     put(&store, b"b", 2);
     state.commit(&[(STORE, 2)]).unwrap();
-    // Uses a, then evicts b and a. The discard undoes all of it.
+    // Read "a", so that the two puts evict "b" and then "a". The discard must undo the read and both evictions.
     store.get(b"a", &mut Vec::new()).unwrap();
     put(&store, b"c", 3);
     put(&store, b"d", 4);

@@ -1,4 +1,4 @@
-//! A restored store equals the store that wrote the changelog, and caches log what they forward.
+//! Checks that a restored store equals the store that wrote the changelog, and that caches log what they forward.
 
 use std::rc::Rc;
 
@@ -46,7 +46,7 @@ fn windows_are_restored_and_expired_ones_hidden() {
     for start in [0, 10, 150] {
         assert!(store.put(b"k", Some(&[1]), start, start, &context(start)).unwrap());
     }
-    // The segment of 0 has expired and that of 60 is live: 60 is stored, but no longer readable at 170.
+    // At time 150, the segment of window 0 has expired, so a put into that window is dropped.
     assert!(
         !store.put(b"k", Some(&[1]), 0, 0, &context(0)).unwrap(),
         "a window in a segment that has left"
@@ -64,7 +64,7 @@ fn windows_are_restored_and_expired_ones_hidden() {
     assert_eq!(starts(&restored(windows(false), &changelog), false), [150, 170]);
 }
 
-/// A standby can restore for months without a commit.
+/// A standby replica can restore for months without a commit, so restoration itself must delete expired segments.
 #[test]
 fn expired_windows_and_sessions_are_dropped_during_restoration() {
     let sessions = StoreKind::Session {
@@ -93,7 +93,7 @@ fn expired_windows_and_sessions_are_dropped_during_restoration() {
                     }
                 }
                 database.settle().unwrap();
-                // The segments of the last 100 ms.
+                // The retention reaches back to time 899, so the three segments from 850 to 999 remain.
                 assert_eq!(database.rows(STORE).unwrap().len(), 150, "{backend:?}, later: {later}");
             }
         }
@@ -142,7 +142,8 @@ fn duplicates_are_numbered_and_a_null_is_only_logged() {
     assert_eq!(sequences, [1, 2, 3]);
 }
 
-/// A task is revoked and reassigned. Its own earlier writes are in the store's log, and the later rows are restored.
+/// A task is revoked and later assigned again. It must find both the rows that it wrote itself and the rows that it
+/// restored as a standby replica, although the two are stored in different formats.
 #[test]
 fn rows_of_a_join_are_complete_when_a_standby_takes_over() {
     let (first, second) = (Changelog::new(), Changelog::new());
@@ -305,7 +306,8 @@ fn a_value_that_grows_in_the_cache_fills_it() {
     assert!(!state.cache_is_full());
 }
 
-/// Each batch exceeds the memory for a load, and replaces and deletes rows of earlier ones.
+/// The changelog is much larger than the restoration buffer, so the rows pass through a scratch file. Later records
+/// replace and delete the rows of earlier records.
 #[cfg(feature = "rocksdb")]
 #[test]
 fn a_restoration_beyond_its_memory_survives_crashes_a_full_disk_and_a_lost_scratch_file() {

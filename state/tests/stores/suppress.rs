@@ -11,13 +11,14 @@ fn open(changelog: &Rc<Changelog>) -> Result<(TaskState, Rc<SuppressBuffer>), St
     Ok((state, buffer))
 }
 
+/// An evicted update: `(key, new value, old value, record timestamp)`.
 type Left = (String, Option<String>, Option<String>, i64);
 
 fn text(bytes: Option<&[u8]>) -> Option<String> {
     bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// Evicts up to a time and returns each key, new value, old value and timestamp.
+/// Evicts and returns the updates that were buffered with a time of at most `until`.
 fn evict(buffer: &SuppressBuffer, until: i64) -> Result<Vec<Left>, StateError> {
     let mut left = Vec::new();
     buffer.evict_while(
@@ -179,7 +180,7 @@ fn buffer_is_restored_from_changelog() -> Result<(), StateError> {
     let totals = buffer.totals()?;
 
     let mut database = empty(spec("buffer", StoreKind::Suppress));
-    // In two batches, so that the second updates the rows of the first.
+    // Restore in two batches, so that the second batch updates rows that the first batch has written.
     changelog.with_records(|records| {
         let (first, second) = records.split_at(3);
         database.restore(StoreIndex(0), first, 3)?;

@@ -25,7 +25,7 @@ fn put(store: &KeyValueStore, key: &[u8], time: Option<i64>) {
         .unwrap();
 }
 
-/// Removes the first rows of a timeline from the store and from the model, and compares them.
+/// Removes the `count` earliest rows of a timeline from the store and the model, and asserts that they are the same.
 fn take(store: &KeyValueStore, model: &mut Model, is_second: bool, count: usize) {
     let own = model.iter().filter(|(_, time)| (**time < 0) == is_second);
     let mut expected: Vec<_> = own.map(|(key, time)| (time & i64::MAX, key.clone())).collect();
@@ -58,7 +58,8 @@ fn compare(engine: &StateEngine, spec: &StoreSpec, seed: u64) {
     let mut standby = engine.open_task("0_1", &specs).unwrap();
     let (mut committed, mut logged) = (Model::new(), 0);
     let timelines = if spec.kind.is_timestamped() { 1 } else { 2 };
-    // One deployment runs without the index. The index fits in memory with 16 MiB, sometimes with 256 KiB, and never with less.
+    // The task is opened five times. With `stores == 1`, it runs without the index. The index always fits into a row
+    // cache of 16 MiB, sometimes into 256 KiB, and never into less.
     for (stores, row_cache_bytes) in [(2, 1 << 18), (2, 1 << 24), (1, 1 << 24), (2, 1 << 16), (2, 1 << 24)] {
         let options = TaskOptions {
             cache_bytes: row_cache_bytes.min(1 << 20),

@@ -20,7 +20,7 @@ use millstream_state::{
 /// The first store of a task.
 pub const STORE: StoreIndex = StoreIndex(0);
 
-/// A spec of a logged store without cache.
+/// Returns the spec of a persistent store with a changelog and without a record cache.
 pub fn spec(name: &str, kind: StoreKind) -> StoreSpec {
     StoreSpec {
         name: name.into(),
@@ -105,7 +105,7 @@ pub fn context(timestamp: i64) -> RecordContext {
     }
 }
 
-/// The logged keys, values and timestamps.
+/// A changelog record: `(key, value, timestamp)`. The timestamp is -1 if the store supplied none.
 pub type Logged = (Vec<u8>, Option<Vec<u8>>, i64);
 
 #[derive(Default)]
@@ -145,7 +145,7 @@ impl ChangeLogger for Changelog {
     }
 }
 
-/// Key, value, time and headers, as logged.
+/// A changelog record: `(key, value, timestamp, headers)`.
 pub type LoggedWithHeaders = (Vec<u8>, Option<Vec<u8>>, i64, Headers);
 
 /// Like [`Changelog`], but also records the store and the headers.

@@ -1,6 +1,8 @@
-//! In-memory rows in arrival order, with an index by key.
+//! The in-memory rows of one *run* (`run.rs`), a group of consecutively written rows that are evicted together.
 //!
-//! Rows share one buffer and are evicted together.
+//! The rows share one buffer, in arrival order. Each row links to the previous row with the same record key, and a hash
+//! table points to each key's last row. A *position* is an index into `Arrivals::entries`. A row's *suffix* is its time
+//! and sequence number.
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use smallvec::SmallVec;
@@ -12,12 +14,12 @@ use crate::format::keys::{hash_of, is_same};
 /// The sentinel position that means "no row".
 const NONE: u32 = u32::MAX;
 
-/// Suffixes and values of rows.
+/// The suffix and the value of each row that a lookup has found.
 pub(super) type FoundRows<'r> = SmallVec<[(TimeAndSequence, &'r [u8]); 8]>;
 
 #[derive(Default)]
 pub(super) struct Arrivals {
-    /// The rows in log format.
+    /// The encoded rows, in the format of `log.rs`.
     bytes: Vec<u8>,
     entries: Vec<RowEntry>,
     /// The position of each key's last row.
@@ -27,7 +29,7 @@ pub(super) struct Arrivals {
 struct RowEntry {
     /// The hash of the key.
     hash: u64,
-    /// The highest time of this row and the earlier rows of its key.
+    /// The highest time among this row and the earlier rows of its key. A lookup stops if this is before its range.
     max_time: u64,
     /// The offset of the row in the buffer.
     offset: u32,
@@ -40,7 +42,7 @@ fn row<'r>(bytes: &'r [u8], entry: &RowEntry) -> Option<Row<'r>> {
 }
 
 impl Arrivals {
-    /// Creates an empty instance with room for the rows of `other`.
+    /// Creates an empty `Arrivals` with the capacity for as many rows as `other` has.
     pub(super) fn with_capacity_of(other: &Self) -> Self {
         Self {
             bytes: Vec::with_capacity(other.bytes.len()),
@@ -49,7 +51,7 @@ impl Arrivals {
         }
     }
 
-    /// Adds the rows of a log piece. Returns `None` if they are malformed.
+    /// Adds encoded rows that were read from the log (`log.rs`). Returns `None` if they are malformed.
     pub(super) fn add_piece(&mut self, piece: &[u8]) -> Option<()> {
         each_row(piece, &mut |row| self.push(&row))
     }
@@ -80,7 +82,7 @@ impl Arrivals {
         });
     }
 
-    /// Appends a key's rows within an inclusive suffix range to `found`, last arrival first.
+    /// Appends the rows of `key` whose suffix is in `lo..=hi` to `found`. The row that arrived last comes first.
     pub(super) fn find<'r>(
         &'r self,
         (key, hash): (&[u8], u64),
@@ -110,7 +112,7 @@ impl Arrivals {
         hashes.zip(self.rows().map(|row| row.suffix))
     }
 
-    /// Returns the rows in log format.
+    /// Returns the encoded rows, in the format of `log.rs`.
     pub(super) fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }

@@ -1,10 +1,13 @@
 //! Packs rows of one key into a single database row, a *chunk*, because most of the cost of a database row is
 //! independent of its size.
 //!
-//! A chunk holds sorted rows of one record key and segment that are close in time. Its key is that of its last row with
-//! the top bit of the sequence number set, which no row uses. So a chunk is never mistaken for a row, and sorts shortly
-//! after all its rows. Its value is the time of the first row (8 bytes) followed, for each row, by the time delta (4),
-//! sequence number (4), value length (4) and value. Numbers are big-endian. A single row is stored unchanged.
+//! A row key is a *prefix* (segment and record key) followed by a *suffix* (time and sequence number). A chunk holds
+//! sorted rows that have the same prefix and are close in time. The chunk's key is the key of its last row, with
+//! `CHUNK_BIT` set in the sequence number. No row has that bit, so a chunk is never mistaken for a row, and it sorts
+//! shortly after all its rows. A single row is stored unchanged, not as a chunk.
+//!
+//! A chunk's value starts with the time of the first row (8 bytes). Each row follows, as the time since the first row
+//! (4), sequence number (4), value length (4) and value. Numbers are big-endian.
 use super::log::Row;
 use super::split_prefix;
 use super::time_and_sequence::{SUFFIX_BYTES, TimeAndSequence};
@@ -15,8 +18,8 @@ use crate::rows::segments::Segments;
 
 const MAX_ROWS: usize = 64;
 const MAX_BYTES: usize = 4_096;
-/// Divides the segment length to give the maximum time span of a chunk, which also bounds the distance from a row to
-/// its chunk.
+/// The rows of a chunk span at most 1/64 of a segment's duration. This also limits how far past the end of a time range
+/// a read must look for chunks.
 const SPANS_PER_SEGMENT: u64 = 64;
 /// The bit of the sequence number that marks a chunk.
 const CHUNK_BIT: u32 = 1 << 31;
@@ -40,8 +43,8 @@ impl ChunkFormat {
         Some(Self {
             segments,
             span_ms: (length / SPANS_PER_SEGMENT).min(u32::MAX.into()),
-            // Without a changelog, sequence numbers repeat after a restart. A row may then replace another, which does
-            // not work inside a chunk.
+            // Without a changelog, sequence numbers repeat after a restart, so a new row may have to replace an old
+            // row. A row inside a chunk cannot be replaced, so such a store writes each row separately.
             max_rows: if spec.logging { MAX_ROWS } else { 1 },
         })
     }
@@ -55,8 +58,8 @@ impl ChunkFormat {
         self.span_ms
     }
 
-    /// Packs sorted rows with one key prefix into chunks and passes them to `put`. `key` holds the prefix and is the
-    /// buffer for keys; `chunk` is the buffer for values.
+    /// Packs sorted rows that have the same key prefix into chunks, and passes each chunk's key and value to `put`.
+    /// `key` must contain the prefix. `key` and `chunk` are reused as buffers.
     pub(super) fn pack<'r>(
         self,
         chunk: &mut Chunk,
@@ -88,16 +91,16 @@ impl ChunkFormat {
         chunk.rows < self.max_rows
             && chunk.bytes.len() + ROW_HEAD_BYTES + row.value.len() <= MAX_BYTES
             && time.saturating_sub(chunk.first_time) <= self.span_ms
-            // Times before the epoch sort last, out of segment order.
+            // A negative time has its top bit set and sorts after all other times, so such a row is stored separately.
             && time <= i64::MAX.cast_unsigned()
     }
 
-    /// Returns the highest suffix of a chunk that can hold rows up to `end`.
+    /// Returns the highest suffix that a chunk can have if it contains a row at or before the suffix `end`.
     pub(super) fn max_chunk_suffix(self, end: TimeAndSequence) -> TimeAndSequence {
         TimeAndSequence::last_at_time(end.time().saturating_add(self.span_ms))
     }
 
-    /// Returns the highest key of a chunk that can hold rows up to `key`.
+    /// Returns the highest key that a chunk can have if it contains a row at or before `key`.
     pub(super) fn max_chunk_key(self, key: &[u8]) -> Vec<u8> {
         let mut max_chunk_key = key.to_vec();
         let Some((segment, _)) = split_prefix(key) else {
@@ -105,7 +108,7 @@ impl ChunkFormat {
         };
         let times =
             self.segments.first_time(segment).cast_unsigned()..=self.segments.last_time(segment).cast_unsigned();
-        // The record key can end anywhere that a time can follow.
+        // It is not known where the record key ends, so try every split that is followed by a time in this segment.
         for key_end in PREFIX_BYTES..key.len() {
             let (prefix, end) = key.split_at(key_end);
             let time = Suffix::of(end).time();
@@ -118,7 +121,7 @@ impl ChunkFormat {
     }
 }
 
-/// Passes each row of a chunk or plain row to `f`. Returns `None` if it is malformed.
+/// Passes each row of a chunk, or the single unpacked row, to `f`. Returns `None` if the key or value is malformed.
 pub(super) fn unpack<'v>(key: &[u8], value: &'v [u8], f: &mut dyn FnMut(TimeAndSequence, &'v [u8])) -> Option<()> {
     let end = TimeAndSequence::of(key.last_chunk::<SUFFIX_BYTES>()?);
     if !is_chunk(end) {

@@ -1,4 +1,6 @@
-//! Reads committed data: rows, chunks (`chunk.rs`) and the log of recent rows (`log.rs`).
+//! Reads the committed data of an append-only store. The database holds it in three forms: single rows, *chunks* that
+//! pack several rows of one key (`chunk.rs`), and log *pieces*, which hold recent rows in arrival order (`log.rs`).
+//! Each piece belongs to a *run*, a group of consecutively written rows.
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
@@ -11,14 +13,14 @@ use crate::format::small_bytes::Value;
 use crate::rows::merge::DatabasePage;
 use crate::{Result, StateError, StoreSpec};
 
-/// A key with more rows or chunks than this in the requested part of a segment is scanned on every read.
+/// A lookup by key prefix reads at most this many database rows. If it reaches the limit, the caller must scan instead.
 const MAX_ROWS_PER_PREFIX: usize = 1_024;
 /// The assumed number of rows per chunk. A page of `n` rows reads `n / ROWS_PER_CHUNK` database rows.
 const ROWS_PER_CHUNK: usize = 8;
 /// The number of log pieces per read.
 const PIECES_PER_READ: usize = 16;
 
-/// Receives a run number and one of its pieces. Returns `None` if the piece is malformed.
+/// Receives the number of a run and one piece of that run. Returns `None` if the piece is malformed.
 type PieceVisitor<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Option<()>;
 
 pub(super) struct CommittedRows {
@@ -44,8 +46,8 @@ impl CommittedRows {
         self.chunks
     }
 
-    /// Returns the rows with a key prefix in a suffix range in order, possibly with some later ones, or `None` if there
-    /// are too many.
+    /// Returns the rows that have this prefix (segment and record key) and a suffix in `from..=to`, in order. Some rows
+    /// after `to` may be included. Returns `None` if the read reaches `MAX_ROWS_PER_PREFIX`.
     pub(super) fn rows_with_prefix(
         &self,
         database: &dyn Database,
@@ -64,7 +66,7 @@ impl CommittedRows {
                 rows.push((suffix, value.into()));
             }
         };
-        // Rows of longer keys may be interleaved.
+        // The range may also contain rows of longer record keys that start with the same bytes. Skip them.
         for (key, value) in page.iter().filter(|(key, _)| key.len() == lo.len()) {
             chunk::unpack(key, value, add).ok_or_else(|| self.malformed())?;
         }
@@ -103,7 +105,7 @@ impl CommittedRows {
         Ok(DatabasePage { rows, last_key })
     }
 
-    /// Reads the chunks after the end of a range that may hold rows inside it.
+    /// Reads the chunks just after `end`. A chunk sorts after its rows, so it may contain rows that are before `end`.
     fn chunks_after(&self, database: &dyn Database, end: Bound<&[u8]>) -> Result<Vec<RawRow>> {
         let (behind, end) = match end {
             Bound::Unbounded => return Ok(Vec::new()),
@@ -118,7 +120,7 @@ impl CommittedRows {
         database.page(self.family, range, false, usize::MAX)
     }
 
-    /// Visits the pieces of a range of runs, in order.
+    /// Passes each piece of the runs numbered `first..=last` to `f`, in order.
     pub(super) fn for_each_piece(
         &self,
         database: &dyn Database,
@@ -140,7 +142,7 @@ impl CommittedRows {
         }
     }
 
-    /// Appends the rows that a database row contains.
+    /// Decodes a database row, which is a log piece, a chunk or a single row, and appends the result to `rows`.
     pub(super) fn unpack_into(&self, (key, value): RawRow, rows: &mut Vec<RawRow>) -> Result<()> {
         if log::parse_key(&key).is_some() {
             let segments = self.chunks.segments();

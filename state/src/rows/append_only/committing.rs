@@ -1,5 +1,5 @@
 //! Commits an append-only store and decides which runs stay in memory. A *run* is a group of consecutively written
-//! rows.
+//! rows. The database holds a run either in the *log*, in arrival order (`log.rs`), or as rows under their own keys.
 use super::arrivals::Arrivals;
 use super::chunk::Chunk;
 use super::log::Row;
@@ -7,11 +7,12 @@ use super::run::CommitAction;
 use super::{AppendOnlyRows, split_prefix};
 use crate::database::BatchWriter;
 
-/// The maximum number of evicted runs that stay in the log.
+/// The maximum number of runs that are only in the log. Any further run that is evicted is stored by key.
 pub(super) const MAX_LOG_ONLY_RUNS: usize = 16;
 
 impl AppendOnlyRows {
-    /// Writes the uncommitted rows, which stay dirty until `committed`. Rows below `expired` are dropped.
+    /// Adds the uncommitted rows to `batch`. They count as uncommitted until `committed` is called. Rows whose key is
+    /// below `expired` are dropped.
     pub(crate) fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
         let segments = self.segments();
         let alive_from = expired
@@ -33,7 +34,7 @@ impl AppendOnlyRows {
         self.store_by_key(batch);
     }
 
-    /// Decides what happens to each run. The newest stay in memory while there is room.
+    /// Sets the `CommitAction` of each run. The newest runs stay in memory as long as they fit into the budget.
     fn choose_actions(&mut self) {
         let mut room = self.clean_budget_bytes.saturating_sub(self.evicted.memory_bytes());
         let log_only = self.runs.iter().filter(|run| run.rows.is_none());
@@ -60,7 +61,7 @@ impl AppendOnlyRows {
         }
     }
 
-    /// Writes rows to the database under their own keys.
+    /// Writes the rows of the runs marked `StoreByKey` under their own keys, packed into chunks (`chunk.rs`).
     fn store_by_key(&self, batch: &mut dyn BatchWriter) {
         let (family, chunks) = (self.committed.family(), self.committed.chunks());
         let segments = chunks.segments();
@@ -82,7 +83,7 @@ impl AppendOnlyRows {
         }
     }
 
-    /// Called after the database has applied the batch.
+    /// Applies each run's `CommitAction` to the in-memory state. Called after the database has applied the batch.
     pub(crate) fn committed(&mut self) {
         for run in &mut self.runs {
             match run.action {

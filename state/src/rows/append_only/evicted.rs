@@ -1,15 +1,15 @@
-//! Tracks the keys of evicted rows with one Bloom filter per time span. Most records match few others or none, so most
-//! lookups need no database read.
+//! Tracks the keys of the rows that were evicted from memory, with one Bloom filter per fixed-length time *span*. In a
+//! stream-stream join, most records match few or no other records, so the filters avoid most database reads.
 use super::time_and_sequence::TimeAndSequence;
 
 /// The filter size per key, which gives a false positive rate of about 1 %.
 const BITS_PER_KEY: usize = 16;
 const FIRST_WORDS: usize = 8;
 
-/// A blocked Bloom filter: all bits of a key are in one word, so a lookup costs one cache miss per part.
+/// A blocked Bloom filter of fixed size. All bits of a key are in one word, so a lookup costs one CPU cache miss.
 struct FilterPart {
     words: Vec<u64>,
-    /// The remaining capacity in keys.
+    /// The number of keys that can still be added before this part is full.
     remaining_keys: usize,
 }
 
@@ -22,7 +22,7 @@ impl FilterPart {
     }
 
     fn word(&self, hash: u64) -> usize {
-        // The upper half of a product of two 32-bit numbers, which is below the word count.
+        // Maps the top 32 bits of the hash to an index in `0..words.len()`, without a division.
         usize::try_from(((hash >> 32) * self.words.len() as u64) >> 32).unwrap_or(0)
     }
 
@@ -40,11 +40,12 @@ impl FilterPart {
     }
 }
 
+/// Returns the bits that a key sets in its word. Each of the four lowest 6-bit groups of the hash selects one bit.
 fn bits(hash: u64) -> u64 {
     (0..4).fold(0, |bits, n| bits | 1 << ((hash >> (6 * n)) & 63))
 }
 
-/// A growable filter over the key hashes of one span.
+/// A growable Bloom filter over the key hashes of one time span. It adds a part whenever the last part is full.
 struct Filter {
     /// Each part is twice the size of the previous one.
     parts: Vec<FilterPart>,
@@ -86,12 +87,12 @@ impl Filter {
 
 /// A summary of the keys and times of the rows that are not in memory.
 pub(super) struct EvictedRows {
-    /// Up to this time, any key may have evicted rows.
+    /// The filters are incomplete up to this time, so a lookup must assume that any key has evicted rows there.
     any_key_until_ms: i64,
-    /// The latest time of rows stored under their own keys. Later rows are only in the log.
+    /// The latest time of a row that is stored under its own key. Later evicted rows are only in the log (`log.rs`).
     stored_until_ms: i64,
     span_ms: u64,
-    /// The filter of each time span, in time order.
+    /// The span number (`time / span_ms`) and the filter of each time span, in time order.
     spans: Vec<(u64, Filter)>,
 }
 
@@ -117,7 +118,7 @@ impl EvictedRows {
         self.stored_until_ms = self.stored_until_ms.max(to);
     }
 
-    /// Returns `false` if no evicted row can match.
+    /// Returns `false` if the key with this hash certainly has no evicted row in `lo..=hi`.
     pub(super) fn may_have(&self, hash: u64, (lo, hi): (TimeAndSequence, TimeAndSequence)) -> bool {
         if lo.time_ms() <= self.any_key_until_ms {
             return true;
@@ -153,21 +154,22 @@ impl EvictedRows {
         }
     }
 
-    /// Inserts a filter for a new span. It is sized like the previous one, which usually has about as many keys.
+    /// Inserts a filter for a new span. It has the size of the previous span's filter, because consecutive spans
+    /// usually have about as many keys.
     fn insert_filter(&mut self, index: usize, span: u64) {
         let before = index.checked_sub(1).and_then(|before| self.spans.get(before));
         let words = before.map_or(FIRST_WORDS, |(_, filter)| filter.words());
         self.spans.insert(index, (span, Filter::new(words)));
     }
 
-    /// Drops the filters for earlier times, which are no longer queried.
+    /// Drops the filters of the spans that end before `time`. Those spans are no longer queried.
     pub(super) fn drop_filters_before(&mut self, time: i64) {
         let span = time.max(0).cast_unsigned() / self.span_ms;
         let gone = self.spans.partition_point(|(other, _)| *other < span);
         self.spans.drain(..gone);
     }
 
-    /// Drops the oldest filters until the rest fit into `bytes`.
+    /// Drops the oldest filters until the rest fit into `bytes`. A lookup in a dropped span then matches every key.
     pub(super) fn shrink(&mut self, bytes: usize) {
         let mut remaining_bytes = self.memory_bytes();
         let mut gone = 0;

@@ -1,9 +1,10 @@
-//! The log of an append-only store. Each commit writes one *piece* per run (`run.rs`), with the new rows in arrival
-//! order.
+//! The *log* of an append-only store: recent rows, kept in the local database in arrival order. It is unrelated to the
+//! changelog topic. The rows are grouped into *runs* (`run.rs`). Each commit writes the new rows of a run as a single
+//! database row, called a *piece*.
 //!
-//! Most join rows expire without being read from the database. A piece costs about as much as a single row and is
-//! deleted as a whole. Rows are stored under their own keys (`chunk.rs`) only when too many accumulate or one of them
-//! is read.
+//! Most join rows expire without being read from the database. Writing a piece costs about as much as writing a single
+//! row, and a piece is deleted as a whole. A run's rows are stored under their own keys (`chunk.rs`) only if too many
+//! runs have been evicted from memory, or if the run is read after its eviction.
 //!
 //! The key of a piece is [`LOG_PREFIX`], the run number (8 bytes) and the piece number (4). Its value holds, for each
 //! row, the key length (4), value length (4), time (8), sequence number (4), key and value. Numbers are big-endian.
@@ -79,7 +80,7 @@ impl<'r> Row<'r> {
     }
 }
 
-/// Passes each row of a piece to `f`. Returns `None` if it is malformed.
+/// Passes each row of a piece to `f`. Returns `None` if the piece is malformed.
 pub(super) fn each_row<'p>(mut piece: &'p [u8], f: &mut dyn FnMut(Row<'p>)) -> Option<()> {
     while !piece.is_empty() {
         let row = Row::read(piece)?;

@@ -1,12 +1,12 @@
 //! Rows of append-only stores, which buffer the records of stream-stream joins.
 //!
-//! A join reads the rows of a record key together, and most rows expire soon. They are kept in arrival order, in runs
-//! (`run.rs`, `arrivals.rs`) that are evicted as a whole. A commit writes the new rows as one piece (`log.rs`,
-//! `committing.rs`).
+//! A join reads the rows of a record key together, and most rows expire soon. So rows are kept in arrival order, in
+//! groups called *runs* (`run.rs`, `arrivals.rs`). A commit writes the new rows of a run as one database row, a
+//! *piece*. The pieces form the store's *log* (`log.rs`, `committing.rs`), which is unrelated to the changelog topic.
 //!
-//! When memory is full, the oldest runs are evicted. Some stay in the log and are fetched if one of their rows is read.
-//! The others are written to the database under their own keys (`chunk.rs`, `committed.rs`). Bloom filters
-//! track the keys and times of evicted rows (`evicted.rs`).
+//! When memory is full, the oldest runs are evicted. Some evicted runs stay in the log, and are loaded again if one of
+//! their rows is read. The rows of the other runs are written under their own keys, packed into *chunks* (`chunk.rs`,
+//! `committed.rs`). Bloom filters track the keys and times of evicted rows (`evicted.rs`).
 mod arrivals;
 mod chunk;
 mod committed;
@@ -35,7 +35,7 @@ use crate::rows::segments::Segments;
 use crate::rows::table::{RowVisitor, ScannedRow, Times};
 use crate::{Result, StoreSpec};
 
-/// The number of runs that fit into memory.
+/// A run is closed at 1/8 of the memory budget, so that about this many runs fit into memory.
 const RUNS_IN_MEMORY: usize = 8;
 /// Bounds for the size at which a run is closed.
 const RUN_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=16 << 20;
@@ -52,9 +52,9 @@ pub(crate) struct AppendOnlyRows {
     is_open: bool,
     /// The highest time of all rows.
     max_timestamp_ms: i64,
-    /// The earliest readable time, as of the commit in progress.
+    /// Rows before this time have expired. It is updated when the store is opened and at each commit.
     readable_from: i64,
-    /// In-memory rows by key. Built by the first scan after a commit.
+    /// The in-memory rows sorted by row key, for range scans. The first scan after a commit builds it.
     ordered: Option<BTreeMap<Key, Value>>,
     dirty_bytes: usize,
     clean_budget_bytes: usize,
@@ -103,7 +103,7 @@ impl AppendOnlyRows {
         self.is_open
     }
 
-    /// Loads the state of the database. Must precede the first read or write.
+    /// Loads the runs from the database, unless they are already loaded. Must be called before the first read or write.
     pub(crate) fn open(&mut self, database: &dyn Database) -> Result<()> {
         if self.is_open {
             return Ok(());
@@ -111,7 +111,7 @@ impl AppendOnlyRows {
         self.open_at(database, database.checkpoint(self.committed.family()).max_timestamp_ms)
     }
 
-    /// Like `open`, overriding the maximum timestamp. Uncommitted rows are dropped.
+    /// Like `open`, but uses `max_timestamp_ms` instead of the checkpoint's value. Uncommitted rows are dropped.
     pub(crate) fn open_at(&mut self, database: &dyn Database, max_timestamp_ms: i64) -> Result<()> {
         self.reset();
         self.max_timestamp_ms = max_timestamp_ms;
@@ -130,7 +130,7 @@ impl AppendOnlyRows {
         Ok(())
     }
 
-    /// Caches the rows that are stored under their own keys, if there are few.
+    /// Copies the rows that are stored under their own keys into a cache-only run. If they do not fit, none are cached.
     fn cache_stored_rows(&mut self, database: &dyn Database) -> Result<()> {
         let segments = self.segments();
         let mut from = Bound::Included(segments.id(self.readable_from).to_be_bytes().to_vec());
@@ -184,7 +184,7 @@ impl AppendOnlyRows {
         }
     }
 
-    /// Returns the run that receives new rows, and starts a new one if necessary.
+    /// Returns the run that receives new rows. Starts a new run if the last run is full, evicted or cache-only.
     fn open_run(&mut self) -> Option<&mut Run> {
         let most = (self.clean_budget_bytes / RUNS_IN_MEMORY).clamp(*RUN_BYTES.start(), *RUN_BYTES.end());
         let last = self.runs.last();
@@ -198,7 +198,7 @@ impl AppendOnlyRows {
     }
 }
 
-/// Evicts the oldest logged runs until the rest fit into the budget.
+/// Evicts the oldest runs until the rest fit into the budget. The runs must already be in the database.
 fn evict_to_budget(budget: usize, runs: &mut [Run], evicted: &mut EvictedRows) {
     let mut held: usize = runs.iter().map(Run::memory_bytes).sum();
     for run in runs {
@@ -218,7 +218,7 @@ pub(crate) fn is_row(key: &[u8]) -> bool {
 /// Expands chunks and log pieces into rows, in key order.
 ///
 /// # Errors
-/// Fails if one is malformed.
+/// Fails if a chunk or piece is malformed.
 pub(crate) fn unpacked(spec: &StoreSpec, rows: Vec<RawRow>) -> Result<Vec<RawRow>> {
     let Some(committed) = CommittedRows::of(spec, 0) else {
         return Ok(rows);

@@ -1,4 +1,6 @@
-//! Key and range reads over in-memory rows and, where necessary, evicted ones.
+//! Lookups and range scans in an append-only store. Its rows are grouped into *runs* (`run.rs`). A lookup reads the
+//! runs in memory, and reads the database only if the Bloom filters (`evicted.rs`) report that an evicted row may
+//! match. A row's *suffix* is its time and sequence number.
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -14,7 +16,7 @@ use crate::rows::merge::{Sources, in_direction, page};
 use crate::rows::table::{ScannedRow, Times};
 
 impl AppendOnlyRows {
-    /// Fetches from the log the evicted runs that overlap a suffix range.
+    /// Loads each evicted run whose times overlap `lo..=hi` back into memory, from the log in the database (`log.rs`).
     fn fetch(&mut self, database: &dyn Database, (lo, hi): (TimeAndSequence, TimeAndSequence)) -> Result<()> {
         for run in &mut self.runs {
             if run.rows.is_some() || !run.overlaps(lo.time_ms(), hi.time_ms()) {
@@ -63,7 +65,7 @@ impl AppendOnlyRows {
         Ok(row.is_some())
     }
 
-    /// Returns a key's rows in a segment and time range, or `None` if there are so many that the caller must scan.
+    /// Returns a key's rows in a segment and time range. Returns `None` if there are too many: the caller must scan.
     pub(crate) fn rows_of_key(
         &mut self,
         database: &dyn Database,
@@ -81,8 +83,8 @@ impl AppendOnlyRows {
         Ok(all.then_some(found))
     }
 
-    /// Like `rows_of_key`, but passes each row's suffix and value to `f` while it returns `true`. Returns `false` if
-    /// the caller must scan.
+    /// Like `rows_of_key`, but passes each row's suffix and value to `f`, until `f` returns `false`. This method
+    /// returns `false` if there are too many rows, and the caller must use a range scan instead.
     pub(super) fn visit(
         &mut self,
         database: &dyn Database,
@@ -137,7 +139,7 @@ impl AppendOnlyRows {
         Ok(true)
     }
 
-    /// Returns up to about `max_rows` rows of a range, in order or in reverse. Empty only at the end of the range.
+    /// Returns about `max_rows` rows of a range, in order or in reverse. An empty result means the end of the range.
     pub(crate) fn page(
         &mut self,
         database: &dyn Database,
@@ -177,8 +179,8 @@ impl AppendOnlyRows {
     }
 }
 
-/// Sorts rows from arrival order into suffix order. The later of two equal suffixes wins: without a changelog, sequence
-/// numbers repeat after a restart.
+/// Sorts rows from arrival order into suffix order. If two rows have the same suffix, the row that arrived later is
+/// kept. This happens in a store without a changelog, where sequence numbers repeat after a restart.
 fn sort_and_dedup(found: &mut FoundRows<'_>) {
     if found.len() < 2 || found.is_sorted_by(|(a, _), (b, _)| a < b) {
         return;

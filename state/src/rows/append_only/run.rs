@@ -1,5 +1,5 @@
-//! A run: consecutively written rows that are evicted and expired together. Each commit writes the new rows of a run to
-//! the log as one *piece* (`log.rs`).
+//! A *run*: consecutively written rows of an append-only store, which are evicted and expire together. Each commit
+//! writes the new rows of a run as one database row, a *piece*. The pieces form the store's local *log* (`log.rs`).
 use super::arrivals::Arrivals;
 use super::evicted::EvictedRows;
 use super::log::{self, Row};
@@ -7,12 +7,12 @@ use super::log::{self, Row};
 /// The action that the next commit takes on a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum CommitAction {
-    /// The run is left unchanged.
+    /// The run stays where it is: in memory and in the log, or only in the log.
     #[default]
     Keep,
     /// The run is evicted from memory and remains only in the log.
     Evict,
-    /// The run's rows are written to the database under their own keys.
+    /// The run's rows are written to the database under their own keys. The run is removed from memory and the log.
     StoreByKey,
     /// All rows of the run have expired.
     Expire,
@@ -25,13 +25,13 @@ pub(super) struct Run {
     pub(super) rows: Option<Arrivals>,
     /// Whether the run only caches rows that are already stored under their own keys.
     pub(super) is_cache_only: bool,
-    /// Whether one of its rows was read after eviction.
+    /// Whether the run was loaded back from the log after an eviction. If so, its next eviction stores it by key.
     pub(super) was_fetched: bool,
     pub(super) action: CommitAction,
     row_count: u64,
     /// The earliest and the latest time of its rows, in milliseconds.
     times: Option<(i64, i64)>,
-    /// The number and total size of its pieces in the log.
+    /// The number of the run's pieces in the log. `logged_bytes` is their total size.
     piece_count: u32,
     logged_bytes: usize,
 }
@@ -58,7 +58,7 @@ impl Run {
         }
     }
 
-    /// Adds a piece read from the log. Returns `None` if it is malformed.
+    /// Adds the rows of a piece that was read from the log. Returns `None` if the piece is malformed.
     pub(super) fn add_piece(&mut self, piece: &[u8]) -> Option<()> {
         log::each_row(piece, &mut |row| self.push(&row))?;
         self.piece_count += 1;
@@ -66,7 +66,7 @@ impl Run {
         Some(())
     }
 
-    /// Returns whether its times overlap this range.
+    /// Returns whether the time range of the run's rows overlaps `from..=to`.
     pub(super) fn overlaps(&self, from: i64, to: i64) -> bool {
         self.times.is_some_and(|(first, last)| first <= to && from <= last)
     }
@@ -87,7 +87,7 @@ impl Run {
         !self.unlogged().is_empty()
     }
 
-    /// Passes the unlogged rows, if any, to `put` as one piece.
+    /// If some rows are not in the log yet, passes the key and the value of a new piece with those rows to `put`.
     pub(super) fn log(&self, put: &mut dyn FnMut(&[u8], &[u8])) {
         if self.is_dirty() {
             put(&log::key(self.number, self.piece_count), self.unlogged());
@@ -105,7 +105,7 @@ impl Run {
         (0..self.piece_count).for_each(|piece| f(&log::key(self.number, piece)));
     }
 
-    /// Evicts the rows from memory.
+    /// Drops the rows from memory, and records their keys and times in `evicted`.
     pub(super) fn evict(&mut self, evicted: &mut EvictedRows) {
         if let Some(rows) = self.rows.take() {
             rows.hashes().for_each(|(hash, suffix)| evicted.add(hash, suffix));
@@ -118,7 +118,7 @@ impl Run {
         }
     }
 
-    /// Returns the row count minus the number of pieces, each of which the database counts as one row.
+    /// Returns how many rows the database's row count misses, because the database counts a whole piece as one row.
     pub(super) fn uncounted_rows(&self) -> u64 {
         let logged = if self.is_cache_only { 0 } else { self.row_count };
         logged.saturating_sub(self.piece_count.into())

@@ -1,4 +1,4 @@
-//! Compares an append-only store with a sorted map.
+//! Compares an append-only store with a sorted map, the *model*. `mod.rs` explains runs, chunks and the log.
 use std::collections::BTreeMap;
 
 use super::committing::MAX_LOG_ONLY_RUNS;
@@ -161,7 +161,7 @@ impl Fixture {
         self.rows = AppendOnlyRows::new(&self.spec, 0, self.rows.clean_budget_bytes).unwrap();
     }
 
-    /// Reads a key, and returns the number of database pages read and of rows found.
+    /// Reads the rows of a key in `from..=to`. Returns `(database pages read, rows found)`.
     fn read_key(&mut self, key: &str, from: i64, to: i64) -> (usize, usize) {
         let before = self.database.pages.get();
         let times = (Suffix::from_time(from), Suffix::to_time(to));
@@ -182,7 +182,7 @@ impl Fixture {
         }
     }
 
-    /// Returns the key of an existing row, or one close to it.
+    /// Returns the key of a random existing row. Usually the key is then truncated, or one of its bytes is changed.
     fn some_row(&self, rng: &mut Rng) -> Vec<u8> {
         let rows = self.model.len().max(1) as u64;
         let row = self.model.keys().nth(usize::try_from(rng.below(rows)).unwrap());
@@ -203,7 +203,7 @@ fn time_of(row: &[u8]) -> i64 {
         .map_or(0, |end| TimeAndSequence::of(end).time_ms())
 }
 
-/// Keys whose rows interleave, one that looks like a timestamp, and one too long to be stored inline.
+/// Keys that are prefixes of each other, a key that looks like a timestamp, and a key too long to be stored inline.
 const KEYS: [&str; 8] = [
     "a",
     "ab",
@@ -288,13 +288,13 @@ fn fill(fixture: &mut Fixture, from: i64, to: i64) {
 
 #[test]
 fn short_lived_rows_stay_in_the_log() {
-    // The budget exceeds the rows that are readable at any time.
+    // The memory budget is large enough for all unexpired rows, so no run is evicted.
     let mut fixture = Fixture::new(&spec(100, true), 1 << 20);
     fill(&mut fixture, 0, 5_000);
     let written = fixture.written();
     assert!(written.iter().all(|(key, _)| log::parse_key(key).is_some()));
     let bytes: usize = written.iter().map(|(_, piece)| piece.len()).sum();
-    // 300 ms of rows, plus overhead.
+    // The log holds the rows of the last 300 ms, which is the retention, plus overhead.
     assert!((300 * 100..2_000 * 200).contains(&bytes), "{bytes}");
     assert_eq!(fixture.read_key("key 499", 4_900, 4_999), (0, 1));
     assert_eq!(fixture.read_key("key 400", 4_901, 4_999), (0, 0));

@@ -1,10 +1,10 @@
 //! The suffix of an append-only row key: time and sequence number.
 use crate::format::keys::Suffix;
 
-/// The length of a row key after its prefix (segment and record key).
+/// The length of the suffix: an 8-byte time and a 4-byte sequence number. It follows the segment and the record key.
 pub(super) const SUFFIX_BYTES: usize = 12;
 
-/// A row key suffix that sorts like its bytes.
+/// A decoded row key suffix. Two suffixes compare in the same order as their encoded bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TimeAndSequence {
     time: u64,
@@ -25,7 +25,7 @@ impl TimeAndSequence {
         self.time
     }
 
-    /// Returns the time in milliseconds, clamped to the epoch.
+    /// Returns the time in milliseconds. A negative time is returned as 0.
     pub(super) fn time_ms(self) -> i64 {
         self.time.cast_signed().max(0)
     }

@@ -1,8 +1,8 @@
-//! A time index over the windows or sessions of all keys. Rows are sorted by key, so without it emit-on-close would
-//! scan whole segments for the few windows that have just closed.
+//! A time index over the windows or sessions of all keys. Rows are sorted by key. Without this index, an operator that
+//! emits windows when they close would scan whole segments to find the few windows that have just closed.
 //!
-//! The first read of a segment scans and indexes it, and writes keep the index current. Entries before the last
-//! requested range are dropped, so the index holds only open windows.
+//! The first read of a segment scans and indexes that segment, and later writes keep the index current. Each read drops
+//! the entries before its time range, because those windows have been emitted. So the index holds only open windows.
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -25,7 +25,7 @@ const PAGE_ROWS: usize = 1_024;
 struct Segment {
     /// The index is complete from this time onwards.
     from: i64,
-    /// Entries of time, key and the rest of the row key's suffix.
+    /// One entry per row: `window start or session end(8) ++ record key ++ the rest of the row key`.
     rows: BTreeSet<Key>,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct ByTime {
     segments: BTreeMap<i64, Segment>,
 }
 
-/// Returns the segment and index entry of a row.
+/// Returns the segment number and the index entry for a row key.
 fn entry(key: &[u8], suffix_bytes: usize) -> Option<(i64, SmallVec<[u8; 64]>)> {
     let (segment, rest) = key.split_first_chunk::<SEGMENT_BYTES>()?;
     let (record_key, suffix) = rest.split_at_checked(rest.len().checked_sub(suffix_bytes)?)?;
@@ -124,7 +124,7 @@ impl Table {
         Ok(())
     }
 
-    /// Indexes a segment unless it is already indexed.
+    /// Scans and indexes a segment from the time `from` onwards, unless the index already covers that time.
     fn index_segment(&mut self, database: &dyn Database, segment: i64, from: i64) -> Result<()> {
         if self
             .by_time

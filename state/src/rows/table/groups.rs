@@ -1,9 +1,12 @@
 //! Tracks the keys whose windows or sessions are all in memory, so that reading them needs no database scan.
 //!
-//! A row key consists of a *group* (segment and record key) and the times of its window or session. A group is loaded
-//! by its first read and updated by every write. A group is complete only from some time onwards. Its rows are kept in
-//! the overlay (`overlay.rs`), so evicting a row moves that time past the row. Once any group has been read, unread
-//! groups also list their dirty rows, so that loading one does not require sorting all dirty rows.
+//! A row key consists of a *group* (segment and record key) and a *suffix* (the times of the window or session). The
+//! first read of a group loads its rows into the *overlay*, the in-memory table of rows (`overlay.rs`). Every write
+//! then updates the group. A group is *complete* from `Group::from` onwards: all those rows are in the overlay.
+//! Evicting a row from the overlay moves `from` past that row.
+//!
+//! After the first read of any group, uncommitted rows are also listed in groups that have not been read. Loading such
+//! a group then does not require sorting all uncommitted rows.
 use std::ops::Bound;
 
 use smallvec::{SmallVec, smallvec};
@@ -19,10 +22,10 @@ use crate::rows::keyed::Keyed;
 /// An inclusive range of suffixes within one group.
 pub(crate) type Times = (Suffix, Suffix);
 
-/// Receives a row's two times, value and timestamp. Returns `false` to stop.
+/// Receives the two numbers in a row's suffix, the row's value and its timestamp. Returns `false` to stop.
 pub(crate) type RowVisitor<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
 
-/// A group with more database rows than this is scanned on every read.
+/// A group with this many database rows or more is not loaded. Every read of that group scans the database.
 const MAX_ROWS: usize = 1_024;
 /// The memory used by a group, excluding its rows.
 const GROUP_BYTES: usize = size_of::<(Key, Group)>() + 12;
@@ -49,9 +52,9 @@ impl Member {
     }
 }
 
-/// Hints for a row lookup.
+/// What the groups know about a row, to speed up its lookup in the overlay.
 pub(super) struct LookupHints {
-    /// The last known position.
+    /// The row's last known position in the overlay, or `NO_POSITION`.
     pub(super) position: u32,
     /// Whether a row that is absent from the overlay is absent from the database too.
     pub(super) is_complete: bool,
@@ -60,9 +63,9 @@ pub(super) struct LookupHints {
 struct Group {
     /// The group is complete from this suffix onwards.
     from: Suffix,
-    /// The sorted rows, usually few. Entries before `from` are dirty or stale rows.
+    /// The rows in suffix order, usually few. Entries before `from` are uncommitted rows, or may have been evicted.
     rows: SmallVec<[Member; 2]>,
-    /// Whether the group was read since the last sweep.
+    /// Whether the group was read since the last call of `Groups::sweep`.
     used: bool,
 }
 
@@ -73,9 +76,9 @@ pub(super) struct Groups {
     suffix_bytes: usize,
     known: Keyed<Group>,
     rows: usize,
-    /// Whether every row missing from the database is listed in its group. Off until a group is read, to save the cost.
+    /// Whether every uncommitted row is listed in its group. To save work, listing starts at the first read of a group.
     complete: bool,
-    /// The database has no groups from this prefix onwards. `None` if it may have any.
+    /// The database has no rows from this segment prefix onwards. `None` if it may have rows in any segment.
     unstored_from: Option<[u8; 8]>,
 }
 
@@ -87,7 +90,6 @@ impl Groups {
         }
     }
 
-    /// Records that the database has no groups from `prefix` onwards.
     pub(super) fn set_unstored_from(&mut self, prefix: Option<[u8; 8]>) {
         self.unstored_from = prefix;
     }
@@ -96,12 +98,10 @@ impl Groups {
         self.unstored_from.is_some_and(|from| *group >= from[..])
     }
 
-    /// The suffix length of row keys, or 0 if the store has no windows or sessions.
     pub(super) fn suffix_bytes(&self) -> usize {
         self.suffix_bytes
     }
 
-    /// Returns the lookup hints for a row.
     pub(super) fn hints(&self, key: &[u8]) -> LookupHints {
         let known = || {
             let (group, suffix) = split(key, self.suffix_bytes)?;
@@ -121,7 +121,7 @@ impl Groups {
         }
     }
 
-    /// Records that a row was inserted at this overlay position, or deleted.
+    /// Records that a row was inserted at this overlay position, or that it was deleted if `position` is `None`.
     pub(super) fn changed(&mut self, key: &[u8], position: Option<usize>) {
         if !self.complete {
             return;
@@ -157,7 +157,7 @@ impl Groups {
         }
     }
 
-    /// Records that a row was evicted.
+    /// Records that a row was evicted from the overlay. Its group is then complete only after that row.
     pub(super) fn evicted(&mut self, key: &[u8]) {
         if self.known.is_empty() {
             return;
@@ -170,8 +170,8 @@ impl Groups {
         }
     }
 
-    /// After an eviction, when all rows are committed, drops the groups below `expired` and those not read since the
-    /// last sweep.
+    /// Drops the groups whose key is below `expired`, and the groups that were not read since the last sweep. Called
+    /// after the overlay has evicted rows, at a time when all rows are committed.
     pub(super) fn sweep(&mut self, expired: &[u8]) {
         let mut rows = 0;
         self.known.retain(|key, group| {
@@ -196,7 +196,7 @@ impl Groups {
         self.known.len() * GROUP_BYTES + self.rows * size_of::<Member>()
     }
 
-    /// Returns the rows in a time range, if the group is loaded.
+    /// Returns a group's rows in `lo..=hi`, or `None` if the group is not complete from `lo` onwards.
     fn find(&mut self, group: &[u8], (lo, hi): &Times) -> Option<SmallVec<[Member; 4]>> {
         let group = self.known.get_mut(group).filter(|group| group.from <= *lo)?;
         group.used = true;
@@ -212,8 +212,8 @@ impl Groups {
 }
 
 impl Table {
-    /// Returns the rows of a group (a row key prefix) in a time range. The group must never have a row after `end`.
-    /// Returns `None` if there are too many rows to cache, and the caller must scan.
+    /// Returns the rows of a group in a time range. `end` must be an upper bound for every suffix that the group can
+    /// ever have. Returns `None` if the group cannot be served from memory. The caller must then use a range scan.
     pub(crate) fn rows_of_key(
         &mut self,
         database: &dyn Database,
@@ -231,8 +231,8 @@ impl Table {
         Ok(all.then_some(found))
     }
 
-    /// Like `rows_of_key`, but passes each row's times, value and timestamp to `f` while it returns `true`. Returns
-    /// `false` if the caller must scan; `f` may already have received some rows.
+    /// Like `rows_of_key`, but passes each row to `f`, until `f` returns `false`. This method returns `false` if the
+    /// caller must use a range scan. In that case `f` may already have received some rows.
     pub(crate) fn visit_rows_of_key(
         &mut self,
         database: &dyn Database,
@@ -259,7 +259,7 @@ impl Table {
         reverse: bool,
         f: &mut dyn FnMut(&[u8], Suffix, &Slot) -> bool,
     ) -> Result<bool> {
-        // Lingering rows are not in the overlay.
+        // Rows that remain only in the record cache (`lingering.rs`) are not in the overlay. Only a scan finds them.
         if self.groups.suffix_bytes == 0 || !self.lingering.is_empty() {
             return Ok(false);
         }
@@ -328,11 +328,11 @@ impl Table {
         let known = self.groups.known.get_mut(group);
         let mut rows = known.map(|known| std::mem::take(&mut known.rows)).unwrap_or_default();
         self.groups.rows = self.groups.rows.saturating_sub(rows.len());
-        // Evicted rows are read from the database.
+        // From `from` onwards, forget the rows that have left the overlay. The loop below adds those that still exist.
         rows.retain(|row| {
             row.suffix < from || self.slot(&row_key(row.suffix)).is_some_and(|slot| slot.value.is_some())
         });
-        // Rows of longer keys may be interleaved.
+        // The range may also contain rows of longer record keys that start with the same bytes. Skip them.
         for (key, row) in page.iter().filter(|(key, _)| key.len() == lo.len()) {
             let Some((_, suffix)) = split(key, suffix_bytes) else {
                 continue;

@@ -1,7 +1,7 @@
-//! Rows that were removed from their store but are still visible through the record cache. As in Kafka Streams, the
-//! cache ignores retention and LRU eviction, so a cached row is found until the cache itself evicts it.
+//! *Lingering* rows were removed from their store, but are still visible through the record cache. As in Kafka Streams,
+//! the cache ignores retention and LRU eviction, so a read finds a cached row until the cache itself evicts that row.
 //!
-//! Such rows move here from the overlay when their segment expires or an LRU store evicts them.
+//! A cached row moves here from the store's in-memory table when its segment expires or an LRU store evicts it.
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
@@ -14,12 +14,12 @@ use super::overlay::row_bytes;
 pub(super) struct Lingering {
     rows: BTreeMap<Box<[u8]>, Box<[u8]>>,
     bytes: usize,
-    /// The highest segment of any row. Almost all reads are for later, live segments, and skip the lookup.
+    /// The highest segment of any row here. Almost all reads are for later segments, so they can skip the map lookup.
     last_segment: [u8; 8],
 }
 
 impl Lingering {
-    /// Adds a row. Above `budget_bytes`, evicts the lowest keys, which in segmented stores are the oldest.
+    /// Adds a row. Above `budget_bytes`, drops the lowest keys. In a segmented store, those are the oldest rows.
     pub(super) fn add(&mut self, key: &[u8], row: Box<[u8]>, budget_bytes: usize) {
         if let Some(segment) = key.first_chunk::<8>() {
             self.last_segment = self.last_segment.max(*segment);
@@ -61,8 +61,8 @@ impl Lingering {
         self.rows.is_empty()
     }
 
-    /// Merges these rows into a database page of a valid range. The database keeps expired segments until the next
-    /// commit.
+    /// Merges the lingering rows in `range` into a page that was read from the database. A row can be in both, because
+    /// the database keeps expired segments until the next commit. The start of `range` must not be after its end.
     pub(super) fn join(&self, page: &mut Vec<RawRow>, range: KeyRange<'_>, reverse: bool, max_rows: usize) {
         if self.is_empty() {
             return;
@@ -72,7 +72,7 @@ impl Lingering {
         add_newer(page, directed(rows, reverse).map(owned), reverse, max_rows);
     }
 
-    /// Returns the distinct eight-byte prefixes of the keys, in order.
+    /// Returns the distinct eight-byte prefixes of the keys, in order. In a segmented store, these are the segments.
     pub(super) fn prefixes(&self) -> Vec<[u8; 8]> {
         let mut prefixes = Vec::new();
         let mut next = self.rows.first_key_value();

@@ -1,11 +1,11 @@
 //! The rows of one store: an *overlay*, which is a hash table of uncommitted (*dirty*) rows, on top of the database.
 //!
-//! Committed rows stay in the overlay as clean rows, within a budget, so that a hot key costs a hash lookup instead of
-//! a database read. Clean rows equal the database's, so a scan merges only the dirty rows with the database. The first
-//! scan after a commit sorts them.
+//! Committed rows stay in the overlay as *clean* rows, within a budget, so that a hot key costs a hash lookup instead
+//! of a database read. A clean row equals the row in the database, so a scan merges only the dirty rows with the
+//! database. The first scan after a commit sorts the dirty rows. A *position* is the index of a row in the overlay.
 //!
-//! The table also holds the record cache: updates that are *pending* have not been logged or forwarded (`waiting.rs`),
-//! and *lingering* rows are visible only through the cache (`lingering.rs`).
+//! The table also holds the record cache. A *pending* update has not been logged or forwarded yet (`waiting.rs`). A
+//! *lingering* row was removed from the store, but is still visible through the record cache (`lingering.rs`).
 mod by_time;
 mod groups;
 mod lingering;
@@ -73,9 +73,9 @@ pub(crate) struct Table {
     groups: Groups,
     by_time: ByTime,
     prefetched: Prefetched,
-    /// If `false`, a cached update needs the previous value only for a deletion.
+    /// If `false`, a cached put skips reading the row's previous value. Only a cached deletion then reads it.
     pub(crate) keeps_old_values: bool,
-    /// Cache misses that found a row in the database.
+    /// The number of reads that missed the overlay and found their row in the database.
     pub(crate) reloaded_rows: u64,
     dirty_bytes: usize,
     bytes: usize,
@@ -83,8 +83,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// `suffix_bytes` is the length of a row key after the record key in stores that are read by time range, otherwise
-    /// 0.
+    /// Creates an empty table. For a window or session store, `suffix_bytes` is the length of the part of a row key
+    /// that follows the record key. For other stores it is 0.
     pub(crate) fn new(family: usize, timestamped: bool, suffix_bytes: usize, clean_budget_bytes: usize) -> Self {
         Self {
             family,
@@ -96,13 +96,13 @@ impl Table {
         }
     }
 
-    /// Returns whether deleted rows are dropped from the overlay. Caching the absence of a key pays off, but caching
-    /// that of a window or session does not.
+    /// Returns whether deleted rows are dropped from the overlay. Remembering that a row does not exist saves reads in
+    /// a key-value store, but is not worth the memory in a window or session store.
     fn drops_deleted_rows(&self) -> bool {
         self.groups.suffix_bytes() > 0
     }
 
-    /// Prefetches the memory of the rows with these key hashes.
+    /// Loads the rows with these key hashes, and their pending updates, into the CPU cache.
     pub(crate) fn announce_keys(&mut self, hashes: impl Iterator<Item = u64>) {
         let pending = &self.pending;
         let rows = self.overlay.announce_keys(hashes);
@@ -110,8 +110,8 @@ impl Table {
         std::hint::black_box(sequences.fold(0, u64::wrapping_add));
     }
 
-    /// Like [`get`](Self::get) if the row or its absence is cached. Otherwise returns the hash for
-    /// [`fetch`](Self::fetch).
+    /// Like [`get`](Self::get), but only looks in memory. If the overlay has no entry for the key, returns `Err` with
+    /// the key's hash, which the caller passes to [`fetch`](Self::fetch).
     #[inline]
     pub(crate) fn get_cached(&mut self, key: &[u8], out: &mut Vec<u8>) -> std::result::Result<Option<i64>, u64> {
         let position = self.overlay.look_up(key)?;
@@ -136,15 +136,15 @@ impl Table {
         Ok(found)
     }
 
-    /// Like [`get_cached`](Self::get_cached), for the time by which a row is indexed.
+    /// Like [`get_cached`](Self::get_cached), but returns the row's time for the timer or TTL index.
     #[inline]
     pub(crate) fn cached_time(&self, key: &[u8]) -> std::result::Result<Option<u64>, u64> {
         let row = self.overlay.slot(self.overlay.look_up(key)?);
         Ok(row.and_then(|(_, slot)| Some(row_time(self.timestamped, slot.value()?, slot.timestamp))))
     }
 
-    /// Reads the indexed time of a row that is not in memory. A write usually follows, so dirty rows do not count
-    /// against the budget.
+    /// Like `cached_time`, but reads the row from the database, and caches it if the clean rows are within the budget.
+    /// Dirty rows do not count against the budget here, because a write of the row usually follows.
     pub(crate) fn fetch_time(&mut self, database: &dyn Database, (key, hash): (&[u8], u64)) -> Result<Option<u64>> {
         let mut value = Vec::new();
         let found = self.read(database, key, &mut value)?;
@@ -176,7 +176,7 @@ impl Table {
         Some(self.split_timestamp(out))
     }
 
-    /// `unstored` means that the database is known to have no such row.
+    /// Adds a clean row and returns its position. `unstored` means that the database certainly has no such row.
     fn insert_clean(&mut self, (key, hash): (&[u8], u64), found: Option<(&[u8], i64)>, unstored: bool) -> usize {
         let value = found.map(|(value, _)| value);
         self.bytes += row_bytes(key, value);
@@ -193,7 +193,7 @@ impl Table {
         Ok(found.then(|| self.split_timestamp(out)))
     }
 
-    /// Splits the timestamp from a row in database format.
+    /// Removes the leading timestamp from a row in database format and returns it. Returns -1 if the store has none.
     fn split_timestamp(&self, row: &mut Vec<u8>) -> i64 {
         if !self.timestamped {
             return -1;
@@ -214,8 +214,8 @@ impl Table {
         }
     }
 
-    /// Cancels the write of a deleted row that never reached the database. Otherwise a growing session would leave a
-    /// tombstone for each previous end.
+    /// Called after a deletion. If the row never reached the database, the commit need not write a tombstone for it. A
+    /// session's key changes whenever the session grows, so each old key would otherwise leave a tombstone.
     fn cancel_unstored_write(&mut self, position: usize) {
         let drops_deleted = self.drops_deleted_rows();
         let Some((key, slot)) = self.overlay.slot_mut(position) else {
@@ -235,9 +235,9 @@ impl Table {
         }
     }
 
-    /// The fast path of [`put_pending`](Self::put_pending) for a row that already has a cached update of the same
-    /// length, such as a counter. Returns `false` if it does not apply. With `only_later`, the row must have a
-    /// timestamp that is not higher than the new one.
+    /// The fast path of [`put_pending`](Self::put_pending): overwrites a row that already has a pending update and
+    /// whose value keeps its length, such as a counter. If `only_later` is set, the row's current timestamp must also
+    /// be in `0..=timestamp`. Returns `false`, and changes nothing, if a condition is not met.
     pub(crate) fn update_in_place(
         &mut self,
         key: &[u8],
@@ -292,7 +292,8 @@ impl Table {
                 (self.insert_clean((key, hash), row, found.is_none()), false)
             }
         };
-        // A row that is created and deleted between two flushes leaves no tombstone, so now the previous value matters.
+        // The earlier put skipped reading the previous value. A deletion needs that value, because a row that is
+        // created and deleted between two flushes must not produce a tombstone.
         if value.is_none()
             && let Some(pending_position) = self
                 .overlay
@@ -354,7 +355,7 @@ impl Table {
         slot.set(value);
     }
 
-    /// Replaces the value of an update that leaves the record cache.
+    /// Replaces the value of the row of an update that is being flushed from the record cache.
     pub(crate) fn rewrite(&mut self, update: &PendingUpdate, value: &[u8], timestamp: i64) {
         self.write_row(update.row, Some(value), timestamp);
     }
@@ -378,8 +379,8 @@ impl Table {
         self.overlay.slot(position).map(|(_, slot)| slot)
     }
 
-    /// Returns whether Kafka Streams' record cache would hold the row, which it does after the first access through the
-    /// cache.
+    /// Returns whether Kafka Streams' record cache would hold the row. That cache holds a row from the first time that
+    /// the row is read or written through the cache.
     pub(crate) fn is_cached(&self, key: &[u8]) -> bool {
         self.slot(key).is_some_and(|slot| slot.cached) || self.lingering.get(key).is_some()
     }
@@ -391,7 +392,7 @@ impl Table {
             self.lingering.add(key, row, budget_bytes);
         }
         self.put(key, None, -1);
-        // Cancel the deletion: nothing needs to be written, and it must not hide the lingering row.
+        // Cancel the deletion above. The row need not be written, and a deletion would hide the lingering row.
         let Some((key, slot)) = self.overlay.position(key).and_then(|at| self.overlay.slot_mut(at)) else {
             return;
         };
@@ -411,8 +412,8 @@ impl Table {
         self.lingering.prefixes().into_iter().map(i64::from_be_bytes).collect()
     }
 
-    /// Deletes a row from the store but not from the record cache. A cached update stays and loses its old value, and a
-    /// cached row remains visible.
+    /// Deletes a row from the store but not from the record cache. If the row has a pending update, the update stays,
+    /// and its old value becomes `None`. If the row is only cached, it remains visible as a lingering row.
     pub(crate) fn delete_beneath_cache(&mut self, key: &[u8], budget_bytes: usize) {
         let slot = self.slot(key);
         if let Some(pending_position) = slot.and_then(Slot::pending_position) {
@@ -449,7 +450,7 @@ impl Table {
         self.pending.bytes()
     }
 
-    /// Copies the current key and value of an update's row and returns its timestamp.
+    /// Copies the current key and value of an update's row. Returns the row's timestamp, or `None` if it is deleted.
     pub(crate) fn row_of(&mut self, update: &PendingUpdate, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Option<i64> {
         key.clear();
         key.extend_from_slice(self.overlay.key(update.row));
@@ -475,7 +476,8 @@ impl Table {
         }
     }
 
-    /// Second-chance eviction: rows unused since the last sweep go first, then the oldest.
+    /// Drops the rows whose key is below `expired`. If the table is over its budget, also evicts the rows that were not
+    /// used since the last sweep, and then the oldest rows (second-chance eviction).
     fn sweep(&mut self, expired: &[u8]) {
         let too_many = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
         // A quarter is left free, so that the next commit need not sweep again.
@@ -508,7 +510,7 @@ impl Table {
         self.bytes = bytes;
     }
 
-    /// Records that the database has no keys from `prefix` onwards. `None` means that it may have any.
+    /// Records that the database has no keys from `prefix` onwards. `None` means that any key may be in the database.
     pub(crate) fn set_unstored_from(&mut self, prefix: Option<[u8; 8]>) {
         self.groups.set_unstored_from(prefix);
     }
@@ -600,7 +602,7 @@ impl HeldRows for Table {
         true
     }
 
-    /// Skips the rows below `expired`, and writes the others in key order if the database prefers it.
+    /// Skips the rows whose key is below `expired`. Sorts the other rows by key if the batch prefers sorted rows.
     fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
         let overlay = &self.overlay;
         let end = expired.unwrap_or_default();
@@ -650,7 +652,7 @@ impl HeldRows for Table {
         if self.by_time.bytes() > self.clean_budget_bytes {
             self.by_time.clear();
         }
-        // Cached updates refer to their rows by position, so the rows must not move.
+        // A sweep moves rows. Pending updates refer to their rows by position, so sweep only if there are none.
         if self.pending.is_empty() && (expired.is_some() || too_many) {
             self.sweep(expired.unwrap_or_default());
         }

@@ -1,8 +1,9 @@
-//! The hash table of in-memory rows. One lookup serves both a read and the write that follows it.
+//! The *overlay*: a store's hash table of in-memory rows, both uncommitted (*dirty*) and committed (*clean*).
 //!
-//! The table holds positions in a vector of rows, which store short keys and values inline. Repeating the last lookup
-//! costs only a key comparison. Positions are valid until `retain` or `clear`. The slot of a removed row is reused by
-//! the next insert, so that sessions, whose key changes with each record, stay in the CPU cache.
+//! The rows are in a vector, and store short keys and values inline. The hash table maps a key to its *position*, the
+//! index in that vector. Positions are valid until `retain` or `clear`. The last position found is remembered, so a
+//! write that follows a read of the same key costs only a key comparison. An insert reuses the position of a removed
+//! row. A session's key changes with each record, and this reuse keeps its row in the CPU cache.
 use std::cell::Cell;
 
 use hashbrown::HashTable;
@@ -19,9 +20,9 @@ const NO_PENDING_UPDATE: u32 = u32::MAX;
 /// Whether the next commit must write a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// The row equals the database's.
+    /// The row equals the row in the database.
     None,
-    /// The write was cancelled, but its position is still in the list of dirty rows.
+    /// Nothing must be written, but the position is still in `Table::dirty`, the list of rows for the next commit.
     Cancelled,
     /// The row must be written.
     Dirty,
@@ -29,6 +30,7 @@ pub(super) enum Change {
     DirtyThenEvict,
 }
 
+/// The value and the status of a row.
 #[derive(Debug)]
 pub(super) struct Slot {
     /// `None` if the row is deleted or known not to exist.
@@ -37,11 +39,11 @@ pub(super) struct Slot {
     pub(super) change: Change,
     /// The database has no row for this key, so deleting it before a commit needs no tombstone.
     pub(super) unstored: bool,
-    /// Whether the row was used since the last sweep of clean rows.
+    /// Whether the row was read or written since clean rows were last evicted. Unused rows are evicted first.
     pub(super) used: bool,
     /// Whether the row was accessed through the record cache, so that Kafka Streams' cache would still hold it.
     pub(super) cached: bool,
-    /// The position of its update in the record cache, or `NO_PENDING_UPDATE`. A sentinel keeps the row small.
+    /// The index of the row's update in the record cache, or `NO_PENDING_UPDATE`. An `Option` would enlarge the row.
     pending_position: u32,
 }
 
@@ -114,7 +116,7 @@ struct Row {
 #[derive(Debug)]
 struct Free {
     position: u32,
-    /// Whether the position is still in the list of dirty rows.
+    /// Whether the position is still in `Table::dirty`. A row that reuses the position must not be added there again.
     listed: bool,
 }
 
@@ -128,7 +130,7 @@ pub(super) struct Overlay {
     expected: Expected,
 }
 
-/// The prefetched positions of the upcoming records' rows.
+/// The positions that `announce_keys` has looked up in advance for the next input records.
 #[derive(Default)]
 struct Expected {
     hashes: Vec<u64>,
@@ -140,7 +142,7 @@ struct Expected {
 const NO_ROW: u32 = u32::MAX;
 
 impl Expected {
-    /// Advances to the row that was looked up. The records before it were skipped.
+    /// Advances `next` past the position `found`, if it is expected later. The rows expected before it were not read.
     fn skip_to(&self, found: u32) {
         let next = self.next.get();
         let left = self.positions.get(next..).unwrap_or_default();
@@ -159,7 +161,7 @@ impl Overlay {
         self.look_up(key).ok()
     }
 
-    /// Returns the position of the row, or the hash to insert its key with.
+    /// Returns `Ok(position)` if the key is present. Otherwise returns `Err(hash)`, with the key's hash for `insert`.
     pub(super) fn look_up(&self, key: &[u8]) -> Result<usize, u64> {
         let last = self.last.get();
         if self.is_at(last, key) {
@@ -195,8 +197,8 @@ impl Overlay {
         Some(position)
     }
 
-    /// Looks up and returns the rows of upcoming records by their key hashes. Each step prefetches the memory of all
-    /// rows before the next step uses it, so the cache misses overlap.
+    /// Looks up the rows of the next input records by their key hashes, and returns the rows found. The work is split
+    /// into passes over all keys, so that the CPU cache misses of different keys overlap.
     pub(super) fn announce_keys(&mut self, hashes: impl Iterator<Item = u64>) -> impl Iterator<Item = &Slot> {
         let Self {
             positions,
@@ -221,7 +223,7 @@ impl Overlay {
             .filter_map(move |position| row(position)?.slot.as_ref())
     }
 
-    /// Returns for each expected key whether it certainly has no row here.
+    /// Returns, for each hash of the last `announce_keys`, whether the overlay certainly has no row for that key.
     pub(super) fn missing(&self) -> impl Iterator<Item = bool> {
         self.expected.positions.iter().map(|position| *position == NO_ROW)
     }
@@ -298,7 +300,7 @@ impl Overlay {
         sort_by_keys(positions, |position| self.key(position));
     }
 
-    /// Bytes of the rows that were used since the last sweep and have not expired.
+    /// Returns the size of the rows that have the `used` flag and whose key is not below `expired`.
     pub(super) fn used_bytes(&self, expired: &[u8]) -> usize {
         let used = |row: &Row| {
             let slot = row.slot.as_ref().filter(|slot| slot.used && *row.key >= *expired)?;
@@ -311,8 +313,8 @@ impl Overlay {
         self.slot(position).map_or(&[], |(key, _)| key)
     }
 
-    /// Retains the entries that `keep` accepts. The overlay is likely to grow back, so the allocation shrinks only if
-    /// it was mostly unused.
+    /// Retains the rows for which `keep` returns `true`. The overlay is likely to grow again, so its memory is released
+    /// only if less than a quarter of its capacity was in use before this call.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&[u8], &mut Slot) -> bool) {
         let before = self.rows.len();
         self.rows
@@ -373,7 +375,7 @@ mod tests {
         }
         let found = overlay.announce_keys([3, 99, 5, 1].map(|n| hash_of(&[n])).into_iter());
         assert_eq!(found.map(|slot| slot.timestamp).collect::<Vec<_>>(), [3, 5, 1]);
-        // One key repeats, an unknown one never arrives, and unexpected ones are interleaved.
+        // Key 3 is looked up twice, the announced key 99 is skipped, and keys 7, 0 and 8 were not announced.
         for n in [3, 3, 7, 5, 1, 0, 8] {
             assert_eq!(overlay.position(&[n]), Some(usize::from(n)));
         }

@@ -1,7 +1,8 @@
 //! Reads the rows of upcoming records from the database in one batch, which costs less than one lookup for each.
 //!
-//! The results are kept apart from the overlay, which may be full. They stay valid until the next commit, because the overlay
-//! has every row that was written since and is consulted first.
+//! The results are not put into the *overlay*, the store's table of in-memory rows, because the overlay may be full.
+//! The results stay valid until the next commit: a row that is written meanwhile is in the overlay, which is checked
+//! before these results.
 use std::ops::Range;
 
 use smallvec::SmallVec;
@@ -13,7 +14,7 @@ use crate::database::Database;
 pub(super) struct Prefetched {
     bytes: Vec<u8>,
     keys: Vec<Range<usize>>,
-    /// Keys with their values, or without one if there is no such row.
+    /// For each result, the range of its key in `bytes` and the range of its value in `values`, or `None` if absent.
     rows: Vec<(Range<usize>, Option<Range<usize>>)>,
     values: Vec<u8>,
 }
@@ -35,7 +36,7 @@ impl Prefetched {
     }
 }
 
-/// Larger rows are read one by one, so that a batch takes little memory.
+/// A larger value is dropped from the batch and read again when it is needed, so that a batch uses little memory.
 const MAX_VALUE_BYTES: usize = 16 << 10;
 
 impl Table {
@@ -45,8 +46,8 @@ impl Table {
         self.overlay.missing().filter(|missing| *missing).nth(1).is_some()
     }
 
-    /// Reads the rows that the last [`announce_keys`](Self::announce_keys) did not find. `keys` must yield the same
-    /// keys in the same order.
+    /// Reads the rows that the last [`announce_keys`](Self::announce_keys) did not find in memory. `keys` must pass all
+    /// announced keys to its callback, in the order in which they were announced.
     pub(crate) fn prefetch(&mut self, database: &dyn Database, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
         let (prefetched, mut missing) = (&mut self.prefetched, self.overlay.missing());
         prefetched.clear();

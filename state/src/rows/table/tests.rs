@@ -1,4 +1,4 @@
-//! Tests of the overlay's cost in database reads and copied rows.
+//! Tests of `Table`, a store's in-memory rows: the results of reads, and their cost in database reads and memory.
 
 use super::*;
 use std::ops::Bound;
@@ -64,7 +64,7 @@ fn rows_that_were_not_used_go_first() {
     let mut table = Table::new(0, false, 0, budget);
     (0..150).for_each(|n| table.put(&key(n), Some(b"v"), -1));
     commit(&mut table, &mut database);
-    // Ten hot rows compete with cold ones.
+    // Keys 0 to 9 are used in every round. Each round also writes 30 new keys, which compete with them for memory.
     for round in 1..20 {
         (0..10).for_each(|n| table.put(&key(n), Some(b"w"), -1));
         (0..30).for_each(|n| table.put(&key(round * 1_000 + n), Some(b"v"), -1));
@@ -239,7 +239,7 @@ fn dirty_bytes_include_commit_cost() {
     assert_eq!(table.dirty_bytes(), 0);
 }
 
-/// Returns the times of the rows passed to a callback that may stop early.
+/// Returns the times of the rows that `visit_rows_of_key` passes to a visitor, which stops after `enough` rows.
 fn lent(
     table: &mut Table,
     database: &Counting,

@@ -1,4 +1,5 @@
-//! Pending updates in the record cache: the context of each row's newest update, and the row's previous value.
+//! The *pending* updates of the record cache, which have not been logged or forwarded yet. For each updated row, this
+//! keeps the record context of the newest update and the row's previous value. The new value is in `overlay.rs`.
 use std::rc::Rc;
 
 use crate::format::small_bytes::Value;
@@ -8,14 +9,14 @@ use crate::{RecordContext, UpdateContext};
 pub(crate) struct PendingUpdate {
     /// Position of its row in the overlay.
     pub(super) row: usize,
-    /// Value and timestamp before the first update.
+    /// The row's value and timestamp before its first pending update.
     old: OldValue,
     pub(crate) context: RecordContext,
 }
 
 pub(super) enum OldValue {
     Known(Option<(Value, i64)>),
-    /// The row was written without a read.
+    /// The row was written without reading its previous value from the database.
     Unread,
 }
 
@@ -31,29 +32,30 @@ impl PendingUpdate {
     }
 }
 
-/// The fields that every update of a row overwrites. Access is random, so the struct is small, never straddles two CPU
-/// cache lines, and is not read by an update, which would stall on memory.
+/// The fields that every update of a row overwrites. Rows are updated in random order, so this struct is small and
+/// aligned to fit into one CPU cache line. An update only writes it, because a read would have to wait for memory.
 #[repr(align(32))]
 struct LatestUpdate {
-    /// A counter that orders the flush by each row's last update. 0 once the update has been taken.
+    /// Increases with every update, so that a flush can sort the rows by their last update. 0 after `take`.
     sequence: u64,
     offset: i64,
     timestamp: i64,
     row: u32,
-    /// Position in the list of partitions.
+    /// The index of the record's topic partition in `PendingUpdates::partitions`.
     partition: u32,
 }
 
 #[derive(Default)]
 pub(super) struct PendingUpdates {
-    /// Positions are valid until the last update is taken.
+    /// One entry per updated row. An index into this list is a *position*, which is valid until all updates are taken.
     newest: Vec<LatestUpdate>,
-    /// Full contexts of the records that need one. Only as long as the last such position.
+    /// By position, the whole context of each record that `LatestUpdate` cannot describe, such as a record with
+    /// headers. This list ends at the last position that has needed one.
     full_contexts: Vec<Option<Box<RecordContext>>>,
     /// The previous value for each update.
     old: Vec<OldValue>,
     partitions: Vec<(Rc<str>, i32)>,
-    /// The index of the last update's partition.
+    /// The index in `partitions` that the most recent update used.
     last_partition: usize,
     count: usize,
     last_sequence: u64,
@@ -93,7 +95,7 @@ impl PendingUpdates {
         }
     }
 
-    /// Returns the partition index and offset, or `None` if the record needs a full context.
+    /// Returns the record's index in `partitions` and its offset, or `None` if it needs an entry in `full_contexts`.
     #[inline]
     fn origin(&mut self, context: &dyn UpdateContext) -> Option<(usize, i64)> {
         if let Some((topic, partition)) = self.partitions.get(self.last_partition)

@@ -1,9 +1,9 @@
-//! Rows whose keys start with a time and that are mostly deleted before a commit, such as records waiting for a join
-//! match or for a table to catch up.
+//! The in-memory rows of a store whose keys start with a time, such as records that wait for a join match or for a
+//! table to catch up. Most such rows are deleted again before the next commit.
 //!
-//! Rows are kept in key order, which is the order of removal. Deleting a row that never reached the database leaves no
-//! tombstone. As in a [`Table`](crate::rows::table::Table), the latest committed rows stay in memory within a budget,
-//! so that the database is read only for earlier ones (`stored.rs`).
+//! Rows are kept in key order, which is also the order in which they are removed. Deleting a row that never reached the
+//! database leaves no tombstone. As in a [`Table`](crate::rows::table::Table), committed rows stay in memory within a
+//! budget. The rows with the latest times stay, so the database is read only for earlier times (`stored.rs`).
 mod place;
 mod rows;
 mod stored;
@@ -33,7 +33,7 @@ struct Row {
 /// The memory used by a row, including spare capacity.
 const ROW_BYTES: usize = size_of::<(Place, Option<Row>)>() * 3 / 2;
 
-/// A scan visits about this many rows in the time of one lookup.
+/// Visiting this many rows in order costs about as much as one lookup by key.
 const ROWS_PER_LOOKUP: usize = 8;
 
 fn row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
@@ -50,8 +50,8 @@ pub(crate) struct TimeOrderedRows {
     rows: Rows,
     stored: StoredKeyBound,
     dirty: usize,
-    /// The keys written since the last commit, so that a small commit need not visit every cached row. `None` if there
-    /// are too many.
+    /// The keys written since the last commit, so that a small commit need not visit every cached row. `None` if so
+    /// many keys were written that visiting every row is cheaper.
     changed: Option<Vec<Place>>,
     dirty_bytes: usize,
     bytes: usize,
@@ -77,7 +77,7 @@ impl TimeOrderedRows {
         }
     }
 
-    /// Writes a row, or deletes it.
+    /// Writes a row, or deletes the row if `value` is `None`.
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
         match &mut self.changed {
             Some(changed) if changed.len() * ROWS_PER_LOOKUP * ROW_BYTES < self.bytes => changed.push(Place::of(key)),
@@ -158,7 +158,7 @@ impl TimeOrderedRows {
         }
     }
 
-    /// Evicts the earliest rows when over budget. They become due together and are then read page by page.
+    /// Evicts the rows with the earliest times. Those rows are needed together, so they can be read back in pages.
     fn sweep(&mut self) {
         // A quarter is left free, so that the next commit need not sweep again.
         while self.bytes > self.clean_budget_bytes / 4 * 3 {
@@ -210,7 +210,7 @@ impl HeldRows for TimeOrderedRows {
         page(range, reverse, max_rows, &sources)
     }
 
-    /// Does not allocate per row if all are in memory.
+    /// If all rows from `lo` onwards are in memory, copies them into `list` without an allocation for each row.
     fn list(&mut self, database: &dyn Database, lo: &[u8], max_rows: usize, list: &mut RowList) -> Result<()> {
         list.clear();
         self.stored.load(database, self.family)?;

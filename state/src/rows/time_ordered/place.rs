@@ -1,10 +1,10 @@
-//! A row key that is usually compared as a single integer.
+//! A row key that also holds its first 16 bytes as an integer, so that most key comparisons only compare integers.
 use std::cmp::Ordering;
 
 use crate::format::keys::leading_bytes;
 use crate::format::small_bytes::Key;
 
-/// A row key that sorts like its bytes.
+/// A row key. Two of these compare in the same order as their bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     start: u128,
@@ -23,7 +23,7 @@ impl Place {
         &self.key
     }
 
-    /// Compares with a key and its precomputed start.
+    /// Compares this key with `key`. `start` must be `leading_bytes(key)`.
     pub(super) fn compare(&self, start: u128, key: &[u8]) -> Ordering {
         self.start.cmp(&start).then_with(|| (*self.key).cmp(key))
     }

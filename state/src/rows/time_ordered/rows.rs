@@ -1,5 +1,5 @@
-//! A sorted map for rows that are mostly inserted at the back and removed from the front. Rows that arrive in order are
-//! kept in a queue, the others in a tree.
+//! A sorted map for rows that are mostly inserted with the highest key and removed from the lowest key. Rows that
+//! arrive in key order are kept in a queue. Rows that arrive out of order are kept in a `BTreeMap`.
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -20,11 +20,10 @@ pub(super) enum RowLocation {
 pub(super) struct Rows {
     /// `None` marks a removed row.
     in_order: VecDeque<(Place, Option<Row>)>,
-    /// The number of removed entries. The first entry is never one of them.
+    /// The number of `None` entries in `in_order`. The first entry of `in_order` is never `None`.
     removed: usize,
-    /// The peak length since the queue could last be shrunk.
+    /// The greatest length of `in_order` since the last call of `shrink`.
     peak_len: usize,
-    /// Rows that arrived out of order.
     out_of_order: BTreeMap<Place, Row>,
 }
 
@@ -97,7 +96,7 @@ impl Rows {
         }
     }
 
-    /// Restores the invariant that the first entry is present and at most half are removed.
+    /// Drops removed entries from `in_order`, so that its first entry is a row and at most half its entries are `None`.
     fn compact(&mut self) {
         while let Some((_, None)) = self.in_order.front() {
             self.in_order.pop_front();
@@ -139,7 +138,7 @@ impl Rows {
         self.peak_len = self.in_order.len();
     }
 
-    /// Iterates over a valid range.
+    /// Iterates over the rows in a key range, in order or in reverse. The start of the range must not be after its end.
     pub(super) fn range<'m>(
         &'m self,
         range: KeyRange<'_>,
@@ -175,7 +174,7 @@ impl Rows {
         })
     }
 
-    /// Counts the queued rows before a key, optionally including it.
+    /// Counts the entries of `in_order` whose key is less than `key`. With `or_equal`, an equal key also counts.
     fn count_before(&self, key: &[u8], or_equal: bool) -> usize {
         let start = leading_bytes(key);
         let is_before = |(place, _): &(Place, _)| match place.compare(start, key) {

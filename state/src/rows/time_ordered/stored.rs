@@ -1,4 +1,4 @@
-//! An upper bound on the keys that are in the database but not in memory.
+//! An upper bound on the keys that are in the database but not in memory. Reads above the bound skip the database.
 use super::Place;
 use crate::Result;
 use crate::database::Database;
@@ -9,7 +9,7 @@ pub(super) enum StoredKeyBound {
     /// The database has not been read yet.
     #[default]
     Unknown,
-    /// The inclusive bound, or `None` if there are no such rows.
+    /// The inclusive bound, or `None` if every row of the database is also in memory.
     UpTo(Option<Place>),
 }
 

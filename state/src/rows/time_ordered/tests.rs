@@ -40,7 +40,7 @@ fn rows_removed_before_commit_cause_no_database_access() {
     assert_eq!((rows.dirty_bytes(), rows.is_dirty()), (0, false));
     rows.put(&key(500), Some(b"row"));
     commit(&mut rows, &mut database);
-    // The first row may be in the database. Later rows are known to be in memory or absent.
+    // Keys up to 100 need a database read. Later keys need none. Each case is `(key, total reads so far, found)`.
     for (n, reads, found) in [
         (99, 1, false),
         (100, 2, true),
@@ -106,7 +106,7 @@ fn a_small_commit_writes_its_rows_without_a_scan() {
 enum Step {
     Put(u64, u8),
     Delete(u64),
-    /// Commits with this budget for clean rows.
+    /// Sets the memory budget for committed rows to this many bytes, and commits.
     Commit(usize),
     Abort,
 }

@@ -1,8 +1,9 @@
-//! The buffer of a suppressed table: the newest update of each key, in emission order.
+//! The buffer of `suppress`. It holds the newest update of each key, in the order in which the updates will be emitted.
 //!
-//! Each key has two rows: `0 ++ key` holds its buffer time, and `1 ++ time(8) ++ key` holds the update in changelog
-//! format. A key keeps the position of its first update. Row count and size are computed once after opening and then
-//! maintained incrementally.
+//! That order is given by a key's *buffer time*, which its first buffered update sets and later updates keep. Each key
+//! has two rows. The *index row* `0 ++ key` holds the buffer time. The row `1 ++ buffer time(8) ++ key` holds the
+//! update in changelog format. An update's *prior* value is the key's value before its first buffered update. The
+//! number and the size of the updates are computed once after opening, and are then maintained incrementally.
 pub(super) mod rekey;
 mod restore;
 pub(crate) mod value;
@@ -49,7 +50,7 @@ pub struct Evicted<'a> {
     pub new: Option<&'a [u8]>,
     /// The value before the newest update.
     pub old: Option<&'a [u8]>,
-    /// The record of the newest update.
+    /// The context of the input record that caused the newest update.
     pub context: &'a RecordContext,
 }
 
@@ -58,7 +59,7 @@ struct Counted {
     totals: BufferTotals,
     /// A lower bound for the times of the rows, or `i64::MAX` if there are none.
     earliest: i64,
-    /// The `Core::generation` for which this is valid.
+    /// The `Core::generation` at which this was computed. Discarding uncommitted writes changes the generation.
     generation: u64,
 }
 
@@ -71,11 +72,11 @@ struct Buffers {
     after: Vec<u8>,
 }
 
-/// Keys whose newest state has not been logged.
+/// The keys whose newest state has not been written to the changelog.
 #[derive(Default)]
 struct Unlogged {
     keys: HashSet<Key, BuildHasherDefault<FxHasher>>,
-    /// The most recent key, valid if `has_last`. It often changes again or is logged before another key changes.
+    /// The key that changed last, if `has_last`. Often it is the only changed key, and then `keys` is not needed.
     last: Vec<u8>,
     has_last: bool,
     /// The row of `last`, if the last operation on it was a put.
@@ -113,12 +114,13 @@ pub struct SuppressBuffer {
     core: Rc<Core>,
     counted: Cell<Option<Counted>>,
     evicts_prior: Cell<bool>,
-    /// With `evicts_prior`, the key of the row that is being forwarded. Downstream readers already see its new value.
+    /// If `evicts_prior` is set, the row key of the update that is being forwarded. `prior` treats that update as
+    /// already emitted, so that downstream operators read its new value.
     leaving: RefCell<Vec<u8>>,
-    /// A lower bound for the row keys. Many rows can share a time, so this avoids rescanning removed ones.
+    /// The row key at which a scan starts. Many rows can share a time, so starting at a time would rescan removed rows.
     from: RefCell<Vec<u8>>,
     unlogged: RefCell<Unlogged>,
-    /// The raw records of buffered updates by key, if they are needed. Neither the rows nor the changelog contain them.
+    /// By key, the raw input record of each update whose context has one. It is not stored in a row or the changelog.
     sources: RefCell<FxHashMap<Key, Rc<SourceRecord>>>,
     buffers: RefCell<Buffers>,
     format: Headers,
@@ -157,7 +159,8 @@ impl SuppressBuffer {
         Ok(self.counted()?.totals)
     }
 
-    /// Adds an update, or replaces the key's buffered one while keeping its position and prior value.
+    /// Adds an update with the buffer time `time`. If the key is already buffered, the new update replaces the buffered
+    /// update, but the key keeps its buffer time and its prior value.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -172,7 +175,7 @@ impl SuppressBuffer {
         self.put_one(key, (time, false), (new, old), context)
     }
 
-    /// Like `put`, for keys whose updates all have the same time, which saves a lookup.
+    /// Like `put`, but saves a lookup if all updates of the key have the same `time`, as the updates of a window do.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -250,8 +253,8 @@ impl SuppressBuffer {
         Ok(())
     }
 
-    /// Reads a key's value from before its buffered updates. Returns `None` if nothing is buffered, and `Some(false)`
-    /// if there was no value.
+    /// Reads the key's value from before its buffered updates into `out`. Returns `Some(true)` if there was such a
+    /// value, `Some(false)` if there was none, and `None` if the key is not buffered.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -273,8 +276,9 @@ impl SuppressBuffer {
         ))
     }
 
-    /// Passes updates to `f` and removes them, oldest first, while the predicate accepts the next time and the buffer's
-    /// size. While `f` runs, the buffer is not borrowed, and downstream operators can still look up the update.
+    /// Passes updates to `f` and removes them, oldest first, while `should_evict` returns `true` for the next buffer
+    /// time and the buffer's size. While `f` runs, the buffer is not borrowed, and downstream operators can look up the
+    /// update.
     ///
     /// # Errors
     /// Propagates errors from the database and `f`. The entry then stays buffered.
@@ -284,7 +288,7 @@ impl SuppressBuffer {
         mut f: impl FnMut(Evicted<'_>) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
         let mut page = VecDeque::new();
-        // With a bounded buffer, usually one row is evicted and the next ends the loop.
+        // Start with a small page: a bounded buffer usually evicts one row, and stops at the second row.
         let mut page_rows = 2;
         loop {
             let mut counted = self.counted()?;
@@ -302,7 +306,7 @@ impl SuppressBuffer {
             };
             let value = self.parse(&first.value)?;
             if value.time > counted.earliest {
-                // The previous bound came from a row that has been removed.
+                // `earliest` was the time of a row that has been removed. Raise it, and call `should_evict` again.
                 counted.earliest = value.time;
                 self.counted.set(Some(counted));
                 continue;
@@ -338,7 +342,7 @@ impl SuppressBuffer {
         self.evicts_prior.set(true);
     }
 
-    /// Returns a lower bound for the times of the buffered updates, or `i64::MAX`.
+    /// Returns a lower bound for the buffer times of the updates. `i64::MAX` means that the buffer is empty.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -347,7 +351,7 @@ impl SuppressBuffer {
         Ok(self.counted()?.earliest)
     }
 
-    /// Returns the timestamp of the update that is due last, or -1.
+    /// Returns the record timestamp of the update that will be emitted last, or -1 if the buffer is empty.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -361,7 +365,7 @@ impl SuppressBuffer {
             .map_or(Ok(-1), |row| Ok(self.parse(&row.value)?.origin.context().timestamp))
     }
 
-    /// Writes the newest state of each key that changed to the changelog. Part of every commit.
+    /// Writes the newest state of each changed key to the changelog. This must be called for every commit.
     ///
     /// # Errors
     /// Propagates errors from the database and the changelog.
@@ -400,7 +404,7 @@ impl SuppressBuffer {
         Ok(())
     }
 
-    /// Reads the next rows.
+    /// Reads the next updates in emission order.
     fn page(&self, rows: usize) -> Result<Vec<ScannedRow>> {
         let from = self.from.borrow();
         let hi = [ROW + 1];
@@ -438,7 +442,7 @@ impl SuppressBuffer {
         Ok(())
     }
 
-    /// Marks a key as unlogged. `row` is its current row, if known.
+    /// Records that the next `log_changes` must log this key. `row` is the key's encoded update, if it has one.
     fn mark_unlogged(&self, key: &[u8], row: Option<&[u8]>) {
         if self.core.spec.logging {
             self.unlogged.borrow_mut().add(key, row);

@@ -1,5 +1,6 @@
-//! Moves a buffered update to another key. Restoration parses these rows, so an intent (see `stores/rekey.rs`) cannot
-//! be a suffix of the value. It is a suffix of the topic name in the row instead.
+//! Moves an update in a suppression buffer to another key. To survive a crash, a move first marks the row under the old
+//! key as an *intent* (`stores/rekey.rs`). Other stores append that marker to the value. Here restoration parses the
+//! value and would reject extra bytes, so the marker is appended to the topic name inside the row.
 use super::{BufferValue, FORMAT, Values, encode, index_key, row_key, time_of_index};
 use crate::{
     Headers, Result, StateError,

@@ -5,15 +5,15 @@ use super::{index_key, row_key, time_of_index, value::BufferValue};
 use crate::database::{Checkpoint, Database};
 use crate::{ChangelogRecord, Result, StateError, StoreSpec};
 
-/// A key with records in the batch.
+/// The change that a batch of changelog records makes to one key.
 struct Touched<'a> {
-    /// Time of its row in the database.
+    /// The *buffer time* of the key's existing row, if any. That time orders the buffer and is part of the row key.
     before: Option<i64>,
-    /// The key's last record and its buffer time, or `None` if deleted.
+    /// The value and the buffer time of the key's last record, or `None` if that record is a tombstone.
     newest: Option<(&'a [u8], i64)>,
 }
 
-/// Applies changelog records in format 3. Kafka Streams wrote others before 2.4.2; such a changelog is malformed here.
+/// Applies changelog records in Kafka Streams' format 3. The formats that it wrote before 2.4.2 fail as malformed.
 pub(crate) fn restore(
     database: &mut dyn Database,
     family: usize,
@@ -22,7 +22,7 @@ pub(crate) fn restore(
     next_offset: i64,
 ) -> Result<()> {
     let max_timestamp_ms = database.checkpoint(family).max_timestamp_ms;
-    // Records must see the effects of earlier ones in the same batch.
+    // Combine the records of each key first, because a database read does not see earlier writes of the same batch.
     let mut touched: BTreeMap<&[u8], Touched<'_>> = BTreeMap::new();
     let (mut key_buffer, mut time) = (Vec::new(), Vec::new());
     for record in records {

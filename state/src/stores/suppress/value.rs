@@ -1,8 +1,8 @@
 //! The encoding of a buffered row: format 3 of Kafka Streams' suppression changelog.
 //!
-//! `time(8) ++ offset(8) ++ topic ++ partition(4) ++ headers ++ prior ++ old ++ new ++ buffer time(8)`. Strings and
-//! values have a 4-byte length prefix, -1 for null. An old value that equals the prior one is written as just the
-//! length -2.
+//! A row is `timestamp(8) ++ offset(8) ++ topic ++ partition(4) ++ headers ++ prior ++ old ++ new ++ buffer time(8)`.
+//! `Values` explains `prior`, `old` and `new`. Strings and values have a 4-byte length prefix, which is -1 for null. If
+//! `old` equals `prior`, only the length -2 is written for `old`.
 use crate::RecordContext;
 use crate::rows::row_headers::{put_part, take_part};
 
@@ -10,7 +10,7 @@ const SAME_AS_PRIOR: [u8; 4] = (-2_i32).to_be_bytes();
 /// The size of the fixed fields: timestamp (8), buffer time (8), offset (8) and partition (4).
 const FIXED_BYTES: usize = 28;
 
-/// A record's context, left undecoded because most reads do not need it.
+/// The context of the input record. Its headers stay encoded, because most reads do not need them.
 #[derive(Clone, Copy)]
 pub(crate) struct Origin<'a> {
     timestamp: i64,
@@ -50,7 +50,7 @@ impl<'a> Origin<'a> {
         Some(rest)
     }
 
-    /// The record's context, with everything copied.
+    /// Decodes the headers, and returns an owned `RecordContext`.
     pub(crate) fn context(&self) -> RecordContext {
         let context = RecordContext::new(self.topic.into(), self.partition, self.offset, self.timestamp);
         self.each_header(|name, value| context.headers.add(name, value));
@@ -69,12 +69,12 @@ pub(crate) struct Values<'a> {
 }
 
 impl Values<'_> {
-    /// Returns the old value, unless it equals the prior one and is not stored twice.
+    /// Returns `old`, or `None` if it equals `prior`. Equal values are stored and counted only once.
     fn distinct_old(&self) -> Option<&[u8]> {
         self.old.filter(|_| self.old != self.prior)
     }
 
-    /// Returns the size of the values for a byte-bounded buffer.
+    /// Returns how many bytes the values count towards the buffer's size limit.
     fn size(&self) -> usize {
         let values = [self.prior, self.distinct_old(), self.new];
         values.iter().map(|value| value.map_or(0, <[u8]>::len)).sum()
@@ -120,7 +120,7 @@ impl<'a> BufferValue<'a> {
         })
     }
 
-    /// Returns Kafka Streams' size estimate for a byte-bounded buffer.
+    /// Returns how many bytes the row counts towards the buffer's size limit, by Kafka Streams' estimate.
     pub(crate) fn size(&self, key: &[u8]) -> u64 {
         let mut bytes = FIXED_BYTES + key.len() + utf16(self.origin.topic) + self.values.size();
         self.origin.each_header(|name, value| bytes += header_size(name, value));
@@ -215,7 +215,7 @@ mod tests {
         let (prior, new) = (Some(&b"xy"[..]), Some(&b"z"[..]));
         let values = Values { prior, old: prior, new };
         encode(&context(), values, 0, &mut bytes);
-        // 28, key 1, topic 2, header names and values 3, values 3.
+        // 37 bytes: fixed fields 28, key 1, topic 2, header names and values 3, `prior` 2 and `new` 1.
         assert_eq!(BufferValue::parse(&bytes).map(|r| r.size(b"k")), Some(37));
     }
 }

@@ -1,4 +1,6 @@
-//! The versioned key-value store.
+//! The versioned key-value store. `rows.rs` describes its rows. A deletion also writes a *deletion marker* row. When
+//! the marker's segment expires, the store *reclaims* the marker: it deletes the marker, and also the key's row if the
+//! key is still deleted.
 pub(crate) mod rekey;
 mod rows;
 
@@ -14,12 +16,12 @@ use crate::{Headers, Result, Row, StoreIndex, StoreKind, UpdateContext};
 pub(crate) use self::rows::{NEWEST, Rows, Version};
 use self::rows::{key_in_marker, marker_key, newest_key, segment_start};
 
-/// The result of a put that is older than the history retention.
+/// What `put` returns if the version is older than the history retention and is dropped.
 pub(crate) const NOT_PUT: i64 = i64::MIN;
-/// The result of a put that adds the newest version.
+/// What `put` returns if the version is the newest, so that its validity has no end.
 pub(crate) const VALID_TO_UNDEFINED: i64 = -1;
 
-/// The number of deletion markers that one put reclaims, so that no put stalls on all keys of a segment.
+/// The maximum number of deletion markers that one put reclaims. Reclaiming a whole segment would stall the put.
 const MARKERS_PER_PUT: usize = 16;
 
 /// The history retention settings.
@@ -54,7 +56,7 @@ impl Retention {
         self.segment(self.oldest(max_timestamp_ms))
     }
 
-    /// Superseded versions below this row have expired.
+    /// Returns the row key below which all superseded versions have expired.
     pub(crate) fn expired_below(self, max_timestamp_ms: i64) -> [u8; 9] {
         segment_start(self.first_live_segment(max_timestamp_ms))
     }
@@ -85,11 +87,11 @@ pub struct VersionedStore {
     row: Cell<Vec<u8>>,
 }
 
-/// The progress of reclaiming deletion markers. A discard resets it, because it restores the deleted rows.
+/// The progress of reclaiming deletion markers. Discarding uncommitted writes brings markers back, so it is then reset.
 #[derive(Default)]
 struct Reclaimed {
     until: Vec<u8>,
-    /// All markers of earlier segments have been reclaimed.
+    /// All markers in the segments before this segment have been reclaimed.
     before: i64,
     generation: u64,
 }
@@ -115,8 +117,8 @@ impl VersionedStore {
         &self.core.spec.name
     }
 
-    /// Adds a version. As in Kafka Streams, returns the end of its validity, -1 if it is the newest, or `i64::MIN` if
-    /// it is too old to keep.
+    /// Adds a version, and returns the time at which its validity ends. As in Kafka Streams, the result is -1 if the
+    /// version is the newest, and `i64::MIN` if the version is too old to keep.
     ///
     /// # Errors
     /// Propagates errors from the database and the changelog.
@@ -219,7 +221,7 @@ impl VersionedStore {
         })
     }
 
-    /// Returns the newest version unless it is a deletion, and its timestamp in either case.
+    /// Returns the key's newest version and that version's timestamp. For a deletion, only the timestamp is `Some`.
     fn newest(&self, key: &[u8]) -> Result<(Option<VersionedRow>, Option<i64>)> {
         let mut row = Vec::new();
         self.with(|rows| {

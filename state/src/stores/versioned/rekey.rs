@@ -1,4 +1,5 @@
-//! Moves the history of a key to another key or partition.
+//! Moves all versions of a key in a versioned store to another key or partition. `stores/rekey.rs` explains the
+//! *intent*, which makes a move safe against crashes.
 use std::rc::Rc;
 
 use super::{VersionedStore, rows::newest_key};
@@ -13,7 +14,7 @@ use crate::{
 
 /// The header of a moved version. Restoration keeps such a version even if it is older than the history retention.
 pub(crate) const MOVED: &str = "millstream-moved";
-/// The value of that header in the tombstone that removes the old key with its history.
+/// The value of the `MOVED` header in the tombstone for the old key. That tombstone removes the key with its history.
 const AWAY: &[u8] = b"away";
 
 pub(crate) fn read(core: &Rc<Core>, key: &[u8]) -> Result<Option<Entry>> {
@@ -41,10 +42,10 @@ fn each_version(
     // Log the newest version first, so that a crash never leaves an older version as the newest.
     put(newest.value.as_deref(), newest.timestamp)?;
     let oldest = store.retention.oldest(core.max_timestamp_ms()).max(0);
-    // Each version ends with a tombstone, unless the next one starts there.
+    // Write a tombstone at the end of each version's validity. A version that starts at that time overwrites it.
     let mut versions = std::collections::BTreeMap::new();
     for version in store.history(key, oldest, i64::MAX, true)? {
-        // A put visits every segment up to the newest version, so expired ones are left out.
+        // Start no version before `oldest`. Otherwise its put would search all the expired segments in between.
         versions.insert(version.valid_from.max(oldest), Some(version.value));
         versions.extend(version.valid_to.map(|end| (end, None)));
     }
@@ -94,11 +95,12 @@ pub(crate) fn log_removal(core: &Rc<Core>, key: &[u8], changelog: &dyn ChangeLog
     changelog.log(core.index, key, None, Some(newest.timestamp), Some(&moved(Some(AWAY))))
 }
 
-/// Applies the removal of a moved key, and returns whether the record is a version to restore.
+/// Returns whether restoration should put this changelog record into the store. If the record is the `AWAY` tombstone
+/// of a moved key, removes that key from `table` and returns `false`.
 pub(crate) fn restores(record: &ChangelogRecord<'_>, oldest: i64, table: &mut Table) -> bool {
     match record.headers.and_then(|headers| headers.last(MOVED)) {
         Some(header) if header.value.as_deref() == Some(AWAY) => {
-            // Superseded versions are unreachable without the newest row, and eventually expire.
+            // Deleting the newest version is enough. Older versions are then unreachable, and expire later.
             table.put(&newest_key(record.key), None, -1);
             false
         }

@@ -1,13 +1,13 @@
-//! The row layout of a versioned store.
+//! The row layout of a versioned store. The first byte of a row key selects one of three kinds of row:
 //!
-//! - `0 ++ segment(8) ++ length of the key(4) ++ key ++ valid to(8)` is a superseded version. It is in the segment
-//!   where its validity ends, so that whole segments can be dropped;
-//! - `1 ++ key` is the newest version, or the deletion;
-//! - `2 ++ segment(8) ++ key` marks that the key was deleted in that segment, so that the deletion expires with it.
+//! - `0 ++ segment(8) ++ length of the key(4) ++ key ++ valid to(8)` is a *superseded* (older) version. It is in the
+//!   segment where its validity ends, so that whole segments can be dropped;
+//! - `1 ++ key` is the newest version, which may be a deletion;
+//! - `2 ++ segment(8) ++ key` is a *deletion marker*. When that segment expires, the deleted key can be removed.
 //!
-//! The first two hold `valid from(8) ++ 1 ++ value`, or `valid from(8) ++ 0` for a deletion. An in-order put writes two
-//! rows regardless of the length of the history. This layout is specific to Millstream; the changelog matches Kafka
-//! Streams.
+//! The value of a version is `valid from(8) ++ 1 ++ value`, or `valid from(8) ++ 0` for a deletion. An in-order put
+//! writes two rows, however long the history is. This layout is specific to Millstream, but the changelog has the
+//! format of Kafka Streams.
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -49,7 +49,7 @@ pub(super) fn key_in_marker(marker: &[u8]) -> &[u8] {
 }
 
 fn superseded_key(segment: i64, key: &[u8], valid_to: i64) -> SmallVec<[u8; 64]> {
-    // A key is limited by the maximum record size.
+    // The length fits into a `u32`, because a key is limited by the maximum record size.
     let length = u32::try_from(key.len()).unwrap_or(u32::MAX).to_be_bytes();
     let mut row_key = SmallVec::from_slice(&segment_start(segment));
     row_key.extend_from_slice(&length);
@@ -102,7 +102,7 @@ impl Rows<'_> {
         Version::decode(row).ok_or_else(|| StateError::malformed_row(self.store))
     }
 
-    /// Reads the row of the newest version, or of the deletion.
+    /// Reads the key's newest version, which may be a deletion. `row` is the buffer that the result borrows from.
     pub(super) fn newest<'r>(&mut self, key: &[u8], row: &'r mut Vec<u8>) -> Result<Option<Version<'r>>> {
         if self.table.get(self.database, &newest_key(key), row)?.is_none() {
             return Ok(None);
@@ -110,8 +110,8 @@ impl Rows<'_> {
         self.decode(row).map(Some)
     }
 
-    /// Adds a version within the history retention, replacing one with the same timestamp, and returns the end of its
-    /// validity. `row` is a buffer.
+    /// Adds a version that is valid from the time `from`, and returns the end of its validity. `from` must be within
+    /// the history retention. An existing version with the same timestamp is replaced. `row` is a scratch buffer.
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>, from: i64, row: &mut Vec<u8>) -> Result<i64> {
         let place = newest_key(key);
         let found = self.table.get(self.database, &place, row)?;
@@ -135,9 +135,9 @@ impl Rows<'_> {
         Ok(VALID_TO_UNDEFINED)
     }
 
-    /// Handles a deletion at exactly the timestamp of the newest version. As in Kafka Streams, no trace of that
-    /// timestamp remains, and the previous entry becomes the newest again. Returns `false` if the version superseded a
-    /// value, in which case this does not apply.
+    /// Handles a deletion at exactly the timestamp of the newest version. As in Kafka Streams, that version is removed
+    /// entirely. If an earlier deletion precedes it, that deletion becomes the newest version again. If a value
+    /// precedes it, this changes nothing and returns `false`, and the caller stores the deletion as usual.
     fn retract_newest(&mut self, key: &[u8], from: i64, row: &mut Vec<u8>) -> Result<bool> {
         let before = superseded_key(self.retention.segment(from), key, from);
         let found = self.table.get(self.database, &before, row)?.is_some();
@@ -156,7 +156,7 @@ impl Rows<'_> {
         self.table.put_cold(&place, row);
     }
 
-    /// Inserts an out-of-order version.
+    /// Inserts an out-of-order version and returns the end of its validity. The newest version starts at `newest`.
     fn put_before(&mut self, key: &[u8], version: Version<'_>, newest: i64) -> Result<i64> {
         let to = match self.first_ending_after(key, version.from, newest, 0)? {
             // The new version precedes all known versions.

@@ -7,7 +7,7 @@ use crate::{
     ChangelogRecord, NoChangelog, RecordContext, StateEngine, StoreBackend, StoreSpec, TaskDatabase, TaskState,
 };
 
-/// History of 100 ms in segments of 50.
+/// Opens a versioned store with a history retention of 100 ms and segments of 50 ms.
 fn database() -> TaskDatabase {
     let kind = StoreKind::Versioned {
         history_retention_ms: 100,
@@ -28,7 +28,7 @@ fn put(store: &VersionedStore, key: &[u8], value: Option<&[u8]>, time: i64) {
     store.put(key, value, time, &context).unwrap();
 }
 
-/// Returns the number and total size of all committed rows.
+/// Returns the number of unexpired rows and the total size of their values.
 fn rows(store: &VersionedStore) -> (usize, usize) {
     let expired = store.core.expired_below.borrow().clone().unwrap_or_default();
     let kept = (Bound::Included(&expired[..]), Bound::Unbounded);
@@ -49,7 +49,7 @@ fn deleted_key_leaves_no_rows_after_history_retention() {
     assert!(before < 200, "{before}: it goes step by step");
     (161..180).for_each(|time| put(&store, b"x", Some(b"v"), time));
     state.commit(&[(StoreIndex(0), 2)]).unwrap();
-    // The row of x, and one for each of its old versions.
+    // Only the rows of key "x" remain: its newest version and 19 older versions.
     assert_eq!(rows(&store).0, 20);
 }
 
@@ -103,7 +103,7 @@ fn query_before_history_retention_sees_only_newest_version() {
     put(&store, b"k", Some(b"1"), 10);
     put(&store, b"k", Some(b"2"), 20);
     put(&store, b"one", Some(b"1"), 10);
-    // The segment of 20 is live at 130, but 29 is before the history retention.
+    // At time 130, the history retention starts at 30. The segment that contains time 20 has not expired yet.
     put(&store, b"x", Some(b"1"), 130);
     let history = |key: &[u8], from, to| -> Vec<i64> {
         let rows = store.history(key, from, to, true).unwrap();
