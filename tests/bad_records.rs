@@ -20,7 +20,7 @@ use support::{
 const CANARY: &[u8] = b"canary-4711";
 
 /// A record that is invalid in a stream of string keys and numeric values.
-struct Bad {
+struct BadRecord {
     name: &'static str,
     key: Option<&'static [u8]>,
     value: Option<&'static [u8]>,
@@ -30,36 +30,36 @@ struct Bad {
 }
 
 const NUMBER: &[u8] = &7i64.to_be_bytes();
-const BAD: [Bad; 5] = [
-    Bad {
+const BAD_RECORDS: [BadRecord; 5] = [
+    BadRecord {
         name: "a key that is no text",
         key: Some(b"canary-4711 \xff\xfe"),
         value: Some(NUMBER),
         timestamp: 5,
         message: "key: ",
     },
-    Bad {
+    BadRecord {
         name: "a value of the wrong length",
         key: Some(CANARY),
         value: Some(CANARY),
         timestamp: 5,
         message: "value: ",
     },
-    Bad {
+    BadRecord {
         name: "no key where the type has no null",
         key: None,
         value: Some(NUMBER),
         timestamp: 5,
         message: "key: null",
     },
-    Bad {
+    BadRecord {
         name: "no value where the type has no null",
         key: Some(CANARY),
         value: None,
         timestamp: 5,
         message: "value: null",
     },
-    Bad {
+    BadRecord {
         name: "a time before the beginning",
         key: Some(CANARY),
         value: Some(NUMBER),
@@ -68,7 +68,7 @@ const BAD: [Bad; 5] = [
     },
 ];
 
-fn copying(timestamps: TimestampExtractor<String, i64>) -> Topology {
+fn copy_lines(timestamps: TimestampExtractor<String, i64>) -> Topology {
     let builder = StreamsBuilder::new();
     builder
         .stream(Consumed::<String, i64>::topic("lines").timestamps(timestamps))
@@ -81,7 +81,7 @@ fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
 }
 
 /// Writes the bad record at offset 1, between two valid ones.
-fn send_around(cluster: &MemoryCluster, bad: &Bad) {
+fn send_between_valid_records(cluster: &MemoryCluster, bad: &BadRecord) {
     let mut writer = RawWriter::new(cluster, "lines");
     let mut send = |key: Option<&[u8]>, value: Option<&[u8]>, timestamp| {
         writer.send(2, key, value, Some(timestamp));
@@ -124,11 +124,11 @@ fn assert_no_payload(name: &str, text: &str) {
 #[tokio::test]
 async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours() {
     log::keep();
-    for bad in &BAD {
+    for bad in &BAD_RECORDS {
         let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-        let broken = start_app(app(dir.path()), &cluster, copying(TimestampExtractor::Record)).await;
+        let broken = start_app(app(dir.path()), &cluster, copy_lines(TimestampExtractor::Record)).await;
         // Write the records after start-up. Otherwise `start_on` might itself fail with the error.
-        send_around(&cluster, bad);
+        send_between_valid_records(&cluster, bad);
         let start = Instant::now();
         until(bad.name, || broken.state().is_final()).await;
         assert!(start.elapsed() < Duration::from_secs(30));
@@ -157,7 +157,7 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         drop(broken);
         // An instance that skips the record continues after it and does not repeat earlier records.
         let starting = app(dir.path()).handlers(skip_unreadable(None));
-        let repaired = start_app(starting, &cluster, copying(TimestampExtractor::LogAndSkip)).await;
+        let repaired = start_app(starting, &cluster, copy_lines(TimestampExtractor::LogAndSkip)).await;
         until(bad.name, || written(&cluster).len() >= 2).await;
         assert_eq!(
             written(&cluster),
@@ -177,8 +177,8 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
 async fn missing_timestamp_uses_partition_time_if_configured() {
     log::keep();
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-    send_around(&cluster, &BAD[4]);
-    let app = start_app(app(dir.path()), &cluster, copying(TimestampExtractor::PartitionTime)).await;
+    send_between_valid_records(&cluster, &BAD_RECORDS[4]);
+    let app = start_app(app(dir.path()), &cluster, copy_lines(TimestampExtractor::PartitionTime)).await;
     until("three records", || written(&cluster).len() >= 3).await;
     let mut times = Vec::new();
     support::visit_records(&cluster, "counts", Isolation::ReadCommitted, |r| {
@@ -229,7 +229,7 @@ async fn join_of_differently_partitioned_topics_is_reported() {
 }
 
 #[tokio::test]
-async fn the_warning_about_an_abort_names_work_that_outlasts_a_transaction() {
+async fn abort_warning_names_the_operator_that_exceeded_the_transaction_timeout() {
     log::keep();
     let cluster = cluster_with(&["photos", "thumbnails"], 1);
     cluster

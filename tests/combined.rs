@@ -128,9 +128,9 @@ async fn a_warm_start_with_old_rules_and_a_failing_row_equals_its_replay() {
 }
 
 /// An input with a single row, which is unreadable. The flag is `true` once that row has been requested.
-struct Unreadable(bool);
+struct UnreadableInput(bool);
 
-impl Input for Unreadable {
+impl Input for UnreadableInput {
     type Key = i64;
     type Value = i64;
 
@@ -147,11 +147,11 @@ impl Input for Unreadable {
 }
 
 #[test]
-fn the_handler_of_a_source_decides_about_an_unreadable_row_of_a_replay() {
+fn replay_passes_an_unreadable_row_to_the_error_handler_of_its_source() {
     for consumed in [Consumed::<i64, i64>::topic("in-1"), Consumed::pattern("in-[0-9]+")] {
         let builder = StreamsBuilder::new();
         builder.stream::<i64, i64>(consumed.on_error(LogAndContinue)).to("out");
-        let replay = Replay::new(&builder.build().unwrap()).input("in-1", Unreadable(false));
+        let replay = Replay::new(&builder.build().unwrap()).input("in-1", UnreadableInput(false));
         assert_eq!(replay.run().unwrap().skipped, 1);
     }
 }
@@ -210,7 +210,7 @@ async fn history_gets_no_replies_but_its_retries_are_recognized() {
 }
 
 #[test]
-fn an_inner_join_of_history_with_versions_warns() {
+fn inner_join_of_history_with_a_versioned_table_causes_a_warning() {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
     let rules = builder.versioned_global_table::<i64, i64>("rules", seconds(1));

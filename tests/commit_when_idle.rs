@@ -125,7 +125,7 @@ fn a_backlog_is_not_committed_after_each_fetch() {
 }
 
 #[test]
-fn a_reply_store_joins_few_transactions_and_does_not_delay_a_retry() {
+fn reply_store_is_logged_in_few_transactions_and_does_not_delay_a_retry() {
     let builder = StreamsBuilder::new();
     builder.requests::<i64, i64>("in", "out").repartition().reply();
     let simulator = Simulator::new(config(ProcessingGuarantee::ExactlyOnce), builder.build().unwrap());
@@ -153,8 +153,8 @@ fn a_reply_store_joins_few_transactions_and_does_not_delay_a_retry() {
             stage.advance(millis(2))?;
             stored.insert(count(stage, "idle-in-replies-changelog"));
         }
-        let (all, with_copies) = (commits(stage) - before, stored.len() as u64);
-        assert!(with_copies * 2 < all, "{with_copies} of {all}");
+        let (all, with_changelog_writes) = (commits(stage) - before, stored.len() as u64);
+        assert!(with_changelog_writes * 2 < all, "{with_changelog_writes} of {all}");
         stage.advance(millis(200))?;
         assert_eq!(count(stage, "idle-in-replies-changelog"), 250);
         for id in 0..10 {

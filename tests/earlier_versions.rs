@@ -32,7 +32,7 @@ use support::{RawWriter, TIMEOUT, close, cluster_with, start_app, visit_partitio
 const APP: &str = "earlier";
 
 /// Counts words in a separate sub-topology.
-fn counting() -> Topology {
+fn word_count_topology() -> Topology {
     let builder = StreamsBuilder::new();
     builder
         .stream::<Option<String>, String>("words")
@@ -71,7 +71,7 @@ async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&st
         .commit_interval(Duration::from_millis(50))
         .record_cache_bytes(0)
         .state_dir(dir);
-    let app = start_app(starting, cluster, counting()).await;
+    let app = start_app(starting, cluster, word_count_topology()).await;
     words(cluster, new);
     let expected: BTreeMap<String, i64> = expected.iter().map(|(word, n)| ((*word).to_owned(), *n)).collect();
     let start = Instant::now();
@@ -109,7 +109,7 @@ fn group_request(cluster: &MemoryCluster, request: GroupRequest) -> GroupRespons
     group.poll().unwrap().1.unwrap()
 }
 
-fn text(bytes: Option<&[u8]>) -> Value {
+fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
     bytes.map_or(Value::Null, |bytes| json!(bytes))
 }
 
@@ -125,7 +125,7 @@ fn record(cluster: &MemoryCluster) -> Value {
         let mut records = Vec::new();
         read(cluster, &topic, |r| {
             assert_eq!(r.offset, records.len() as i64, "{topic} has more than records");
-            records.push(json!([text(r.key), text(r.value), r.timestamp]));
+            records.push(json!([bytes_to_json(r.key), bytes_to_json(r.value), r.timestamp]));
         });
         let request = GroupRequest::FetchOffsets {
             identity: None,

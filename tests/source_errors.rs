@@ -64,7 +64,7 @@ fn a_repartition_topic_keeps_the_handler_of_its_only_source() {
 }
 
 #[test]
-fn a_source_can_fail_where_the_application_continues() {
+fn strict_source_handler_overrides_a_lenient_application_handler() {
     let builder = StreamsBuilder::new();
     let strict = |context: &ErrorContext<'_>, _: &ProcessError| match context.source_value {
         Some(b"harmless") => Response::Continue,
@@ -86,7 +86,7 @@ fn a_source_can_fail_where_the_application_continues() {
 }
 
 #[test]
-fn the_handler_of_a_second_stream_of_a_topic_is_not_ignored() {
+fn handler_on_the_second_stream_of_a_topic_is_a_build_error() {
     let builder = StreamsBuilder::new();
     parse(&builder.stream("clicks"));
     parse(&builder.stream(lenient(Consumed::topic("clicks"))));

@@ -208,7 +208,7 @@ fn a_corrupt_rule_is_one_dead_letter_for_all_instances_and_restarts() {
 }
 
 /// Checks that each payment was joined with the rule in force at its time. Returns the number of distinct results.
-fn check(run: &Run, is_exact: bool) -> usize {
+fn check(run: &Run, is_eos: bool) -> usize {
     let parse = |bytes: &Option<Vec<u8>>| json::<Rule>().deserialize(bytes.as_deref()?).ok();
     let version = |r: &millstream::testing::SeenRecord| {
         parse(&r.value).map(|(limit, from)| (from.max(r.timestamp + LEAD_MS), limit))
@@ -227,7 +227,7 @@ fn check(run: &Run, is_exact: bool) -> usize {
         used.insert(expected);
     }
     let (decided, paid) = (run.records("out").len(), run.records("payments").len());
-    assert!(decided == paid || (decided > paid && !is_exact), "seed {}", run.seed());
+    assert!(decided == paid || (decided > paid && !is_eos), "seed {}", run.seed());
     let corrupt = run.records("rules").iter().filter(|r| parse(&r.value).is_none());
     let letters = run.records("bad-rules");
     corrupt.for_each(|rule| assert!(letters.iter().any(|letter| letter.value == rule.value)));
@@ -240,8 +240,8 @@ fn with_faults_each_record_is_joined_with_the_version_of_its_time() {
     let seeds = std::env::var("SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
     let mut versions = 0;
     for seed in 0..seeds {
-        let is_exact = seed % 4 != 3;
-        let config = match is_exact {
+        let is_eos = seed % 4 != 3;
+        let config = match is_eos {
             true => exactly_once(),
             false => StreamsConfig::new("app")
                 .read_committed(true)
@@ -275,7 +275,7 @@ fn with_faults_each_record_is_joined_with_the_version_of_its_time() {
             .records("rules", StringSerde, StringSerde, (0..20).map(rule))
             .records("payments", I64Serde, I64Serde, (0..100).map(|n| (n, n)));
         let run = simulator.run(seed).unwrap_or_else(|failure| panic!("{failure}"));
-        versions += check(&run, is_exact);
+        versions += check(&run, is_eos);
     }
     assert!(versions as u64 > 2 * seeds);
 }

@@ -39,8 +39,8 @@ impl<T> Keyed<T> {
             return Ok(last);
         }
         let hash = hash_of(key);
-        let is_it = |position: &u32| is_same(key_at(&self.values, *position), key);
-        let found = *self.positions.find(hash, is_it).ok_or(hash)? as usize;
+        let is_match = |position: &u32| is_same(key_at(&self.values, *position), key);
+        let found = *self.positions.find(hash, is_match).ok_or(hash)? as usize;
         self.last.set(found);
         Ok(found)
     }

@@ -69,13 +69,13 @@ pub(crate) fn page<'m, R, I: Iterator<Item = (&'m [u8], R)>>(
             last_key: last,
         } = (sources.database)(current)?;
         let max_rows = max_rows.max(base.len());
-        let known = match (last.as_deref(), reverse) {
+        let covered_range = match (last.as_deref(), reverse) {
             (None, _) => current,
             (Some(last), false) => (current.0, Bound::Included(last)),
             (Some(last), true) => (Bound::Included(last), current.1),
         };
         let mut rows = Vec::with_capacity(base.len());
-        let mut newer = (sources.newer)(known);
+        let mut newer = (sources.newer)(covered_range);
         let mut next = newer.next();
         let mut base = base.into_iter().peekable();
         while rows.len() < max_rows {

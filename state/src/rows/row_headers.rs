@@ -17,13 +17,13 @@ pub(crate) fn put_part(out: &mut Vec<u8>, part: Option<&[u8]>) {
 
 /// Prepends encoded headers to a value, forming a row for a store with headers.
 pub fn keep_headers(headers: &Headers, value: &mut Vec<u8>) {
-    let mut kept = Vec::new();
+    let mut encoded_headers = Vec::new();
     headers.for_each(|name, value| {
-        put_part(&mut kept, Some(name.as_bytes()));
-        put_part(&mut kept, value);
+        put_part(&mut encoded_headers, Some(name.as_bytes()));
+        put_part(&mut encoded_headers, value);
     });
-    let mut front = Vec::with_capacity(4 + kept.len());
-    put_part(&mut front, Some(&kept));
+    let mut front = Vec::with_capacity(4 + encoded_headers.len());
+    put_part(&mut front, Some(&encoded_headers));
     value.splice(..0, front);
 }
 
@@ -43,11 +43,11 @@ pub(crate) fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
 /// Splits a row into headers and value. Returns `None` if it is malformed.
 pub(crate) fn split_headers(row: &[u8]) -> Option<(Headers, &[u8])> {
     let mut value = row;
-    let mut kept = take_part(&mut value)??;
+    let mut encoded_headers = take_part(&mut value)??;
     let headers = Headers::new();
-    while !kept.is_empty() {
-        let name = take_part(&mut kept)??;
-        headers.add(std::str::from_utf8(name).ok()?, take_part(&mut kept)?);
+    while !encoded_headers.is_empty() {
+        let name = take_part(&mut encoded_headers)??;
+        headers.add(std::str::from_utf8(name).ok()?, take_part(&mut encoded_headers)?);
     }
     Some((headers, value))
 }

@@ -2,7 +2,7 @@
 
 /// The offsets in `RowList::bytes` at which a row's key and value end.
 #[derive(Debug)]
-struct Ends {
+struct RowEndOffsets {
     key: usize,
     value: usize,
 }
@@ -11,7 +11,7 @@ struct Ends {
 #[derive(Debug, Default)]
 pub struct RowList {
     bytes: Vec<u8>,
-    rows: Vec<Ends>,
+    rows: Vec<RowEndOffsets>,
 }
 
 impl RowList {
@@ -25,7 +25,7 @@ impl RowList {
         let key = self.bytes.len();
         self.bytes.extend_from_slice(value);
         let value = self.bytes.len();
-        self.rows.push(Ends { key, value });
+        self.rows.push(RowEndOffsets { key, value });
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -46,11 +46,11 @@ impl Segments {
 
     /// Returns the window start or the session end in a changelog key, or `None` if the key is too short.
     pub(crate) fn time_of(&self, key: &[u8]) -> Option<i64> {
-        let behind = match self.time_at {
+        let bytes_after_time = match self.time_at {
             TimestampPosition::WindowStart => 4,
             TimestampPosition::SessionEnd => 8,
         };
-        let time = key.get(..key.len().checked_sub(behind)?)?.last_chunk::<8>()?;
+        let time = key.get(..key.len().checked_sub(bytes_after_time)?)?.last_chunk::<8>()?;
         Some(i64::from_be_bytes(*time))
     }
 

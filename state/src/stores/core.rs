@@ -62,7 +62,7 @@ pub type Refresh<'a> = &'a mut dyn FnMut(&[u8], &RecordContext, &mut Vec<u8>) ->
 pub(crate) type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<()>;
 
 /// The structure that holds a store's rows instead of `Core::table`, if the store has a special access pattern.
-enum Specialized {
+enum SpecializedRows {
     /// The store uses the general-purpose table.
     No,
     AppendOnly(RefCell<AppendOnlyRows>),
@@ -74,15 +74,15 @@ enum Specialized {
 macro_rules! rows {
     ($core:expr, |$rows:ident| $use:expr) => {
         match &$core.specialized {
-            Specialized::No => {
+            SpecializedRows::No => {
                 let $rows = &mut *$core.table.borrow_mut();
                 $use
             }
-            Specialized::AppendOnly(rows) => {
+            SpecializedRows::AppendOnly(rows) => {
                 let $rows = &mut *rows.borrow_mut();
                 $use
             }
-            Specialized::TimeOrdered(rows) => {
+            SpecializedRows::TimeOrdered(rows) => {
                 let $rows = &mut *rows.borrow_mut();
                 $use
             }
@@ -106,7 +106,7 @@ pub(crate) struct Core {
     /// The rows of a store with random reads and updates. Only such a store has a record cache.
     pub(crate) table: RefCell<Table>,
     /// The rows of an append-only or time-ordered store. The macro [`rows`] selects between this field and `table`.
-    specialized: Specialized,
+    specialized: SpecializedRows,
     /// The highest timestamp written. Retention is measured from it.
     max_timestamp_ms: Cell<i64>,
     /// Rows below this key have expired.
@@ -163,11 +163,11 @@ impl Core {
         let (timestamped, suffix_bytes) = (spec.kind.is_timestamped(), suffix_bytes(&spec.kind));
         let table = Table::new(family, timestamped, suffix_bytes, clean_budget_bytes);
         let specialized = match append_only_rows {
-            Some(rows) => Specialized::AppendOnly(RefCell::new(rows)),
+            Some(rows) => SpecializedRows::AppendOnly(RefCell::new(rows)),
             None if !cached && TimeOrderedRows::applies_to(&spec.kind) => {
-                Specialized::TimeOrdered(RefCell::new(TimeOrderedRows::new(family, clean_budget_bytes)))
+                SpecializedRows::TimeOrdered(RefCell::new(TimeOrderedRows::new(family, clean_budget_bytes)))
             }
-            None => Specialized::No,
+            None => SpecializedRows::No,
         };
         let core = Self {
             row_sequence: Cell::new(sequence),
@@ -216,7 +216,7 @@ impl Core {
     /// Makes this a read-only view of rows that are written elsewhere.
     pub(crate) fn into_read_only(mut self) -> Self {
         self.table.borrow_mut().set_unstored_from(None);
-        self.specialized = Specialized::No;
+        self.specialized = SpecializedRows::No;
         self.read_only = true;
         self
     }
@@ -274,7 +274,7 @@ impl Core {
 
     /// Writes a row, bypassing the record cache.
     pub(crate) fn put(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<()> {
-        if let Specialized::AppendOnly(rows) = &self.specialized
+        if let SpecializedRows::AppendOnly(rows) = &self.specialized
             && !rows.borrow().is_open()
         {
             self.database
@@ -361,7 +361,7 @@ impl Core {
     pub(crate) fn set_max_timestamp_ms(&self, time: i64) -> Result<()> {
         self.max_timestamp_ms.set(time);
         match &self.specialized {
-            Specialized::AppendOnly(rows) => self
+            SpecializedRows::AppendOnly(rows) => self
                 .database
                 .with(self.index, |database| rows.borrow_mut().open_at(database, time)),
             _ => Ok(()),
@@ -370,7 +370,7 @@ impl Core {
 
     /// Prefetches the in-memory rows of the next keys, given their hashes in order. Returns `false` if unsupported.
     pub(crate) fn announce_keys(&self, hashes: impl Iterator<Item = u64>) -> bool {
-        let is_table = matches!(self.specialized, Specialized::No);
+        let is_table = matches!(self.specialized, SpecializedRows::No);
         if is_table {
             self.table.borrow_mut().announce_keys(hashes);
         }
@@ -395,7 +395,7 @@ impl Core {
     #[inline]
     pub(crate) fn get(&self, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
         // Most reads find their row in memory.
-        if matches!(self.specialized, Specialized::No) && self.watch.is_none() && self.database.is_open() {
+        if matches!(self.specialized, SpecializedRows::No) && self.watch.is_none() && self.database.is_open() {
             let held = self.table.borrow_mut().get_cached(key, out);
             return match held {
                 Ok(found) => Ok(found),
@@ -480,7 +480,7 @@ impl Core {
         headers: &Headers,
         f: impl FnOnce(Option<&[u8]>, Option<&Headers>) -> Result<T>,
     ) -> Result<T> {
-        let wanted = match (self.spec.logged_headers, value) {
+        let logs_headers = match (self.spec.logged_headers, value) {
             (LoggedHeaders::Kept, Some(row)) => {
                 let (headers, value) = split_headers(row).ok_or_else(|| self.malformed())?;
                 return f(Some(value), Some(&headers));
@@ -489,7 +489,7 @@ impl Core {
             (LoggedHeaders::OfDeletions | LoggedHeaders::Kept, _) => value.is_none(),
             (LoggedHeaders::Always, _) => true,
         };
-        f(value, wanted.then_some(headers))
+        f(value, logs_headers.then_some(headers))
     }
 
     /// Returns whether the changelog record may be too large, so that [`admit`](Self::admit) must check it.

@@ -15,7 +15,7 @@ use crate::{RecordContext, Result, StateError, StoreIndex, UpdateContext};
 /// Kafka Streams' prefix for time-ordered rows.
 const PREFIX: u8 = 0;
 const KEY_OFFSET: usize = 9;
-const NUMBER_BYTES: usize = 4;
+const SEQUENCE_BYTES: usize = 4;
 
 /// A record whose grace period has elapsed.
 pub struct Waited<'a> {
@@ -29,7 +29,7 @@ pub struct Waited<'a> {
 
 /// A lower bound for the times of the rows, or `i64::MAX` if there are none.
 #[derive(Clone, Copy)]
-struct Earliest {
+struct EarliestTime {
     time: i64,
     /// The `Core::generation` at which `time` was computed. Discarding uncommitted writes changes the generation.
     generation: u64,
@@ -38,7 +38,7 @@ struct Earliest {
 /// A buffer of records in timestamp order.
 pub struct RecordBuffer {
     core: Rc<Core>,
-    earliest: Cell<Option<Earliest>>,
+    earliest: Cell<Option<EarliestTime>>,
     /// Reused buffers for the row key and the row.
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
@@ -179,7 +179,7 @@ impl RecordBuffer {
     /// Returns the record key in the key of a row.
     #[doc(hidden)]
     pub fn key_in(row_key: &[u8]) -> Option<&[u8]> {
-        row_key.get(KEY_OFFSET..row_key.len().saturating_sub(NUMBER_BYTES))
+        row_key.get(KEY_OFFSET..row_key.len().saturating_sub(SEQUENCE_BYTES))
     }
 
     /// Returns a lower bound for the times of the records. `i64::MAX` means that the buffer is empty.
@@ -203,7 +203,7 @@ impl RecordBuffer {
     }
     fn set_earliest(&self, time: i64) {
         let generation = self.core.generation();
-        self.earliest.set(Some(Earliest { time, generation }));
+        self.earliest.set(Some(EarliestTime { time, generation }));
     }
 }
 

@@ -40,7 +40,7 @@ impl Segments {
 
     /// Flushes the record cache. A cached row advances the store's maximum timestamp only when it is flushed.
     pub(crate) fn flush(&self, core: &Core, f: Option<FlushTo<'_>>, refresh: Option<Refresh<'_>>) -> Result<u64> {
-        core.flush(f, refresh, &InSegments { segments: self, core })
+        core.flush(f, refresh, &SegmentedFlushTarget { segments: self, core })
     }
 
     /// Passes each row of a key in the time range `from..=to` to `f`, until `f` returns `false`. This method returns
@@ -90,26 +90,26 @@ impl Segments {
         Ok(true)
     }
 
-    /// Returns the rows of all keys in `from..=to`, in time order. Rows before `seen_from` count as expired. Later
+    /// Returns the rows of all keys in `from..=to`, in time order. Rows before `visible_from` count as expired. Later
     /// calls must request later times. Returns `None` if the caller must use a range scan, because the store has no
     /// time index or the record cache has rows of expired segments.
     pub(crate) fn by_time(
         &self,
         core: &Core,
         (from, to): (i64, i64),
-        seen_from: i64,
+        visible_from: i64,
     ) -> Result<Option<Vec<ScannedRow>>> {
         if !core.has_time_index() || core.is_cached() && !core.table.borrow().lingering_segments().is_empty() {
             return Ok(None);
         }
         let mut found = Vec::new();
-        for segment in self.ids_to_scan(core, from, to, seen_from) {
+        for segment in self.ids_to_scan(core, from, to, visible_from) {
             core.read(|database, table| table.rows_by_time(database, segment, (from, to), &mut found))?;
         }
-        let (seen_to, cached) = (core.max_timestamp_ms(), core.is_cached());
+        let (visible_to, cached) = (core.max_timestamp_ms(), core.is_cached());
         found.retain(|row| {
             let time = self.time_of(row.key.get(PREFIX_BYTES..).unwrap_or_default());
-            let alive = time.is_some_and(|time| (cached || time <= seen_to) && time >= seen_from);
+            let alive = time.is_some_and(|time| (cached || time <= visible_to) && time >= visible_from);
             alive || core.is_in_cache(&row.key)
         });
         Ok(Some(found))
@@ -117,7 +117,7 @@ impl Segments {
 
     /// Returns the time at which a scan should start. If the range spans more than `MAX_SCANNED_SEGMENTS`, as it can
     /// with an extended retention, this skips ahead to the first segment that has a row. Otherwise it is `from`.
-    fn skip_empty(&self, core: &Core, from: i64, readable_from: i64) -> i64 {
+    fn skip_empty_segments(&self, core: &Core, from: i64, readable_from: i64) -> i64 {
         let span_ms = core.max_timestamp_ms().saturating_sub(from.max(readable_from));
         if span_ms / MAX_SCANNED_SEGMENTS <= self.first_time(1) {
             return from;
@@ -133,7 +133,7 @@ impl Segments {
     /// Returns, in order, the segments in which a scan may find rows in `from..=to`. Even for an unbounded range the
     /// result is short, because it has only recently retained segments and the segments of cached rows.
     pub(crate) fn ids_to_scan(&self, core: &Core, from: i64, to: i64, readable_from: i64) -> VecDeque<i64> {
-        let from = self.skip_empty(core, from, readable_from);
+        let from = self.skip_empty_segments(core, from, readable_from);
         let range = |first: i64, max_timestamp_ms: i64| {
             let (first, last) = (from.max(first), to.min(max_timestamp_ms));
             (first <= last).then(|| self.id(first)..=self.id(last))
@@ -157,18 +157,18 @@ impl Segments {
 }
 
 /// Applies the retention of a window or session store to the rows that are flushed from its record cache.
-struct InSegments<'a> {
+struct SegmentedFlushTarget<'a> {
     segments: &'a Segments,
     core: &'a Core,
 }
 
-impl InSegments<'_> {
+impl SegmentedFlushTarget<'_> {
     fn time(&self, row_key: &[u8]) -> i64 {
         self.segments.time_of(self.changelog_key(row_key)).unwrap_or_default()
     }
 }
 
-impl CacheFlushTarget for InSegments<'_> {
+impl CacheFlushTarget for SegmentedFlushTarget<'_> {
     fn changelog_key<'k>(&self, row_key: &'k [u8]) -> &'k [u8] {
         row_key.get(PREFIX_BYTES..).unwrap_or_default()
     }

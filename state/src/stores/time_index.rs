@@ -67,7 +67,7 @@ struct Head {
     entries: BTreeSet<Key>,
     end: Vec<u8>,
     /// A lower bound for the times of the entries after `end`.
-    beyond: u64,
+    next_time: u64,
 }
 
 impl Head {
@@ -75,17 +75,17 @@ impl Head {
         Self {
             entries: BTreeSet::new(),
             end: Vec::new(),
-            beyond: time,
+            next_time: time,
         }
     }
 
     fn earliest(&self) -> u64 {
-        self.entries.first().map_or(self.beyond, |first| leading_time(first))
+        self.entries.first().map_or(self.next_time, |first| leading_time(first))
     }
 
     fn insert(&mut self, entry: &[u8]) {
         if entry > self.end.as_slice() {
-            self.beyond = self.beyond.min(leading_time(entry));
+            self.next_time = self.next_time.min(leading_time(entry));
             return;
         }
         self.entries.insert(entry.into());
@@ -98,14 +98,14 @@ impl Head {
     fn end_at_last(&mut self) {
         if let Some(last) = self.entries.last() {
             self.end = last.to_vec();
-            self.beyond = leading_time(last);
+            self.next_time = leading_time(last);
         }
     }
 
     fn read_next_page(&mut self, index: &Core, is_second: bool) -> Result<()> {
-        let (beyond, border) = (self.beyond.to_be_bytes(), SECOND_TIMELINE.to_be_bytes());
-        let lo = if beyond[..] > self.end[..] {
-            Bound::Included(&beyond[..])
+        let (next_time, border) = (self.next_time.to_be_bytes(), SECOND_TIMELINE.to_be_bytes());
+        let lo = if next_time[..] > self.end[..] {
+            Bound::Included(&next_time[..])
         } else {
             Bound::Excluded(&self.end[..])
         };
@@ -116,7 +116,7 @@ impl Head {
         };
         let page = index.page((lo, hi), false, PAGE_ENTRIES)?;
         self.entries = page.iter().map(|row| Key::from(&*row.key)).collect();
-        self.beyond = u64::MAX;
+        self.next_time = u64::MAX;
         self.end_at_last();
         Ok(())
     }
@@ -128,7 +128,7 @@ fn entry_bytes(entry: &[u8]) -> usize {
 
 /// Where the entries of an index are kept.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kept {
+enum EntryLocation {
     /// Nothing has been read or written yet.
     Unknown,
     /// `TimeIndex::heads` holds all entries, which use this many bytes. The index store is empty.
@@ -143,9 +143,9 @@ pub(crate) struct TimeIndex {
     /// A lower bound for the times of each timeline.
     earliest: [Cell<i64>; 2],
     entry: RefCell<Vec<u8>>,
-    kept: Cell<Kept>,
-    /// The value of `kept` when the latest commit began. That commit may still be in flight.
-    kept_at_commit: Cell<Kept>,
+    location: Cell<EntryLocation>,
+    /// The value of `location` when the latest commit began. That commit may still be in flight.
+    location_at_commit: Cell<EntryLocation>,
 }
 
 impl TimeIndex {
@@ -156,8 +156,8 @@ impl TimeIndex {
             heads,
             earliest: Default::default(),
             entry: RefCell::default(),
-            kept: Cell::new(Kept::Unknown),
-            kept_at_commit: Cell::new(Kept::Unknown),
+            location: Cell::new(EntryLocation::Unknown),
+            location_at_commit: Cell::new(EntryLocation::Unknown),
         }
     }
 
@@ -165,25 +165,29 @@ impl TimeIndex {
     pub(crate) fn reset(&self) {
         self.heads.replace([0, SECOND_TIMELINE].map(Head::starting_at));
         self.earliest.iter().for_each(|time| time.set(0));
-        self.kept.set(Kept::Unknown);
+        self.location.set(EntryLocation::Unknown);
         self.committed();
     }
 
     /// Called after the uncommitted writes were written to the database, or set aside for a commit that is in flight.
     pub(crate) fn committed(&self) {
-        self.kept_at_commit.set(self.kept.get());
+        self.location_at_commit.set(self.location.get());
     }
 
     /// Returns whether the index store will have all entries after a commit. With `with_overlay`, the commit includes
     /// all uncommitted writes. Otherwise it includes only the writes up to the last call of `committed`.
     pub(crate) fn is_stored(&self, with_overlay: bool) -> bool {
-        let kept = if with_overlay { &self.kept } else { &self.kept_at_commit };
-        !matches!(kept.get(), Kept::InMemory(_))
+        let location = if with_overlay {
+            &self.location
+        } else {
+            &self.location_at_commit
+        };
+        !matches!(location.get(), EntryLocation::InMemory(_))
     }
 
     /// Before the first use, moves the entries into memory if they fit. Returns whether this was the first use.
     fn load(&self) -> Result<bool> {
-        if self.kept.get() != Kept::Unknown {
+        if self.location.get() != EntryLocation::Unknown {
             return Ok(false);
         }
         if self.core.database.checkpoint(self.core.index) == Some(NOT_STORED) {
@@ -199,7 +203,7 @@ impl TimeIndex {
             bytes += page.iter().map(|row| entry_bytes(&row.key)).sum::<usize>();
             entries.extend(page.iter().map(|row| Key::from(&*row.key)));
         }
-        self.kept.set(Kept::InStore);
+        self.location.set(EntryLocation::InStore);
         Ok(true)
     }
 
@@ -209,9 +213,9 @@ impl TimeIndex {
             .into_iter()
             .partition(|entry| leading_time(entry) >= SECOND_TIMELINE);
         for (is_second, entries) in [(false, first), (true, second)] {
-            self.with_head(is_second, |head| (head.entries, head.beyond) = (entries, u64::MAX));
+            self.with_head(is_second, |head| (head.entries, head.next_time) = (entries, u64::MAX));
         }
-        self.kept.set(Kept::InMemory(bytes));
+        self.location.set(EntryLocation::InMemory(bytes));
         Ok(())
     }
 
@@ -222,7 +226,7 @@ impl TimeIndex {
             entries.try_for_each(|entry| self.core.put(entry, Some(&[]), -1))?;
             *head = Head::starting_at(head.earliest());
         }
-        self.kept.set(Kept::InStore);
+        self.location.set(EntryLocation::InStore);
         Ok(())
     }
 
@@ -261,22 +265,24 @@ impl TimeIndex {
 
     fn remove(&self, entry: &[u8], is_second: bool) -> Result<()> {
         let was_there = self.with_head(is_second, |head| head.entries.remove(entry));
-        match self.kept.get() {
-            Kept::InMemory(bytes) if was_there => self.kept.set(Kept::InMemory(bytes - entry_bytes(entry))),
-            Kept::InMemory(_) => {}
+        match self.location.get() {
+            EntryLocation::InMemory(bytes) if was_there => {
+                self.location.set(EntryLocation::InMemory(bytes - entry_bytes(entry)))
+            }
+            EntryLocation::InMemory(_) => {}
             _ => self.core.put(entry, None, -1)?,
         }
         Ok(())
     }
 
     fn insert(&self, entry: &[u8], is_second: bool) -> Result<()> {
-        let Kept::InMemory(mut bytes) = self.kept.get() else {
+        let EntryLocation::InMemory(mut bytes) = self.location.get() else {
             self.with_head(is_second, |head| head.insert(entry));
             return self.core.put(entry, Some(&[]), -1);
         };
         if self.with_head(is_second, |head| head.entries.insert(entry.into())) {
             bytes += entry_bytes(entry);
-            self.kept.set(Kept::InMemory(bytes));
+            self.location.set(EntryLocation::InMemory(bytes));
         }
         if bytes > self.core.clean_budget_bytes() {
             self.spill()?;
@@ -314,7 +320,7 @@ impl KeyValueStore {
         };
         index.load()?;
         index.with_head(is_second, |head| {
-            if head.entries.is_empty() && head.beyond < u64::MAX {
+            if head.entries.is_empty() && head.next_time < u64::MAX {
                 head.read_next_page(&index.core, is_second)?;
             }
             Ok(!head.entries.is_empty())
@@ -334,7 +340,7 @@ impl KeyValueStore {
         if index.load()? {
             return Ok(false);
         }
-        let filed_at = index.with_head(is_second, |head| {
+        let entry_time = index.with_head(is_second, |head| {
             let Some(first) = head.entries.first() else {
                 return head.read_next_page(&index.core, is_second).map(|()| None);
             };
@@ -342,10 +348,10 @@ impl KeyValueStore {
             key.extend_from_slice(first.get(8..).unwrap_or_default());
             Ok(Some(leading_time(first)))
         })?;
-        let Some(filed_at) = filed_at else { return Ok(false) };
+        let Some(entry_time) = entry_time else { return Ok(false) };
         match self.core.time_of(key)? {
-            Some(time) if time == filed_at => Ok(true),
-            time => index.move_entry(key, Some(filed_at), time).map(|()| false),
+            Some(time) if time == entry_time => Ok(true),
+            time => index.move_entry(key, Some(entry_time), time).map(|()| false),
         }
     }
 

@@ -551,7 +551,7 @@ impl SegmentScans {
                 if single {
                     Bound::Included(end.into())
                 } else {
-                    open_end(&prefix, hi, end)
+                    multi_key_upper_bound(&prefix, hi, end)
                 }
             }
             None => Bound::Excluded((segment + 1).to_be_bytes()[..].into()),
@@ -562,7 +562,7 @@ impl SegmentScans {
 
 /// Returns the upper bound of a scan over several keys. This is the larger of two bounds: `end`, which Kafka Streams
 /// uses, and the key `hi` followed by the highest possible suffix.
-fn open_end(prefix: &[u8], hi: &[u8], end: Vec<u8>) -> Bound<Rc<[u8]>> {
+fn multi_key_upper_bound(prefix: &[u8], hi: &[u8], end: Vec<u8>) -> Bound<Rc<[u8]>> {
     let mut plain = [prefix, hi].concat();
     plain.resize(plain.len() + 16, u8::MAX);
     Bound::Included(plain.max(end).into())

@@ -11,7 +11,7 @@ const WRITE_INTERVAL_MS: u64 = 60_000;
 
 /// Returns whether the time has changed by at least `WRITE_INTERVAL_MS`, in either direction, because a clock can be
 /// set back.
-fn has_moved(before_ms: Option<i64>, at_ms: i64) -> bool {
+fn needs_rewrite(before_ms: Option<i64>, at_ms: i64) -> bool {
     before_ms.is_none_or(|before| before.abs_diff(at_ms) >= WRITE_INTERVAL_MS)
 }
 
@@ -26,8 +26,8 @@ impl TaskDatabase {
     }
 
     fn stored_complete_time_ms(&self) -> Result<Option<i64>> {
-        let noted = self.note(METADATA_KEY)?.and_then(|value| value.try_into().ok());
-        Ok(noted.map(i64::from_be_bytes))
+        let stored_time = self.note(METADATA_KEY)?.and_then(|value| value.try_into().ok());
+        Ok(stored_time.map(i64::from_be_bytes))
     }
 
     /// Records that the state was complete at `at_ms`. Writes nothing if the stored time differs by less than a minute.
@@ -35,7 +35,7 @@ impl TaskDatabase {
     /// # Errors
     /// Fails on a database error.
     pub fn set_whole_at_ms(&mut self, at_ms: i64) -> Result<()> {
-        if !has_moved(self.stored_complete_time_ms()?, at_ms) {
+        if !needs_rewrite(self.stored_complete_time_ms()?, at_ms) {
             return Ok(());
         }
         self.write_note(METADATA_KEY, &at_ms.to_be_bytes())
@@ -46,7 +46,7 @@ impl TaskState {
     /// Records that the state of the next commit is complete at `at_ms`. Returns whether that commit will store the
     /// time, which happens about once a minute.
     pub fn is_whole_at_ms(&self, at_ms: i64) -> bool {
-        let changed = has_moved(self.last_complete_time().get(), at_ms);
+        let changed = needs_rewrite(self.last_complete_time().get(), at_ms);
         if changed {
             self.last_complete_time().set(Some(at_ms));
             self.note(METADATA_KEY, &at_ms.to_be_bytes());
@@ -67,7 +67,7 @@ mod tests {
         let mut database = engine.open_task("0_0", &[]).unwrap();
         assert_eq!(database.whole_at_ms().unwrap(), None);
         // In the last case, the clock was set back.
-        for (at_ms, noted) in [
+        for (at_ms, stored_time) in [
             (1_000_000, 1_000_000),
             (1_059_999, 1_000_000),
             (1_060_000, 1_060_000),
@@ -77,7 +77,7 @@ mod tests {
             state.is_whole_at_ms(at_ms);
             state.commit(&[]).unwrap();
             database = state.into_database().unwrap();
-            assert_eq!(database.whole_at_ms().unwrap(), Some(noted));
+            assert_eq!(database.whole_at_ms().unwrap(), Some(stored_time));
         }
     }
 }

@@ -11,10 +11,10 @@ const HEAD_BYTES: usize = 2 * size_of::<u32>();
 /// The value length that marks a deletion.
 pub(super) const DELETED: u32 = u32::MAX;
 /// The memory that a row needs for sorting.
-const PLACE_BYTES: usize = size_of::<Place>();
+const SORT_ENTRY_BYTES: usize = size_of::<SortEntry>();
 
 /// A row's sort entry: eight bytes of its key, from after the common prefix, and the row's offset in `Load::bytes`.
-type Place = (u64, usize);
+type SortEntry = (u64, usize);
 
 /// The rows of one store in changelog order.
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl Load {
 
     /// Returns the memory used until the rows are written.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes.len() + self.rows * PLACE_BYTES
+        self.bytes.len() + self.rows * SORT_ENTRY_BYTES
     }
 
     /// Adds a row whose value is the concatenation of `prefix` and `value`, or a deletion if `value` is `None`.
@@ -90,38 +90,38 @@ impl Load {
 
     /// Finds the last row of each key, in key order.
     pub(crate) fn newest(&self) -> NewestRows<'_> {
-        let mut places: Vec<Place> = Vec::with_capacity(self.rows);
+        let mut entries: Vec<SortEntry> = Vec::with_capacity(self.rows);
         let mut at = 0;
         while let Some((key, value)) = self.lengths(at) {
             let rest = self.key(at).get(self.common_prefix_bytes..).unwrap_or_default();
-            places.push((left_aligned(rest), at));
+            entries.push((left_aligned(rest), at));
             at += HEAD_BYTES + key + value.unwrap_or(0);
         }
-        places.sort_unstable_by(|(a, first), (b, second)| {
+        entries.sort_unstable_by(|(a, first), (b, second)| {
             let by_key = a.cmp(b).then_with(|| self.key(*first).cmp(self.key(*second)));
             by_key.then(first.cmp(second))
         });
-        places.dedup_by(|later, earlier| {
+        entries.dedup_by(|later, earlier| {
             let replaces = later.0 == earlier.0 && self.key(later.1) == self.key(earlier.1);
             if replaces {
                 earlier.1 = later.1;
             }
             replaces
         });
-        NewestRows { load: self, places }
+        NewestRows { load: self, entries }
     }
 }
 
 /// The newest row of each key.
 pub(crate) struct NewestRows<'a> {
     load: &'a Load,
-    places: Vec<Place>,
+    entries: Vec<SortEntry>,
 }
 
 impl NewestRows<'_> {
     /// Iterates over the distinct keys in order, each with its value or `None` for a deletion.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        self.places.iter().map(|(_, at)| self.load.row(*at))
+        self.entries.iter().map(|(_, at)| self.load.row(*at))
     }
 
     pub(super) fn write_to(&self, take: RowSink<'_>) -> crate::Result<()> {
@@ -130,7 +130,7 @@ impl NewestRows<'_> {
 
     /// Like `iter`, but yields each row in encoded form: lengths, key and value.
     pub(super) fn encoded(&self) -> impl Iterator<Item = &[u8]> {
-        self.places.iter().filter_map(|(_, at)| {
+        self.entries.iter().filter_map(|(_, at)| {
             let (key, value) = self.load.lengths(*at)?;
             self.load.bytes.get(*at..at + HEAD_BYTES + key + value.unwrap_or(0))
         })
@@ -138,7 +138,7 @@ impl NewestRows<'_> {
 
     /// Returns whether later rows have replaced more than 3/4 of the rows. If so, `compact` frees enough memory.
     pub(crate) fn is_mostly_replaced(&self) -> bool {
-        self.places.len() < self.load.rows / 4
+        self.entries.len() < self.load.rows / 4
     }
 
     /// Returns a copy without the replaced rows.

@@ -83,7 +83,7 @@ impl Runs {
         let file = File::open(&self.path).map_err(failed)?;
         let (mut readers, mut heads) = (Vec::new(), BinaryHeap::new());
         for (age, run) in self.runs.iter().rev().enumerate() {
-            let mut reader = BufReader::with_capacity(BUFFER_BYTES, Section(&file, run.clone()));
+            let mut reader = BufReader::with_capacity(BUFFER_BYTES, RunReader(&file, run.clone()));
             let mut head = Head {
                 key: Vec::new(),
                 age,
@@ -147,9 +147,9 @@ impl Head {
 }
 
 /// Reads the remaining byte range of one run. The read fails if the file ends before the end of that range.
-struct Section<'a>(&'a File, Range<u64>);
+struct RunReader<'a>(&'a File, Range<u64>);
 
-impl Read for Section<'_> {
+impl Read for RunReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let Self(file, rest) = self;
         let count = (rest.end - rest.start).min(buffer.len() as u64);

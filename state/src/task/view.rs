@@ -157,11 +157,11 @@ impl CommittedView {
             let (rows, disk_bytes) = self.shared.with(which, |database| {
                 // RocksDB's estimate subtracts two rows for each deletion, so a store that deletes often seems to be
                 // empty. If the estimate is small, count the rows instead.
-                const COUNTED: usize = 100;
+                const MAX_COUNTED_ROWS: usize = 100;
                 let mut rows = database.approximate_count(family)?;
-                if spec.is_on_disk() && rows < COUNTED as u64 {
+                if spec.is_on_disk() && rows < MAX_COUNTED_ROWS as u64 {
                     let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
-                    rows = database.page(family, all, false, COUNTED)?.len() as u64;
+                    rows = database.page(family, all, false, MAX_COUNTED_ROWS)?.len() as u64;
                 }
                 Ok((rows, database.disk_bytes(family)?))
             })?;

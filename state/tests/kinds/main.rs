@@ -80,7 +80,7 @@ trait Kind: Copy {
     fn flush(&self, _state: &TaskState, _model: &mut Self::Model) {}
 }
 
-struct Pair<K: Kind> {
+struct StoreAndModel<K: Kind> {
     kind: K,
     engine: StateEngine,
     /// Whether `Step::Reopen` closes and reopens the database files. Otherwise it only creates a new `TaskState`.
@@ -95,7 +95,7 @@ struct Pair<K: Kind> {
     now: i64,
 }
 
-impl<K: Kind> Pair<K> {
+impl<K: Kind> StoreAndModel<K> {
     fn new(kind: K, engine: StateEngine, on_disk: bool) -> Self {
         let database = engine.open_task("0_0", &[kind.spec()]).unwrap();
         let mut pair = Self {
@@ -215,7 +215,7 @@ impl<K: Kind> Pair<K> {
 }
 
 fn check<K: Kind>(kind: K, engine: StateEngine, on_disk: bool, steps: &[Step]) {
-    let mut pair = Pair::new(kind, engine, on_disk);
+    let mut pair = StoreAndModel::new(kind, engine, on_disk);
     let end = [Step::Commit, Step::Reopen, Step::Restore];
     steps.iter().chain(&end).for_each(|step| pair.apply(step));
 }

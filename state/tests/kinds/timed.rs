@@ -23,7 +23,7 @@ pub(crate) struct Model {
     /// The rows in the record cache, including flushed ones.
     cache: BTreeMap<Row, Option<Vec<u8>>>,
     /// The unflushed rows, least recently updated first.
-    waiting: Vec<Row>,
+    unflushed_rows: Vec<Row>,
 }
 
 impl Default for Model {
@@ -33,7 +33,7 @@ impl Default for Model {
             observed: -1,
             scale: 1,
             cache: BTreeMap::new(),
-            waiting: Vec::new(),
+            unflushed_rows: Vec::new(),
         }
     }
 }
@@ -51,9 +51,9 @@ impl Model {
     }
 
     /// Returns the model of a restored store. Its observed time comes from the changelog, which lacks rows that were
-    /// created and deleted in the cache. `behind` is the number of bytes that follow the time in a changelog key.
-    fn restored(&self, records: &[Logged], behind: usize) -> Self {
-        let time = |key: &[u8]| *key[..key.len() - behind].last_chunk::<8>().unwrap();
+    /// created and deleted in the cache. `bytes_after_time` describes the changelog keys.
+    fn restored(&self, records: &[Logged], bytes_after_time: usize) -> Self {
+        let time = |key: &[u8]| *key[..key.len() - bytes_after_time].last_chunk::<8>().unwrap();
         let times = records.iter().map(|(key, ..)| i64::from_be_bytes(time(key)));
         Self {
             rows: self.rows.clone(),
@@ -64,7 +64,7 @@ impl Model {
     }
 
     /// Applies a put to the model, and checks `kept`, the result of the store's put.
-    fn follow_put(&mut self, kept: bool, row: Row, value: Option<&[u8]>, caching: bool, duplicates: bool) {
+    fn apply_and_check_put(&mut self, kept: bool, row: Row, value: Option<&[u8]>, caching: bool, duplicates: bool) {
         if caching {
             assert!(kept);
             self.put_cached(row, value);
@@ -78,18 +78,18 @@ impl Model {
 
     /// Writes to the record cache. The update reaches `rows` only when the cache is flushed.
     fn put_cached(&mut self, row: Row, value: Option<&[u8]>) {
-        self.waiting.retain(|other| *other != row);
-        self.waiting.push(row.clone());
+        self.unflushed_rows.retain(|other| *other != row);
+        self.unflushed_rows.push(row.clone());
         self.cache.insert(row, value.map(<[u8]>::to_vec));
     }
 
     /// Flushes the cache and returns the number of expired rows.
     fn flush(&mut self) -> u64 {
         let mut expired = 0;
-        for row in std::mem::take(&mut self.waiting) {
+        for row in std::mem::take(&mut self.unflushed_rows) {
             let value = self.cache[&row].clone();
-            let shown = self.rows.contains_key(&row) && row.1 >= self.readable_from();
-            if value.is_some() || shown {
+            let is_visible = self.rows.contains_key(&row) && row.1 >= self.readable_from();
+            if value.is_some() || is_visible {
                 if self.observe(row.1) {
                     self.put(row.clone(), value.as_deref(), false);
                 } else {
@@ -105,7 +105,7 @@ impl Model {
 
     fn forget_cache(&mut self) {
         self.cache.clear();
-        self.waiting.clear();
+        self.unflushed_rows.clear();
     }
 
     fn put(&mut self, row: Row, value: Option<&[u8]>, duplicates: bool) {
@@ -177,7 +177,7 @@ impl Kind for Windows {
             assert!(put);
             return;
         }
-        model.follow_put(put, (key.to_vec(), time, 0), value, self.caching, self.duplicates);
+        model.apply_and_check_put(put, (key.to_vec(), time, 0), value, self.caching, self.duplicates);
     }
 
     fn read(&self, state: &TaskState, model: &mut Model, key: &[u8], time: i64, reverse: bool) {
@@ -250,7 +250,7 @@ impl Kind for Sessions {
         let start = (time - time % 10).max(0);
         let store = state.session("sessions").unwrap();
         let put = store.put(key, start, time, value, &context(time)).unwrap();
-        model.follow_put(put, (key.to_vec(), time, start), value, self.caching, false);
+        model.apply_and_check_put(put, (key.to_vec(), time, start), value, self.caching, false);
     }
 
     fn read(&self, state: &TaskState, model: &mut Model, key: &[u8], time: i64, reverse: bool) {

@@ -39,8 +39,8 @@ fn write_and_die(dir: &Path, last: i64) -> ! {
 
 #[test]
 fn only_committed_rows_survive_a_crash() {
-    if let Ok(order) = std::env::var(CHILD) {
-        let (last, dir) = order.split_once(' ').unwrap();
+    if let Ok(child_arguments) = std::env::var(CHILD) {
+        let (last, dir) = child_arguments.split_once(' ').unwrap();
         write_and_die(Path::new(dir), last.parse().unwrap());
     }
     let dir = tempfile::tempdir().unwrap();

@@ -26,7 +26,7 @@ fn engine(dir: &Path) -> StateEngine {
     StateEngine::rocksdb(dir, "app", 1 << 20).unwrap()
 }
 
-fn inside<R>(step: u32, f: impl FnOnce() -> R) -> R {
+fn run_step<R>(step: u32, f: impl FnOnce() -> R) -> R {
     PHASE.store(step, Ordering::SeqCst);
     let result = f();
     PHASE.store(OUTSIDE, Ordering::SeqCst);
@@ -34,7 +34,7 @@ fn inside<R>(step: u32, f: impl FnOnce() -> R) -> R {
 }
 
 /// Spawns a thread that aborts the process once the step runs longer than `after`. The first two executions may finish.
-fn die_inside(step: u32, after: Duration) {
+fn abort_during_step(step: u32, after: Duration) {
     std::thread::spawn(move || {
         let mut entered = 0;
         loop {
@@ -57,7 +57,7 @@ fn die_inside(step: u32, after: Duration) {
 }
 
 /// Round n writes n to every key and commits offset n.
-fn work(dir: &Path, wiping: bool) -> ! {
+fn write_forever(dir: &Path, wiping: bool) -> ! {
     let engine = engine(dir);
     loop {
         let database = engine.open_task("0_0", &[key_value()]).unwrap();
@@ -72,23 +72,23 @@ fn work(dir: &Path, wiping: bool) -> ! {
                     .put(&key.to_be_bytes(), Some(&value), round, &context(round))
                     .unwrap();
             }
-            inside(COMMIT, || state.commit(&[(STORE, round)])).unwrap();
-            inside(FLUSH, || state.flush()).unwrap();
+            run_step(COMMIT, || state.commit(&[(STORE, round)])).unwrap();
+            run_step(FLUSH, || state.flush()).unwrap();
             drop(store);
             database = state.into_database();
         }
         if wiping {
-            inside(WIPE, || database.as_mut().unwrap().wipe(STORE)).unwrap();
+            run_step(WIPE, || database.as_mut().unwrap().wipe(STORE)).unwrap();
         }
     }
 }
 
 /// Runs one child process per delay, all on the same files, and calls `check` after each. Returns how many crashed.
 fn crashes(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) -> usize {
-    if let Ok(order) = std::env::var(CHILD) {
-        let (micros, dir) = order.split_once(' ').unwrap();
-        die_inside(step, Duration::from_micros(micros.parse().unwrap()));
-        work(Path::new(dir), step == WIPE);
+    if let Ok(child_arguments) = std::env::var(CHILD) {
+        let (micros, dir) = child_arguments.split_once(' ').unwrap();
+        abort_during_step(step, Duration::from_micros(micros.parse().unwrap()));
+        write_forever(Path::new(dir), step == WIPE);
     }
     let dir = tempfile::tempdir().unwrap();
     let this = std::env::current_exe().unwrap();

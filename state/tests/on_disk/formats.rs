@@ -13,7 +13,7 @@ use crate::support::{FullChangelog, changelog_record, context, engine, sessions,
 use millstream_state::{ChangelogRecord, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState};
 
 /// The format this version writes.
-const PRESENT: u32 = 3;
+const CURRENT_FORMAT: u32 = 3;
 
 fn specs() -> Vec<StoreSpec> {
     let versions = StoreKind::Versioned {
@@ -139,16 +139,16 @@ fn copy_task(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
-        let needed = ["CURRENT", "IDENTITY", "MANIFEST"].iter().any(|n| name.starts_with(n))
+        let is_database_file = ["CURRENT", "IDENTITY", "MANIFEST"].iter().any(|n| name.starts_with(n))
             || [".sst", ".log"].iter().any(|n| name.ends_with(n));
-        if needed {
+        if is_database_file {
             fs::copy(&path, to.join(name)).unwrap();
         }
     }
 }
 
 /// Returns the changelog and the rows that this version writes. With `MILLSTREAM_WRITE_FORMAT`, also saves them.
-fn present() -> (Vec<Line>, String) {
+fn write_current_format() -> (Vec<Line>, String) {
     let dir = tempfile::tempdir().unwrap();
     let engine = engine(dir.path());
     let (mut database, lines) = write(engine.open_task("0_0", &specs()).unwrap());
@@ -166,14 +166,14 @@ fn present() -> (Vec<Line>, String) {
 
 #[test]
 fn this_version_writes_the_present_format() {
-    let (lines, rows) = present();
-    assert_eq!(changelog_text(&lines), text(PRESENT, "changelog.txt"));
-    assert_eq!(rows, text(PRESENT, "rows.txt"));
+    let (lines, rows) = write_current_format();
+    assert_eq!(changelog_text(&lines), text(CURRENT_FORMAT, "changelog.txt"));
+    assert_eq!(rows, text(CURRENT_FORMAT, "rows.txt"));
 }
 
 #[test]
 fn databases_of_every_format_are_read() {
-    for format in 1..=PRESENT {
+    for format in 1..=CURRENT_FORMAT {
         let dir = tempfile::tempdir().unwrap();
         copy_task(&directory(format).join("0_0"), &dir.path().join("app/0_0"));
         let engine = engine(dir.path());
@@ -184,7 +184,7 @@ fn databases_of_every_format_are_read() {
 
 #[test]
 fn changelogs_of_every_format_are_restored_from() {
-    for format in 1..=PRESENT {
+    for format in 1..=CURRENT_FORMAT {
         let lines = changelog(&text(format, "changelog.txt"));
         let mut database = StateEngine::in_memory().open_task("0_0", &specs()).unwrap();
         for store in 0..specs().len() as u32 {

@@ -37,7 +37,7 @@ fn key(k: u8) -> Vec<u8> {
 
 type Rows = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
 
-struct Pair {
+struct StoreAndModel {
     engine: StateEngine,
     state: Option<TaskState>,
     live: Rows,
@@ -46,7 +46,7 @@ struct Pair {
     offset: i64,
 }
 
-impl Pair {
+impl StoreAndModel {
     fn new(engine: StateEngine) -> Self {
         let mut pair = Self {
             engine,
@@ -136,7 +136,7 @@ impl Pair {
 }
 
 fn check(engine: StateEngine, steps: &[Step]) {
-    let mut pair = Pair::new(engine);
+    let mut pair = StoreAndModel::new(engine);
     steps.iter().for_each(|step| pair.apply(step));
     pair.apply(&Step::Range(None, None, false));
 }

@@ -102,7 +102,7 @@ fn rows_beyond_small_cache_are_evicted() {
 }
 
 #[test]
-fn an_update_that_waits_in_the_cache_survives_the_eviction_of_its_row() {
+fn unflushed_update_survives_the_eviction_of_its_row() {
     let changelog = Changelog::new();
     let state = open(lru(false, true), &changelog);
     let store = state.key_value("lru").unwrap();

@@ -19,15 +19,15 @@ fn put(buffer: &RecordBuffer, key: &str, value: &str, time: i64) -> Result<bool,
 
 /// Returns the values and times of the released records.
 fn release(buffer: &RecordBuffer) -> Result<Vec<(String, i64)>, StateError> {
-    let mut left = Vec::new();
+    let mut released = Vec::new();
     buffer.release(GRACE_MS, |row| {
-        left.push((String::from_utf8_lossy(row.value).into_owned(), row.context.timestamp));
+        released.push((String::from_utf8_lossy(row.value).into_owned(), row.context.timestamp));
         Ok::<_, StateError>(())
     })?;
-    Ok(left)
+    Ok(released)
 }
 
-fn left(rows: &[(&str, i64)]) -> Vec<(String, i64)> {
+fn released(rows: &[(&str, i64)]) -> Vec<(String, i64)> {
     rows.iter().map(|(value, time)| ((*value).to_owned(), *time)).collect()
 }
 
@@ -39,9 +39,9 @@ fn records_are_released_in_time_order_after_grace() -> Result<(), StateError> {
         assert_eq!(release(&buffer)?, []);
     }
     put(&buffer, "k", "d", 30)?;
-    assert_eq!(release(&buffer)?, left(&[("a", 19), ("b1", 20), ("b2", 20)]));
+    assert_eq!(release(&buffer)?, released(&[("a", 19), ("b1", 20), ("b2", 20)]));
     put(&buffer, "k", "e", 40)?;
-    assert_eq!(release(&buffer)?, left(&[("c", 25), ("d", 30)]));
+    assert_eq!(release(&buffer)?, released(&[("c", 25), ("d", 30)]));
     assert_eq!(release(&buffer)?, []);
     Ok(())
 }
@@ -52,7 +52,7 @@ fn record_later_than_grace_is_rejected() -> Result<(), StateError> {
     assert!(put(&buffer, "k", "a", 20)?);
     assert!(!put(&buffer, "k", "late", 9)?);
     assert!(put(&buffer, "k", "just", 10)?);
-    assert_eq!(release(&buffer)?, left(&[("just", 10)]));
+    assert_eq!(release(&buffer)?, released(&[("just", 10)]));
     Ok(())
 }
 
@@ -63,7 +63,7 @@ fn record_stays_buffered_if_forwarding_fails() -> Result<(), StateError> {
     put(&buffer, "k", "b", 11)?;
     let refused = buffer.release(GRACE_MS, |_| Err(StateError::Closed));
     assert!(matches!(refused, Err(StateError::Closed)));
-    assert_eq!(release(&buffer)?, left(&[("a", 1)]));
+    assert_eq!(release(&buffer)?, released(&[("a", 1)]));
     Ok(())
 }
 
@@ -74,11 +74,11 @@ fn abort_restores_committed_records_and_time() -> Result<(), StateError> {
     put(&buffer, "k", "a", 1)?;
     state.commit(&[(StoreIndex(0), 1)])?;
     put(&buffer, "k", "b", 100)?;
-    assert_eq!(release(&buffer)?, left(&[("a", 1)]));
+    assert_eq!(release(&buffer)?, released(&[("a", 1)]));
     state.discard();
     assert!(put(&buffer, "k", "c", 5)?, "100 has not been seen");
     put(&buffer, "k", "d", 15)?;
-    assert_eq!(release(&buffer)?, left(&[("a", 1), ("c", 5)]));
+    assert_eq!(release(&buffer)?, released(&[("a", 1), ("c", 5)]));
     Ok(())
 }
 
@@ -98,7 +98,7 @@ fn restored_buffer_continues_sequence_numbers() -> Result<(), StateError> {
     assert!(!put(&restored, "k", "late", 0)?, "the time is known from the rows");
     put(&restored, "k", "d", 11)?;
     put(&restored, "k", "e", 21)?;
-    assert_eq!(release(&restored)?, left(&[("b", 11), ("c", 11), ("d", 11)]));
+    assert_eq!(release(&restored)?, released(&[("b", 11), ("c", 11), ("d", 11)]));
     let keys: Vec<_> = changelog
         .records
         .borrow()

@@ -279,7 +279,7 @@ fn cache_forwards_last_update_with_first_old_value() {
 }
 
 #[test]
-fn an_unlogged_store_whose_windows_start_at_zero_is_found_again() {
+fn window_at_time_zero_survives_reopening_an_unlogged_store() {
     let mut unlogged = windows(false);
     unlogged.logging = false;
     let state = open(unlogged, &Changelog::new(), 0);

@@ -12,27 +12,27 @@ fn open(changelog: &Rc<Changelog>) -> Result<(TaskState, Rc<SuppressBuffer>), St
 }
 
 /// An evicted update: `(key, new value, old value, record timestamp)`.
-type Left = (String, Option<String>, Option<String>, i64);
+type EvictedUpdate = (String, Option<String>, Option<String>, i64);
 
 fn text(bytes: Option<&[u8]>) -> Option<String> {
     bytes.map(|bytes| String::from_utf8_lossy(bytes).into_owned())
 }
 
 /// Evicts and returns the updates that were buffered with a time of at most `until`.
-fn evict(buffer: &SuppressBuffer, until: i64) -> Result<Vec<Left>, StateError> {
-    let mut left = Vec::new();
+fn evict(buffer: &SuppressBuffer, until: i64) -> Result<Vec<EvictedUpdate>, StateError> {
+    let mut evicted = Vec::new();
     buffer.evict_while(
         |time, _| time <= until,
         |row| {
             let key = text(Some(row.key)).unwrap_or_default();
-            left.push((key, text(row.new), text(row.old), row.context.timestamp));
+            evicted.push((key, text(row.new), text(row.old), row.context.timestamp));
             Ok::<_, StateError>(())
         },
     )?;
-    Ok(left)
+    Ok(evicted)
 }
 
-fn left(key: &str, new: Option<&str>, old: Option<&str>, timestamp: i64) -> Left {
+fn evicted(key: &str, new: Option<&str>, old: Option<&str>, timestamp: i64) -> EvictedUpdate {
     (key.into(), new.map(Into::into), old.map(Into::into), timestamp)
 }
 
@@ -46,12 +46,12 @@ fn updates_are_evicted_by_first_time_then_key() -> Result<(), StateError> {
     buffer.put(b"c", 99, None, Some(b"2"), &context(5))?;
     assert_eq!(
         evict(&buffer, 19)?,
-        [left("d", Some("4"), None, 4), left("c", None, Some("2"), 5)]
+        [evicted("d", Some("4"), None, 4), evicted("c", None, Some("2"), 5)]
     );
     assert_eq!(evict(&buffer, 19)?, []);
     assert_eq!(
         evict(&buffer, 20)?,
-        [left("a", Some("3"), None, 3), left("b", Some("1"), None, 1)]
+        [evicted("a", Some("3"), None, 3), evicted("b", Some("1"), None, 1)]
     );
     assert_eq!(buffer.totals()?, BufferTotals { records: 0, bytes: 0 });
     Ok(())
@@ -124,7 +124,7 @@ fn key_is_logged_once_per_commit_without_timestamp() -> Result<(), StateError> {
 }
 
 #[test]
-fn single_update_is_logged_like_one_of_many() -> Result<(), StateError> {
+fn logging_after_each_update_matches_logging_updates_together() -> Result<(), StateError> {
     let logged = |alone: bool| {
         let changelog = Changelog::new();
         let (_state, buffer) = open(&changelog)?;
@@ -156,12 +156,12 @@ fn single_update_is_logged_like_one_of_many() -> Result<(), StateError> {
 }
 
 #[test]
-fn a_window_that_had_another_end_before_a_restart_keeps_its_place() -> Result<(), StateError> {
+fn buffered_window_keeps_its_first_time_when_its_end_changes() -> Result<(), StateError> {
     let (_state, buffer) = open(&Changelog::new())?;
     buffer.put_at_time_of_key(b"w", 10, Some(b"1"), None, &context(1))?;
     buffer.put_at_time_of_key(b"w", 20, Some(b"2"), Some(b"1"), &context(2))?;
     assert_eq!(buffer.totals()?.records, 1);
-    assert_eq!(evict(&buffer, 10)?, [left("w", Some("2"), Some("1"), 2)]);
+    assert_eq!(evict(&buffer, 10)?, [evicted("w", Some("2"), Some("1"), 2)]);
     assert_eq!((evict(&buffer, 20)?, buffer.totals()?.bytes), (Vec::new(), 0));
     Ok(())
 }
@@ -193,9 +193,9 @@ fn buffer_is_restored_from_changelog() -> Result<(), StateError> {
     assert_eq!(
         evict(&restored, 100)?,
         [
-            left("c", None, Some("x"), 3),
-            left("a", Some("1"), Some("0"), 1),
-            left("b", Some("2"), Some("1"), 4)
+            evicted("c", None, Some("x"), 3),
+            evicted("a", Some("1"), Some("0"), 1),
+            evicted("b", Some("2"), Some("1"), 4)
         ]
     );
     Ok(())

@@ -26,7 +26,7 @@ fn put(store: &KeyValueStore, key: &[u8], time: Option<i64>) {
 }
 
 /// Removes the `count` earliest rows of a timeline from the store and the model, and asserts that they are the same.
-fn take(store: &KeyValueStore, model: &mut Model, is_second: bool, count: usize) {
+fn remove_and_compare_earliest(store: &KeyValueStore, model: &mut Model, is_second: bool, count: usize) {
     let own = model.iter().filter(|(_, time)| (**time < 0) == is_second);
     let mut expected: Vec<_> = own.map(|(key, time)| (time & i64::MAX, key.clone())).collect();
     expected.sort();
@@ -45,7 +45,7 @@ fn take(store: &KeyValueStore, model: &mut Model, is_second: bool, count: usize)
 fn assert_drains(database: TaskDatabase, mut model: Model) {
     let state = TaskState::new(database, Changelog::new(), 0);
     for is_second in [false, true] {
-        take(&state.key_value("kv").unwrap(), &mut model, is_second, usize::MAX);
+        remove_and_compare_earliest(&state.key_value("kv").unwrap(), &mut model, is_second, usize::MAX);
     }
     state.commit(&[]).unwrap();
     assert!(state.into_database().unwrap().rows(INDEX).unwrap().is_empty());
@@ -78,7 +78,7 @@ fn compare(engine: &StateEngine, spec: &StoreSpec, seed: u64) {
                 model.remove(&key);
                 model.extend(time.map(|time| (key, time)));
                 if stores == 2 && below(200) == 0 {
-                    take(&store, &mut model, below(timelines) == 1, 20);
+                    remove_and_compare_earliest(&store, &mut model, below(timelines) == 1, 20);
                 }
             }
             if below(4) == 0 {

@@ -64,9 +64,9 @@ impl Arrivals {
         row.write(&mut self.bytes);
         let (bytes, entries) = (&self.bytes, &self.entries);
         let entry_at = |position: &u32| entries.get(*position as usize);
-        let is_it = |position: &u32| entry_at(position).is_some_and(|entry| has_key(bytes, entry, (row.key, hash)));
+        let is_match = |position: &u32| entry_at(position).is_some_and(|entry| has_key(bytes, entry, (row.key, hash)));
         let hash_at = |position: &u32| entry_at(position).map_or(0, |entry| entry.hash);
-        let previous = match self.last.entry(hash, is_it, hash_at) {
+        let previous = match self.last.entry(hash, is_match, hash_at) {
             Entry::Occupied(mut last) => std::mem::replace(last.get_mut(), position),
             Entry::Vacant(free) => {
                 free.insert(position);
@@ -90,8 +90,9 @@ impl Arrivals {
         found: &mut FoundRows<'r>,
     ) {
         let entry_at = |position: u32| self.entries.get(position as usize);
-        let is_it = |position: &u32| entry_at(*position).is_some_and(|entry| has_key(&self.bytes, entry, (key, hash)));
-        let last = self.last.find(hash, is_it);
+        let is_match =
+            |position: &u32| entry_at(*position).is_some_and(|entry| has_key(&self.bytes, entry, (key, hash)));
+        let last = self.last.find(hash, is_match);
         let mut next = last.and_then(|position| entry_at(*position));
         while let Some(entry) = next.filter(|entry| entry.max_time >= lo.time()) {
             if let Some(row) = row(&self.bytes, entry).filter(|row| lo <= row.suffix && row.suffix <= hi) {

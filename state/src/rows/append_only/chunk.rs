@@ -69,14 +69,14 @@ impl ChunkFormat {
     ) {
         let prefix_bytes = key.len();
         let mut write = |chunk: &mut Chunk| {
-            let (end, value) = chunk.end_and_value();
+            let (end, value) = chunk.suffix_and_value();
             key.truncate(prefix_bytes);
             key.extend_from_slice(&end.to_bytes());
             put(key, value);
             chunk.rows = 0;
         };
         for row in rows {
-            if chunk.rows > 0 && !self.may_add(chunk, &row) {
+            if chunk.rows > 0 && !self.fits_into_chunk(chunk, &row) {
                 write(chunk);
             }
             chunk.add(&row);
@@ -86,7 +86,7 @@ impl ChunkFormat {
         }
     }
 
-    fn may_add(self, chunk: &Chunk, row: &Row<'_>) -> bool {
+    fn fits_into_chunk(self, chunk: &Chunk, row: &Row<'_>) -> bool {
         let time = row.suffix.time();
         chunk.rows < self.max_rows
             && chunk.bytes.len() + ROW_HEAD_BYTES + row.value.len() <= MAX_BYTES
@@ -131,13 +131,13 @@ pub(super) fn unpack<'v>(key: &[u8], value: &'v [u8], f: &mut dyn FnMut(TimeAndS
     let (first, mut rest) = value.split_first_chunk::<HEAD_BYTES>()?;
     let first = u64::from_be_bytes(*first);
     while !rest.is_empty() {
-        let (later, number, length);
-        (later, rest) = take_number(rest)?;
+        let (delta_ms, number, length);
+        (delta_ms, rest) = take_number(rest)?;
         (number, rest) = take_number(rest)?;
         (length, rest) = take_number(rest)?;
         let value;
         (value, rest) = rest.split_at_checked(usize::try_from(length).ok()?)?;
-        f(TimeAndSequence::new(first.checked_add(later.into())?, number), value);
+        f(TimeAndSequence::new(first.checked_add(delta_ms.into())?, number), value);
     }
     Some(())
 }
@@ -170,9 +170,9 @@ impl Chunk {
             self.first_time = time;
         }
         // The time delta and the length fit into a `u32`, because chunk spans and changelog records are bounded.
-        let later = u32::try_from(time.saturating_sub(self.first_time)).unwrap_or(u32::MAX);
+        let delta_ms = u32::try_from(time.saturating_sub(self.first_time)).unwrap_or(u32::MAX);
         let length = u32::try_from(row.value.len()).unwrap_or(u32::MAX);
-        for number in [later, row.suffix.sequence(), length] {
+        for number in [delta_ms, row.suffix.sequence(), length] {
             self.bytes.extend_from_slice(&number.to_be_bytes());
         }
         self.bytes.extend_from_slice(row.value);
@@ -180,7 +180,7 @@ impl Chunk {
         self.rows += 1;
     }
 
-    fn end_and_value(&self) -> (TimeAndSequence, &[u8]) {
+    fn suffix_and_value(&self) -> (TimeAndSequence, &[u8]) {
         if self.rows > 1 {
             return (
                 TimeAndSequence::new(self.last.time(), self.last.sequence() | CHUNK_BIT),

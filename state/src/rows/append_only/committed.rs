@@ -107,13 +107,13 @@ impl CommittedRows {
 
     /// Reads the chunks just after `end`. A chunk sorts after its rows, so it may contain rows that are before `end`.
     fn chunks_after(&self, database: &dyn Database, end: Bound<&[u8]>) -> Result<Vec<RawRow>> {
-        let (behind, end) = match end {
+        let (after_end, end) = match end {
             Bound::Unbounded => return Ok(Vec::new()),
             Bound::Included(end) => (Bound::Excluded(end), end),
             Bound::Excluded(end) => (Bound::Included(end), end),
         };
         let max_chunk_key = self.chunks.max_chunk_key(end);
-        let range = (behind, Bound::Included(&max_chunk_key[..]));
+        let range = (after_end, Bound::Included(&max_chunk_key[..]));
         if !is_valid_range(range) {
             return Ok(Vec::new());
         }

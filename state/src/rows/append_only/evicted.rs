@@ -4,7 +4,7 @@ use super::time_and_sequence::TimeAndSequence;
 
 /// The filter size per key, which gives a false positive rate of about 1 %.
 const BITS_PER_KEY: usize = 16;
-const FIRST_WORDS: usize = 8;
+const INITIAL_WORDS: usize = 8;
 
 /// A blocked Bloom filter of fixed size. All bits of a key are in one word, so a lookup costs one CPU cache miss.
 struct FilterPart {
@@ -70,7 +70,7 @@ impl Filter {
             last.add(hash);
             return;
         }
-        let words = self.parts.last().map_or(FIRST_WORDS, |last| last.words.len() * 2);
+        let words = self.parts.last().map_or(INITIAL_WORDS, |last| last.words.len() * 2);
         let mut part = FilterPart::new(words);
         part.add(hash);
         self.parts.push(part);
@@ -158,31 +158,31 @@ impl EvictedRows {
     /// usually have about as many keys.
     fn insert_filter(&mut self, index: usize, span: u64) {
         let before = index.checked_sub(1).and_then(|before| self.spans.get(before));
-        let words = before.map_or(FIRST_WORDS, |(_, filter)| filter.words());
+        let words = before.map_or(INITIAL_WORDS, |(_, filter)| filter.words());
         self.spans.insert(index, (span, Filter::new(words)));
     }
 
     /// Drops the filters of the spans that end before `time`. Those spans are no longer queried.
     pub(super) fn drop_filters_before(&mut self, time: i64) {
         let span = time.max(0).cast_unsigned() / self.span_ms;
-        let gone = self.spans.partition_point(|(other, _)| *other < span);
-        self.spans.drain(..gone);
+        let dropped_filters = self.spans.partition_point(|(other, _)| *other < span);
+        self.spans.drain(..dropped_filters);
     }
 
     /// Drops the oldest filters until the rest fit into `bytes`. A lookup in a dropped span then matches every key.
     pub(super) fn shrink(&mut self, bytes: usize) {
         let mut remaining_bytes = self.memory_bytes();
-        let mut gone = 0;
+        let mut dropped_filters = 0;
         for (span, filter) in &self.spans {
             if remaining_bytes <= bytes {
                 break;
             }
             remaining_bytes -= filter.memory_bytes();
-            gone += 1;
+            dropped_filters += 1;
             let last = (span + 1).saturating_mul(self.span_ms).saturating_sub(1);
             self.any_key_until_ms = self.any_key_until_ms.max(TimeAndSequence::last_at_time(last).time_ms());
         }
-        self.spans.drain(..gone);
+        self.spans.drain(..dropped_filters);
     }
 
     /// Returns the memory usage in bytes.
@@ -212,12 +212,12 @@ mod tests {
         assert!(!may_have(&evicted, 1, 0, u64::MAX));
         (0..100_000).for_each(|n| evicted.add(hash(n), TimeAndSequence::new(n % 4_000, 0)));
         assert!((0..100_000).all(|n| may_have(&evicted, n, n % 4_000, n % 4_000)));
-        let wrong = |from: u64, (lo, hi): (u64, u64)| {
+        let count_false_positives = |from: u64, (lo, hi): (u64, u64)| {
             let others = from..from + 100_000;
             others.filter(|n| may_have(&evicted, *n, lo, hi)).count()
         };
-        assert!(wrong(100_000, (0, 999)) < 5_000);
-        assert!(wrong(100_000, (0, 3_999)) < 15_000);
+        assert!(count_false_positives(100_000, (0, 999)) < 5_000);
+        assert!(count_false_positives(100_000, (0, 3_999)) < 15_000);
         assert!(evicted.memory_bytes() < 100_000 * 8, "{}", evicted.memory_bytes());
     }
 

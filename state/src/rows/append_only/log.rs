@@ -115,9 +115,10 @@ mod tests {
         assert_eq!(found, rows);
         assert_eq!(Row::key(&piece), Some(&b"k"[..]));
         let first = rows[0].bytes();
-        let torn = (1..piece.len()).filter(|length| *length != first);
+        let truncated_lengths = (1..piece.len()).filter(|length| *length != first);
         assert!(
-            torn.map(|length| each_row(&piece[..length], &mut |_| ()))
+            truncated_lengths
+                .map(|length| each_row(&piece[..length], &mut |_| ()))
                 .all(|read| read.is_none())
         );
     }

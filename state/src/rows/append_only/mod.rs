@@ -134,8 +134,8 @@ impl AppendOnlyRows {
     fn cache_stored_rows(&mut self, database: &dyn Database) -> Result<()> {
         let segments = self.segments();
         let mut from = Bound::Included(segments.id(self.readable_from).to_be_bytes().to_vec());
-        let mut copy = Run::new(0, Arrivals::default());
-        copy.is_cache_only = true;
+        let mut cache_run = Run::new(0, Arrivals::default());
+        cache_run.is_cache_only = true;
         let mut room = (self.clean_budget_bytes / 2).min(*RUN_BYTES.end());
         loop {
             let range = (from.as_ref().map(Vec::as_slice), Bound::Unbounded);
@@ -151,7 +151,7 @@ impl AppendOnlyRows {
                 };
                 room = rest;
                 if suffix.time_ms() >= self.readable_from {
-                    copy.push(&row);
+                    cache_run.push(&row);
                 }
             }
             match page.last_key {
@@ -160,7 +160,7 @@ impl AppendOnlyRows {
             }
         }
         // The next commit drops this run if it is empty.
-        self.runs.push(copy);
+        self.runs.push(cache_run);
         Ok(())
     }
 
@@ -176,7 +176,7 @@ impl AppendOnlyRows {
         self.max_timestamp_ms = self.max_timestamp_ms.max(suffix.time_ms());
         // Counts the row and its copy in the write batch.
         self.dirty_bytes += 2 * row.bytes();
-        if let Some(run) = self.open_run() {
+        if let Some(run) = self.run_for_new_rows() {
             run.push(&row);
         }
         if let Some(ordered) = &mut self.ordered {
@@ -185,11 +185,11 @@ impl AppendOnlyRows {
     }
 
     /// Returns the run that receives new rows. Starts a new run if the last run is full, evicted or cache-only.
-    fn open_run(&mut self) -> Option<&mut Run> {
-        let most = (self.clean_budget_bytes / RUNS_IN_MEMORY).clamp(*RUN_BYTES.start(), *RUN_BYTES.end());
+    fn run_for_new_rows(&mut self) -> Option<&mut Run> {
+        let max_run_bytes = (self.clean_budget_bytes / RUNS_IN_MEMORY).clamp(*RUN_BYTES.start(), *RUN_BYTES.end());
         let last = self.runs.last();
         let rows = last.filter(|run| !run.is_cache_only).and_then(|run| run.rows.as_ref());
-        if rows.is_none_or(|rows| rows.as_bytes().len() >= most) {
+        if rows.is_none_or(|rows| rows.as_bytes().len() >= max_run_bytes) {
             let number = last.map_or(0, |run| run.number + 1);
             let rows = rows.map(Arrivals::with_capacity_of).unwrap_or_default();
             self.runs.push(Run::new(number, rows));
@@ -200,12 +200,12 @@ impl AppendOnlyRows {
 
 /// Evicts the oldest runs until the rest fit into the budget. The runs must already be in the database.
 fn evict_to_budget(budget: usize, runs: &mut [Run], evicted: &mut EvictedRows) {
-    let mut held: usize = runs.iter().map(Run::memory_bytes).sum();
+    let mut used_bytes: usize = runs.iter().map(Run::memory_bytes).sum();
     for run in runs {
-        if held <= budget {
+        if used_bytes <= budget {
             break;
         }
-        held -= run.memory_bytes();
+        used_bytes -= run.memory_bytes();
         run.evict(evicted);
     }
 }

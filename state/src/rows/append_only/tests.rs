@@ -307,8 +307,8 @@ fn evicted_runs_are_fetched_and_stored_by_key_when_read() {
     let mut fixture = Fixture::new(&spec(10_000, true), 64 << 10);
     fill(&mut fixture, 0, 1_000);
     let in_log_only = |fixture: &Fixture| fixture.rows.runs.iter().filter(|run| run.rows.is_none()).count();
-    let waiting = in_log_only(&fixture);
-    assert!(waiting > 4);
+    let log_only_runs = in_log_only(&fixture);
+    assert!(log_only_runs > 4);
     assert_eq!(fixture.read_key("other", 0, 999), (0, 0));
     assert_eq!(
         fixture.read_key("key 7", 700, 999),
@@ -317,7 +317,7 @@ fn evicted_runs_are_fetched_and_stored_by_key_when_read() {
     );
     assert_eq!(fixture.read_key("key 7", 0, 30), (1, 1));
     assert_eq!(fixture.read_key("key 8", 0, 30), (0, 1), "it has come with the other");
-    assert_eq!(in_log_only(&fixture), waiting - 1);
+    assert_eq!(in_log_only(&fixture), log_only_runs - 1);
     fixture.commit();
     assert!(fixture.written().iter().any(|(key, _)| log::parse_key(key).is_none()));
     assert_eq!(fixture.read_key("key 7", 0, 30), (1, 1), "from its place");

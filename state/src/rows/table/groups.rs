@@ -32,7 +32,7 @@ const GROUP_BYTES: usize = size_of::<(Key, Group)>() + 12;
 
 /// A row of a group.
 #[derive(Clone, Copy)]
-struct Member {
+struct GroupRow {
     suffix: Suffix,
     /// The row's overlay position at the last lookup.
     position: u32,
@@ -41,7 +41,7 @@ struct Member {
 /// The sentinel position that means "no row".
 const NO_POSITION: u32 = u32::MAX;
 
-impl Member {
+impl GroupRow {
     fn new(suffix: Suffix, position: usize) -> Self {
         let position = u32::try_from(position).unwrap_or(NO_POSITION);
         Self { suffix, position }
@@ -64,7 +64,7 @@ struct Group {
     /// The group is complete from this suffix onwards.
     from: Suffix,
     /// The rows in suffix order, usually few. Entries before `from` are uncommitted rows, or may have been evicted.
-    rows: SmallVec<[Member; 2]>,
+    rows: SmallVec<[GroupRow; 2]>,
     /// Whether the group was read since the last call of `Groups::sweep`.
     used: bool,
 }
@@ -77,7 +77,7 @@ pub(super) struct Groups {
     known: Keyed<Group>,
     rows: usize,
     /// Whether every uncommitted row is listed in its group. To save work, listing starts at the first read of a group.
-    complete: bool,
+    lists_dirty_rows: bool,
     /// The database has no rows from this segment prefix onwards. `None` if it may have rows in any segment.
     unstored_from: Option<[u8; 8]>,
 }
@@ -113,7 +113,7 @@ impl Groups {
                 is_complete: false,
             };
         };
-        let member = place(&group.rows, &suffix, Member::suffix).ok();
+        let member = place(&group.rows, &suffix, GroupRow::suffix).ok();
         let member = member.and_then(|at| group.rows.get(at));
         LookupHints {
             position: member.map_or(NO_POSITION, |member| member.position),
@@ -123,7 +123,7 @@ impl Groups {
 
     /// Records that a row was inserted at this overlay position, or that it was deleted if `position` is `None`.
     pub(super) fn changed(&mut self, key: &[u8], position: Option<usize>) {
-        if !self.complete {
+        if !self.lists_dirty_rows {
             return;
         }
         let Some((group, suffix)) = split(key, self.suffix_bytes) else {
@@ -137,16 +137,16 @@ impl Groups {
                 } else {
                     Suffix::LAST
                 };
-                let rows = smallvec![Member::new(suffix, position)];
+                let rows = smallvec![GroupRow::new(suffix, position)];
                 let used = false;
                 self.known.insert((group, hash), Group { from, rows, used });
                 self.rows += 1;
             }
             return;
         };
-        match (place(&known.rows, &suffix, Member::suffix), position) {
+        match (place(&known.rows, &suffix, GroupRow::suffix), position) {
             (Err(at), Some(position)) => {
-                known.rows.insert(at, Member::new(suffix, position));
+                known.rows.insert(at, GroupRow::new(suffix, position));
                 self.rows += 1;
             }
             (Ok(at), None) => {
@@ -193,11 +193,11 @@ impl Groups {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.known.len() * GROUP_BYTES + self.rows * size_of::<Member>()
+        self.known.len() * GROUP_BYTES + self.rows * size_of::<GroupRow>()
     }
 
     /// Returns a group's rows in `lo..=hi`, or `None` if the group is not complete from `lo` onwards.
-    fn find(&mut self, group: &[u8], (lo, hi): &Times) -> Option<SmallVec<[Member; 4]>> {
+    fn find(&mut self, group: &[u8], (lo, hi): &Times) -> Option<SmallVec<[GroupRow; 4]>> {
         let group = self.known.get_mut(group).filter(|group| group.from <= *lo)?;
         group.used = true;
         // Most reads are for the newest rows.
@@ -270,7 +270,7 @@ impl Table {
         };
         let mut key: SmallVec<[u8; 64]> = SmallVec::from_slice(group);
         let mut moved = false;
-        let mut visit = |Member { suffix, position }: &Member| {
+        let mut visit = |GroupRow { suffix, position }: &GroupRow| {
             key.truncate(group.len());
             key.extend_from_slice(suffix.bytes().get(..self.groups.suffix_bytes).unwrap_or_default());
             let found = self.overlay.look_up_with_hint(*position, &key).ok()?;
@@ -303,7 +303,7 @@ impl Table {
         for member in &mut known.rows {
             let key = row_key(group, suffix_bytes, member.suffix);
             let found = self.overlay.look_up_with_hint(member.position, &key).ok();
-            *member = Member::new(member.suffix, found.unwrap_or(usize::MAX));
+            *member = GroupRow::new(member.suffix, found.unwrap_or(usize::MAX));
         }
     }
 
@@ -345,22 +345,22 @@ impl Table {
                     self.insert_clean((key, hash), Some((value, timestamp)), false)
                 }
             };
-            if let Err(at) = place(&rows, &suffix, Member::suffix) {
-                rows.insert(at, Member::new(suffix, position));
+            if let Err(at) = place(&rows, &suffix, GroupRow::suffix) {
+                rows.insert(at, GroupRow::new(suffix, position));
             }
         }
         self.groups.rows += rows.len();
-        let learned = Group { from, rows, used: true };
-        self.groups.known.put(group, learned);
+        let loaded_group = Group { from, rows, used: true };
+        self.groups.known.put(group, loaded_group);
         Ok(true)
     }
 
     /// Starts to list the uncommitted rows in their groups, on the first read of any group.
     fn list_dirty_rows(&mut self) {
-        if self.groups.complete {
+        if self.groups.lists_dirty_rows {
             return;
         }
-        self.groups.complete = true;
+        self.groups.lists_dirty_rows = true;
         for position in &self.dirty {
             if let Some((key, slot)) = self.overlay.slot(*position)
                 && slot.is_dirty()
@@ -398,7 +398,7 @@ mod tests {
         let mut groups = Groups::new(12);
         groups.changed(&row(1), Some(1));
         assert_eq!(groups.bytes(), 0, "no group has been read");
-        groups.complete = true;
+        groups.lists_dirty_rows = true;
         groups.changed(&row(2), Some(2));
         assert_eq!(times(&mut groups, 0, 9), None, "never read");
         let (from, used) = (suffix(0), true);

@@ -56,7 +56,7 @@ impl ScannedRow {
 }
 
 /// Dirty rows in the order of their keys, with their positions.
-type Ordered = BTreeMap<Key, usize>;
+type SortedDirtyRows = BTreeMap<Key, usize>;
 
 #[derive(Default)]
 pub(crate) struct Table {
@@ -67,7 +67,7 @@ pub(crate) struct Table {
     /// Positions of the dirty rows.
     dirty: Vec<usize>,
     /// The dirty rows in key order. Built by the first scan after a commit.
-    ordered: Option<Ordered>,
+    ordered: Option<SortedDirtyRows>,
     pending: PendingUpdates,
     lingering: Lingering,
     groups: Groups,
@@ -479,10 +479,10 @@ impl Table {
     /// Drops the rows whose key is below `expired`. If the table is over its budget, also evicts the rows that were not
     /// used since the last sweep, and then the oldest rows (second-chance eviction).
     fn sweep(&mut self, expired: &[u8]) {
-        let too_many = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
+        let is_over_budget = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
         // A quarter is left free, so that the next commit need not sweep again.
         let budget = (self.clean_budget_bytes / 4 * 3).saturating_sub(self.groups.bytes());
-        let mut excess = if too_many {
+        let mut excess = if is_over_budget {
             self.overlay.used_bytes(expired).saturating_sub(budget)
         } else {
             0
@@ -497,7 +497,7 @@ impl Table {
                 return false;
             }
             let cost = row_bytes(key, slot.value());
-            let keep = !too_many || (std::mem::take(&mut slot.used) && excess == 0);
+            let keep = !is_over_budget || (std::mem::take(&mut slot.used) && excess == 0);
             if keep {
                 bytes += cost;
             } else {
@@ -552,7 +552,7 @@ impl HeldRows for Table {
             self.ordered = Some(self.dirty.iter().filter_map(row).collect());
         }
         let this = &*self;
-        let empty = Ordered::new();
+        let empty = SortedDirtyRows::new();
         let ordered = this.ordered.as_ref().unwrap_or(&empty);
         let sources = Sources {
             database: |range: KeyRange<'_>| {
@@ -633,13 +633,13 @@ impl HeldRows for Table {
             let Some((key, slot)) = self.overlay.slot_mut(position) else {
                 continue;
             };
-            let gone = slot.value.is_none();
-            let leaves = slot.change == Change::DirtyThenEvict || gone && drops_deleted && !slot.cached;
+            let is_deleted = slot.value.is_none();
+            let should_evict = slot.change == Change::DirtyThenEvict || is_deleted && drops_deleted && !slot.cached;
             if slot.is_dirty() {
-                slot.unstored = gone;
+                slot.unstored = is_deleted;
             }
             slot.change = Change::None;
-            if leaves && slot.pending_position().is_none() {
+            if should_evict && slot.pending_position().is_none() {
                 self.bytes = self.bytes.saturating_sub(row_bytes(key, slot.value()));
                 self.overlay.remove(position);
             }
@@ -648,12 +648,12 @@ impl HeldRows for Table {
         self.prefetched.clear();
         self.dirty_bytes = 0;
         self.ordered = None;
-        let too_many = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
+        let is_over_budget = self.bytes + self.groups.bytes() > self.clean_budget_bytes;
         if self.by_time.bytes() > self.clean_budget_bytes {
             self.by_time.clear();
         }
         // A sweep moves rows. Pending updates refer to their rows by position, so sweep only if there are none.
-        if self.pending.is_empty() && (expired.is_some() || too_many) {
+        if self.pending.is_empty() && (expired.is_some() || is_over_budget) {
             self.sweep(expired.unwrap_or_default());
         }
     }

@@ -114,25 +114,25 @@ struct Row {
 
 /// A free slot.
 #[derive(Debug)]
-struct Free {
+struct FreeSlot {
     position: u32,
     /// Whether the position is still in `Table::dirty`. A row that reuses the position must not be added there again.
-    listed: bool,
+    in_dirty_list: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Overlay {
     positions: HashTable<u32>,
     rows: Vec<Row>,
-    free: Vec<Free>,
+    free: Vec<FreeSlot>,
     /// The position found by the last lookup.
     last: Cell<usize>,
-    expected: Expected,
+    expected: ExpectedRows,
 }
 
 /// The positions that `announce_keys` has looked up in advance for the next input records.
 #[derive(Default)]
-struct Expected {
+struct ExpectedRows {
     hashes: Vec<u64>,
     /// The position of each record's row, in record order, or `NO_ROW`.
     positions: Vec<u32>,
@@ -141,7 +141,7 @@ struct Expected {
 
 const NO_ROW: u32 = u32::MAX;
 
-impl Expected {
+impl ExpectedRows {
     /// Advances `next` past the position `found`, if it is expected later. The rows expected before it were not read.
     fn skip_to(&self, found: u32) {
         let next = self.next.get();
@@ -171,9 +171,9 @@ impl Overlay {
             self.last.set(expected);
             return Ok(expected);
         }
-        let is_it = |position: &u32| is_same(key_at(&self.rows, *position), key);
+        let is_match = |position: &u32| is_same(key_at(&self.rows, *position), key);
         let hash = hash_of(key);
-        let found = *self.positions.find(hash, is_it).ok_or(hash)?;
+        let found = *self.positions.find(hash, is_match).ok_or(hash)?;
         self.expected.skip_to(found);
         self.last.set(found as usize);
         Ok(found as usize)
@@ -241,7 +241,7 @@ impl Overlay {
     /// Inserts a row with a new key and its hash.
     pub(super) fn insert(&mut self, (key, hash): (&[u8], u64), mut slot: Slot) -> usize {
         let free = self.free.pop();
-        if free.as_ref().is_some_and(|free| free.listed) {
+        if free.as_ref().is_some_and(|free| free.in_dirty_list) {
             slot.change = Change::Cancelled;
         }
         let next = || u32::try_from(self.rows.len()).unwrap_or(u32::MAX);
@@ -268,15 +268,18 @@ impl Overlay {
         let Some(slot) = row.slot.take() else { return };
         let hash = hash_of(&row.key);
         if let Ok(entry) = self.positions.find_entry(hash, |found| *found as usize == position) {
-            let listed = slot.change != Change::None;
+            let in_dirty_list = slot.change != Change::None;
             let (position, _) = entry.remove();
-            self.free.push(Free { position, listed });
+            self.free.push(FreeSlot {
+                position,
+                in_dirty_list,
+            });
         }
     }
 
     /// Called after the list of dirty rows was cleared.
     pub(super) fn dirty_list_cleared(&mut self) {
-        self.free.iter_mut().for_each(|free| free.listed = false);
+        self.free.iter_mut().for_each(|free| free.in_dirty_list = false);
     }
 
     pub(super) fn slot(&self, position: usize) -> Option<(&[u8], &Slot)> {

@@ -46,7 +46,7 @@ fn scan_cost_is_independent_of_cached_rows() {
 }
 
 #[test]
-fn a_full_budget_keeps_a_part_of_the_rows_that_are_in_use() {
+fn some_used_rows_stay_cached_when_the_budget_is_exceeded() {
     let mut database = Counting::new();
     let budget = 100 * row_bytes(&key(0), Some(b"v"));
     let mut table = Table::new(0, false, 0, budget);
@@ -58,7 +58,7 @@ fn a_full_budget_keeps_a_part_of_the_rows_that_are_in_use() {
 }
 
 #[test]
-fn rows_that_were_not_used_go_first() {
+fn unused_rows_are_evicted_first() {
     let mut database = Counting::new();
     let budget = 100 * row_bytes(&key(0), Some(b"v"));
     let mut table = Table::new(0, false, 0, budget);
@@ -91,7 +91,7 @@ fn page_copies_only_the_rows_it_returns() {
 }
 
 #[test]
-fn pages_follow_each_other_without_gaps_whatever_was_deleted() {
+fn paging_returns_every_row_despite_uncommitted_deletions() {
     let mut database = Counting::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     (0..100).for_each(|n| table.put(&key(n), Some(b"v"), -1));
@@ -129,12 +129,12 @@ fn smaller_budget_applies_at_next_commit() {
 
 /// The writes that a batch received.
 #[derive(Default)]
-struct Written {
+struct WriteCounts {
     puts: usize,
     deletes: usize,
 }
 
-impl BatchWriter for Written {
+impl BatchWriter for WriteCounts {
     fn note(&mut self, _: &str, _: &[u8]) {}
     fn put(&mut self, _: usize, _: &[u8], _: &[u8], _: &[u8]) {
         self.puts += 1;
@@ -163,7 +163,7 @@ fn growing_session_leaves_no_stale_rows() {
             }
             table.put(&row(end), Some(b"v"), -1);
         }
-        let mut written = Written::default();
+        let mut written = WriteCounts::default();
         table.write(&mut written, None);
         assert_eq!((written.puts, written.deletes), (1, usize::from(commits > 0)));
         let dirty = table.dirty_bytes();
@@ -180,12 +180,12 @@ fn growing_session_leaves_no_stale_rows() {
 }
 
 #[test]
-fn a_row_that_the_database_never_had_is_not_deleted_there() {
+fn deleting_a_row_that_was_never_stored_writes_no_tombstone() {
     let mut database = Counting::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     let mut value = Vec::new();
     let deletes = |table: &mut Table| {
-        let mut written = Written::default();
+        let mut written = WriteCounts::default();
         table.write(&mut written, None);
         (written.puts, written.deletes)
     };
@@ -239,24 +239,24 @@ fn dirty_bytes_include_commit_cost() {
     assert_eq!(table.dirty_bytes(), 0);
 }
 
-/// Returns the times of the rows that `visit_rows_of_key` passes to a visitor, which stops after `enough` rows.
-fn lent(
+/// Returns the times of the rows that `visit_rows_of_key` passes to a visitor that stops after `max_count` rows.
+fn visited_times(
     table: &mut Table,
     database: &Counting,
     group: &[u8],
     times: &(Suffix, Suffix),
     reverse: bool,
-    enough: usize,
+    max_count: usize,
 ) -> Vec<u64> {
-    let mut lent = Vec::new();
+    let mut visited_times = Vec::new();
     let mut take = |[time, _]: [i64; 2], value: &[u8], _| {
         assert_eq!(value, time.to_be_bytes());
-        lent.push(time.cast_unsigned());
-        lent.len() < enough
+        visited_times.push(time.cast_unsigned());
+        visited_times.len() < max_count
     };
     let all = table.visit_rows_of_key(database, (group, Suffix::from_time(-1)), times, reverse, &mut take);
     assert!(all.unwrap());
-    lent
+    visited_times
 }
 
 /// Puts, deletes, commits, evicts and reads the windows of four keys.
@@ -269,7 +269,7 @@ fn group_reads_match_model_with_any_budget() {
         let mut table = Table::new(0, false, 12, budget_rows * row_bytes(&row(0, 0), Some(b"v")));
         let mut model = BTreeMap::new();
         let mut rng = Rng(1);
-        let mut known = 0;
+        let mut nonempty_reads = 0;
         for step in 0..20_000_u64 {
             let random = rng.bits();
             let (group, time) = ((random >> 60) as u8 % 4, step / 50 + (random >> 40) % 10);
@@ -314,14 +314,19 @@ fn group_reads_match_model_with_any_budget() {
                             .map(|row| &*row.key)
                             .eq(expected.iter().map(|(key, _)| &key[..]))
                     );
-                    let enough = 1 + (random >> 25) as usize % 12;
-                    let lent = lent(&mut table, &database, &row(group, 0)[..8], &times, reverse, enough);
-                    assert!(lent.iter().eq(expected.iter().map(|(_, time)| *time).take(enough)));
-                    known += usize::from(!found.is_empty());
+                    let max_count = 1 + (random >> 25) as usize % 12;
+                    let visited_times =
+                        visited_times(&mut table, &database, &row(group, 0)[..8], &times, reverse, max_count);
+                    assert!(
+                        visited_times
+                            .iter()
+                            .eq(expected.iter().map(|(_, time)| *time).take(max_count))
+                    );
+                    nonempty_reads += usize::from(!found.is_empty());
                 }
             }
         }
-        assert!(known > 2_000, "{known} reads that tell something");
+        assert!(nonempty_reads > 2_000, "{nonempty_reads} reads that tell something");
     }
 }
 
@@ -341,7 +346,7 @@ fn time_index_matches_scan_and_scans_each_segment_once() {
     for budget_rows in [20, 10_000] {
         let mut database = Counting::new();
         let mut table = Table::new(0, false, 12, budget_rows * row_bytes(&row(0, 0), Some(b"v")));
-        let (mut model, mut rng, mut given) = (BTreeMap::new(), Rng(1), 0);
+        let (mut model, mut rng, mut returned_rows) = (BTreeMap::new(), Rng(1), 0);
         let mut emitted = 0;
         for step in 0..20_000_u64 {
             let random = rng.bits();
@@ -372,12 +377,12 @@ fn time_index_matches_scan_and_scans_each_segment_once() {
                     let mut expected: Vec<Vec<u8>> = expected.map(|(_, key)| key.clone()).collect();
                     expected.sort();
                     assert_eq!(found, expected, "step {step}");
-                    given += found.len();
+                    returned_rows += found.len();
                     emitted = emitted.max(to + 1);
                 }
             }
         }
-        assert!(given > 3_000, "{given} rows");
+        assert!(returned_rows > 3_000, "{returned_rows} rows");
         if budget_rows > 20 {
             assert!(database.pages.get() <= 2 * 11, "{} pages", database.pages.get());
         }

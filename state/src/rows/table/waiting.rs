@@ -75,14 +75,14 @@ impl PendingUpdates {
 
     fn newest_of(&mut self, row: usize, position: usize, context: &dyn UpdateContext) -> LatestUpdate {
         self.last_sequence += 1;
-        if let Some(whole) = self.full_contexts.get_mut(position) {
-            *whole = None;
+        if let Some(full_context) = self.full_contexts.get_mut(position) {
+            *full_context = None;
         }
         let (partition, offset) = self.origin(context).unwrap_or_else(|| {
             let missing = (position + 1).saturating_sub(self.full_contexts.len());
             self.full_contexts.extend(std::iter::repeat_with(|| None).take(missing));
-            if let Some(whole) = self.full_contexts.get_mut(position) {
-                *whole = Some(Box::new(context.to_record_context()));
+            if let Some(full_context) = self.full_contexts.get_mut(position) {
+                *full_context = Some(Box::new(context.to_record_context()));
             }
             (0, -1)
         });
@@ -158,9 +158,9 @@ impl PendingUpdates {
             .get_mut(position as usize)
             .filter(|newest| newest.sequence > 0)?;
         newest.sequence = 0;
-        let whole = self.full_contexts.get_mut(position as usize).and_then(Option::take);
-        let context = match whole {
-            Some(whole) => *whole,
+        let full_context = self.full_contexts.get_mut(position as usize).and_then(Option::take);
+        let context = match full_context {
+            Some(full_context) => *full_context,
             None => {
                 let (topic, partition) = self.partitions.get(newest.partition as usize)?;
                 RecordContext::new(Rc::clone(topic), *partition, newest.offset, newest.timestamp)
@@ -212,8 +212,8 @@ mod tests {
     #[test]
     fn flushed_update_keeps_its_record_context() {
         let context = |topic: &str, partition, offset| RecordContext::new(topic.into(), partition, offset, 10 * offset);
-        let whole = context("b", 0, 5);
-        whole.headers.add("name", None);
+        let full_context = context("b", 0, 5);
+        full_context.headers.add("name", None);
         let mut list = PendingUpdates::default();
         for (row, context) in [context("a", 0, 1), context("a", 1, 2), context("b", 0, 3)]
             .iter()
@@ -222,7 +222,7 @@ mod tests {
             assert_eq!(list.add(row, OldValue::Known(None), context), row as u32);
         }
         list.replace_context(0, 0, &context("a", 1, 4));
-        list.replace_context(1, 1, &whole);
+        list.replace_context(1, 1, &full_context);
         let order = list.order();
         assert_eq!(order, [2, 0, 1]);
         let left = order.iter().filter_map(|position| list.take(*position));

@@ -144,14 +144,14 @@ impl Rows {
         range: KeyRange<'_>,
         reverse: bool,
     ) -> impl Iterator<Item = (&'m Place, &'m Row)> + use<'m> {
-        let is_before = |bound: Bound<&[u8]>, included: bool, nowhere: usize| match bound {
-            Bound::Unbounded => nowhere,
+        let index_of_bound = |bound: Bound<&[u8]>, included: bool, unbounded_index: usize| match bound {
+            Bound::Unbounded => unbounded_index,
             Bound::Included(key) => self.count_before(key, !included),
             Bound::Excluded(key) => self.count_before(key, included),
         };
         let (first, end) = (
-            is_before(range.0, true, 0),
-            is_before(range.1, false, self.in_order.len()),
+            index_of_bound(range.0, true, 0),
+            index_of_bound(range.1, false, self.in_order.len()),
         );
         let rows = self.in_order.range(first..end.max(first));
         let in_order = rows.filter_map(|(place, row)| Some((place, row.as_ref()?)));

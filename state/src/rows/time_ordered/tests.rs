@@ -66,7 +66,7 @@ fn rows_removed_before_commit_cause_no_database_access() {
 }
 
 #[test]
-fn a_full_budget_keeps_the_latest_rows() {
+fn latest_rows_stay_cached_when_the_budget_is_exceeded() {
     let mut database = Counting::new();
     let budget = 100 * row_bytes(&key(0), Some(b"v"));
     let mut rows = TimeOrderedRows::new(0, budget);

@@ -55,7 +55,7 @@ pub struct Evicted<'a> {
 }
 
 #[derive(Clone, Copy)]
-struct Counted {
+struct BufferSummary {
     totals: BufferTotals,
     /// A lower bound for the times of the rows, or `i64::MAX` if there are none.
     earliest: i64,
@@ -74,7 +74,7 @@ struct Buffers {
 
 /// The keys whose newest state has not been written to the changelog.
 #[derive(Default)]
-struct Unlogged {
+struct UnloggedKeys {
     keys: HashSet<Key, BuildHasherDefault<FxHasher>>,
     /// The key that changed last, if `has_last`. Often it is the only changed key, and then `keys` is not needed.
     last: Vec<u8>,
@@ -83,7 +83,7 @@ struct Unlogged {
     row: Option<Vec<u8>>,
 }
 
-impl Unlogged {
+impl UnloggedKeys {
     fn add(&mut self, key: &[u8], row: Option<&[u8]>) {
         match (row, &mut self.row) {
             (Some(row), Some(known)) => {
@@ -112,14 +112,14 @@ impl Unlogged {
 /// A buffer of the latest suppressed update per key.
 pub struct SuppressBuffer {
     core: Rc<Core>,
-    counted: Cell<Option<Counted>>,
+    summary: Cell<Option<BufferSummary>>,
     evicts_prior: Cell<bool>,
     /// If `evicts_prior` is set, the row key of the update that is being forwarded. `prior` treats that update as
     /// already emitted, so that downstream operators read its new value.
-    leaving: RefCell<Vec<u8>>,
+    forwarding_row_key: RefCell<Vec<u8>>,
     /// The row key at which a scan starts. Many rows can share a time, so starting at a time would rescan removed rows.
     from: RefCell<Vec<u8>>,
-    unlogged: RefCell<Unlogged>,
+    unlogged: RefCell<UnloggedKeys>,
     /// By key, the raw input record of each update whose context has one. It is not stored in a row or the changelog.
     sources: RefCell<FxHashMap<Key, Rc<SourceRecord>>>,
     buffers: RefCell<Buffers>,
@@ -130,9 +130,9 @@ impl SuppressBuffer {
     pub(crate) fn new(core: Rc<Core>) -> Self {
         Self {
             core,
-            counted: Cell::new(None),
+            summary: Cell::new(None),
             evicts_prior: Cell::new(false),
-            leaving: RefCell::default(),
+            forwarding_row_key: RefCell::default(),
             from: RefCell::default(),
             unlogged: RefCell::default(),
             sources: RefCell::default(),
@@ -156,7 +156,7 @@ impl SuppressBuffer {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn totals(&self) -> Result<BufferTotals> {
-        Ok(self.counted()?.totals)
+        Ok(self.summary()?.totals)
     }
 
     /// Adds an update with the buffer time `time`. If the key is already buffered, the new update replaces the buffered
@@ -193,11 +193,11 @@ impl SuppressBuffer {
     fn put_one(
         &self,
         key: &[u8],
-        (time, is_of_key): (i64, bool),
+        (time, has_fixed_time): (i64, bool),
         (new, old): (Option<&[u8]>, Option<&[u8]>),
         context: &dyn UpdateContext,
     ) -> Result<()> {
-        let mut counted = self.counted()?;
+        let mut summary = self.summary()?;
         let mut buffers = self.buffers.take();
         let Buffers {
             index,
@@ -208,22 +208,22 @@ impl SuppressBuffer {
         } = &mut buffers;
         row_key(time, key, row);
         let mut time = time;
-        let mut waiting = is_of_key && self.core.get(row, before)?.is_some();
-        if !waiting {
+        let mut is_buffered = has_fixed_time && self.core.get(row, before)?.is_some();
+        if !is_buffered {
             index_key(key, index);
         }
-        if !waiting && self.core.get(index, place)?.is_some() {
-            waiting = true;
+        if !is_buffered && self.core.get(index, place)?.is_some() {
+            is_buffered = true;
             time = self.time(place)?;
             row_key(time, key, row);
             self.core.get(row, before)?;
         }
-        let prior = if waiting {
+        let prior = if is_buffered {
             let value = self.parse(before)?;
-            counted.totals.bytes = counted.totals.bytes.saturating_sub(value.size(key));
+            summary.totals.bytes = summary.totals.bytes.saturating_sub(value.size(key));
             value.values.prior
         } else {
-            counted.totals.records += 1;
+            summary.totals.records += 1;
             old
         };
         after.clear();
@@ -231,11 +231,11 @@ impl SuppressBuffer {
         let context = context.to_record_context();
         encode(&context, values, time, after);
         self.core.admit_untimed(key, after, Some(&self.format))?;
-        counted.totals.bytes += values.size_with(key, &context);
-        counted.earliest = counted.earliest.min(time);
+        summary.totals.bytes += values.size_with(key, &context);
+        summary.earliest = summary.earliest.min(time);
         {
             let mut table = self.core.table.borrow_mut();
-            if !waiting {
+            if !is_buffered {
                 table.put(index, Some(&time.to_be_bytes()), -1);
                 let mut from = self.from.borrow_mut();
                 if *row < *from {
@@ -248,7 +248,7 @@ impl SuppressBuffer {
             self.sources.borrow_mut().insert(key.into(), source);
         }
         self.mark_unlogged(key, Some(after));
-        self.counted.set(Some(counted));
+        self.summary.set(Some(summary));
         self.buffers.replace(buffers);
         Ok(())
     }
@@ -265,7 +265,7 @@ impl SuppressBuffer {
             return Ok(None);
         }
         row_key(self.time(&found)?, key, &mut place);
-        if *self.leaving.borrow() == place {
+        if *self.forwarding_row_key.borrow() == place {
             return Ok(None);
         }
         self.core.get(&place, &mut found)?;
@@ -291,8 +291,8 @@ impl SuppressBuffer {
         // Start with a small page: a bounded buffer usually evicts one row, and stops at the second row.
         let mut page_rows = 2;
         loop {
-            let mut counted = self.counted()?;
-            if !should_evict(counted.earliest, counted.totals) {
+            let mut summary = self.summary()?;
+            if !should_evict(summary.earliest, summary.totals) {
                 return Ok(());
             }
             if page.is_empty() {
@@ -300,21 +300,21 @@ impl SuppressBuffer {
                 page_rows = (page_rows * 4).min(512);
             }
             let Some(first): Option<&ScannedRow> = page.front() else {
-                counted.earliest = i64::MAX;
-                self.counted.set(Some(counted));
+                summary.earliest = i64::MAX;
+                self.summary.set(Some(summary));
                 return Ok(());
             };
             let value = self.parse(&first.value)?;
-            if value.time > counted.earliest {
+            if value.time > summary.earliest {
                 // `earliest` was the time of a row that has been removed. Raise it, and call `should_evict` again.
-                counted.earliest = value.time;
-                self.counted.set(Some(counted));
+                summary.earliest = value.time;
+                self.summary.set(Some(summary));
                 continue;
             }
             let key = first.key.get(ROW_PREFIX_BYTES..).unwrap_or_default();
             let source = self.sources.borrow().get(key).cloned();
             if self.evicts_prior.get() {
-                first.key[..].clone_into(&mut self.leaving.borrow_mut());
+                first.key[..].clone_into(&mut self.forwarding_row_key.borrow_mut());
             }
             let forwarded = f(Evicted {
                 key,
@@ -329,7 +329,7 @@ impl SuppressBuffer {
                     ..value.origin.context()
                 },
             });
-            self.leaving.borrow_mut().clear();
+            self.forwarding_row_key.borrow_mut().clear();
             forwarded?;
             self.remove(key, &first.key, value.size(key))?;
             page.pop_front();
@@ -348,7 +348,7 @@ impl SuppressBuffer {
     /// Fails if the database cannot be read.
     #[doc(hidden)]
     pub fn earliest(&self) -> Result<i64> {
-        Ok(self.counted()?.earliest)
+        Ok(self.summary()?.earliest)
     }
 
     /// Returns the record timestamp of the update that will be emitted last, or -1 if the buffer is empty.
@@ -370,7 +370,7 @@ impl SuppressBuffer {
     /// # Errors
     /// Propagates errors from the database and the changelog.
     pub fn log_changes(&self) -> Result<()> {
-        self.counted()?;
+        self.summary()?;
         let mut unlogged = self.unlogged.take();
         let logged = self.log_all(&mut unlogged);
         unlogged.clear();
@@ -378,7 +378,7 @@ impl SuppressBuffer {
         logged
     }
 
-    fn log_all(&self, unlogged: &mut Unlogged) -> Result<()> {
+    fn log_all(&self, unlogged: &mut UnloggedKeys) -> Result<()> {
         if !unlogged.has_last {
             return Ok(());
         }
@@ -413,9 +413,9 @@ impl SuppressBuffer {
     }
 
     fn remove(&self, key: &[u8], row: &[u8], bytes: u64) -> Result<()> {
-        let mut counted = self.counted()?;
-        counted.totals.records = counted.totals.records.saturating_sub(1);
-        counted.totals.bytes = counted.totals.bytes.saturating_sub(bytes);
+        let mut summary = self.summary()?;
+        summary.totals.records = summary.totals.records.saturating_sub(1);
+        summary.totals.bytes = summary.totals.bytes.saturating_sub(bytes);
         let mut buffers = self.buffers.take();
         index_key(key, &mut buffers.index);
         {
@@ -435,10 +435,10 @@ impl SuppressBuffer {
             self.sources.borrow_mut().remove(key);
         }
         self.mark_unlogged(key, None);
-        if counted.totals.records == 0 {
-            counted.earliest = i64::MAX;
+        if summary.totals.records == 0 {
+            summary.earliest = i64::MAX;
         }
-        self.counted.set(Some(counted));
+        self.summary.set(Some(summary));
         Ok(())
     }
 
@@ -450,16 +450,16 @@ impl SuppressBuffer {
     }
 
     /// Returns the totals, recounting them if uncommitted writes were discarded.
-    fn counted(&self) -> Result<Counted> {
+    fn summary(&self) -> Result<BufferSummary> {
         let generation = self.core.generation();
-        if let Some(counted) = self.counted.get()
-            && counted.generation == generation
+        if let Some(summary) = self.summary.get()
+            && summary.generation == generation
         {
-            return Ok(counted);
+            return Ok(summary);
         }
         self.unlogged.borrow_mut().clear();
         self.sources.borrow_mut().clear();
-        let mut counted = Counted {
+        let mut summary = BufferSummary {
             totals: BufferTotals { records: 0, bytes: 0 },
             earliest: i64::MAX,
             generation,
@@ -468,13 +468,13 @@ impl SuppressBuffer {
         for found in Scan::new(Rc::clone(&self.core), Bound::Included(lo), Bound::Excluded(hi), false) {
             let found = found?;
             let value = self.parse(&found.value)?;
-            counted.totals.records += 1;
-            counted.totals.bytes += value.size(found.key.get(ROW_PREFIX_BYTES..).unwrap_or_default());
-            counted.earliest = counted.earliest.min(value.time);
+            summary.totals.records += 1;
+            summary.totals.bytes += value.size(found.key.get(ROW_PREFIX_BYTES..).unwrap_or_default());
+            summary.earliest = summary.earliest.min(value.time);
         }
-        row_key(counted.earliest, &[], &mut self.from.borrow_mut());
-        self.counted.set(Some(counted));
-        Ok(counted)
+        row_key(summary.earliest, &[], &mut self.from.borrow_mut());
+        self.summary.set(Some(summary));
+        Ok(summary)
     }
 
     fn parse<'a>(&self, bytes: &'a [u8]) -> Result<BufferValue<'a>> {

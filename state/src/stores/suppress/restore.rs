@@ -6,7 +6,7 @@ use crate::database::{Checkpoint, Database};
 use crate::{ChangelogRecord, Result, StateError, StoreSpec};
 
 /// The change that a batch of changelog records makes to one key.
-struct Touched<'a> {
+struct KeyChange<'a> {
     /// The *buffer time* of the key's existing row, if any. That time orders the buffer and is part of the row key.
     before: Option<i64>,
     /// The value and the buffer time of the key's last record, or `None` if that record is a tombstone.
@@ -23,7 +23,7 @@ pub(crate) fn restore(
 ) -> Result<()> {
     let max_timestamp_ms = database.checkpoint(family).max_timestamp_ms;
     // Combine the records of each key first, because a database read does not see earlier writes of the same batch.
-    let mut touched: BTreeMap<&[u8], Touched<'_>> = BTreeMap::new();
+    let mut changes: BTreeMap<&[u8], KeyChange<'_>> = BTreeMap::new();
     let (mut key_buffer, mut time) = (Vec::new(), Vec::new());
     for record in records {
         let newest = match record.value {
@@ -33,18 +33,18 @@ pub(crate) fn restore(
                 Some((value, parsed.time))
             }
         };
-        if let Some(entry) = touched.get_mut(record.key) {
+        if let Some(entry) = changes.get_mut(record.key) {
             entry.newest = newest;
             continue;
         }
         index_key(record.key, &mut key_buffer);
         let known = database.get(family, &key_buffer, &mut time)?;
         let before = known.then(|| time_of_index(&time)).flatten();
-        touched.insert(record.key, Touched { before, newest });
+        changes.insert(record.key, KeyChange { before, newest });
     }
     database.apply(&mut |batch| {
         let mut buffer = Vec::new();
-        for (key, Touched { before, newest }) in &touched {
+        for (key, KeyChange { before, newest }) in &changes {
             if let Some(before) = before {
                 row_key(*before, key, &mut buffer);
                 batch.delete(family, &buffer);

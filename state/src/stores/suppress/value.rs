@@ -23,9 +23,9 @@ pub(crate) struct Origin<'a> {
 
 impl<'a> Origin<'a> {
     fn parse(rest: &mut &'a [u8]) -> Option<Self> {
-        let (timestamp, offset) = (long(rest)?, long(rest)?);
+        let (timestamp, offset) = (take_i64(rest)?, take_i64(rest)?);
         let topic = text(take_part(rest)??)?;
-        let (partition, count) = (int(rest)?, int(rest)?);
+        let (partition, count) = (take_i32(rest)?, take_i32(rest)?);
         let mut origin = Self {
             timestamp,
             offset,
@@ -82,7 +82,7 @@ impl Values<'_> {
 
     /// Returns the size of a row with these values. Equals [`BufferValue::size`] of the parsed row.
     pub(crate) fn size_with(&self, key: &[u8], context: &RecordContext) -> u64 {
-        let mut bytes = FIXED_BYTES + key.len() + utf16(&context.topic) + self.size();
+        let mut bytes = FIXED_BYTES + key.len() + utf16_len(&context.topic) + self.size();
         context
             .headers
             .for_each(|name, value| bytes += header_size(name, value));
@@ -112,7 +112,7 @@ impl<'a> BufferValue<'a> {
             None => take_part(&mut rest)?,
         };
         let new = take_part(&mut rest)?;
-        let time = long(&mut rest)?;
+        let time = take_i64(&mut rest)?;
         rest.is_empty().then_some(Self {
             origin,
             values: Values { prior, old, new },
@@ -122,7 +122,7 @@ impl<'a> BufferValue<'a> {
 
     /// Returns how many bytes the row counts towards the buffer's size limit, by Kafka Streams' estimate.
     pub(crate) fn size(&self, key: &[u8]) -> u64 {
-        let mut bytes = FIXED_BYTES + key.len() + utf16(self.origin.topic) + self.values.size();
+        let mut bytes = FIXED_BYTES + key.len() + utf16_len(self.origin.topic) + self.values.size();
         self.origin.each_header(|name, value| bytes += header_size(name, value));
         bytes as u64
     }
@@ -150,12 +150,12 @@ pub(crate) fn encode(context: &RecordContext, values: Values<'_>, time: i64, out
     out.extend_from_slice(&time.to_be_bytes());
 }
 
-fn long(rest: &mut &[u8]) -> Option<i64> {
+fn take_i64(rest: &mut &[u8]) -> Option<i64> {
     let (bytes, after) = rest.split_first_chunk::<8>()?;
     *rest = after;
     Some(i64::from_be_bytes(*bytes))
 }
-fn int(rest: &mut &[u8]) -> Option<i32> {
+fn take_i32(rest: &mut &[u8]) -> Option<i32> {
     let (bytes, after) = rest.split_first_chunk::<4>()?;
     *rest = after;
     Some(i32::from_be_bytes(*bytes))
@@ -164,9 +164,9 @@ fn text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok()
 }
 fn header_size(name: &str, value: Option<&[u8]>) -> usize {
-    utf16(name) + value.map_or(0, <[u8]>::len)
+    utf16_len(name) + value.map_or(0, <[u8]>::len)
 }
-fn utf16(text: &str) -> usize {
+fn utf16_len(text: &str) -> usize {
     if text.is_ascii() {
         text.len()
     } else {

@@ -82,14 +82,14 @@ pub struct VersionedRow {
 pub struct VersionedStore {
     core: Rc<Core>,
     retention: Retention,
-    reclaimed: RefCell<Reclaimed>,
+    reclaimed: RefCell<ReclaimProgress>,
     /// A buffer for building rows.
     row: Cell<Vec<u8>>,
 }
 
 /// The progress of reclaiming deletion markers. Discarding uncommitted writes brings markers back, so it is then reset.
 #[derive(Default)]
-struct Reclaimed {
+struct ReclaimProgress {
     until: Vec<u8>,
     /// All markers in the segments before this segment have been reclaimed.
     before: i64,

@@ -25,7 +25,7 @@ pub(crate) fn read(core: &Rc<Core>, key: &[u8]) -> Result<Option<Entry>> {
     }))
 }
 
-fn moved(value: Option<&[u8]>) -> Headers {
+fn move_header(value: Option<&[u8]>) -> Headers {
     let headers = Headers::new();
     headers.add(MOVED, value);
     headers
@@ -69,14 +69,14 @@ pub(crate) fn move_row(
     let store = VersionedStore::new(core.clone());
     if let Some(value) = intent {
         let value = [value, INTENT.as_bytes()].concat();
-        core.log_with_headers(from, Some(&value), newest.timestamp, &moved(None))?;
+        core.log_with_headers(from, Some(&value), newest.timestamp, &move_header(None))?;
     }
     each_version(core, from, newest, |value, timestamp| {
         store.with(|rows| rows.put(to, value, timestamp, &mut Vec::new()))?;
-        core.log_with_headers(to, value, timestamp, &moved(None))
+        core.log_with_headers(to, value, timestamp, &move_header(None))
     })?;
     core.put(&newest_key(from), None, -1)?;
-    core.log_with_headers(from, None, newest.timestamp, &moved(Some(AWAY)))
+    core.log_with_headers(from, None, newest.timestamp, &move_header(Some(AWAY)))
 }
 
 pub(crate) fn log_copy(
@@ -86,13 +86,19 @@ pub(crate) fn log_copy(
     changelog: &dyn ChangeLogger,
 ) -> Result<()> {
     each_version(core, from, newest, |value, timestamp| {
-        changelog.log(core.index, to, value, Some(timestamp), Some(&moved(None)))
+        changelog.log(core.index, to, value, Some(timestamp), Some(&move_header(None)))
     })
 }
 
 pub(crate) fn log_removal(core: &Rc<Core>, key: &[u8], changelog: &dyn ChangeLogger) -> Result<()> {
     let Some(newest) = read(core, key)? else { return Ok(()) };
-    changelog.log(core.index, key, None, Some(newest.timestamp), Some(&moved(Some(AWAY))))
+    changelog.log(
+        core.index,
+        key,
+        None,
+        Some(newest.timestamp),
+        Some(&move_header(Some(AWAY))),
+    )
 }
 
 /// Returns whether restoration should put this changelog record into the store. If the record is the `AWAY` tombstone
