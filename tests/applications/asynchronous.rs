@@ -12,7 +12,7 @@ use crate::support::{
 
 type Stream = KStream<i64, i64>;
 
-/// Returns a cluster with input records whose values are 0, 1, 2 and so on, and equal their timestamps.
+/// Returns a cluster whose topic `in` has the values 0, 1, 2 and so on. Each record's timestamp equals its value.
 fn cluster(partitions: i32, keys: i64, records: i64) -> MemoryCluster {
     let cluster = cluster_with(&["in", "out", "dead"], partitions);
     write_numbers(&cluster, "in", (0..records).map(|n| (n % keys, n, n)));
@@ -55,7 +55,8 @@ fn values(cluster: &MemoryCluster, topic: &str) -> Vec<i64> {
 
 #[tokio::test]
 async fn a_hanging_service_stops_input_at_the_limits_of_tasks_and_instance() {
-    // The cases are a record limit, a byte limit, and one hot key.
+    // Each case is (keys, hold limit of a task in records and bytes, expected held records, expected calls in flight).
+    // The cases test the record limit, the byte limit, and one hot key.
     for (keys, hold, held, in_flight) in [
         (50, (10, 1 << 20), 40, 7),
         (50, (999, 5 * 16), 20, 7),
@@ -118,7 +119,7 @@ async fn idle_time_and_ordered_readers_wait_for_held_records() {
             .to_stream()
             .map(|_, sum| (0i64, sum.unwrap()))
     };
-    // Closed windows feed an async operator that is full, and its results pass through an ordered topic.
+    // Closed windows feed operator `b`, which is full with one record. Its results pass through a repartition topic.
     let topology = topology(
         EventTime::ordered().max_delay(millis(10)).close_when_idle(millis(10)),
         |s| {
@@ -138,7 +139,7 @@ async fn idle_time_and_ordered_readers_wait_for_held_records() {
     assert_eq!(values(&cluster, "out"), [199 * 100]);
 }
 
-/// Appends the given number of characters to its state.
+/// Appends as many characters to its state as the record's value says, and emits the new length of the state.
 struct Append;
 
 #[async_trait]

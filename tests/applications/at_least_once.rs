@@ -1,5 +1,5 @@
-//! Under at-least-once, a failure can lose the output of a record, which is then processed again. The restored state
-//! must not keep an operator from repeating that output, for example by taking the record for a duplicate.
+//! Under at-least-once, a failure can lose the output of a record. The record is then processed again, and must produce
+//! its output again. For example, restored state must not make an operator drop the record as a duplicate.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use crate::{
 
 type Stream = KStream<String, i64>;
 
-/// Sends the values 1 to 100, a second apart, through `operators`. Their results wait in the record cache of a count
-/// when the application fails. Returns the count after a restart, with and without the state directory.
+/// Sends the values 1 to 100, a second apart, through `operators`, and counts the results. The application fails while
+/// the count is still in the record cache. Returns the count after a restart: [state directory kept, directory lost].
 async fn results_after_a_failure(operators: fn(&Stream) -> Stream) -> [i64; 2] {
     let version = |is_fixed: bool| {
         topology(|builder| {
@@ -30,7 +30,7 @@ async fn results_after_a_failure(operators: fn(&Stream) -> Stream) -> [i64; 2] {
         let app = shop.app().commit_interval(hours(1));
         let app = start_app(app, &shop.cluster, version(false)).await;
         until("the input is processed", || app.metrics().records_processed >= 100).await;
-        // Lets the producer deliver what it has been given.
+        // Give the producer time to deliver the records that were sent to it.
         tokio::time::sleep(millis(300)).await;
         shop.write("in", [("ann", -1, t)]);
         until("the application fails", || app.error().is_some()).await;
@@ -133,7 +133,8 @@ async fn a_versioned_table_accepts_its_updates_again() {
     .await;
 }
 
-/// If the table were restored without its row, the repeated updates would add their values a second time.
+/// The table's changelog must be written without waiting for a commit. Otherwise the table would be restored without
+/// its row, and the reprocessed updates would add their values to the sum a second time.
 #[tokio::test]
 async fn an_idle_thread_logs_a_table_whose_updates_are_acknowledged() {
     let version = |is_fixed: bool| {
@@ -160,9 +161,9 @@ async fn an_idle_thread_logs_a_table_whose_updates_are_acknowledged() {
     assert_eq!(shop.output().last(), Some(&("all".to_owned(), 100)));
 }
 
-/// The failed run does not cache the table, so it ranks the first version of a row. In the next run, the cache merges
-/// that version with one that is filtered out, and the table's changelog has neither. The ranking must still delete the
-/// row.
+/// The first run does not cache the table, so `top_n` ranks the row ("tea", 9). Then that run fails. In the second run,
+/// the record cache replaces ("tea", 9) with ("tea", 1), which the filter removes. The table's changelog had neither
+/// value at the restart. `top_n` must still delete the row from its ranking.
 #[tokio::test]
 async fn a_ranking_deletes_a_row_that_only_the_failed_run_has_seen() {
     type Table = KTable<String, i64>;
@@ -177,7 +178,7 @@ async fn a_ranking_deletes_a_row_that_only_the_failed_run_has_seen() {
                 let input: Stream = builder.stream("in");
                 let valid = input.try_map_values(move |n| if *n > 0 || is_fixed { Ok(*n) } else { Err("negative") });
                 let sold = valid.to_table_with(Materialized::named("sold").caching(is_fixed));
-                // This cache keeps the table's changes from being logged before a commit.
+                // The record cache of this downstream count delays the changelog records of `sold` until the commit.
                 let _ = sold.to_stream().group_by_key().count_with("updates");
                 let best = operator(&sold).top_n("best", 9, |_, _| "all".to_owned(), |n| *n);
                 let lengths = best

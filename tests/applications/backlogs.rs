@@ -26,7 +26,7 @@ async fn total(cluster: &MemoryCluster, builder: &StreamsBuilder, guarantee: Pro
     latest(cluster).values().sum()
 }
 
-/// Regroups what `before` returns, and counts it in windows without grace.
+/// Applies `before` to the input, groups its results by a new key, and counts them in windows without a grace period.
 fn counting(before: fn(KStream<i64, i64>) -> KStream<i64, i64>) -> StreamsBuilder {
     let builder = StreamsBuilder::new();
     before(builder.stream::<i64, i64>("in"))

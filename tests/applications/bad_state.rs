@@ -44,7 +44,7 @@ async fn directory_locked_by_an_instance_of_this_process_fails_start() {
     drop(app(dir.path()).start_on(cluster, word_count()).await.unwrap());
 }
 
-/// Holds a lock with `flock` from util-linux, which every Debian system has.
+/// A child process that holds a file lock. It runs `flock` from util-linux, which every Debian system has.
 struct OtherProcess(Child);
 
 impl OtherProcess {
@@ -93,7 +93,7 @@ async fn inaccessible_directory_fails_start() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a-file");
     fs::write(&file, "").unwrap();
-    // Even root cannot create directories there.
+    // Even root cannot create a directory inside a regular file or in `/sys/kernel`.
     for place in [file.as_path(), Path::new("/sys/kernel")] {
         let error = start_error(place).await;
         let path = place.join("word-count").to_string_lossy().into_owned();
@@ -142,7 +142,7 @@ async fn corrupt_identity_file_is_reported_and_left_unchanged() {
     assert_eq!(fs::read(&file).unwrap(), b"{");
 }
 
-/// Returns the files of all stateful tasks whose names match.
+/// Returns the files in the directories of all stateful tasks, filtered by file name with `matching`.
 fn files(dir: &Path, matching: impl Fn(&str) -> bool) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for task in 0..support::PARTITIONS {

@@ -19,7 +19,7 @@ fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
         .commit_interval(minutes(10))
 }
 
-/// Applies seeded updates and deletions to two tables in several commits. Returns both tables and the result.
+/// Applies pseudo-random updates and deletions to two tables, in several commits. Returns [left, right, join result].
 async fn run(join: fn(&Table, &Table) -> Table) -> [Rows; 3] {
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     let (topics, nullable) = (["left", "right", "out"], || OptionSerde::new(I64Serde));

@@ -125,7 +125,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     close(app).await;
 }
 
-/// Writes a record in an open transaction, to simulate a topic in which the coordinator has not written the marker yet.
+/// Writes a record and leaves its transaction open. This simulates a topic that has no commit marker yet.
 fn write_in_open_transaction(cluster: &MemoryCluster, topic: &str) -> Box<dyn Producer> {
     let config = ProducerConfig::new("coordinator", Some(&format!("late in {topic}")), TIMEOUT);
     let mut producer = cluster.producer(&config, Arc::new(NoopWaker)).unwrap();
@@ -142,7 +142,7 @@ fn commit_transaction(mut producer: Box<dyn Producer>) {
     while let Step::Pending = producer.poll_commit(&[], &GroupIdentity::non_member("late")).unwrap() {}
 }
 
-/// The offsets of a commit can become visible before its results.
+/// The offsets of a transaction can become visible before its output records are readable.
 #[tokio::test]
 async fn catching_up_waits_until_results_are_readable() {
     let cluster = cluster_with(&["lines", "counts", "of-b"], 3);

@@ -1,4 +1,4 @@
-//! The clock of an ordered topology under bad input, and the warnings about what it cannot order.
+//! Tests how the clock of an ordered topology handles bad timestamps, and the warnings for operators it cannot order.
 //!
 //! An ordered topology processes records by *stamp*, the highest timestamp of their source partition so far. Its clock
 //! triggers *due work*, such as timers and the results of closed windows.
@@ -117,8 +117,8 @@ async fn a_first_record_from_next_year_does_not_advance_the_clock() {
         final_counts(&input).to("out");
     });
     let app = start_app(app(&dir), &cluster, topology).await;
-    // The window of partition 1 closes only once the application knows up to which time the idle partitions are
-    // complete.
+    // The window of partition 1 closes only after the application has found the time up to which the idle partitions
+    // are complete. Waiting for that window ensures that this time is known before the bad record arrives.
     let known = [(key("quiet", 1), now - 5 * MINUTE), (key("good", 0), now)];
     let bad = [(key("bad", 2), now + 365 * 24 * 60 * MINUTE)];
     let later = [(key("good", 0), now + 1), (key("good", 0), now + MINUTE)];
@@ -239,7 +239,8 @@ fn a_join_with_a_view_of_the_same_table_has_a_warning_whose_remedy_works() {
     assert_eq!(results, [("ann".to_owned(), Some(10)), ("ann".to_owned(), None)]);
 }
 
-/// The timers of the last record are in the past. If they resume after a crash, they must still follow the other partition.
+/// The last record sets timers that are already due. If the task crashes and the remaining timers fire after the
+/// restart, their output must still come after the 150 earlier records of the other partition.
 #[test]
 fn overdue_timers_keep_the_stamp_of_their_record_across_a_crash() {
     let topology = topology(|builder, input| {

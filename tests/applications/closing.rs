@@ -19,7 +19,7 @@ fn app(dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
     KafkaStreams::builder("copies").state_dir(dir.path())
 }
 
-/// Copies lines, and calls `each` for every one.
+/// Returns a topology that copies the topic `lines` to `counts`, and calls `each` for every line.
 fn copies(each: impl Fn() + Send + Sync + 'static) -> Topology {
     let builder = StreamsBuilder::new();
     let lines = builder.stream::<Option<String>, String>("lines");
@@ -48,7 +48,7 @@ async fn blocked(cluster: &MemoryCluster, dir: &tempfile::TempDir) -> (KafkaStre
     (app, release)
 }
 
-/// The tests in `core/src/membership` show in simulated time that the takeover takes one second.
+/// This test only checks that the takeover happens. Tests in `core/src/membership` check that it takes one second.
 #[tokio::test]
 async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_the_brokers_heartbeat_interval() {
     let config = MemoryClusterConfig {
@@ -113,7 +113,7 @@ async fn close_times_out_when_a_function_hangs() {
     assert!(error.to_string().contains("function of the topology"), "{error}");
 }
 
-/// During a restart the tasks wait for the instance, instead of moving with their state to the others and back.
+/// While an instance restarts, its tasks stay assigned to it. They do not move to another instance and back.
 #[tokio::test]
 async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     let cluster = cluster();

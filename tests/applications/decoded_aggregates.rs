@@ -21,7 +21,7 @@ enum Kind {
 }
 
 const KINDS: [Kind; 3] = [Kind::Plain, Kind::Hopping, Kind::Sessions];
-/// The aggregator fails after it has added such a value.
+/// When the aggregator receives this value, it adds the value to the list and then panics.
 const POISON: i64 = -1;
 
 fn add(value: i64, mut list: List) -> List {
@@ -30,7 +30,7 @@ fn add(value: i64, mut list: List) -> List {
     list
 }
 
-/// Collects the values of each key, and of each window.
+/// Returns a topology that collects the values into a list for each key, or for each key and window.
 fn lists(kind: Kind) -> Topology {
     let builder = StreamsBuilder::new();
     builder.default_serde::<List>(json());
@@ -182,7 +182,8 @@ async fn an_aggregate_is_not_serialized_for_each_record() {
     run(config(&dir), &cluster, builder.build().unwrap(), 2_000).await;
     let counts = BTreeMap::from_iter(cluster.read("out", I64Serde, json::<i64>()).unwrap());
     assert_eq!(counts.values().sum::<i64>(), 2_000);
-    // Each of the seven keys is serialized twice: for its first value, and for the flush, whose bytes the sink reuses.
+    // Each of the seven aggregates is serialized twice: once for its first value, and once when the cache is flushed.
+    // The sink reuses the bytes from the flush.
     assert_eq!(CODED.load(SeqCst), 14);
 }
 

@@ -1,4 +1,4 @@
-//! Results that no input record causes directly: expired rows and updates that leave a record cache.
+//! Tests results that are not emitted directly for an input record: row expiry, and flushes of a record cache.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ async fn a_row_that_expires_leaves_its_foreign_key_join() {
     assert_eq!((count("old", -1), count("new", 100)), (30, 30));
 }
 
-/// Earlier versions wrote such a subscription for an expired row.
+/// Earlier releases wrote a foreign-key subscription with the partition -1 when a row expired.
 #[tokio::test]
 async fn a_subscription_without_a_partition_is_routed_by_key() {
     let (shop, t) = (Shop::new(&["cards", "owners", "out"], 3), ago(HOUR));
@@ -69,7 +69,7 @@ async fn a_subscription_without_a_partition_is_routed_by_key() {
     assert_eq!(shop.output(), [("card".to_owned(), -1)]);
 }
 
-/// A record that is 20 seconds out of order extends a session whose result has been written.
+/// A record that is 20 seconds out of order extends a session whose result has already been written to the output.
 #[tokio::test]
 async fn a_cached_session_that_is_extended_is_deleted_downstream() {
     let (shop, t) = (Shop::new(&["in", "out"], 1), ago(6 * HOUR));

@@ -1,6 +1,6 @@
 //! *Due work* is what time triggers: timers, expiry, closed windows and unmatched join records. In an ordered topology
-//! it gives the same results live, after an outage and on a replay. Each `control_` test expects the same result as its
-//! neighbour, in a simpler setting such as a single partition.
+//! it gives the same results live, after an outage and on a replay. A test whose name starts with `control_` expects
+//! the same result as the test above it, but in a simpler setting, such as a single partition.
 
 use std::{
     collections::BTreeMap,
@@ -117,7 +117,8 @@ fn timeouts(event_time: EventTime, grace: Duration) -> Topology {
     builder.build().unwrap()
 }
 
-/// Joins each record of `other` with the number of keys that `in` had in the last 10 minutes. A lookup takes `pause`.
+/// Joins each record of the topic `other` with the number of distinct keys in the last 10 minutes of the topic `in`.
+/// The keys of `in` are users, and the records of `other` are called lookups. Each lookup sleeps for `pause`.
 fn online(event_time: EventTime, pause: Duration) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(event_time);
@@ -160,11 +161,11 @@ async fn control_timers_after_the_end_are_counted_with_one_partition() {
     );
 }
 
-/// One user at minute 0, and 200 lookups in the next 200 seconds. Returns how many see the user.
+/// Writes one user at minute 0, and 200 lookups in the next 200 seconds. Returns how many lookups find the user.
 async fn lookups_that_see_the_user(event_time: EventTime) -> i64 {
     let mut input: Vec<Input> = (1..=200).map(|n| ("other", key(0, 0), 0, n * 1000)).collect();
     input.push(("in", key(0, 0), 1, 0));
-    // The pause ensures that a premature expiry would win the race with the lookups. It also wins without the pause.
+    // A row that expires too early races with the lookups. The pause guarantees that the expiry would come first.
     values(replay(online(event_time, millis(25)), 1, input).await)
         .iter()
         .sum()
@@ -199,7 +200,7 @@ async fn control_a_row_does_not_expire_early_on_live_input() {
     assert_eq!(values(output(&cluster)), [1, 1, 1]);
 }
 
-/// Partition 1 has a record every minute. Partition 0 has one at minute 0 and the next at minute 60.
+/// Partition 1 has a record every minute. Partition 0 has records only at minutes 0 and 60.
 async fn timeouts_of_minutes_15_to_20(partitions: i32) -> i64 {
     let mut input: Vec<Input> = (0..=60).map(|n| ("in", key(1, n), 1, n * MINUTE)).collect();
     input.extend([("in", key(0, 0), 1, 0), ("in", key(0, 1), 1, 60 * MINUTE)]);
@@ -216,7 +217,7 @@ async fn control_a_timer_is_counted_with_one_partition() {
     assert_eq!(timeouts_of_minutes_15_to_20(1).await, 6);
 }
 
-/// One user at minute 0, another at minute 30, the lookup at minute 31.
+/// Writes a user at minute 0, another user at minute 30, and a lookup at minute 31. Returns the lookup's user count.
 async fn online_at_minute_31(partitions: i32) -> Vec<i64> {
     let input = vec![
         ("in", key(0, 0), 1, 0),
@@ -236,7 +237,8 @@ async fn control_an_expired_row_is_not_counted_with_one_partition() {
     assert_eq!(online_at_minute_31(1).await, [1]);
 }
 
-/// Alerts on the third payment of a card in a window. The card pays five times. Live, each payment is committed alone.
+/// Alerts on the third of five payments of a card in one window. If `live` is true, each payment is committed before
+/// the next is written. Otherwise all payments are processed as a backlog.
 async fn alerts_on_the_third_payment(live: bool) -> Vec<i64> {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
@@ -304,7 +306,8 @@ async fn control_unmatched_records_are_counted_with_ordering() {
     assert_eq!(orders_of_the_first_hour(EventTime::ordered()).await, 360);
 }
 
-/// Partition 0 has 1,000 timers for minute 10, of which the last emits. Partition 1 is slower, and emits once a minute.
+/// Partition 0 sets 1,000 timers for minute 10, and only the last timer emits a record. The input of partition 1
+/// arrives later, and emits a record for each minute. With `restart`, the application restarts between two timers.
 async fn counts_by_minute(restart: bool) -> BTreeMap<i64, i64> {
     let fired = Arc::new(AtomicU32::new(0));
     let topology = || {
@@ -366,7 +369,7 @@ async fn control_the_same_timers_without_a_restart() {
     assert_eq!(counts_by_minute(false).await, one_a_minute_and_the_timer());
 }
 
-/// Ten orders without a payment at second 55, then an order at second 114 that is paid at second 174.
+/// Writes ten orders at second 55 that are never paid, and an order at second 114 that is paid at second 174.
 async fn unpaid_orders_counted(pause: Duration) -> usize {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
@@ -401,7 +404,7 @@ async fn control_a_fast_left_join() {
     assert_eq!(unpaid_orders_counted(Duration::ZERO).await, 10);
 }
 
-/// One key has records at minutes 0 and 5, and the gap is 5 minutes. Returns the final counts of its sessions.
+/// One key has records at minutes 0 and 5, exactly one inactivity gap apart. Returns the final counts of its sessions.
 async fn sessions_at_the_gap(partitions: i32) -> Vec<i64> {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());

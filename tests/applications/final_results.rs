@@ -56,7 +56,7 @@ pub(crate) fn named(windows: &KTable<Windowed<String>, i64>) -> Input {
 
 pub(crate) type Finals = fn(&StreamsBuilder, Input) -> Input;
 
-/// Operators that emit 1 for a lone record, about a minute after it.
+/// Operators with final results. For a single input record, each emits the value 1 after about a minute of stream time.
 pub(crate) const FINALS: [Finals; 5] = [
     |_, input| {
         let windows = input.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
@@ -136,7 +136,8 @@ async fn final_results_of_a_backlog_reach_a_window_after_a_repartition_in_time()
     }
 }
 
-/// Leaves the partition time as the only metadata, as earlier versions and Kafka Streams commit it.
+/// Removes the operator clocks from the committed offset metadata, and keeps only the version byte and the partition
+/// time (9 bytes). Earlier releases and Kafka Streams commit the metadata in this form.
 pub(crate) fn forget_clocks(cluster: &MemoryCluster) {
     let mut offsets = cluster.committed_offsets("shop");
     for offset in &mut offsets {
@@ -193,7 +194,8 @@ async fn no_result_is_written_for_a_record_that_the_window_store_has_dropped() {
     assert_eq!(values(&cluster, "ann"), [0; 0]);
 }
 
-/// The results take 1.5 s. The last one fails once, so the task resumes from a commit in the middle of them.
+/// Emitting the 150 results takes 1.5 s, so the task commits between them. The last result fails once, and the task
+/// must resume from such a commit. Each check returns (results, distinct results, whether a commit came first).
 #[tokio::test]
 async fn a_long_emission_is_committed_in_parts_and_resumes_after_an_abort() {
     let check = |finals: Finals| async move {

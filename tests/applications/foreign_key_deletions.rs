@@ -8,9 +8,10 @@ use millstream::prelude::*;
 
 use crate::support::{app, run_app};
 
-/// A row is its foreign key and a version. Customers 1 and 2 exist, 3 never does, 4 is deleted, and 0 stands for none.
+/// The possible states of an order. `None` is a tombstone. In a value, the tens digit is the customer ID, and `row`
+/// adds the step as the ones digit. Customers 1 and 2 exist, 3 never exists, 4 is deleted, and 0 means no foreign key.
 const STATES: [Option<i64>; 6] = [None, Some(0), Some(10), Some(20), Some(30), Some(40)];
-/// Each order goes through its own sequence of four states.
+/// There is one order for each possible sequence of four states.
 const ORDERS: i64 = 6_i64.pow(4);
 
 fn row(order: i64, step: u32) -> Option<i64> {
@@ -37,7 +38,7 @@ async fn converges(cache_bytes: usize) {
     write("orders", (0..ORDERS).map(|order| (order, row(order, 0))).collect());
     run().await;
     write("customers", vec![(4, None)]);
-    // Falling timestamps make the task prefer the remaining updates to the responses.
+    // The timestamps decrease, so the task selects the remaining order updates before the join responses.
     let mut orders = cluster.writer("orders", I64Serde, nullable()).unwrap();
     for (step, order) in (1..4).flat_map(|step| (0..ORDERS).map(move |order| (step, order))) {
         orders

@@ -22,7 +22,7 @@ use millstream::{
 const GUARANTEES: [ProcessingGuarantee; 2] = [AtLeastOnce, ExactlyOnce];
 const TIMESTAMP: i64 = 1_795_000_000_000;
 
-/// Visits, as (visitor, city), joined with the names of cities.
+/// Returns a topology that joins (visitor, city code) records with a global table of city names.
 fn visits(materialized: Materialized<String, String>) -> Topology {
     let builder = StreamsBuilder::new();
     let cities = builder.global_table_with("cities", materialized);
@@ -93,7 +93,7 @@ impl Fixture {
             .send(partition, Some(code.as_bytes()), name, Some(TIMESTAMP));
     }
 
-    /// Writes a city to the partition given by the last character of its code.
+    /// Writes a city and flushes. A code that ends in an odd digit goes to partition 1, any other code to partition 0.
     fn city(&mut self, code: &str, name: Option<&str>) {
         let partition = i32::from(code.ends_with(['1', '3', '5', '7', '9']));
         self.send_city(partition, code, name.map(str::as_bytes));
@@ -180,7 +180,8 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
     }
 }
 
-/// The application is killed. Without a state directory, its successor would have to wait for the session timeout.
+/// The instance is killed, and its successor reuses the process ID in the state directory. Without the `rocksdb`
+/// feature there is no such directory, and the successor would have to wait for the session timeout.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn restart_restores_the_tail_on_disk_and_everything_in_memory() {
@@ -393,7 +394,7 @@ impl Processor<String, String, (), ()> for Longest {
     }
 }
 
-/// Lists all cities; a visit to `write` tries to write, which is not allowed here.
+/// Forwards all city names in the global store. For the value `write` it first writes to the store, which must fail.
 struct CityLister(Option<KeyValueStore<String, String>>);
 
 impl Processor<String, String, String, String> for CityLister {

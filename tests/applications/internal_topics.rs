@@ -33,7 +33,7 @@ async fn processed_repartition_records_are_purged() {
     close(app).await;
 }
 
-/// Counts in the first of many stores, and writes to all of them.
+/// Counts each line in every one of its stores, and forwards the count.
 struct ManyStoreWriter(Vec<KeyValueStore<String, i64>>);
 
 fn name(number: usize) -> String {
@@ -83,7 +83,7 @@ async fn a_task_may_have_any_number_of_stores() {
     };
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
-    // The second run must recover which changelogs have records.
+    // The second run must read from the offset metadata which changelogs have records.
     for round in 1..=2 {
         let app = KafkaStreams::builder("stores").commit_interval(Duration::from_millis(20));
         let app = app.record_cache_bytes(0).state_dir(dir.path());

@@ -1,10 +1,10 @@
-//! Keyed operators bring equal keys to one task, or name the topics that keep them apart.
+//! Keyed operators either repartition, so that equal keys reach one task, or fail with an error that names the topics.
 
 use millstream::{ErrorKind, prelude::*};
 
 use crate::shop::{HOUR, Shop, ago, topology};
 
-/// Each of 40 payments arrives through two gateways, and gets its ID as the key.
+/// Each of 40 payments arrives twice, under different gateway keys. The topology makes the payment ID the new key.
 #[tokio::test]
 async fn duplicates_with_the_same_new_key_are_removed() {
     let (shop, t) = (Shop::new(&["in", "out"], 4), ago(HOUR));
@@ -21,7 +21,7 @@ async fn duplicates_with_the_same_new_key_are_removed() {
     assert_eq!(shop.output().len(), 40);
 }
 
-/// What `deduplicate` did at commit 3e764761, with the same generated names.
+/// Fills the store as `deduplicate` did at commit 3e764761, before it repartitioned. The generated names are the same.
 struct EarlierDeduplicate;
 
 const IDS: &str = "KSTREAM-DEDUPLICATE-0000000002-store";
@@ -106,7 +106,8 @@ async fn rolling_features_of_repartitioned_topics_are_right() {
     assert_eq!(shop.output().iter().filter(|(_, count)| *count == 1).count(), 40);
 }
 
-/// Topics with disjoint keys give right results, so an application that has state must continue.
+/// Merging topics with different partition counts is correct if no key occurs in both topics. An application that
+/// already has state must therefore still start.
 #[tokio::test]
 async fn rolling_features_with_state_start_despite_different_sizes() {
     let shop = merged_topics();

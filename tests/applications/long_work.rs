@@ -1,4 +1,4 @@
-//! Cache flushes and punctuations do not starve commits, and a paused instance sleeps.
+//! Long cache flushes and punctuations do not prevent commits, and a paused instance does not spin.
 
 use std::{
     collections::BTreeSet,
@@ -44,7 +44,8 @@ async fn wait(mut done: impl FnMut() -> bool) {
     }
 }
 
-/// Counts, and calls a slow service for each result. Its responses fill batches, which begins the transaction.
+/// Counts by key, and simulates a slow service call for each result. The results are large enough to fill producer
+/// batches, so the transaction begins before the commit, and its timeout runs during the cache flush.
 fn slow_after_cache(second_cache: bool) -> Topology {
     let builder = StreamsBuilder::new();
     let mut counts = builder.stream::<String, i64>("in").group_by_key().count();
@@ -92,7 +93,7 @@ async fn closing_does_not_wait_for_a_backlog_in_the_cache() {
 
 #[tokio::test]
 async fn cheap_work_is_still_deduplicated() {
-    // The cost of a function is measured on a few early results.
+    // The stream thread flushes a few results early to measure the cost of a function. They add up to 50 results.
     for (with_function, most) in [(false, 1_000), (true, 1_050)] {
         let builder = StreamsBuilder::new();
         let mut counts = builder.stream::<String, i64>("in").group_by_key().count().to_stream();
@@ -110,7 +111,7 @@ async fn cheap_work_is_still_deduplicated() {
     }
 }
 
-/// Has several wall-clock schedules. Each run takes a while and writes a large record with the task as key.
+/// A processor with `schedules` wall-clock punctuations. Each calls `work` and emits a large record, keyed by task ID.
 #[derive(Clone, Copy)]
 struct Reports {
     schedules: usize,
@@ -187,7 +188,7 @@ async fn a_paused_instance_with_an_overdue_punctuation_sleeps() {
     };
     let start = waits();
     tokio::time::sleep(seconds(1)).await;
-    // A thread that spins waits either never or thousands of times.
+    // Count the thread's voluntary context switches. A spinning thread has either none or thousands per second.
     let waits = waits() - start;
     assert!((1..200).contains(&waits), "{waits} waits in a second");
     let before = results(&cluster).len();

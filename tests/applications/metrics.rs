@@ -34,7 +34,7 @@ fn lag(report: &MetricsReport, topic: &str) -> u64 {
     lags.sum()
 }
 
-/// A task with two partitions waits until both have records. Until then, the records of one count as lag.
+/// A task with two input partitions waits until both have records. Until then, the records that it has count as lag.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_counts_unprocessed_records() {
     let cluster = cluster_with(&["left", "right", "out"], PARTITIONS);
@@ -51,7 +51,6 @@ async fn lag_counts_unprocessed_records() {
     let app = running_app(starting, &cluster, builder.build().unwrap()).await;
     let metrics = app.metrics_handle();
 
-    // Records without keys are distributed round-robin.
     let records = |n: i32| (0..n).map(|n| (n.to_string(), "record"));
     cluster.write("left", StringSerde, StringSerde, records(100)).unwrap();
     let waiting = report_when(&metrics, "waiting", |r| lag(r, "left") == 100 && lag(r, "right") == 0).await;
@@ -64,7 +63,7 @@ async fn lag_counts_unprocessed_records() {
     let later = report_when(&metrics, "older", |r| r.lag_seconds() > waiting.lag_seconds()).await;
     assert!(later.at_ms > waiting.at_ms);
 
-    // Now the older ones are processed, and the newer ones wait.
+    // Now the older records of `left` are processed. The records of `right` wait, because `left` is empty again.
     cluster.write("right", StringSerde, StringSerde, records(100)).unwrap();
     let over = report_when(&metrics, "processed", |r| lag(r, "left") == 0 && lag(r, "right") == 100).await;
     assert_eq!(over.counters.records_processed, 100);
@@ -126,7 +125,7 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
         let app = support::app(dir.path()).standby_replicas(1);
         apps.push(app.start_on(cluster.clone(), word_count()).await.unwrap());
     }
-    // Each instance has standby replicas of the other's tasks, and therefore every store.
+    // Each instance has standby replicas of the other instance's tasks, so both instances report every store.
     let copies = |r: &MetricsReport| r.stores.iter().filter(|store| store.is_copy).count();
     let shared = |r: &MetricsReport| r.stores.len() == PARTITIONS as usize && (1..3).contains(&copies(r));
     for app in &apps {
@@ -147,7 +146,7 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
         copied += copies.map(|copy| copy.restored_records).sum::<u64>();
         assert!(report.openmetrics().contains(r#"role="standby"} "#));
     }
-    // A standby replica already contains what its instance processed before the task moved.
+    // The number can be lower: a standby replica does not restore what its instance processed before the task moved.
     assert!((1..=changes).contains(&copied), "{copied} of {changes} changes");
     for app in apps {
         close(app).await;

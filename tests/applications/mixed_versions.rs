@@ -1,4 +1,5 @@
-//! Two versions of an application in one group: compatible versions share the tasks, others never process a record twice.
+//! Tests two versions of an application in one group. Compatible versions share the tasks. An incompatible version must
+//! never cause a record to be processed twice.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -19,7 +20,7 @@ const KEYS: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Version {
     First,
-    /// Compatible with the first: the same topics and stores.
+    /// Adds a filter. It has the same topics and stores as `First`, so the two versions are compatible.
     #[cfg_attr(
         not(feature = "rocksdb"),
         expect(dead_code, reason = "static members need a state directory")
@@ -133,8 +134,8 @@ async fn an_incompatible_version_is_rejected_until_the_running_one_has_stopped()
     let mut shop = Shop::new();
     let mut running = shop.start(0, Version::First).await.unwrap();
     shop.count(&running).await;
-    // Each version also removes what its predecessor added, so the same task directories belong to other
-    // sub-topologies.
+    // Each version also removes what the previous version added. The existing task directories therefore belong to
+    // different sub-topologies after each change.
     let versions = [
         Version::Reordered,
         Version::AddedSource,
@@ -166,7 +167,7 @@ async fn a_streams_group_rejects_reordered_subtopologies_until_it_is_empty() {
     shop.count(&new).await;
 }
 
-/// A static member inherits the assignment and the leadership of its predecessor.
+/// A restarted static member inherits the assignment and the group leadership of the member that it replaces.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn an_incompatible_version_that_replaces_the_leader_is_rejected() {
@@ -178,7 +179,7 @@ async fn an_incompatible_version_that_replaces_the_leader_is_rejected() {
     leader.close(CloseOptions::default().remain_in_group()).await.unwrap();
     assert_rejected(shop.start(0, Version::Reordered).await, Version::Reordered).await;
     shop.count(&follower).await;
-    // The only member may be replaced by any version.
+    // When the group has only one member, any version may replace that member.
     follower.close(CloseOptions::default().remain_in_group()).await.unwrap();
     let only = shop.start(1, Version::AddedStore).await.unwrap();
     shop.count(&only).await;
@@ -237,7 +238,8 @@ struct EarlierRelease(MemoryCluster);
 
 struct EarlierMember {
     inner: Box<dyn ClassicMember>,
-    /// The protocol under which the instance trusts its assignment.
+    /// The first protocol in the instance's JoinGroup request. `poll` reports it as the protocol that the group chose,
+    /// so that the instance accepts its assignment without checking it.
     preferred: String,
 }
 
@@ -267,7 +269,8 @@ impl ClassicMember for EarlierMember {
         if let Some(Ok(ClassicResponse::Joined(group))) = &mut response {
             group.protocol.clone_from(&self.preferred);
             for member in &mut group.members {
-                // A leader treats such a member as Kafka Streams, which checks its own assignment.
+                // Without a fingerprint and an instance ID, the leader takes the member for a Kafka Streams instance.
+                // Such a member checks its own assignment, so the leader gives it tasks.
                 hide_fingerprint(&mut member.subscription);
                 member.instance_id = None;
             }

@@ -1,4 +1,4 @@
-//! Replacement of an instance by another of the same name. No session times out within these tests.
+//! An instance replaces an earlier instance with the same `instance_name`, without waiting for a session timeout.
 
 use std::{path::Path, time::Duration};
 

@@ -18,7 +18,7 @@ use millstream::{
     dsl::prelude::*,
 };
 
-/// Writes a record of the given age to the only partition.
+/// Writes a record to the only partition of `clicks`, with a timestamp that is `age` in the past.
 fn send(clicks: &mut RawWriter, value: &str, age: Duration) {
     let timestamp = now_ms() - i64::try_from(age.as_millis()).unwrap();
     clicks.send(0, None, Some(value.as_bytes()), Some(timestamp));
@@ -90,7 +90,8 @@ async fn reset_by_duration_starts_at_the_end_if_all_records_are_older() {
     close(app).await;
 }
 
-/// A cluster in which a leader rejects a valid offset once, after some records.
+/// A cluster whose consumer returns some records and then fails once with "offset out of range", although the offset is
+/// valid. The flag is set when that error has been returned.
 struct SpuriousErrorCluster(MemoryCluster, Arc<AtomicBool>);
 
 struct SpuriousErrorConsumer {

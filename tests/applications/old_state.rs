@@ -44,7 +44,8 @@ fn global_table() -> Topology {
     builder.build().unwrap()
 }
 
-/// Starts an instance, writes rows, and looks up the customer `ann`. `read` is whether tasks process the rows.
+/// Starts an instance, writes `rows`, and returns the name that the join finds for the customer `ann`.
+/// `tasks_read_rows` is false for a global table, whose rows are not counted in `records_processed`.
 async fn look_up(
     cluster: &MemoryCluster,
     topology: Topology,

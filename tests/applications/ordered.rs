@@ -1,8 +1,8 @@
-//! Ordered repartition: results that do not depend on the speed of the writers, and what happens with bad input.
+//! With ordered repartition, results do not depend on the speed of the writers. These tests also cover bad input.
 //!
-//! The reader of an ordered repartition topic *holds* a record until no writer can send an earlier one. Writers report
-//! their progress in *markers*. With *slack*, a record may pass while it is less than the slack ahead of the slowest
-//! writer.
+//! A *writer* is an upstream task that writes to an ordered repartition topic. The reading task *holds* a record until
+//! no writer can send an earlier record. Writers report their progress in special records, called *markers*. With
+//! *slack*, a record is not held if its time is less than the slack ahead of the slowest writer.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +36,7 @@ fn build(event_time: EventTime, define: impl FnOnce(&StreamsBuilder)) -> Topolog
     builder.build().unwrap()
 }
 
-/// Sends all records through one partition.
+/// Gives all records the same key and repartitions them, so that they all pass through one partition.
 fn funnel(builder: &StreamsBuilder) {
     let all = builder.stream::<i64, Option<i64>>("lines").select_key(|_, _| 0i64);
     all.repartition_with(Repartitioned::named("all")).to("counts");
@@ -54,7 +54,7 @@ fn exactly_once() -> StreamsConfig {
     StreamsConfig::new("app").processing_guarantee(ProcessingGuarantee::ExactlyOnce)
 }
 
-/// One record per second of event time, with its number as the value.
+/// Returns a simulator whose input has one record per second of event time. The values are 0, 1, 2 and so on.
 fn simulator(config: StreamsConfig, topology: Topology, records: i64) -> Simulator {
     let records = (0..records).map(|n| (n % 7, n, START_MS + n * 1_000));
     let simulator = Simulator::new(config, topology).topic("lines", 3).topic("counts", 1);
@@ -225,7 +225,7 @@ fn send(cluster: &MemoryCluster, topic: &str, records: impl IntoIterator<Item = 
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 }
 
-/// Returns the timestamps of the output, whose values and headers must be those that were sent.
+/// Returns the timestamps of the output records. Also asserts that their values and headers are what `send` wrote.
 fn received(cluster: &MemoryCluster) -> Vec<i64> {
     let (mut times, headers) = (Vec::new(), Headers::new());
     visit_records(cluster, "counts", Isolation::ReadCommitted, |record| {

@@ -7,7 +7,7 @@ use crate::shop::{HOUR, ago};
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
-/// A partition whose last record is an hour old has only unread markers, which must not count as an hour of lag.
+/// In some partitions the last data record is an hour old, and only markers are unread. That is not an hour of lag.
 #[tokio::test(flavor = "multi_thread")]
 async fn markers_do_not_make_a_quiet_task_an_hour_late() -> Outcome {
     let builder = StreamsBuilder::new();

@@ -119,7 +119,7 @@ async fn window_session_and_versioned_stores_serve_time_queries() {
     assert_eq!(unknown.kind(), ErrorKind::Topology);
 }
 
-/// Each transaction adds to both keys, so an uncommitted sum would be detected.
+/// A reader thread queries one sum while the input is processed. The sum must never decrease.
 #[tokio::test]
 async fn concurrent_readers_see_only_committed_state() {
     let builder = StreamsBuilder::new();

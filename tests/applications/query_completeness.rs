@@ -26,7 +26,7 @@ fn write(cluster: &MemoryCluster, records: impl IntoIterator<Item = (String, i32
     writer.flush();
 }
 
-/// A cluster whose input was not partitioned by murmur2.
+/// Returns a cluster whose input has key `n` in partition `n % partitions`, instead of where murmur2 would put it.
 fn cluster(partitions: i32, keys: i32) -> MemoryCluster {
     let cluster = cluster_with_heartbeat(100, &["in"], partitions);
     write(&cluster, (0..keys).map(|n| (key(n), n % partitions)));
@@ -75,7 +75,7 @@ async fn every_store_type_finds_a_key_whichever_partitioner_wrote_it() {
     }
     assert_eq!(*counts.get(&key(40)).unwrap(), None);
 
-    // murmur2 assigns this key to partition 4.
+    // murmur2 assigns this key to partition 4. It is written to partitions 1 and 2, so a lookup is ambiguous.
     let split = "21".to_owned();
     write(&cluster, [1, 2, 2].map(|partition| (split.clone(), partition)));
     app.until_caught_up(TIMEOUT).await.unwrap();

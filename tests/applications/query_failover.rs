@@ -27,7 +27,7 @@ use crate::{
     support::{self, TIMEOUT, close, start_app, until},
 };
 
-/// The connection of one instance to Kafka.
+/// The network between one instance and Kafka. It can lose all requests, all fetches, or the next EndTxn request.
 #[derive(Default)]
 struct Link {
     is_cut: AtomicBool,

@@ -1,4 +1,5 @@
-//! Records that the client or the broker rejects. The production handler skips them, or the error names their input.
+//! When the producer or the broker rejects an output record, either the production exception handler skips the record,
+//! or the error names the input record that caused it.
 
 use std::time::{Duration, Instant};
 
@@ -41,7 +42,7 @@ async fn print_documents(by: RejectedBy, guarantee: ProcessingGuarantee, handler
         .handlers(handlers)
         .state_dir(dir.path());
     let app = start_app(starting, &cluster, builder.build().unwrap()).await;
-    // Write only after start-up, because `start` returns no instance if it fails.
+    // Write the input only after start-up. An earlier rejection could make `start` fail and return no instance.
     let mut orders = RawWriter::new(&cluster, "orders");
     for pages in [b"1", b"2", b"9", b"1", b"2"] {
         orders.send(0, None, Some(pages), None);

@@ -24,7 +24,8 @@ impl FixedKeyProcessor<String, i64, i64> for LastTwo {
     }
 }
 
-/// Payment `n` is made at second `n` with card `n % 4`. The topic is keyed by payment.
+/// Returns a cluster with a backlog of payments, a topology, and its payment count feature. Payment `n` is made at
+/// second `n` with card `n % 4`. The input is keyed by payment, so the topology must repartition it by card.
 fn backlog(payments: i64) -> (MemoryCluster, Topology, Feature<i64>) {
     let builder = StreamsBuilder::new();
     let mut f = Rolling::<i64>::named("card").grace(minutes(2));
@@ -111,7 +112,7 @@ async fn a_preview_equals_the_result_in_whichever_partition_the_key_is() {
     f.last("last", 2, [days(1)], |n| *n);
     let query = f.queryable::<String>();
     let payments = builder.stream(Consumed::<String, i64>::topic("in").event_time(|n: &i64| START_MS + n));
-    // Put the keys in other partitions than those that a query tries first.
+    // Partition by key length, so that the keys are not in their default partitions, which a query tries first.
     let by_length = Repartitioned::named("by-length")
         .partitioner(|_: &str, key: &String, _: &i64, _: i32| Some(vec![key.len() as i32]));
     let cards = payments.repartition_with(by_length).group_by_key();

@@ -1,4 +1,5 @@
-//! A cluster and a state directory for successive runs of one application. Keys are strings and values are numbers.
+//! The `Shop` fixture: a cluster and a state directory for successive runs of an application with the ID `shop`.
+//! Keys are strings and values are numbers.
 
 use millstream::prelude::*;
 use tempfile::{TempDir, tempdir};

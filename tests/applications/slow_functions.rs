@@ -23,7 +23,8 @@ fn cluster(partitions: i32, records: usize) -> MemoryCluster {
     cluster
 }
 
-/// Each record takes `each`. Results are large enough to be sent, which begins a transaction, long before a commit.
+/// Returns a topology that sleeps for `each` per record. Its results are large enough to fill producer batches, so the
+/// transaction begins long before the commit.
 fn slow(each: Duration) -> Topology {
     let builder = StreamsBuilder::new();
     builder

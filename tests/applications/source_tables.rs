@@ -1,4 +1,5 @@
-//! Tables that use their source topic as their changelog: restoration, standby replicas, and switching the optimisation.
+//! Tests the source table optimisation, with which a table uses its source topic as its changelog. The tests cover
+//! restoration, standby replicas, and switching the optimisation off and on.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -21,7 +22,8 @@ fn app(dir: &TempDir) -> KafkaStreamsBuilder {
     support::app(dir.path()).handlers(skip_unreadable(Some("dead")))
 }
 
-/// Joins each record of `asks` with its price, or -1. A price is also its own timestamp, so a negative one is dropped.
+/// Joins each record of `asks` with the price of its key, or with -1 if there is no price. The timestamp extractor uses
+/// the price as the timestamp, so a record with a negative price is dropped.
 fn prices_in(optimizations: Optimizations, store: Materialized<String, i64>) -> Topology {
     let builder = StreamsBuilder::with_config(TopologyConfig {
         optimizations,
@@ -71,7 +73,7 @@ async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topolo
     joined_prices
 }
 
-/// Processes the topic on one instance and restores it on another.
+/// Processes `prices` on one instance, restores it on a second, and asserts that both instances join the same prices.
 async fn processed_and_restored(cluster: &MemoryCluster, topology: &Topology) -> Vec<i64> {
     let (first, second) = (tempdir().unwrap(), tempdir().unwrap());
     let processed = run(app(&first), cluster, topology.clone()).await;
@@ -150,7 +152,7 @@ async fn switched_off_and_on(protocol: GroupProtocol, prices: fn(Optimizations) 
         (on, false),
     ];
     for (step, (optimizations, keeps_directory)) in (0_u8..).zip(steps) {
-        // One update and one deletion in each step: a changelog from an earlier step is stale.
+        // Update one row and delete another in each step, so that a changelog from an earlier step is stale.
         for (key, price) in [(step, Some(100)), (step + 10, None)] {
             write(&cluster, "prices", key.into()..i64::from(key) + 1, price);
             expected[usize::from(key)] = price.unwrap_or(-1);
@@ -177,7 +179,7 @@ async fn the_optimisation_is_switched_off_and_on_without_loss_in_a_classic_group
 
 #[tokio::test]
 async fn the_optimisation_of_a_versioned_table_is_switched_off_and_on_without_loss() {
-    // Tombstones have wall-clock timestamps, and prices have timestamps near the epoch.
+    // The history must cover decades: tombstones have wall-clock timestamps, and prices have timestamps near 0.
     let versioned = |optimizations| prices_in(optimizations, Materialized::named("prices").versioned(hours(2_000_000)));
     switched_off_and_on(GroupProtocol::Classic, versioned).await;
 }
@@ -364,7 +366,7 @@ async fn a_standby_follows_the_source_topic_up_to_the_committed_offset() {
 mod extended {
     use super::*;
 
-    /// Each update subtracts the old row, so the total is correct only if every restored or replicated row is correct.
+    /// Each update subtracts the old row from the total, so a wrong row in a restored store or standby shows there.
     #[test]
     fn a_source_table_with_standbys_survives_simulated_faults() {
         let builder = optimized_builder();

@@ -1,10 +1,10 @@
-//! Rolling features after a key change, where one partition is slower than the other.
+//! Tests rolling features after a repartition, when one upstream task is slower than the other.
 
 use millstream::{partition_of, prelude::*};
 
 use crate::shop::{HOUR, Shop, ago, topology};
 
-/// Returns the number of wrong features on two threads, and the warnings of the topology.
+/// Runs on two stream threads. Returns the number of incorrect feature values, and the warnings of the topology.
 async fn wrong_features(event_time: EventTime) -> (usize, Vec<String>) {
     let topology = topology(|builder| {
         builder.event_time(event_time);

@@ -23,7 +23,8 @@ fn cluster(protocol: GroupProtocol) -> MemoryCluster {
     support::logging();
     let config = MemoryClusterConfig {
         heartbeat_interval_ms: 200,
-        // If the first instance had all tasks, it would keep only the stateless ones, and the second would replicate nothing.
+        // Let both instances join before the first assignment. If the first instance started with all tasks, it would
+        // later keep only the stateless tasks, and the second instance would have nothing to replicate.
         initial_rebalance_delay_ms: if protocol == GroupProtocol::Streams { 5_000 } else { 0 },
         ..MemoryClusterConfig::default()
     };
@@ -52,8 +53,8 @@ async fn standby_is_promoted_without_restoration_in_a_classic_group() {
 }
 
 async fn assert_standby_promotion(protocol: GroupProtocol) {
-    // This is the minimum that brokers allow. With less, an instance could time out on a busy machine and lose its
-    // tasks.
+    // This is the shortest session timeout that brokers allow. With a shorter timeout, an instance could lose its tasks
+    // on a busy machine.
     let session = Duration::from_secs(6);
     let app = |dir: &Path| app(dir).group_protocol(protocol).session_timeout(session);
     let cluster = cluster(protocol);
@@ -62,7 +63,7 @@ async fn assert_standby_promotion(protocol: GroupProtocol) {
     let second = start_app(app(dirs[1].path()), &cluster, word_count()).await;
     let mut lines = Lines::new(&cluster);
     let start = Instant::now();
-    // Only a replicated record shows that the other instance has committed, because a zombie also processes records.
+    // A zombie also processes records. Only a record in a standby replica proves that the other instance has committed.
     let has_work = |app: &KafkaStreams| app.metrics().records_processed > 0 && app.metrics().standby_records > 0;
     while !has_work(&first) || !has_work(&second) {
         assert!(start.elapsed() < TIMEOUT, "both have work");
@@ -81,7 +82,7 @@ async fn assert_standby_promotion(protocol: GroupProtocol) {
     .await;
     let before = second.metrics();
     assert!(before.standby_records > 1_000, "{before:?}");
-    // Stop without leaving the group, which notices only after the session timeout.
+    // Stop without leaving the group. The group coordinator notices this only after the session timeout.
     first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
     send(&mut lines, 300);
     lines.assert_counted_once(&cluster).await;

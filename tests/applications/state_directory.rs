@@ -76,7 +76,7 @@ async fn start(cluster: &MemoryCluster, dir: &Path) -> KafkaStreams {
     app
 }
 
-/// Each page is visited once.
+/// Returns a cluster whose topic `visits` has one record for each page.
 fn pages() -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topic("visits", TASKS, &[]).unwrap();

@@ -38,7 +38,7 @@ async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topolo
     Ok(aborts)
 }
 
-/// Writes records of one key, each given by the length of its value and its timestamp.
+/// Writes records with one key. Each record is given as (length of the value, timestamp).
 fn write(cluster: &MemoryCluster, topic: &str, key: &str, records: &[(usize, i64)]) {
     let mut writer = cluster.writer(topic, StringSerde, StringSerde).unwrap();
     for (length, time) in records {
@@ -53,7 +53,7 @@ fn set_limit(cluster: &MemoryCluster, suffix: &str, bytes: usize) {
     }
 }
 
-/// Returns the value of one header in each dead letter.
+/// Returns the value of the header `name` for each dead letter.
 fn dead_letter_headers(cluster: &MemoryCluster, name: &str) -> Vec<Option<String>> {
     let (mut found, headers) = (Vec::new(), Headers::new());
     let partition = TopicPartition::new("dead", 0);
@@ -65,7 +65,7 @@ fn dead_letter_headers(cluster: &MemoryCluster, name: &str) -> Vec<Option<String
     found
 }
 
-/// The serde of stored values. It cannot deserialize them after the application has `changed` their type.
+/// The serde of stored values. If `changed` is true, deserialization fails, as if the value type had changed.
 #[derive(Clone, Copy)]
 struct Stored {
     changed: bool,
@@ -99,7 +99,8 @@ impl Processor<String, String, String, String> for Append {
     }
 }
 
-/// Each kind of store, with the last result that it gives in the test of updates that exceed the limit of a changelog.
+/// Each kind of store, and the length of its last result in the changelog size limit test below. The aggregations
+/// concatenate the accepted values of 600, 10 and 1 bytes. The other operators emit a single value.
 const KINDS: [(&str, i64); 9] = [
     ("plain", 611),
     ("lru", 611),
@@ -112,7 +113,7 @@ const KINDS: [(&str, i64); 9] = [
     ("join", 1),
 ];
 
-/// Stores the values of `in` in these kinds of stores. Writes the lengths of results to `out`, with the kind as key.
+/// Stores the values of `in` in one store of each given kind. Writes the length of each result to `out`, keyed by kind.
 fn stores(kinds: &[&'static str], changed: bool) -> Topology {
     fn updates<K: 'static>(table: &KTable<K, String>) -> KStream<String, String> {
         let present = table.to_stream().filter(|_, list| list.is_some());
@@ -257,7 +258,7 @@ async fn many_results_that_are_too_large_for_their_sink_cause_one_abort() {
 async fn oversized_dead_letter_reports_what_it_omits() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     set_limit(&cluster, "dead", 10_000);
-    // The second record fits without the headers that a dead letter adds.
+    // The second record fits into the dead letter topic only without the headers that a dead letter adds.
     write(&cluster, "in", "ann", &[(3, 1), (9_990, 2), (200_000, 3)]);
     write(&cluster, "in", &"k".repeat(20_000), &[(3, 4)]);
     cluster.write("in", StringSerde, I64Serde, [("ben", 7)]).unwrap();

@@ -1,4 +1,4 @@
-//! Time that moves without records: idle input, the end of a bounded run, and a rewind.
+//! Tests how stream time changes without new records: by `close_when_idle`, by `finish`, and by `rewind_stream_time`.
 
 use std::time::Instant;
 
@@ -68,7 +68,7 @@ async fn time_waits_for_an_open_transaction_and_does_not_go_back_after_a_restart
     assert_eq!(values(&cluster, "ann"), [2]);
 }
 
-/// Final counts per key and minute, added up per hour after a repartition.
+/// Computes final counts per key and minute, repartitions them, and adds them up per hour.
 fn two_stages(builder: &StreamsBuilder, input: Input) {
     let hourly = suppressed(builder, input)
         .group_by(|_, _| "all".to_owned())

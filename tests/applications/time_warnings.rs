@@ -41,7 +41,7 @@ fn counting(consumed: Consumed<String, i64>, handlers: Handlers) -> TopologyTest
         .unwrap()
 }
 
-/// Pipes Kafka timestamps and values.
+/// Pipes (Kafka timestamp, value) records into the topic `in`.
 fn pipe(driver: &TopologyTestDriver, records: &[(i64, i64)]) {
     let input = driver.input("in", StringSerde, I64Serde).unwrap();
     records

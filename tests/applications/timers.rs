@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// A key's first record sets a timer and its second cancels it. The timer emits its timestamp.
+/// The first record of a key sets a timer, and the second record cancels it. A timer that fires emits its timestamp.
 fn timeouts(input: &Input, keyed: Keyed<String, i64>, due: fn(&KeyedContext<'_, String, i64>) -> At) {
     let fired = input.process_keyed(keyed, move |pending: &mut i64, event, out| {
         match event {
@@ -79,8 +79,8 @@ async fn a_burst_of_restored_timers_spans_commits_and_precedes_its_record() {
     }
 }
 
-/// The next version adds timers on a new topic with history, and joins their output with a table that it has already.
-/// Every payment was confirmed within a minute.
+/// The second version adds timers on a new source topic with old records, and joins their output with an existing
+/// table. Every payment was confirmed within a minute, so no timer may fire, although the table is hours ahead.
 #[tokio::test]
 async fn timers_on_a_new_source_follow_the_time_of_that_source() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
@@ -103,7 +103,7 @@ async fn timers_on_a_new_source_follow_the_time_of_that_source() {
     assert_eq!(values(&cluster, "ann"), [0; 0], "payments reported as unconfirmed");
 }
 
-/// A filter precedes the call, and the source continues with records that it drops.
+/// After the first record, a filter before the async operator drops all input. That input must still fire the timer.
 #[test]
 fn timers_after_an_async_call_fire_when_the_source_has_passed_them() {
     for event_time in [EventTime::default(), EventTime::ordered()] {
@@ -170,7 +170,7 @@ async fn wall_clock_timers_keep_up_with_a_backlog() {
         events.to("out");
     });
     let app = start_app(app(&dir), &cluster, topology).await;
-    // Wall-clock timers wait until a task has processed the input that it finds at its start. Get past that first.
+    // After a task starts, wall-clock timers wait until it has processed its initial backlog. Wait for that first.
     write(&cluster, "in", keys(1, 0));
     until("timers fire", || values(&cluster, "").len() == 2).await;
     write(&cluster, "in", keys(1_000, 1));
@@ -306,7 +306,7 @@ async fn a_table_that_was_restored_from_its_source_gets_a_changelog_with_its_ttl
 async fn a_join_of_cached_tables_loses_no_expiry() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     let topology = topology(|builder, input| {
-        // The second cache on each side holds the deletions, which could hide each other from the join.
+        // Each side has a second record cache. While both hold a deletion of the same key, the join could miss both.
         let side = |stream: Input, name: &str, ttl| {
             let table = stream.to_table_with(Materialized::named(name).ttl(millis(ttl)));
             table.filter_with(|_, _| true, Materialized::named(format!("{name}-copy")))

@@ -23,7 +23,7 @@ use millstream::{
 
 type Checked<T> = Result<T, ClusterError>;
 
-/// Counts words with generated names. `filtered` adds an upstream operator, as a later release might.
+/// Counts words, with generated store and topic names. `filtered` adds an upstream filter, which changes those names.
 fn unnamed(filtered: bool) -> Topology {
     let builder = StreamsBuilder::new();
     let mut words = builder.stream::<Option<String>, String>("lines");

@@ -11,7 +11,7 @@ async fn progress_belongs_to_the_name_and_the_manifest_stays_the_same() {
         let app = site.app("a").source("in", SourceOptions::new(log.clone()).named(name));
         app.sink("out", SinkOptions::new(target.clone()).named(name))
     };
-    // Only a topology with internal topics has a manifest.
+    // The repartition is needed because only a topology with internal topics writes a manifest.
     let builder = StreamsBuilder::new();
     builder.stream::<String, String>("in").repartition().to("out");
     let topology = builder.build().unwrap();
@@ -58,7 +58,7 @@ async fn rolling_deployment_adds_and_removes_a_source_that_holds_back_event_time
     new.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(site.numbers("out"), up_to(20));
 
-    // The removed source's last position stays in the topic, and must not hold back event time.
+    // The last position of the removed source stays in the positions topic. It must not hold back event time.
     let without = start(site.app("a")).await;
     close(new).await;
     site.write(20..22);

@@ -1,4 +1,5 @@
-//! A source that is behind holds back event time.
+//! While an external source has a backlog, event time must not advance past the messages that it has yet to deliver.
+//! A *split* is a part of a source that one reader reads, like a partition.
 
 use millstream::{metrics::DropReason, replay::MemoryInput};
 use tokio::time::sleep;
@@ -6,7 +7,7 @@ use tokio::time::sleep;
 use super::{fakes::now_ms, support::site::unwindowed, *};
 
 const PAYMENTS: usize = 360;
-/// Longer than `max_delay` and the idle delay, after which time would advance without the source.
+/// Longer than `max_delay` and `close_when_idle`, so event time would advance in this pause if it ignored the source.
 const PAUSE: std::time::Duration = millis(700);
 
 /// A cluster with the topics `payments`, `logins` and `counts`. There are three cards, so most partitions are quiet.
@@ -37,7 +38,7 @@ pub(crate) fn ordered() -> EventTime {
     EventTime::ordered().max_delay(millis(100))
 }
 
-/// Counts per window and key, with one result each.
+/// Counts the records of each key in one-minute windows, and writes the final counts to `counts`.
 pub(crate) fn count_windows(records: &KStream<String, String>) {
     let windows = records.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
     unwindowed(&windows.emit(EmitStrategy::OnWindowClose).count()).to("counts");
@@ -82,7 +83,7 @@ async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protoc
             sleep(PAUSE / 12).await;
         }
     };
-    // Check the source without any position, then in the middle of the backlog, then during a failover.
+    // No record may become late: before the source has a position, in the middle of its backlog, or during a failover.
     stay_live().await;
     queue.withhold("0", PAYMENTS - 120);
     let has_closed = || counted(&site) >= 100 || apps.iter().any(|app| late(app) > 0);
@@ -109,7 +110,7 @@ async fn an_hour_of_backlog_joined_with_a_live_topic_makes_no_record_late() {
     );
 }
 
-/// Starts while part of the first split is withheld, and waits until idle time has closed every window.
+/// Starts while the broker withholds 100 messages of split 0, releases them, and waits until every window has closed.
 async fn count_backlog(time: EventTime, broker: Broker, per_split: bool) {
     let builder = StreamsBuilder::new();
     builder.event_time(time.close_when_idle(millis(200)));
@@ -130,7 +131,7 @@ async fn count_backlog(time: EventTime, broker: Broker, per_split: bool) {
     let app = site.app("a").source("payments", source);
     let app = start_app(app, &site.cluster, builder.build().unwrap()).await;
     until("the first part is copied", || broker.lock().acknowledged == 260).await;
-    // A topic without a source shows that idle time has advanced, however slow the machine is.
+    // `logins` has no external source. When its window closes, idle time has advanced, however slow the machine is.
     let mut logins = site.cluster.writer("logins", StringSerde, StringSerde).unwrap();
     logins.send_at("card", "login", now_ms() + 1_000).unwrap();
     logins.flush().unwrap();
@@ -190,7 +191,7 @@ async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
         let app = app.source("payments", source(&queue));
         start_app(app, &site.cluster, topology.clone()).await
     };
-    // The file and the queue overlap from 100 to 200.
+    // Payments 100 to 199 are both in the history and in the queue.
     queue.publish(all[100..].to_vec());
     queue.withhold("0", 60);
     let app = start().await;

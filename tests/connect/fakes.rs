@@ -1,4 +1,5 @@
-//! A queue, a log and a target in memory.
+//! Fake external systems in memory. `Broker` is a source that acts as a queue or a log, and `Target` is a sink.
+//! A *split* is a part of a source that one reader reads, like a partition.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -220,6 +221,7 @@ impl Sink for Target {
     }
 }
 
+/// Holds the target, this partition's key in `Table::offsets`, and the offset that this writer last read or stored.
 struct Writer(Target, String, Option<i64>);
 
 #[async_trait]

@@ -87,7 +87,7 @@ impl Site {
         run_app(app, &self.cluster, copy()).await;
     }
 
-    /// Returns the error of the start, or the one that stops the instance.
+    /// Returns the error with which the start fails, or else the error that stops the running instance.
     async fn failure(&self, app: KafkaStreamsBuilder) -> Error {
         match app.start_on(self.cluster.clone(), copy()).await {
             Ok(app) => error_of(&app).await,

@@ -1,10 +1,10 @@
-//! Lag, errors and state in the metrics, the health checks and the web UI.
+//! Tests how metrics, health checks and the web UI report the lag, the errors and the state of sources and sinks.
 
 use millstream::metrics::ConnectorReport;
 
 use super::{fakes::now_ms, *};
 
-/// Copies from a queue that withholds 3 of its 10 messages to a target that is down.
+/// Starts an instance whose source has delivered 7 of its 10 messages, and whose sink cannot reach its target.
 async fn start(site: &Site) -> (KafkaStreams, Broker, Target) {
     site.cluster.create_topic("single", 1, &[]).unwrap();
     let (queue, target) = (Broker::queue(), Target::default());

@@ -1,4 +1,4 @@
-//! Offsets, outages and rejected records.
+//! Tests how sinks track their offsets, and how they handle outages of the target and rejected records.
 
 use millstream::cluster::TopicPartition;
 
@@ -102,7 +102,7 @@ async fn deleted_records_are_an_error_unless_they_were_published() {
     }
 }
 
-/// Once the topic is emptied, the target can only get what the sink holds in memory.
+/// The test deletes all records of the topic. The target then receives only what the sink had buffered in memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn sink_holds_two_batches_while_its_target_hangs_and_none_while_it_is_down() {
     for (hangs, held) in [(true, 1..=2_000), (false, 0..=0)] {

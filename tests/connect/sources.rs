@@ -1,4 +1,4 @@
-//! Deduplication, invalid messages and back-pressure.
+//! Tests how sources deduplicate redelivered messages, handle invalid messages and apply back-pressure.
 
 use millstream::{
     cluster::{Cluster, NoopWaker, ProducerConfig, Step},

@@ -22,7 +22,7 @@ use support::site::{self, Site, publish, topology};
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 const MANIFEST: &str = "shop-millstream-manifest";
 
-/// Counts `in` in the store `name`.
+/// Counts the topic `in` in tumbling windows, in the store `name`. The output keys count minutes from `origin`.
 fn windowed(name: &'static str, size_minutes: u64, origin: i64) -> Topology {
     topology(|builder| {
         let clicks = builder.stream::<String, i64>("in").group_by_key();
@@ -53,7 +53,7 @@ impl Site {
         assert_eq!(self.contents(), before);
     }
 
-    /// The end of every partition, the committed offsets and the group.
+    /// Returns a snapshot for comparison: the offset range of every partition, the committed offsets and the group.
     fn contents(&self) -> String {
         let mut admin = self.cluster.admin("test").unwrap();
         let partitions = admin.partitions(&self.cluster.topics(), self.left()).unwrap();

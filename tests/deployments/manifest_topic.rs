@@ -1,5 +1,5 @@
-//! The topic of the manifests: missing, unreadable, forbidden, or written by two versions at once. A *manifest*
-//! describes the stores of a deployed version, so that the next version can check its changes at start-up.
+//! A *manifest* describes the stores of a deployed version, so that the next version can check its changes at start-up.
+//! These tests cover a manifest topic that is missing, unreadable, denied by ACLs, or written by two versions at once.
 use std::sync::{
     Arc, Barrier,
     atomic::{AtomicBool, Ordering::Relaxed},
@@ -19,7 +19,8 @@ fn manifests(site: &Site) -> Vec<(String, String)> {
     site.cluster.read(MANIFEST, StringSerde, StringSerde).unwrap()
 }
 
-/// Returns a site whose application has counted one record in one-minute windows, and that record's timestamp.
+/// Counts one record in one-minute windows. Returns the test environment and the record's
+/// timestamp.
 async fn started(protocol: GroupProtocol) -> (Site, i64) {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));
     site.write("in", [("ann", 1, t)]);
@@ -94,7 +95,7 @@ async fn an_unreadable_manifest_stops_the_start_until_its_topic_is_deleted() {
     }
 }
 
-/// Later versions must read this text, and find that nothing has changed.
+/// Later releases must be able to read this exact text, and must find no topology change in it.
 #[tokio::test]
 async fn the_stored_format_is_stable() {
     let (site, _) = started(GroupProtocol::Streams).await;
@@ -109,7 +110,7 @@ async fn the_stored_format_is_stable() {
     assert_eq!(manifests(&site)[0].1, expected);
 }
 
-/// Runs a function before start-up creates a consumer or a producer.
+/// A cluster that calls a function before the start-up code creates a consumer or a producer. The function may fail.
 #[derive(Clone)]
 struct Hooked(MemoryCluster, Arc<dyn Fn(Client) -> Result<()> + Send + Sync>);
 
@@ -163,8 +164,8 @@ async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
     }
 }
 
-/// Both versions pass the start-up check of their changes before either records its manifest. Their topics are the
-/// same, so the group admits both.
+/// Both versions pass the start-up check before either has written its manifest. They use the same topics, so the group
+/// coordinator would accept both. Only the order of the two manifests decides which version runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_conflicting_versions_that_start_together_only_one_runs() {
     let (site, second) = (Site::new(&["in", "out"], 2), tempfile::tempdir().unwrap());
@@ -203,7 +204,7 @@ async fn of_two_conflicting_versions_that_start_together_only_one_runs() {
     site.run(version(advance)).await.unwrap();
 }
 
-/// Manifests cannot be written while the flag is set.
+/// Returns a cluster and a flag, which is initially true. While the flag is true, manifests cannot be written.
 fn with_outage(site: &Site) -> (Hooked, Arc<AtomicBool>) {
     let is_down = Arc::new(AtomicBool::new(true));
     let flag = is_down.clone();

@@ -1,4 +1,5 @@
-//! Changes that are safe only once the previous version has stopped or finished.
+//! Changes that are safe only after the previous version has stopped, or has emitted its results with
+//! `finish`.
 //!
 //! An operator such as a join can emit a result some time after the result's timestamp. The *hold* of a downstream
 //! window is how far its clock stays behind, so that such results are not late.
@@ -10,7 +11,7 @@ use crate::{PROTOCOLS, site::*, windowed};
 
 const CLASSIC: GroupProtocol = GroupProtocol::Classic;
 
-/// Starts `new` beside `old`, and again after `old` has stopped.
+/// Asserts that `new` is rejected while `old` is running, and accepted after `old` has stopped.
 async fn needs_a_full_stop(old: Topology, new: Topology, change: &str) {
     let (site, other_host) = (Site::new(&["in", "refunds", "out"], 2), tempfile::tempdir().unwrap());
     let app = site.app().group_protocol(CLASSIC).state_dir(other_host.path());
@@ -31,7 +32,7 @@ async fn an_empty_store_is_not_renamed_while_the_previous_version_can_write_it()
     needs_a_full_stop(windowed("clicks", 1, 0), windowed("visits", 1, 0), "clicks is removed").await;
 }
 
-/// Counts the results of a left join in the same task.
+/// Counts the results of a left join in windows. The join and the window are in the same task.
 fn joined(grace: Duration, origin: i64) -> Topology {
     topology(|builder| {
         let [payments, refunds] = ["in", "refunds"].map(|topic| builder.stream::<String, i64>(topic));
@@ -48,7 +49,7 @@ fn joined(grace: Duration, origin: i64) -> Topology {
     })
 }
 
-/// A task that moved back to the previous version would get a shorter hold.
+/// In a rolling deployment, a task could move back to the previous version, whose shorter hold would make results late.
 #[tokio::test]
 async fn a_longer_hold_before_a_window_is_not_rolled_out() {
     needs_a_full_stop(joined(minutes(1), 0), joined(hours(1), 0), "stream join").await;
@@ -58,7 +59,7 @@ async fn a_longer_hold_before_a_window_is_not_rolled_out() {
 async fn a_shorter_hold_before_a_window_of_the_same_task_needs_finish() {
     for protocol in PROTOCOLS {
         let (site, t) = (Site::new(&["in", "refunds", "out"], 1), ago(6 * HOUR));
-        // The match for `bob` advances the window while the record of `ann` is held.
+        // The joined result for `bob` advances the window's clock while the join still buffers the unmatched `ann`.
         site.write("in", [("ann", 1, t), ("bob", 1, t + 30 * MINUTE)]);
         site.write("refunds", [("bob", 1, t + 30 * MINUTE)]);
         site.run_in(protocol, joined(hours(1), t)).await;

@@ -9,7 +9,7 @@ fn by_value(_: &str, _: &String, value: &i64, count: i32) -> Option<Vec<i32>> {
     Some(vec![(*value % i64::from(count)) as i32])
 }
 
-/// Writes one record for each of 40 keys to `in`, with the default partitioner or another.
+/// Writes one record for each of 40 keys to `in`, with the default partitioner or else with `by_value`.
 async fn produce(site: &Site, is_default: bool, time: i64) {
     let records = (0..40).map(|n| (format!("user {n}"), n, time));
     if is_default {
@@ -121,7 +121,8 @@ async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
     assert_eq!(wrong, 0, "of 40 keys, so many have lost their count");
 }
 
-/// Whether markers are left unread depends on the moment of closing, so the test switches several times.
+/// Writers of an ordered repartition topic report their progress in marker records. Whether some markers are still
+/// unread at shutdown depends on timing, so the test disables ordering several times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ordering_can_be_disabled_after_the_application_has_caught_up() {
     let site = Site::new(&["in", "out"], 3);

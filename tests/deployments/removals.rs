@@ -1,4 +1,4 @@
-//! Operators that are removed, renamed or brought back.
+//! Deployments that remove or rename an operator, or add a removed operator again.
 use millstream::prelude::*;
 
 use crate::{PROTOCOLS, site::*};
@@ -26,7 +26,8 @@ fn per_minute(input: &KStream<String, i64>, emit: EmitStrategy) -> KTable<Window
     windows.emit(emit).count_with("clicks")
 }
 
-/// Operators that hold one result back after one record, each with the expected error text and its changelog.
+/// Operators that have one unemitted result after one input record. Each entry is (operator, expected error text when
+/// the operator is removed, changelog topic).
 const HOLDERS: [(Define, &str, &str); 4] = [
     (
         |_, input| publish(&per_minute(input, EmitStrategy::OnWindowClose), 0),
@@ -125,7 +126,7 @@ fn hanging_echo(input: &KStream<String, i64>) {
         .to("out");
 }
 
-/// Leaves 5 records in the operator `echo`.
+/// Runs and closes a version whose async operator `echo` hangs, so that 5 records remain in the operator's store.
 async fn hang(site: &Site, app: KafkaStreamsBuilder) {
     let hanging = with(|_, input| hanging_echo(input));
     site.write("in", (0..5).map(|n| ("ann", n, ago(HOUR))));
@@ -234,7 +235,8 @@ async fn a_store_is_replaced_in_two_deployments() {
     }
 }
 
-/// The group rejects the removal only after the start-up check.
+/// The version without the store passes the start-up check, and only then does the group leader reject it. The store
+/// must not be recorded as removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_a_classic_group_rejects_retires_no_store() {
     let (site, second) = (site(), tempfile::tempdir().unwrap());
@@ -253,7 +255,7 @@ async fn a_version_that_a_classic_group_rejects_retires_no_store() {
     assert_eq!(site.values("out", "ann"), [1, 2, 3]);
 }
 
-/// The input offsets are committed, so a version without the operator would abandon every held record.
+/// The input offsets of records that wait for their async calls are committed. Removing the operator would lose them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_an_async_operator_does_not_drop_its_held_records() {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));
@@ -272,7 +274,7 @@ async fn removing_an_async_operator_does_not_drop_its_held_records() {
     assert_eq!(site.read("out").len(), 50);
 }
 
-/// The manual says that a new store starts empty.
+/// An operator that is added again must start empty, like any new store, unless the deployment is rejected.
 #[tokio::test]
 async fn a_rollback_does_not_fire_the_timers_of_an_earlier_deployment() {
     let (site, t) = (Site::new(&["in", "out", "copy"], 1), ago(3 * DAY));

@@ -1,5 +1,5 @@
-//! Operators that are removed and added again. The offsets of the topics that only they read still describe their
-//! former state.
+//! Operators that are removed in one deployment and added again in a later one. The committed offsets of topics that
+//! only such an operator reads are left over from before the removal.
 use std::collections::BTreeMap;
 
 use millstream::prelude::*;
@@ -12,8 +12,9 @@ fn write(table: &KTable<String, i64>) {
     table.to_stream().map_values(|value| value.unwrap_or(-1)).to("out");
 }
 
-/// Removes an operator, doubles the table if it `misses_input`, and adds the operator again. Deletes the topics that a
-/// rejection names. Returns the last results.
+/// Deploys the operator `add`, removes it, and adds it again. If `misses_input` is true, the table's values double
+/// while the operator is absent. If the last deployment is rejected, deletes the topics that the error names and
+/// retries. Returns the last result of each key.
 async fn returns(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_input: bool) -> Vec<i64> {
     let (site, t) = (Site::new(&["in", "other", "out"], 4), ago(HOUR));
     let run = async |add: Add| {

@@ -53,6 +53,7 @@ fn suppressed(input: &KStream<String, i64>, until: Suppressed<Windowed<String>>)
     let _ = windows.count_with("counts").suppress(until.named("clicks"));
 }
 
+/// Incompatible changes of an operator, as (old definition, new definition, part of the expected error).
 const CONFLICTS: [(Define, Define, &str); 12] = [
     (
         |s| drop(s.to_table_with("sold").top_n("best", 1, |key, _| key.clone(), |n| *n)),
@@ -234,7 +235,7 @@ async fn another_window_size_is_rejected_or_right() {
     assert_eq!(site.values("out", "ann@0").last(), Some(&9));
 }
 
-/// Final counts per minute go through a repartition topic into final sums per ten minutes.
+/// A roll-up: final counts per minute go through a repartition topic and are added up into final sums per ten minutes.
 fn roll_up(t: i64, grace: std::time::Duration) -> Topology {
     topology(|builder| {
         builder.event_time(EventTime::ordered().max_delay(millis(100)));
@@ -335,8 +336,8 @@ async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
     assert_eq!(site.values("out", "all@0"), [2]);
 }
 
-/// No window is open. But the repartition topic may still get results of the old version, which are ordered by the
-/// later time at which the longer grace period emits them.
+/// No window is open, but the running old version can still write results to the repartition topic. Those results are
+/// ordered by the time of their emission, which is later under the old, longer grace period.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_grace_period_before_a_roll_up_needs_a_full_stop_too() {
     let (t, site) = (ago(6 * HOUR), Site::new(&["in", "out"], 2));

@@ -18,7 +18,8 @@ fn windowed(windows: TimeWindows, counts_all: bool) -> Topology {
     })
 }
 
-/// The first version gets three records of a window. The second gets two more, and one that closes the window.
+/// Deploys `next` after 15 seconds. The first version reads three records of one window. `next` reads two more records
+/// of that window, and then a record that closes it.
 fn simulator(protocol: GroupProtocol, next: Topology) -> Simulator {
     let config = StreamsConfig::new("shop").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     let simulator = Simulator::new(config.group_protocol(protocol), version(1, false))
@@ -54,7 +55,7 @@ fn a_rejected_deployment_is_a_failure_with_the_error() {
     }
 }
 
-/// The retention decides in which segment a row is stored.
+/// A longer grace period means a longer retention, which changes the store segment that an existing row belongs to.
 #[test]
 fn a_much_longer_grace_period_keeps_the_open_window() {
     let next = windowed(TimeWindows::of(minutes(1)).grace(minutes(10)), false);

@@ -8,7 +8,7 @@ mod settings;
 
 use millstream::prelude::*;
 
-/// Runs a test of this program in a child process. Returns false when called in that child.
+/// Runs `test` in a child process, `times` times, and returns true. In that child it returns false, so the body runs.
 fn in_child(test: &str, times: usize) -> bool {
     if std::env::var_os("IS_CHILD").is_some() {
         return false;

@@ -1,4 +1,4 @@
-//! References in settings files, and errors that involve several settings.
+//! Tests `${VARIABLE}` references in properties files, and errors that involve several settings.
 use millstream::prelude::*;
 
 fn load(text: &str) -> millstream::Result<StreamsConfig> {

@@ -1,4 +1,4 @@
-//! Operators that are added to a table with rows. A *back-fill* sends each existing row to such an operator once.
+//! Tests adding an operator to a table that already has rows. A *back-fill* sends each existing row to it once.
 use std::{
     collections::BTreeMap,
     sync::atomic::{AtomicUsize, Ordering::SeqCst},
@@ -20,14 +20,14 @@ fn category(item: &str) -> String {
     item.split('/').next().unwrap().to_owned()
 }
 
-/// A site on which three items of two categories have been sold.
+/// Returns an environment whose topic `in` has the sales of three items in two categories, and their timestamp.
 fn shop() -> (Site, i64) {
     let (site, t) = (Site::new(&["in", "other", "out", "copy", "ranked"], 2), ago(HOUR));
     site.write("in", [("food/tea", 900, t), ("food/jam", 80, t), ("toys/car", 7, t)]);
     (site, t)
 }
 
-/// Every version has this table, and copies its updates.
+/// Defines the table `sold`, which all versions share, and writes its updates to the topic `copy`.
 fn sold(builder: &StreamsBuilder) -> Table {
     let sold = builder.table_with("in", "sold");
     write(&sold, "copy");
@@ -107,7 +107,7 @@ async fn a_renamed_repartition_topic_is_not_filled_again() {
     assert_table(&site, &[("food", 2), ("toys", 1)]);
 }
 
-/// The second attempt has no local state.
+/// The first attempt fails at the 71st row. The second attempt has no local state, but must resume.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_back_fill_resumes_after_a_failure() {
     static CALLS: AtomicUsize = AtomicUsize::new(0);

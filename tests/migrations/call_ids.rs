@@ -1,4 +1,5 @@
-//! Call IDs after the offsets of a source topic have started to repeat.
+//! The ID of an async call contains the offset of its record. IDs must stay unique when the source topic is recreated
+//! or truncated, although its offsets then repeat.
 use std::sync::{Arc, Mutex};
 
 use millstream::prelude::*;
@@ -28,7 +29,7 @@ async fn records_of_a_recreated_topic_get_new_call_ids() {
             .await;
         app.until_caught_up(site.left()).await.unwrap();
         site.close(app).await.unwrap();
-        // A restart must not return to the first IDs.
+        // After a restart, the application must not reuse the call IDs of the deleted topic.
         write(&site, 8..=9);
         site.run_as(builder(), ledger.topology()).await.unwrap();
         assert_eq!(ledger.booked(), Vec::from_iter(1..=9));
@@ -49,7 +50,7 @@ async fn records_after_a_truncation_get_new_call_ids() {
     assert_eq!(ledger.booked(), Vec::from_iter(1..=8));
 }
 
-/// The topic is recreated while the application is stopped and holds a record.
+/// The topic is recreated while the application is stopped and its store still has a record whose call never completed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_held_record_keeps_its_call_id() {
     let (site, calls) = (Site::new(&["in"], 1), Arc::new(Mutex::new(Vec::new())));

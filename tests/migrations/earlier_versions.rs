@@ -1,4 +1,4 @@
-//! Migrations from offsets that have only the metadata of Kafka Streams or of earlier versions.
+//! Tests migrations that start from the offset metadata of Kafka Streams or of earlier Millstream releases.
 use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::STANDARD};

@@ -1,4 +1,4 @@
-//! Changes of the grace period and the retention.
+//! Deployments that change the grace period of a window or join, or the retention of a window store.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicUsize, Ordering::SeqCst},
@@ -48,7 +48,7 @@ fn final_counts(builder: &StreamsBuilder, grace: Duration, origin: i64) {
     }
 }
 
-/// The results for a key, each of which must have been written once.
+/// Returns the results in `out` whose key contains `key`, and asserts that none was written twice.
 fn results(site: &Site, key: &str) -> BTreeMap<String, i64> {
     let mut results = BTreeMap::new();
     for (name, count) in site.read("out").into_iter().filter(|(name, _)| name.contains(key)) {
@@ -62,7 +62,7 @@ fn stores(results: &BTreeMap<String, i64>) -> usize {
     stores.len()
 }
 
-/// The second change keeps the length of the store's segments, and so its local rows.
+/// The second case is a small change. It keeps the store's segment interval, so the store keeps its local rows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_grace_period_loses_no_final_result() {
     let changes = [(hours(1), minutes(1)), (seconds(59), Duration::ZERO)];
@@ -81,7 +81,8 @@ async fn a_shorter_grace_period_loses_no_final_result() {
     }
 }
 
-/// The results are emitted without new input, and on an instance without local state.
+/// The windows that the shorter grace period closes are emitted without new input. The first attempt fails partway, and
+/// an instance without local state emits the rest.
 #[tokio::test]
 async fn a_shorter_grace_period_emits_what_it_closes_and_survives_a_failure() {
     static EMITTED: AtomicUsize = AtomicUsize::new(0);
@@ -106,7 +107,7 @@ async fn a_shorter_grace_period_emits_what_it_closes_and_survives_a_failure() {
     assert_eq!(results(&site, "ann").len(), 29);
 }
 
-/// Half of the tasks move to the new version and back before the old one stops.
+/// Half of the tasks move to the new version, and then back to the old version before that one stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn versions_with_different_grace_periods_overlap() {
     let (site, t, second) = (Site::new(&["in", "out"], 4), ago(6 * HOUR), tempdir().unwrap());
@@ -141,7 +142,7 @@ async fn after_a_longer_grace_period_closed_windows_stay_closed() {
             .await;
         let emitted = results(&site, "ann");
         assert_eq!(stores(&emitted), 8);
-        // The restart in between must not forget what has closed.
+        // Windows that closed under the old grace period must stay closed, also after a second restart.
         site.write("in", [("bob", 1, t + 40 * MINUTE), ("cem", 1, t + 20 * MINUTE)]);
         mode.run(&site, |builder| final_counts(builder, hours(1), t)).await;
         site.write("in", [("ann", 1, t + 2 * SECOND), ("bob", 1, t + 3 * HOUR)]);
@@ -202,7 +203,7 @@ async fn a_shorter_retention_keeps_open_windows() {
     assert_eq!(results(&site, "ann").len(), 79);
 }
 
-/// Writes the value of the right record, or -1.
+/// Left-joins `in` with `right`, and writes the value of the right record to `out`, or -1 if there is no match.
 fn left_join(builder: &StreamsBuilder, grace: Duration) {
     let [left, right] = ["in", "right"].map(|topic| builder.stream::<String, i64>(topic));
     let joiner = |_: &i64, right: Option<&i64>| right.copied().unwrap_or(-1);

@@ -15,7 +15,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 use support::site::{self, Site};
 
-/// A guarantee, with or without ordering.
+/// A test configuration: a processing guarantee, and whether the topology uses `EventTime::ordered()`.
 #[derive(Clone, Copy, Debug)]
 struct Mode {
     guarantee: ProcessingGuarantee,

@@ -67,7 +67,7 @@ async fn a_restart_with_the_same_n_emits_nothing() {
     assert_eq!(site.read("out"), before);
 }
 
-/// The new version has no lag, and more groups than it ranks in one step.
+/// The new version has no input lag, but it needs several steps to rank all groups again with the new `n`.
 #[tokio::test]
 async fn an_application_has_caught_up_only_after_it_has_ranked_again() {
     const GROUPS: i64 = 3_000;

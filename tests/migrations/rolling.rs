@@ -1,12 +1,12 @@
-//! Changes of rolling features. The *horizon* of a feature is the period that it covers, and it is *complete* if the
-//! operator has seen all records of that period.
+//! Deployments that change rolling features. The *horizon* of a feature is the period that it covers. A feature is
+//! *complete* if the operator has seen all records of that period.
 use millstream::prelude::*;
 
 use crate::{Mode, site::*};
 
 const CHANGELOG: &str = "shop-recent-changelog";
 
-/// Copies the input, with or without features over ten days. They follow a repartition topic if `is_regrouped`.
+/// Copies the input. `has_features` adds a rolling count over ten days, and `is_regrouped` repartitions before it.
 fn payments(builder: &StreamsBuilder, has_features: bool, is_regrouped: bool) {
     let mut payments = builder.stream::<String, i64>("in");
     payments.to("copy");
@@ -18,7 +18,7 @@ fn payments(builder: &StreamsBuilder, has_features: bool, is_regrouped: bool) {
     }
 }
 
-/// The operator is restarted before its first record.
+/// The application restarts between adding the operator and the operator's first record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_rolling_operator_does_not_claim_a_complete_horizon() {
     for (mode, is_regrouped) in Mode::all().flat_map(|mode| [(mode, false), (mode, true)]) {
@@ -97,7 +97,7 @@ async fn features_that_a_bad_timestamp_has_emptied_are_incomplete() {
     assert_eq!(site.values("out", "ann"), [1, 2, 3, -1, 1]);
 }
 
-/// The key has expired, so its features at an earlier time would lack a record.
+/// The state of `ann` has expired. If the longer grace period admitted its late record, the count would be too low.
 #[tokio::test]
 async fn a_longer_grace_period_admits_no_record_that_was_late() {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(DAY));
@@ -112,7 +112,7 @@ async fn a_longer_grace_period_admits_no_record_that_was_late() {
     assert_eq!([site.values("out", "ann"), site.values("out", "cem")], [[1], [1]]);
 }
 
-/// A distinct count of addresses over one hour is removed. The key stays active.
+/// The second version removes a distinct count of addresses. The key keeps receiving records, so it never expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_values_of_a_removed_distinct_count_are_deleted() {
     let version = |builder: &StreamsBuilder, has_addresses: bool| {
@@ -140,7 +140,7 @@ async fn the_values_of_a_removed_distinct_count_are_deleted() {
     }
 }
 
-/// Twenty days after the change, the keys from before must be gone.
+/// After the horizon or grace period is shortened from 90 days, the old keys must expire within the next 20 days.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_keys_expire_by_the_shortened_horizon_or_grace_period() {
     let before = [(days(90), hours(1)), (days(1), days(90))];

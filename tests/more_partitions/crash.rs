@@ -1,4 +1,4 @@
-//! Kills an instance at a chosen request during its state move.
+//! Kills an instance at a chosen request while it moves state to a new application ID (`move_state_from`).
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
@@ -23,7 +23,7 @@ struct Crash {
 }
 
 impl Crash {
-    /// Counts one step towards the kill. Sending a request is a step. For a non-blocking request, so is its response.
+    /// Counts down to the kill. Each request is one step. The response to a non-blocking request is a second step.
     fn step(&self, kind: RequestKind) {
         let is_due = self.kind.is_none_or(|counted| counted == kind) && self.left.fetch_sub(1, SeqCst) == 0;
         if (is_due || (self.has_moved)()) && !self.is_dead.swap(true, SeqCst) {
@@ -57,7 +57,8 @@ impl Network for Crash {
 }
 
 impl Site {
-    /// Kills a move after `steps` steps, or once it has committed offsets. Returns whether it has committed them.
+    /// Starts moving the state of `shop` to the application `id`. Kills the instance after `steps` steps, or as soon as
+    /// `id` has committed offsets, which completes the move. Returns whether the move is complete.
     pub(crate) async fn crash(&self, id: &str, topology: Topology, kind: Option<RequestKind>, steps: i64) -> bool {
         let (cluster, group) = (self.cluster.clone(), id.to_owned());
         let crash = Arc::new(Crash {

@@ -1,4 +1,4 @@
-//! Moves the state of the application `shop` to `grown`, which has more partitions.
+//! Tests `move_state_from`, which copies the state of the application `shop` to `grown`, with more partitions.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod crash;
@@ -62,7 +62,7 @@ impl Site {
         assert_eq!(self.read("out").len() as i64, keys * count);
     }
 
-    /// Describes the topics and the offsets of an application.
+    /// Returns the offset ranges of the internal topics of the application `id`, and its committed offsets, as text.
     fn traces_of(&self, id: &str) -> Vec<String> {
         let (mut admin, mut topics) = (self.cluster.admin("test").unwrap(), self.cluster.topics());
         topics.retain(|topic| topic.starts_with(id));

@@ -1,4 +1,4 @@
-//! Dry runs, and state that cannot move. Neither writes anything.
+//! Tests dry runs of `move_state_from`, and moves that are rejected. In both cases nothing may be written.
 use millstream::{
     ErrorKind, TopologyChanges,
     cluster::TopicPartition,
@@ -20,7 +20,7 @@ async fn rejected(site: &Site, app: KafkaStreamsBuilder, topology: Topology, cau
     assert_eq!(site.traces_of("grown"), [""; 0]);
 }
 
-/// Runs a topology, calls `meanwhile`, and tries to move to 6 partitions.
+/// Runs `topology` on `old` partitions, calls `meanwhile`, and asserts that a move to 6 partitions fails with `cause`.
 async fn rejected_after(old: i32, topology: Topology, meanwhile: impl FnOnce(&Site), cause: &str) -> Site {
     let site = site(old);
     site.write_keys(30);

@@ -1,4 +1,4 @@
-//! An application whose state has moved gives the same results as one that never moved.
+//! After `move_state_from`, an application gives the same results as an application that kept its partition count.
 use millstream::{
     ProcessingGuarantee::{AtLeastOnce, ExactlyOnce},
     cluster::memory::RequestKind,
@@ -20,7 +20,7 @@ async fn results(old: i32, guarantee: ProcessingGuarantee, is_ordered: bool, (or
         site.run_as(tuned(site.app()), topology.clone()).await.unwrap();
         before = site.traces_of("shop");
         site.grow(6);
-        // An even number of steps kills the move before a commit, and an odd number before its response.
+        // An even number of steps kills the instance before an EndTxn request, and an odd number before its response.
         let mut steps = 10 + i64::from(old) + i64::from(is_ordered);
         while !site
             .crash("grown", topology.clone(), Some(RequestKind::EndTransaction), steps)
@@ -67,7 +67,7 @@ async fn every_ordered_store_moves_from_4_to_6_partitions() {
     compare(4, true).await;
 }
 
-/// Keys 0 and 6 come from different old partitions, and meet in a new one.
+/// Keys 0 and 6 are in different partitions out of 4, and in the same partition out of 6.
 #[tokio::test]
 async fn a_partition_that_is_days_behind_keeps_its_open_windows_and_versions_through_two_moves() {
     let (site, t, keys) = (site(4), ago(6 * DAY), keys());

@@ -1,4 +1,4 @@
-//! Moves that are interrupted, contested or corrupt.
+//! Tests state moves (`move_state_from`) that crash, that several instances start together, or whose copy is corrupt.
 use millstream::{cluster::memory::RequestKind::EndTransaction, prelude::*};
 
 use crate::{counts, site, site::*};

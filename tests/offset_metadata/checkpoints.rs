@@ -1,7 +1,7 @@
-//! An ordered application continues exactly after its offsets were mirrored, or replaced by a tool.
+//! An ordered application neither repeats nor skips records after its offsets were mirrored, or replaced by a tool.
 //!
-//! The reader of an ordered repartition topic *holds* a record until no writer can send an earlier one. The committed
-//! offset stays at the oldest held record, so processed records after it must be skipped on a restart.
+//! The reader of an ordered repartition topic *holds* a record until no upstream task can send an earlier record. The
+//! committed offset stays at the oldest held record. A restart must skip the later records that were already processed.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn send(producer: &mut dyn Producer, (topic, partition): (&str, i32), key: Optio
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 }
 
-/// Writes `n` to a partition of `in`, at `n % 1000` seconds.
+/// Writes each number `n` to a partition of `in`, with a timestamp of `n % 1000` seconds after `START_MS`.
 fn write(cluster: &MemoryCluster, partition: i32, numbers: std::ops::Range<i64>) {
     let mut producer = producer(cluster);
     for n in numbers {
@@ -96,7 +96,7 @@ async fn an_ordered_application_continues_on_a_mirror() {
 /// Returns a cluster whose ordered topic has held records, followed by processed ones from several transactions.
 async fn stopped_with_held_records(guarantee: ProcessingGuarantee) -> MemoryCluster {
     let cluster = cluster_with(&["in", "out"], 2);
-    // The long delay keeps partition 1 behind, as a backlog would.
+    // With a long `max_delay`, the reader waits for the empty partition 1, as it would for a backlog.
     let (app, _dir) = start(&cluster, guarantee, hours(1)).await;
     write(&cluster, 0, 0..100);
     until("partition 0 is read", || app.metrics().records_processed >= 100).await;
@@ -108,8 +108,8 @@ async fn stopped_with_held_records(guarantee: ProcessingGuarantee) -> MemoryClus
     cluster
 }
 
-/// Releases the held records, and checks that each record is in the output once. `earlier` is the output on another
-/// cluster.
+/// Restarts, and writes input that releases the held records. Asserts that each record is in the output exactly once.
+/// After mirroring, `earlier` is the output on the original cluster.
 async fn assert_continues_exactly(cluster: &MemoryCluster, guarantee: ProcessingGuarantee, mut earlier: Vec<i64>) {
     let (_app, _dir) = start(cluster, guarantee, hours(1)).await;
     write(cluster, 1, 1050..1100);

@@ -1,6 +1,6 @@
-//! Clocks and emit positions are kept with the state, so no final result is repeated when offsets lose them. An
-//! operator's *clock* is its stream time, and its *emit position* is the time up to which it has emitted closed
-//! windows.
+//! An operator's *clock* is its stream time, and its *emit position* is the time up to which it has emitted closed
+//! windows. Both are saved in the offset metadata and also with the operator's state. No final result is therefore
+//! repeated when the offset metadata is lost or outdated.
 
 use millstream::{
     ProcessingGuarantee::{AtLeastOnce, ExactlyOnce},
@@ -101,7 +101,7 @@ fn change_offsets(site: &Site, change: impl FnOnce(&mut Vec<OffsetToCommit>)) {
     commit_offsets(&site.cluster, "shop", &offsets);
 }
 
-/// Writes a record for the window before `minute`, which is closed, then two for `minute` and one that closes it.
+/// Writes a late record for the window before `minute`, two records in `minute`, and a record that closes `minute`.
 fn write_minute(site: &Site, topic: &str, origin: i64, minute: i64) {
     let times = [-SECOND, SECOND, 2 * SECOND, MINUTE].map(|time| origin + minute * MINUTE + time);
     site.write(
@@ -120,7 +120,7 @@ fn assert_each_result_once(site: &Site, minutes: i64, case: &str) {
     assert_eq!(results, expected, "{case}");
 }
 
-/// Runs two minutes with `change` in between, with and without local state, under both guarantees.
+/// Processes two minutes in two runs, and calls `change` after each run. Asserts that no final result is repeated.
 async fn assert_survives(change: impl Fn(&Site)) {
     for (suppresses, guarantee, moves) in [
         (false, ExactlyOnce, true),
@@ -149,7 +149,7 @@ async fn confirming_the_offsets_repeats_no_final_result() {
     assert_survives(|site| change_offsets(site, |all| all.iter_mut().for_each(|offset| offset.metadata.clear()))).await;
 }
 
-/// A mirror's offsets lag behind its changelogs, and keep their older metadata.
+/// On a mirrored cluster, the committed offsets and their metadata can be older than the changelogs.
 #[tokio::test]
 async fn offsets_that_are_behind_the_state_repeat_no_final_result() {
     for suppresses in [false, true] {
@@ -186,7 +186,7 @@ async fn another_source_topic_repeats_no_final_result() {
     assert_each_result_once(&site, 3, "in, other, in");
 }
 
-/// The offsets of each repartition topic keep the clocks of the last run that read it.
+/// Ordered and unordered runs read different repartition topics. The offsets of the unused topic keep outdated clocks.
 #[tokio::test]
 async fn switching_ordering_on_and_off_repeats_no_final_result() {
     for suppresses in [false, true] {
@@ -239,7 +239,8 @@ async fn timers_fire_once_across_an_offset_reset() {
     assert_eq!(site.read("out"), [("ann".to_owned(), 1), ("ben".to_owned(), 2)]);
 }
 
-/// Kafka Streams writes no clocks to changelogs, and recommits the old ones with its own offsets and partition times.
+/// Simulates a period on Kafka Streams. It writes no clocks to changelogs, and commits Millstream's outdated clocks
+/// again, together with its own newer offsets and partition times.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn clocks_that_kafka_streams_has_carried_along_reopen_no_window() {

@@ -1,4 +1,4 @@
-//! Kafka's limits on the metadata of an offset and on the size of a commit.
+//! Tests that commits stay within Kafka's size limits for the metadata of one offset and for a whole commit.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ fn longest(offsets: &[OffsetToCommit]) -> usize {
     offsets.iter().map(|offset| offset.metadata.len()).max().unwrap()
 }
 
-/// Returns the names of the entries.
+/// Returns the names of the entries in offset metadata. They follow 13 bytes of version, partition time and count.
 fn names(metadata: &str) -> Vec<Vec<u8>> {
     let (bytes, mut names) = (STANDARD.decode(metadata).unwrap(), Vec::new());
     let mut rest = bytes.get(13..).unwrap_or_default();
@@ -52,7 +52,7 @@ async fn one_thread_commits_2000_partitions() {
     assert!(longest(&offsets) <= 300, "{} bytes", longest(&offsets));
 }
 
-/// Kafka Streams commits the union of the entries of all partitions of a task with each of them.
+/// Kafka Streams merges the metadata entries of all partitions of a task, and commits all of them with each partition.
 #[tokio::test]
 async fn kafka_streams_can_commit_the_metadata_that_it_takes_over() {
     let offsets = offsets_of_a_count(80, 1).await;

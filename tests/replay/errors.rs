@@ -1,4 +1,4 @@
-//! Wrong settings, bad rows, and what a failure leaves behind.
+//! Tests how a replay reports invalid settings, unreadable rows and failing operators.
 use std::sync::Arc;
 
 use millstream::{

@@ -1,5 +1,5 @@
-//! Foreign-key joins, whose responses return to the task that sent the subscription. A replay processes its input in
-//! batches, called *rounds*, and a later row of a round must not overtake such a response.
+//! Replays of foreign-key joins. The response to a subscription returns to the task that sent it. A replay processes
+//! its input in batches, called *rounds*. The task must process the response before any later row of the same round.
 use std::{
     collections::HashSet,
     sync::{Arc, Mutex},
@@ -42,7 +42,7 @@ fn twice(value: Option<i64>) -> [i64; 2] {
     [0, 8].map(|step| value.unwrap_or(0) + step)
 }
 
-/// Ways to get a table from the cards and their owners.
+/// Topology variants that each build a foreign-key join from the tables `cards` and `owners`.
 const SHAPES: [fn(&Table, &Table) -> Table; 11] = [
     joined,
     |cards, _| joined(cards, cards),

@@ -1,5 +1,5 @@
-//! Replays of topologies from memory to memory. A replay cuts its input into *rounds*, which it processes one after the
-//! other.
+//! Tests `Replay`, which runs a topology over finite input without a broker. Here the input and output are in memory.
+//! A replay cuts its input into batches, called *rounds*, and processes one round after the other.
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod errors;
@@ -35,7 +35,8 @@ fn run(replay: Replay) -> (Vec<Triple>, Report) {
     (rows.collect(), report)
 }
 
-/// Returns the rows of the topic `out`, which must be the same for all numbers of threads and sizes of rounds.
+/// Replays with different thread counts and round sizes, asserts equal results, and returns the rows of
+/// `out`.
 fn results(topology: &Topology, inputs: &[(&str, &[Triple])]) -> Vec<Triple> {
     let [first, second, third] = [(1, 8192), (3, 1), (2, 3)].map(|(threads, rows)| {
         let replay = Replay::new(topology).partitions(3).threads(threads).round_rows(rows);

@@ -7,7 +7,7 @@ use millstream::{
 
 use crate::{Triple, ordered, run};
 
-/// Numbers the records of each value, after a repartition.
+/// Groups the records by value, which repartitions them, and writes the running count of each value.
 fn counts() -> Topology {
     ordered(|builder| {
         let groups = builder.stream::<i64, i64>("in").group_by(|_, value| *value);

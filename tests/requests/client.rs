@@ -1,4 +1,4 @@
-//! The client, with an application on the in-process cluster.
+//! Tests the `Requester` client against an application on the in-process cluster.
 use std::{
     collections::BTreeSet,
     sync::{
@@ -82,7 +82,7 @@ async fn a_stopped_application_gives_unknown_and_a_retry_gets_the_reply() {
     let starting = application(&dir).processing_guarantee(ProcessingGuarantee::AtLeastOnce);
     let topology = totals(0, EventTime::default(), Replies::to(REPLIES).max_request_bytes(1_000));
     let app = starting.start_on(cluster.clone(), topology).await.unwrap();
-    // Without an ID, each attempt counts.
+    // A request without an ID is not deduplicated, so each attempt is added to the total.
     assert_eq!(client.request("card", 1).await, Ok(6));
     assert_eq!(client.request("card", 1).await, Ok(7));
     assert_eq!(client.request("card", 5).id("a").await, Ok(5));
@@ -116,7 +116,7 @@ async fn overload_is_an_immediate_error_until_a_request_is_dropped() {
     }
 }
 
-/// Delivers messages only when a test asks it to.
+/// A network that queues all messages until the test calls `deliver`.
 #[derive(Default)]
 struct Held(Mutex<Vec<Box<dyn Message>>>);
 
@@ -208,7 +208,7 @@ async fn a_client_follows_topics_that_are_recreated_with_fewer_partitions() {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-/// A retry would reach a task that does not have its ID.
+/// With more partitions, a retry could reach a task that has not stored its request ID, and would be processed again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repartition_does_not_let_an_application_continue_with_more_request_partitions() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());

@@ -20,7 +20,7 @@ fn pipe(driver: &TopologyTestDriver, value: &[u8], time: i64, given: &[(&str, &[
     driver.pipe_bytes(REQUESTS, Some(b"card"), Some(value), time, &headers)
 }
 
-/// Takes the replies of a topic, each as its headers and its value.
+/// Reads the new replies in a topic. Each reply is formatted as its header values, followed by its value.
 fn replies(driver: &TopologyTestDriver, topic: &str) -> Vec<String> {
     let output = driver.output(topic, Option::<String>::default_serde(), Option::<i64>::default_serde());
     let all = output.unwrap().read_all().unwrap().into_iter().map(|reply| {
@@ -108,7 +108,7 @@ fn retries_wait_for_a_first_attempt_that_is_in_flight() {
     pipe(&driver, FIVE, 0, &[id, ("kafka_replyTopic", b"others")]).unwrap();
     assert_eq!(replies(&driver, REPLIES), [] as [String; 0]);
     driver.advance_wall_clock(seconds(1)).unwrap();
-    // The first attempt and the last sixteen retries.
+    // Only the first attempt and the last 16 retries get a reply. The last retry has its reply in the topic `others`.
     let expected: Vec<_> = [0].into_iter().chain(5..20).map(|n| format!("{n} Some(5)")).collect();
     assert_eq!(replies(&driver, REPLIES), expected);
     assert_eq!(replies(&driver, "others"), ["a Some(5)"]);
@@ -159,7 +159,7 @@ fn a_request_sees_all_earlier_arrivals_whatever_the_clocks_of_the_callers() {
     }
     let expected = ["a Some(5)", "b Some(10)", "c Some(15)", "d Some(20)"];
     assert_eq!(replies(&driver, REPLIES), expected);
-    // This request would otherwise move all later ones to a time at which the sum is empty.
+    // If this request were accepted, all later requests would get its timestamp, and their sums would start again.
     pipe(&driver, FIVE, 9_000_000, &[(CORRELATION, b"future")]).unwrap();
     assert!(replies(&driver, REPLIES)[0].contains("max_ahead"));
     assert_eq!(pay(&driver, "e", "card").unwrap(), 25);
@@ -196,7 +196,7 @@ fn a_dropped_request_and_its_retries_get_an_error_reply() {
         let source = Consumed::<String, i64>::topic(REQUESTS).on_error(LogAndContinue);
         let source = source.timestamps(TimestampExtractor::<String, i64>::custom(|record| record.timestamp));
         let payments = builder.requests(source, REPLIES);
-        // A branch that does not lead to the reply must not count.
+        // The `audit` branch does not lead to `reply`, so it must not prevent the error reply for a dropped request.
         payments.repartition().to("audit");
         let bytes = payments
             .filter(|_, n| *n != 0)

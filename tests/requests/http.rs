@@ -16,7 +16,7 @@ struct Payment {
 }
 millstream::json_serde!(Payment);
 
-/// Returns the status and the body.
+/// Sends an HTTP request, and returns the status and the JSON body. `target` is the method and the path.
 async fn call(port: u16, target: &str, headers: &str, body: &str) -> (u16, Value) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let head = format!("{target} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n{headers}");
@@ -80,7 +80,8 @@ async fn a_post_returns_the_reply_or_an_error_as_json() {
     }
     let (status, error) = call(port, card, JSON, r#"{"cents":0}"#).await;
     assert_eq!((status, &error["outcome"]), (422, &json!("no_result")), "{error}");
-    // The topology drops these after its repartition. One waits for its timeout, and leaves no room for the other.
+    // The topology drops these two requests after its repartition, so they get no reply. The first request waits for
+    // its timeout. The second exceeds `max_pending(1)`.
     let dropped = || {
         call(
             port,

@@ -1,4 +1,4 @@
-//! Starts and stops application instances. Each function panics if its step fails.
+//! Starts and stops application instances. Each function panics on an error.
 use std::{path::Path, time::Duration};
 
 use millstream::{cluster::Cluster, prelude::*};

@@ -110,7 +110,7 @@ pub fn optimized_builder() -> StreamsBuilder {
     })
 }
 
-/// Returns handlers that skip records which cannot be deserialized, and write them to this topic if there is one.
+/// Returns handlers that skip records that cannot be deserialized, and write them to `dead_letter_topic` if it is set.
 pub fn skip_unreadable(dead_letter_topic: Option<&str>) -> Handlers {
     Handlers {
         deserialization: Arc::new(LogAndContinue),
@@ -144,7 +144,7 @@ pub fn app(dir: &Path) -> KafkaStreamsBuilder {
     exactly_once_app("word-count", dir, millis(30)).record_cache_bytes(0)
 }
 
-/// Polls until the condition holds, and fails after [`TIMEOUT`].
+/// Polls until `done` returns true, and panics after [`TIMEOUT`]. `what` describes the condition in the panic message.
 pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
@@ -206,7 +206,7 @@ pub fn plain_producer(cluster: &dyn Cluster) -> Box<dyn Producer> {
     cluster.producer(&config, Arc::new(NoopWaker)).unwrap()
 }
 
-/// Writes lines, round robin over the partitions.
+/// Writes lines to the topic `lines`, round robin over the partitions. `words` counts how often each word was sent.
 pub struct Lines {
     writer: RawWriter,
     sent: i32,
@@ -299,7 +299,7 @@ pub fn records_in(cluster: &dyn Cluster, topic: &str, isolation: Isolation) -> u
     n
 }
 
-/// Every committed value of the topic by key, in order.
+/// Returns all committed values of the topic, grouped by key and in offset order.
 pub fn committed(cluster: &dyn Cluster, topic: &str) -> BTreeMap<String, Vec<i64>> {
     let mut values: BTreeMap<String, Vec<i64>> = BTreeMap::new();
     visit(cluster, topic, Isolation::ReadCommitted, |key, value| {
@@ -312,7 +312,7 @@ pub fn committed(cluster: &dyn Cluster, topic: &str) -> BTreeMap<String, Vec<i64
     values
 }
 
-/// Waits until the highest count of every word equals the number sent.
+/// Waits until the count of every word in the topic `counts` has reached its number in `words`. Returns all counts.
 pub async fn counted(cluster: &dyn Cluster, words: &BTreeMap<String, i64>) -> BTreeMap<String, Vec<i64>> {
     let start = Instant::now();
     loop {

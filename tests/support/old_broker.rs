@@ -18,8 +18,8 @@ use kafka_protocol::{
 
 const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 
-/// Starts a broker with the topics `lines` and `counts` and no streams groups, and returns its port. With
-/// `early_access` it offers the API without finalizing the feature, like Kafka 4.1.
+/// Starts a broker that has the topics `lines` and `counts` and does not support streams groups. Returns its port.
+/// With `early_access`, it lists the `StreamsGroupHeartbeat` API but has not finalized the feature, like Kafka 4.1.
 pub fn start(early_access: bool) -> u16 {
     serve_all(move |stream, port| while handle_request(stream, early_access, port).is_ok() {})
 }

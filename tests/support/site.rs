@@ -1,4 +1,5 @@
-//! Runs successive versions of one application on the same cluster, and provides topology parts for them.
+//! A test environment that runs successive versions of one application on the same cluster, and building blocks for
+//! the topologies of those versions.
 
 use std::{
     collections::BTreeMap,
@@ -25,8 +26,8 @@ pub fn ago(ms: i64) -> i64 {
     (now_ms() - ms) / HOUR * HOUR
 }
 
-/// A cluster and a state directory for successive versions of one application. All waits share one deadline, by default
-/// 25 seconds after the creation.
+/// A cluster and a state directory for successive versions of the application `shop`. All waits share `deadline`, which
+/// is 25 seconds after the call to `new` unless a test changes it.
 pub struct Site {
     pub cluster: MemoryCluster,
     pub dir: TempDir,
@@ -112,7 +113,7 @@ impl Site {
             .collect()
     }
 
-    /// The number of rows of a changelog that compaction keeps and that contain this text.
+    /// Counts the changelog records that compaction would keep and whose key or value contains `text`.
     pub fn rows_with(&self, changelog: &str, text: &str) -> usize {
         let records = self
             .cluster
@@ -126,7 +127,7 @@ impl Site {
     }
 }
 
-/// Whether the version was rejected with an error that names a cause. Any other error fails the test.
+/// Returns whether the version failed with an error kind that explains a rejected deployment. Panics on other errors.
 pub fn is_rejected(result: millstream::Result<()>) -> bool {
     use ErrorKind::{Configuration, IncorrectlyPartitioned, PartitionsAdded, State, Topology, TopologyChanged};
     let Err(error) = result else { return false };
@@ -148,7 +149,7 @@ pub fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
     builder.build().unwrap()
 }
 
-/// Writes the results of windows to `out`, as `key@minute`, counted from `origin`.
+/// Writes windowed results to `out`. The key is `key@minute`, where `minute` is the window start relative to `origin`.
 pub fn publish(windows: &KTable<Windowed<String>, i64>, origin: i64) {
     let name = move |w: &Windowed<String>| format!("{}@{}", w.key, (w.window.start - origin) / MINUTE);
     windows
@@ -164,7 +165,8 @@ pub fn unwindowed(windows: &KTable<Windowed<String>, i64>) -> KStream<String, i6
         .map(|window, count| (window.key.clone(), count.unwrap_or(0)))
 }
 
-/// An amount opens a payment and zero confirms it. Emits the amounts that are unconfirmed after 15 minutes.
+/// A nonzero amount opens a payment, and 0 confirms it. Emits the amounts not confirmed within 15
+/// minutes.
 pub fn unconfirmed(payments: &KStream<String, i64>) -> KStream<String, i64> {
     payments.process_keyed("unconfirmed", |open: &mut i64, event, out| match event {
         KeyedEvent::Record(0) => {
@@ -185,7 +187,7 @@ pub fn echo(stream: &KStream<String, i64>) -> KStream<String, i64> {
     stream.map_values_async(call, Async::named("echo"))
 }
 
-/// A service that executes each idempotency key once, as the manual recommends.
+/// Simulates an idempotent external service: it books only the first amount that it receives for each call ID.
 #[derive(Clone, Default)]
 pub struct Ledger(Arc<Mutex<BTreeMap<String, i64>>>);
 
@@ -215,7 +217,7 @@ impl Ledger {
     }
 }
 
-/// Writes the number of the key's records within `horizon` to `out`, or -1 if the feature says that it is incomplete.
+/// For each record, writes the count of its key within `horizon` to `out`, or -1 if that rolling feature is incomplete.
 pub fn recent(input: &KStream<String, i64>, horizon: Duration, grace: Duration) {
     let mut features = Rolling::<i64>::named("recent").grace(grace);
     let [count] = features.count("payments", [horizon]);

@@ -32,7 +32,7 @@ pub fn cluster_with_config(config: MemoryClusterConfig, topics: &[&str], partiti
     cluster
 }
 
-/// Writes keys, values and timestamps.
+/// Writes (key, value, timestamp) records.
 pub fn write_timed<K: Into<String>>(
     cluster: &MemoryCluster,
     topic: &str,

@@ -1,4 +1,5 @@
-//! Deployments that add, change or remove the history of a source.
+//! Deployments that add, change or remove a warm start. A warm start loads *history* from an input such as a file.
+//! The *cut-over* is the event time at which the source topic takes over from the history.
 
 use millstream::{
     TopologyChanges,

@@ -1,4 +1,5 @@
-//! Loading the history: several instances, interruptions, and inputs that do not fit their topic.
+//! Tests how a warm start loads its history: on several instances, after an interruption, and from invalid input.
+//! The *cut-over* is the event time at which the source topic takes over from the history.
 
 use millstream::{
     cluster::{Cluster, Isolation, TopicPartition},
@@ -119,7 +120,8 @@ fn delete_first(site: &Site, records: i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_records_are_an_error_unless_they_precede_the_cut_over() {
-    // The records in the topic, its retention in hours, and whether the first of each partition may be missing.
+    // Each case is (payments in the topic, hours added to a retention of 30 minutes or -1 for no limit, whether the
+    // application can tell that the deleted records were from before the cut-over).
     for (numbers, retention, is_covered) in [
         (-50..50, -1, true),
         (0..50, -1, false),

@@ -1,4 +1,5 @@
-//! What a warm-started application writes, and when it is ready.
+//! Tests what an application writes during a warm start, and when it becomes ready. The *cut-over* is the event time at
+//! which the source topic takes over from the loaded history.
 
 use std::sync::{
     Arc, Mutex,
@@ -18,7 +19,7 @@ async fn history_and_topic_meet_without_gap_or_overlap() {
                 let app = site.app("a").processing_guarantee(guarantee);
                 app.read_committed(true).group_protocol(protocol)
             };
-            // Both sides reach beyond the cut-over, and the topic is out of order across it.
+            // The history and the topic both have records on each side of the cut-over, and the topic is out of order.
             for numbers in [-50..-20, 0..30, -20..0, 30..60] {
                 site.write("payments", site.payments(numbers));
             }
@@ -104,7 +105,7 @@ async fn windows_that_close_from_the_cut_over_on_are_written() {
     let app = site.run(app, builder.build().unwrap()).await;
     assert_eq!(site.read("alerts"), BTreeMap::new());
 
-    // No live record has arrived, and the two open windows have only history.
+    // No record has arrived from the topic. The two windows that are still open contain only history.
     app.finish(TIMEOUT).await.unwrap();
     let expected = ["-200", "-100"].map(|start| (start.to_owned(), vec![100]));
     assert_eq!(site.read("alerts"), BTreeMap::from(expected));
@@ -176,7 +177,7 @@ async fn calls_and_for_each_skip_history_unless_they_opt_in() {
     let app = site.app("a").history("payments", rows(site.payments(-20..0)));
     close(site.run(app, builder.build().unwrap()).await).await;
 
-    // Calls are keyed by ID, so the IDs from the offsets of the history and of the topic must not collide.
+    // The maps are keyed by call ID, so a collision between IDs from the history and from the topic would lose a value.
     for (calls, expected) in [(skipping, 0..20), (taking, -20..20), (visited, 0..20)] {
         let mut values: Vec<i64> = calls.lock().unwrap().values().copied().collect();
         values.sort_unstable();

@@ -11,7 +11,7 @@ const AS_JSON: &str = "-Z unstable-options --output-format json --cap-lints allo
 const BASELINES: &str = "xtask/api/baseline";
 
 pub(crate) fn check() -> Result {
-    // A released item must keep existing even after it has been hidden from the documentation.
+    // Include hidden items. An item that a release made public must keep existing, even if it is now `#[doc(hidden)]`.
     run_on_api(&format!("{AS_JSON} --document-hidden-items"), &[BASELINES])
 }
 

@@ -1,5 +1,5 @@
-//! Tests and benchmarks every adapter against its real server. The default tier tests only Redis, as part of the
-//! workspace's build.
+//! Tests and benchmarks every source and sink adapter against its real server. Without `--all`, `cargo xtask test`
+//! tests only the Redis adapter, as part of the workspace's build.
 use std::process::Command;
 
 use crate::prerequisites::Need;
@@ -8,7 +8,7 @@ use crate::test_programs::Build;
 use crate::{servers, test};
 
 pub(crate) const PACKAGE: &str = "millstream-connectors";
-/// The one adapter of the default tier.
+/// The feature of the only adapter that `cargo xtask test` tests by default.
 pub(crate) const DEFAULT_FEATURE: &str = "millstream-connectors/redis";
 const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redis", "sqs"];
 
@@ -18,7 +18,8 @@ fn ensure_prerequisites() -> Result {
     servers::ensure(&[Compiler, Protoc, Java, JavaCompiler, Maven, Postgres, RabbitMq, Redis])
 }
 
-/// Selects only this package, so that neither RocksDB nor librdkafka is compiled again for other features of their dependencies.
+/// Returns a cargo command for only the connectors package. On the whole workspace, the adapters would change the
+/// features of shared dependencies, and RocksDB and librdkafka would be compiled again.
 fn cargo(subcommand: &str) -> Command {
     let mut cargo = run::cargo();
     cargo.args([subcommand, "--locked", "--package", PACKAGE]);
@@ -39,7 +40,7 @@ pub(crate) fn test() -> Result {
     let build = Build::of(with_all("build").arg("--all-targets"))?;
     build.deny_warnings()?;
     build.deny_unbuilt_tests(&["connectors/tests"])?;
-    // Users enable one feature, which must not rely on the dependencies of another.
+    // Check each feature alone. A user enables one adapter, which must not need the dependencies of another adapter.
     for adapter in ADAPTERS {
         Build::of(cargo("clippy").args(["--features", adapter]))?.deny_warnings()?;
     }
@@ -62,7 +63,7 @@ pub(crate) fn bench(filter: Option<&str>, messages: Option<usize>) -> Result {
     };
     let list = tests(&["--list"])?;
     let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
-    // The file adapter is an example, without a client to compare with.
+    // Skip the file adapter. It is only an example, and has no client library to compare with.
     let (names, mut rows) = (names.filter(|name| !name.contains("file_")), Vec::new());
     for name in names.filter(|name| name.ends_with("::benchmark") && name.contains(filter.unwrap_or_default())) {
         let output = tests(&["--exact", name, "--nocapture"])?;

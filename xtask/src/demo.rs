@@ -98,7 +98,8 @@ pub(crate) fn run(options: &Options) -> Result {
     run::run(program_for_tests(options.app.program())?.args(arguments))
 }
 
-/// Returns the cargo feature that reads a file, a directory or a pattern. Parquet takes longer to compile.
+/// Returns the cargo feature that is needed to read `file`, which may also be a directory or a pattern. Text formats
+/// get a feature without Parquet, which takes longer to compile. Parquet with zstd needs a C compiler.
 fn feature_for(file: &str, has_compiler: impl Fn() -> bool) -> &'static str {
     let name = file.to_lowercase();
     let is_text = [".csv", ".tsv", ".txt", ".jsonl", ".ndjson", ".json", ".gz"].map(|end| name.ends_with(end));

@@ -1,4 +1,4 @@
-//! The pure Rust build: its packages, features and crate limit.
+//! The lean build, which compiles no C or C++: its packages, its features, and a limit on its number of crates.
 //!
 //! This is the first build that a new user waits for. It shares the target directory of `cargo xtask` itself, because
 //! most of their dependencies are the same.
@@ -13,8 +13,8 @@ use crate::{connectors, paths};
 pub(crate) const DEMO: &str = "millstream-examples-fraud";
 /// The maximum number of crates in the demo, including the workspace's own. Each one delays a new user's first run.
 const MAX_CRATES: usize = 132;
-/// The packages that are checked first. Schemas are excluded: their parsers take a minute to compile and are the same
-/// in the full build.
+/// The packages of the lean build. The schemas crate is excluded, because its parsers take a minute to compile and the
+/// full build checks the same code.
 const PACKAGES: [&str; 15] = [
     "millstream-record",
     "millstream-cluster",
@@ -40,7 +40,7 @@ const NATIVE_BUILD_CRATES: [&str; 4] = ["cc", "cmake", "bindgen", "pkg-config"];
 
 const ADAPTER_CLIENTS: [&str; 5] = ["fe2o3-amqp", "lapin", "pulsar", "redis", "tokio-postgres"];
 
-/// Returns the invoking cargo, run in the repository with its default target directory.
+/// Returns a command for the cargo that started xtask. It runs in the repository, with the default target directory.
 pub(crate) fn plain_cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(paths::root());
@@ -103,7 +103,8 @@ fn crates(tree: &str) -> BTreeSet<(&str, &str)> {
     words.filter_map(|mut words| words.next().zip(words.next())).collect()
 }
 
-/// Checks that an application compiles the client of a system only if it enables that adapter.
+/// Checks that the connectors crate adds no dependency to `millstream` while no adapter is enabled. The arguments are
+/// the output of `cargo tree` for `millstream`, and for the connectors crate without features.
 fn connector_findings(library: &str, without_adapters: &str) -> Vec<String> {
     let (library, without_adapters) = (crates(library), crates(without_adapters));
     let is_unwanted = |found: &&(&str, &str)| {

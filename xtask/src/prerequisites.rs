@@ -1,4 +1,4 @@
-//! Finds system prerequisites, and installs missing ones or prints the command that does.
+//! Checks for system prerequisites. Installs the missing ones, or prints the command that installs them.
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -170,7 +170,7 @@ fn install_line(needs: &[Need]) -> String {
     )
 }
 
-/// Updates the package index, on which the package names depend, and then returns the install command.
+/// Updates the apt index and then returns the install command. The name of the JDK package depends on that index.
 fn install_line_when_updated(needs: &[Need], prefix: &[&str]) -> String {
     let mut update = Command::new(prefix.first().copied().unwrap_or("sh"));
     update
@@ -192,7 +192,7 @@ pub(crate) fn privilege() -> Option<&'static [&'static str]> {
     succeeds("sudo", &["-n", "true"]).then_some(&["sudo", "-n", "sh"])
 }
 
-/// Debian and Ubuntu releases have different default JDKs. Most have 17, and the default of the others is new enough.
+/// Returns the package of JDK 17 if apt offers it. Debian and Ubuntu releases without it have a newer default JDK.
 fn jdk_package() -> &'static str {
     let known = Command::new("apt-cache")
         .args(["policy", "openjdk-17-jdk-headless"])

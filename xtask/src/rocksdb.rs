@@ -1,8 +1,8 @@
 //! Installs a prebuilt RocksDB for tests, which takes 3 seconds instead of 12 minutes of compilation.
 //!
-//! conda-forge packages RocksDB releases, and `librocksdb-sys` can link one instead of compiling its own copy. It is
-//! used only if it is exactly the release in `Cargo.lock`, so tests run the same code as users. Benchmarks compile
-//! their own, as users do.
+//! conda-forge packages RocksDB releases, and `librocksdb-sys` can link such a package instead of compiling its own
+//! copy. The package must be exactly the release in `Cargo.lock`, so that tests run the same code as users. Benchmarks
+//! compile RocksDB from source, as users do.
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
@@ -17,7 +17,7 @@ const INSTALLERS: [&str; 3] = ["micromamba", "mamba", "conda"];
 const LIBRARY: &str = "ROCKSDB_LIB_DIR";
 const COMPILE: &str = "ROCKSDB_COMPILE";
 
-/// Makes cargo link the prebuilt library, and its programs find it.
+/// Makes a cargo command link the prebuilt library, and lets the programs that it runs find the library.
 pub(crate) fn link(command: &mut Command) {
     if let Some(dir) = ready() {
         command.env(LIBRARY, dir);

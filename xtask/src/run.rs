@@ -9,7 +9,7 @@ use crate::{paths, rocksdb};
 
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
 
-/// Crash points and injected bugs. They have no effect until a test enables one.
+/// The cargo features for crash points and injected bugs. They have no effect until a test activates a point or a bug.
 pub(crate) const FAULT_FEATURES: &str = "millstream-integration-tests/failpoints,millstream-integration-tests/mutants";
 
 /// Features that need nothing but Rust, and are checked in every build.
@@ -20,13 +20,14 @@ pub(crate) const RUST_FEATURES: &str = "millstream/http,millstream/metrics,mills
 /// Parquet with zstd, which compiles C.
 pub(crate) const ZSTD_FILES: &str = "millstream-files/zstd";
 
-/// Returns the invoking cargo, run in the repository with the shared target directory.
+/// Returns a command for the cargo that started xtask. It runs in the repository, with the shared target directory.
 pub(crate) fn cargo() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo
         .current_dir(paths::root())
         .env("CARGO_TARGET_DIR", paths::target());
-    // `cargo run` set these for xtask. Build scripts watch them, so they would cause rebuilds after each direct `cargo` command.
+    // Remove the variables that `cargo run` set for xtask. Build scripts watch them, so alternating between xtask and
+    // a direct `cargo` command would cause rebuilds.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
@@ -38,8 +39,8 @@ pub(crate) fn cargo() -> Command {
 
 /// Returns a cargo subcommand for an optimised build of the whole workspace.
 ///
-/// Always selects the whole workspace and the same features, even for one program. Both affect the features of
-/// dependencies, and a difference would recompile RocksDB and librdkafka.
+/// The command always selects the whole workspace and the same features, even to build one program. Another selection
+/// would change the features of dependencies, and RocksDB and librdkafka would be compiled again.
 pub(crate) fn cargo_on_workspace(subcommand: &str) -> Command {
     let mut command = cargo();
     command.args([subcommand, "--profile", "release", "--locked", "--workspace"]);
@@ -187,7 +188,7 @@ pub(crate) fn quietly(command: &mut Command) -> Result {
     captured(command).map(drop)
 }
 
-/// Returns the standard output of a command, or all its output as the error.
+/// Runs a command and returns its standard output. If it fails, the error contains its standard output and error.
 pub(crate) fn captured(command: &mut Command) -> Result<String> {
     let out = command.stdin(Stdio::null()).output();
     let out = out.map_err(|e| format!("{}: {e}", text(command)))?;

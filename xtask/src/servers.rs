@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::prerequisites::{self, Need};
 use crate::run::{self, Result};
 
-/// Debian starts these on installation. The tests run their own servers.
+/// The services that Debian starts when their package is installed. The tests do not use them, but start their own.
 const SERVICES: [&str; 5] = [
     "redis-server.service",
     "rabbitmq-server.service",

@@ -1,4 +1,5 @@
-//! `cargo xtask test`: the steps, and the tiers that they belong to.
+//! `cargo xtask test`: runs the checks in steps. A *tier* is a set of steps: `--quick`, default or
+//! `--all`.
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -74,14 +75,15 @@ enum Step {
 
 const QUICK: [Step; 4] = [Step::Format, Step::Tidy, Step::RustLints, Step::RustTests];
 
-/// `Tests` skips the tests with this in their path and `Extended` selects them, so each runs in exactly one.
+/// The step `Tests` skips tests whose path contains this text, and `Extended` runs only those, so no test runs twice.
 const EXTENDED: &str = "extended::";
 
-/// Broker tests that `Secured` skips: they set up their own connections, or take long and send no other requests.
+/// The modules of broker tests that the step `Secured` skips. They either configure their own connections, or are slow
+/// and send only request types that other tests cover.
 const NOT_SECURED: &str = "beside_kafka_streams chaos_smoke client::faults client::tls cluster_events deployments \
     harness kerberos large_state log_identity page producer providers schema_registry secured";
 
-/// The files whose tests the workspace's build must contain. The excluded ones have steps of their own.
+/// Git pathspecs of the test files that the workspace build must include. The excluded files run in other steps.
 const WORKSPACE_TESTS: [&str; 4] = [
     ":(glob)**/tests/**/*.rs",
     ":!dsl/tests/messages.rs",
@@ -197,7 +199,7 @@ impl Options {
             Step::Outside => outside::check(),
             Step::Features => {
                 let mut tests = self.workspace("test");
-                // The bundled OpenSSL takes minutes to compile; the system's exercises the same code of ours.
+                // Use the system's OpenSSL. It tests the same Millstream code, and saves minutes of compilation.
                 tests.args(["--lib", "--no-run"]).env("OPENSSL_NO_VENDOR", "1");
                 let crates = run::published_crates()?.into_iter();
                 for (package, features) in crates.filter(|(name, _)| name != connectors::PACKAGE) {
@@ -208,7 +210,7 @@ impl Options {
         }
     }
 
-    /// Returns the command for the single build of the default tier. Clippy compiles it, which saves a lint pass.
+    /// Returns the cargo command that builds the default tier. It compiles with Clippy, so lints need no second build.
     fn workspace(&self, subcommand: &str) -> Command {
         let mut cargo = cargo();
         cargo.args([subcommand, "--locked", "--workspace"]);
@@ -242,7 +244,8 @@ impl Options {
         tests
     }
 
-    /// Runs broker tests, which mostly wait, and meanwhile builds for a later step at the lowest priority.
+    /// Runs `tests`, which mostly wait for brokers. If the step `later` is selected, its `build` runs meanwhile at the
+    /// lowest CPU priority.
     fn run_and_prebuild(&self, tests: impl FnOnce() -> Result, later: Step, build: &Command) -> Result {
         std::thread::scope(|scope| {
             if self.steps().contains(&later) {
@@ -258,7 +261,7 @@ fn lints(workspace: &Build) -> Result {
     workspace
         .deny_warnings()
         .and(workspace.deny_unbuilt_tests(&WORKSPACE_TESTS))?;
-    // Some member of the workspace always enables `http`, which hides code that wrongly depends on it.
+    // Lint the demo alone too. A workspace build always enables `http`, so it would miss code that wrongly needs it.
     Build::of(&mut lean::cargo_on("clippy", lean::DEMO))?.deny_warnings()
 }
 

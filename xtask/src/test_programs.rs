@@ -15,7 +15,7 @@ use crate::run::{self, Result, text};
 const CONCURRENT_PROGRAMS: usize = 2;
 const THREADS_PER_PROGRAM: &str = "4";
 const BROKER_TESTS: &str = "integration-tests/tests/kafka/main.rs";
-/// The test programs that only compute, so that running them at a low priority cannot make them fail.
+/// The test programs that only compute. They run at a low CPU priority, which cannot make them fail.
 const CPU_BOUND: [&str; 3] = ["integration-tests/tests/simulation", "state/tests/kinds", "dsl"];
 
 struct Program {
@@ -26,10 +26,10 @@ struct Program {
     is_test: bool,
 }
 
-/// The result of a cargo command.
+/// The executables and compiler warnings that a cargo command has produced.
 pub(crate) struct Build {
     programs: Vec<Program>,
-    /// The compiler's messages. They are a set because a library is compiled both for itself and for its tests.
+    /// The compiler's messages, without duplicates. A library is compiled twice: for itself and for its tests.
     warnings: BTreeSet<String>,
     variables: Vec<(OsString, OsString)>,
 }
@@ -63,8 +63,8 @@ impl Build {
         }
     }
 
-    /// Fails if a file in a `tests` directory has tests but is part of no program, for example for lack of a `mod` line.
-    /// `pathspecs` select the files for git.
+    /// Fails if a file has tests but was not compiled into any test program, for example because a `mod` line is
+    /// missing. The Git `pathspecs` select the files to check.
     pub(crate) fn deny_unbuilt_tests(&self, pathspecs: &[&str]) -> Result {
         let resolve = |file: &str| paths::root().join(file).canonicalize().ok();
         let mut built = BTreeSet::new();
@@ -101,7 +101,7 @@ impl Build {
         self.run(|program| Some(self.command(program)))
     }
 
-    /// Runs all test programs with a filter, and `broker_tests` last. The CPU-bound ones run in the background.
+    /// Runs all test programs with the arguments `filter`, and then `broker_tests`. `CPU_BOUND` programs run alongside.
     pub(crate) fn run_with(&self, filter: &[&str], broker_tests: &mut Command) -> Result {
         let computes = |program: &Program| CPU_BOUND.iter().any(|path| program.source.starts_with(path));
         let command = |program: &Program| {

@@ -1,4 +1,4 @@
-//! Topics that are recreated or truncated and offsets that expire: input is neither applied twice nor skipped.
+//! When a topic is recreated or truncated, or a committed offset expires, no input is applied twice or skipped.
 
 mod offsets;
 mod sources;
@@ -65,7 +65,7 @@ fn write<K: Into<String>>(cluster: &MemoryCluster, topic: &str, records: impl In
     cluster.write(topic, StringSerde, I64Serde, records).unwrap();
 }
 
-/// Writes a 1 for each of `count` keys.
+/// Writes one record with the value 1 for each of `count` keys.
 fn ones(cluster: &MemoryCluster, topic: &str, count: usize) {
     write(cluster, topic, (0..count).map(|n| (format!("key {n}"), 1)));
 }

@@ -1,4 +1,4 @@
-//! Partitions without a committed offset: new ones, and those whose offset has expired.
+//! Tests partitions that have no committed offset, either because they are new or because their offset has expired.
 
 use super::*;
 
@@ -40,7 +40,8 @@ async fn an_outdated_directory_reports_only_a_lower_bound_for_an_expired_offset(
     assert_offsets_lost(&outdated, &cluster, sums(), &text).await;
 }
 
-/// The group was deleted for a new topology, and a member rejoined before the offsets were copied back.
+/// To change the topology, a deployment saves the offsets in the group `shop-topology-change` and deletes the group.
+/// Here a member has recreated the group before the offsets were copied back.
 #[tokio::test]
 async fn an_interrupted_deployment_keeps_the_offsets_that_the_group_lacks() {
     let (cluster, dir) = setup(8);

@@ -1,4 +1,4 @@
-//! Source and repartition topics that are recreated, truncated or overtaken by retention.
+//! Tests source and repartition topics that are recreated or truncated, or that lose unread records to retention.
 
 use super::*;
 
@@ -24,7 +24,7 @@ async fn a_recreated_topic_is_read_from_its_beginning() {
 
 #[tokio::test]
 async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
-    // Kafka deletes the offsets of a deleted topic, but a late commit can bring them back.
+    // Kafka deletes the committed offsets of a deleted topic, but a late commit can write them again.
     for (records, offsets_are_deleted) in [(25, false), (3, false), (25, true)] {
         let (cluster, dir) = setup(1);
         ones(&cluster, "in", 10);
@@ -97,7 +97,7 @@ async fn records_deleted_before_they_were_read_are_skipped_only_on_request() {
         if by_policy {
             run(&dir, &cluster, sums_from(OffsetReset::Earliest)).await;
         } else {
-            // Retention may advance between the command and the start.
+            // Retention may delete more records between an operator's offset reset and the start, so 12 is below 14.
             set_offset(&cluster, TopicPartition::new("in", 0), 12);
             run(&dir, &cluster, sums()).await;
         }

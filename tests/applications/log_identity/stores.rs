@@ -1,4 +1,4 @@
-//! Stores whose changelog, source topic or global topic is no longer the log that they were built from.
+//! Tests stores whose changelog, source topic or global topic was recreated or truncated after the store was built.
 
 use super::*;
 
@@ -70,7 +70,8 @@ async fn a_global_table_whose_log_changes_stops_and_is_refilled() {
     }
 }
 
-/// Leaves `stale` with state from before a reset, and starts another instance that makes the new changelog longer than the old.
+/// Builds state in the directory `stale`, resets the application, and starts the instance `other`. That instance makes
+/// the new changelog longer than the old one, so the offsets alone do not show that the state in `stale` is outdated.
 pub(super) async fn reset_without(
     stale: &TempDir,
     other: KafkaStreamsBuilder,

@@ -15,7 +15,7 @@ use super::{
     *,
 };
 
-/// A cluster, or a client of it, that hides topic IDs until it is upgraded.
+/// Wraps a cluster or one of its clients, and hides topic IDs while `upgraded` is false.
 #[derive(Clone)]
 struct Old<T> {
     inner: T,
@@ -140,7 +140,7 @@ async fn a_topic_that_returns_without_its_offsets_is_not_continued() {
     cluster.expire_offsets("shop", &[TopicPartition::new("in", 0)]);
     cluster.create_topics(&["in"], 1).unwrap();
     ones(&cluster, "in", 25);
-    // The task reads all of the new topic if it finds that topic still empty.
+    // There is a race. If the task sees the new topic while it is still empty, it reads all of it instead of failing.
     until("it stops or has read the new topic", || {
         app.state().is_final() || total(&cluster) == 35
     })

@@ -1,4 +1,5 @@
-//! The checks of adapters accept correct ones, and name the rule that a faulty one breaks.
+//! `check_source` and `check_sink` accept a correct adapter, and name the rule that a faulty adapter
+//! breaks.
 
 mod sink;
 mod source;

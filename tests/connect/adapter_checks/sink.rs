@@ -1,4 +1,4 @@
-//! A queue, a stream and a table in memory, each with optional faults.
+//! Runs `check_sink` on a fake sink that writes to a queue, a stream or a table in memory, with or without a bug.
 
 use std::{
     collections::BTreeMap,
@@ -150,6 +150,7 @@ impl SinkWriter for Writer {
             Some((record.key.clone()?, value["n"].as_u64()?))
         };
         let mut rows: Vec<_> = records.iter().map_while(row).collect();
+        // The error to return, if any, and whether the rows are written despite that error.
         let error = if self.is_fenced(records[0].offset) {
             Some((ConnectError::unavailable("fenced"), fault == Fault::FencesAfterWriting))
         } else if rows.len() == records.len() {

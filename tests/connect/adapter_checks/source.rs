@@ -1,4 +1,4 @@
-//! A log and a queue in memory, each with optional faults.
+//! Runs `check_source` on a fake source that reads a log or a queue in memory, with or without a bug.
 
 use std::{
     collections::{BTreeSet, VecDeque},

@@ -1,4 +1,4 @@
-//! The topology, input and comparison of a move with every kind of store. It also runs on a real broker.
+//! The topology, input and result comparison for moving every kind of store. A test on a real broker also uses them.
 mod operators;
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use millstream::{cluster::Cluster, partition_of, prelude::*};
 
 pub(crate) const INPUTS: [&str; 3] = ["in", "other", "table"];
-/// The rounds of input before and after the move.
+/// The rounds of input that are written before and after the move. Round `n` starts at second `10 * n` of event time.
 pub(crate) const BEFORE: &[i64] = &[0, 1, 2, 3, 4];
 pub(crate) const AFTER: &[i64] = &[5, 6, 7, 10];
 
@@ -23,7 +23,7 @@ pub(crate) fn tuned(app: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
     app.record_cache_bytes(0).commit_interval(millis(100))
 }
 
-/// Returns a key for each of 12 partitions, so that every old partition has one for each of its successors.
+/// Returns one key for each of 12 partitions. The keys cover every way from one of 2 or 4 partitions to one of 6.
 pub(crate) fn keys() -> Vec<String> {
     let key = |wanted| {
         (0..)
@@ -33,7 +33,8 @@ pub(crate) fn keys() -> Vec<String> {
     (0..12).filter_map(key).collect()
 }
 
-/// A round takes 10 s. One old partition is 30 s behind at the move, and half of `other` ends there.
+/// Writes the records of `rounds` to all input topics. Every fourth key has no records in rounds 2 to 4, so with four
+/// partitions, one is 30 s behind at the move. In `other`, half of the keys have no records after the move.
 pub(crate) fn write(cluster: &impl Cluster, origin: i64, rounds: &[i64]) {
     for (topic, t) in INPUTS.into_iter().zip(0..) {
         let all = rounds
@@ -53,7 +54,7 @@ pub(crate) fn write(cluster: &impl Cluster, origin: i64, rounds: &[i64]) {
     }
 }
 
-/// The values of each key of `out`, reduced to what is deterministic.
+/// The values of each key in the topic `out`, without the updates and the order that can differ between runs.
 pub(crate) struct Results(BTreeMap<String, Vec<String>>);
 
 impl Results {

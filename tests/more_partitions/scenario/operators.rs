@@ -3,7 +3,7 @@ use std::fmt::Debug;
 
 use millstream::prelude::*;
 
-/// Only the last value of these outputs is defined.
+/// The name prefix of outputs whose intermediate updates can differ between runs. Only their last value is compared.
 pub(crate) const CONVERGING: &str = "table:";
 
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]

@@ -3,7 +3,7 @@ use std::collections::HashMap;
 
 use serde_json::{Map, Value};
 
-/// Returns `crates[root]` with the items of all crates.
+/// Returns the JSON of `crates[root]`, extended with the items of all crates. Item IDs are renumbered to be unique.
 pub(crate) fn link(crates: &[Value], root: usize) -> Value {
     let unique = |of: usize, id: u64| id * crates.len() as u64 + of as u64;
     let name = |summary: &Value| format!("{} {}", summary["kind"], summary["path"]);
@@ -38,7 +38,7 @@ fn entries(by_id: &Value) -> impl Iterator<Item = (u64, &Value)> {
     entries.filter_map(|(id, value)| Some((id.parse().ok()?, value)))
 }
 
-/// Maps the IDs in an item's description. Every number in it is an ID.
+/// Replaces each item ID in `value` with `resolve(id)`. Every number in an item's `inner` JSON is an item ID.
 fn renumber(value: &mut Value, resolve: &impl Fn(u64) -> u64) {
     match value {
         Value::Number(id) => *value = id.as_u64().map(resolve).into(),

@@ -15,8 +15,8 @@ use std::process::ExitCode;
 use public_api::Builder;
 use serde_json::Value;
 
-/// Baseline lines that no program can use: these types only pass between the methods of `Avro<T>`, and no release hands out a
-/// value of that type.
+/// Baseline lines that may disappear, because no program can use their types. Those types only occur in the methods of
+/// `Avro<T>`, and no release has a way to obtain an `Avro<T>`.
 const UNUSABLE: [&str; 2] = [
     "millstream_schemas::avro::AvroReader",
     "millstream_schemas::Avro<T>::Writer =",
@@ -86,8 +86,10 @@ fn items(json: &Value) -> Result<String, Box<dyn Error>> {
     Ok(api.items().map(|item| format!("{item}\n")).collect())
 }
 
-/// Returns the baseline lines that are missing. A method is listed under one of its type's paths, and that choice may
-/// change, so methods are compared without modules and type names with them.
+/// Returns the lines of the baseline that are missing from the current API.
+///
+/// A method is listed under an arbitrary one of its type's paths, so signatures are compared without module paths.
+/// Types, traits and other named items must also keep their full path.
 fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
     let bare: BTreeSet<String> = present.lines().map(without_modules).collect();
     let named: BTreeSet<&str> = present.lines().filter_map(name).collect();
@@ -110,8 +112,8 @@ fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
 
 /// Maps the old name of each struct that is now a type alias to its new name.
 ///
-/// An alias cannot stand for a tuple constructor, nor for an enum in `use Enum::*`. Only a non-exhaustive struct,
-/// which has neither use in other crates, may therefore be renamed.
+/// A type alias cannot replace a tuple constructor, nor an enum in `use Enum::*`. Other crates can do neither with a
+/// non-exhaustive struct, so only such a struct may be renamed.
 fn renamed_structs(promised: &str, present: &str) -> BTreeMap<String, String> {
     let structs = promised
         .lines()
@@ -140,7 +142,7 @@ fn with_new_names(line: &str, renamed: &BTreeMap<String, String>) -> String {
     line.split_inclusive(is_separator).map(rename).collect()
 }
 
-/// Returns the path of a type, trait, module, macro or free function, or `None` for a member of one.
+/// Returns the path of a type, trait, module, macro or free function. Returns `None` for a method, field or variant.
 fn name(line: &str) -> Option<&str> {
     const KINDS: [&str; 9] = [
         "struct", "enum", "union", "trait", "mod", "type", "use", "const", "macro",

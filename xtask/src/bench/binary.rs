@@ -51,7 +51,7 @@ impl Binary {
 
     /// Runs a benchmark and returns thousands of records per CPU second, or `None` if this binary does not have it.
     ///
-    /// Each benchmark gets its own process, so that compared binaries alternate within seconds.
+    /// Each benchmark runs in its own process, so that the caller can alternate between binaries within seconds.
     pub(crate) fn measure(&self, id: &Id) -> Result<Option<f64>> {
         let home = paths::target().join("bench-operators");
         if home.exists() {

@@ -54,7 +54,7 @@ fn json(path: &Path) -> Result<Value> {
     serde_json::from_str(&text).map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// Returns thousands of records per second. Uses the slope, as criterion does, or the mean for too few samples.
+/// Returns thousands of records per second. Uses criterion's slope estimate, or the mean if there is no slope.
 fn rate(benchmark: &Value, estimates: &Value) -> Option<f64> {
     let records = benchmark["throughput"]["Elements"].as_f64()?;
     let slope = estimates["slope"]["point_estimate"].as_f64();

@@ -1,4 +1,4 @@
-//! `cargo xtask bench instructions`: instructions per record, and how many records they were counted over.
+//! `cargo xtask bench instructions`: counts the CPU instructions per record of operator benchmarks with callgrind.
 use std::process::Command;
 
 use clap::Args;
@@ -51,7 +51,7 @@ pub(crate) fn run(options: &Options) -> Result {
     Ok(())
 }
 
-/// Counts only the instructions that process records, excluding criterion's.
+/// Runs one benchmark under callgrind. Counts only the instructions inside `Feed::pipe`, which excludes criterion.
 fn count(binary: &Binary, id: &Id, seconds: u32) -> Result<Counted> {
     let file = paths::target().join("callgrind.operators");
     let mut valgrind = Command::new("valgrind");
@@ -72,10 +72,10 @@ struct Counted {
     records: u64,
 }
 
-/// Parses a callgrind profile. The record count is the number of calls of the driver's `pipe_bytes`.
+/// Parses a callgrind profile. The record count is the number of calls to `TopologyTestDriver::pipe_bytes`.
 fn parse(profile: &str) -> Option<Counted> {
     let (mut total, mut records) = (None, 0);
-    // Callgrind prints a function's name only with the first use of its number.
+    // Callgrind identifies each function by a number, and prints the name only where that number first appears.
     let (mut of_driver, mut calls_driver) = (None, false);
     for line in profile.lines() {
         if let Some(function) = line.strip_prefix("cfn=").or_else(|| line.strip_prefix("fn=")) {

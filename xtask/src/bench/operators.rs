@@ -45,7 +45,8 @@ pub(crate) fn run(options: &Options) -> Result {
     Ok(())
 }
 
-/// Measures round by round, so that repetitions of a benchmark are minutes apart and compared binaries only seconds.
+/// Runs all benchmarks `runs` times. Repetitions of one benchmark are minutes apart, but the binaries that are compared
+/// run each benchmark within seconds of each other.
 fn measure(binaries: &[Binary], ids: &[Id], runs: u32) -> Result<Vec<Row>> {
     let empty = |id: &Id| Row {
         id: id.clone(),

@@ -56,7 +56,7 @@ fn failed(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }
 
-/// Returns a directory with the files of a commit. They get the commit's time, so extracting again causes no rebuild.
+/// Extracts a commit into a directory and returns it. The files get the commit's time, so a repeat causes no rebuild.
 fn extract(home: &Path, commit: &str) -> Result<PathBuf> {
     let mut git = Command::new("git");
     git.current_dir(paths::root());
@@ -70,7 +70,8 @@ fn extract(home: &Path, commit: &str) -> Result<PathBuf> {
     Ok(sources)
 }
 
-/// Builds `bench/src/bin/ordering.rs` against `library`. The workloads never use the Kafka client, so it is not optimised.
+/// Builds `bench/src/bin/ordering.rs` against the Millstream sources in `library`, and returns the executable.
+/// The Kafka client crates are compiled without optimisation, because the workloads never use them.
 fn build(home: &Path, name: &str, library: &Path) -> Result<PathBuf> {
     let (package, main) = (home.join(name), paths::root().join("bench/src/bin/ordering.rs"));
     let manifest = format!(

@@ -4,7 +4,7 @@ pub(crate) fn best(rates: &[f64]) -> Option<f64> {
     rates.iter().copied().max_by(f64::total_cmp)
 }
 
-/// For an even count, this is the mean of the two middle values.
+/// Returns the median. For an even number of values, that is the mean of the two middle values.
 pub(crate) fn median(rates: &[f64]) -> Option<f64> {
     let mut sorted = rates.to_vec();
     sorted.sort_by(f64::total_cmp);

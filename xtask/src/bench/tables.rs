@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use super::criterion::Id;
 use super::statistics::{best, format_number, median};
 
-/// A benchmark and its rates for each binary.
+/// The measurements of one benchmark. `rates[b][r]` is the rate of binary `b` in run `r`.
 pub(crate) struct Row {
     pub(crate) id: Id,
     pub(crate) rates: Vec<Vec<f64>>,

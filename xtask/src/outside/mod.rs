@@ -1,5 +1,5 @@
-//! Checks that the library is usable outside this repository. Follows the tutorial literally, and then depends on the
-//! library through git and through its packages instead of the clone.
+//! Checks that the library is usable outside this repository. The check runs the tutorial's steps in a temporary
+//! directory, with a path dependency on this clone. It then tries a git dependency and the packaged crates.
 mod page;
 
 use std::fs;
@@ -108,7 +108,7 @@ fn follow(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
     Ok((place, last))
 }
 
-/// Packages every published crate, and makes cargo use the packages instead of crates.io below `folder`.
+/// Packages every published crate and unpacks it in `folder`. Projects in `folder` then use these instead of crates.io.
 fn unpack_packages(folder: &Path) -> Result {
     let (crates, target) = (run::published_crates()?, folder.join("packages"));
     let mut package = lean::plain_cargo();

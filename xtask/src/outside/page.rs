@@ -2,9 +2,10 @@
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// A block of code below a line that ends with a path in backticks and a colon.
+    /// A file to write: a code block below a line that ends with a path in backticks and a
+    /// colon.
     Write { path: String, text: String },
-    /// A line of a `console` block that begins with `$`, and the lines below it.
+    /// A command and its expected output: a line of a `console` block that begins with `$`, and the lines below it.
     Run { command: String, output: Vec<String> },
 }
 

@@ -1,6 +1,6 @@
-//! The rule that the behaviour suite calls every method of the client traits.
+//! Checks that the shared behaviour tests of the Kafka clients (`SUITE`) call every method of the client traits.
 //!
-//! A new method needs a default body to stay compatible, so the compiler does not notice a client that lacks it.
+//! A new trait method needs a default body for compatibility, so the compiler does not report a client that lacks it.
 use super::Finding;
 use super::files::File;
 
@@ -18,7 +18,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     for file in files.iter().filter(|file| TRAITS.contains(&&*file.path)) {
         let mut in_trait = false;
         for (number, line) in (1..).zip(file.text.lines()) {
-            // Callers implement `Waker`; clients implement the others.
+            // Skip `Waker`, which callers implement. The clients implement all other traits.
             in_trait = line.starts_with("pub trait ") && !line.contains("Waker") || in_trait && line != "}";
             let method = line.strip_prefix("    fn ").and_then(|rest| rest.split('(').next());
             if let Some(name) = method.filter(|name| in_trait && !is_called(name)) {

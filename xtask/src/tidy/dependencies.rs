@@ -4,8 +4,8 @@ use serde_json::Value;
 use super::Finding;
 use crate::run::{Result, cargo, output};
 
-/// The workspace crates that each crate may depend on. An unlisted crate may depend on any library, and nothing may
-/// depend on it.
+/// Each entry is a crate and the workspace crates that it may depend on. A crate that is not listed, such as a test or
+/// benchmark crate, may depend on `LIBRARY` and `SUBJECTS`.
 const ALLOWED: [(&str, &[&str]); 16] = [
     ("millstream-record", &[]),
     ("millstream-cluster", &["millstream-record"]),
@@ -57,7 +57,7 @@ const LIBRARY: [&str; 6] = [
     "millstream-files",
     "millstream-schemas",
 ];
-/// The applications under test and the test broker.
+/// The applications under test and the test broker, which unlisted crates may also depend on.
 const SUBJECTS: [&str; 6] = [
     "millstream-cli",
     "millstream-examples",

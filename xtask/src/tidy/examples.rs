@@ -4,7 +4,7 @@ use super::files::File;
 
 /// The files that define the methods of streams, tables and groups.
 const OPERATORS: [&str; 3] = ["dsl/src/operators/", "dsl/src/grouped/", "dsl/src/stream/builder.rs"];
-/// Option types, which the examples of their operators cover.
+/// Option types. Their methods need no example, because the examples of the operators show them.
 const OPTIONS: [&str; 5] = ["Processing", "Printed<", "Replies", "Rolling<", "Feature"];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
@@ -35,7 +35,7 @@ fn check_file(file: &File) -> Vec<Finding> {
             }
             continue;
         };
-        // The output of `print` cannot be asserted, but its options can.
+        // The example of `print` needs no assertion, because it writes to standard output.
         let prints = method.starts_with("print(");
         if !prints && !docs.contains("assert") || !docs.contains("```") {
             let name = method.split(['(', '<']).next().unwrap_or_default();

@@ -1,13 +1,13 @@
 //! Keeps nonstandard terms out of the manual, comments, messages and identifiers.
 //!
-//! Text that must not change is exempt by rule: released identifiers, string literals that are names or test data,
-//! the released messages below, and the changelog, which lists former names.
+//! Text that must not change is exempt: identifiers in a released API, string literals that are names or test data,
+//! the messages in `RELEASED_TEXT`, and `CHANGELOG.md`, which lists former names.
 use std::collections::BTreeSet;
 
 use super::Finding;
 use super::files::File;
 
-/// Terms, separated by commas, and their replacement. Plurals match too.
+/// Each entry is (forbidden terms separated by commas, suggested replacement). The plural of a term matches too.
 const TERMS: [(&str, &str); 24] = [
     ("somebody,nobody,anybody,everybody,whoever,whomever", "the actor's name"),
     ("anew", "again, recreate or restart"),
@@ -97,6 +97,7 @@ fn words(line: &str, is_rust: bool, is_test: bool, released: &BTreeSet<&str>) ->
     let mut text = String::new();
     let mut is_prose = !is_rust;
     for (index, part) in line.replace("\\\"", "").split('"').enumerate() {
+        // The parts with an odd index are inside quotes.
         if index % 2 == 1 {
             let is_name = !part.contains(' ');
             if !(is_name || is_test || RELEASED_TEXT.iter().any(|text| part.contains(text))) {

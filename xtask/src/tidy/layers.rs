@@ -4,7 +4,8 @@ use super::files::File;
 use super::lexer::code_of;
 use super::sources::has_word;
 
-/// The modules of each crate. A module may use only those after it.
+/// Each entry is a source directory and its modules, from the highest layer to the lowest. A module may use only the
+/// modules that are listed after it.
 const ORDERS: [(&str, &str); 4] = [
     (
         "core/src/",
@@ -23,8 +24,8 @@ const ORDERS: [(&str, &str); 4] = [
         "manual testing http streams handle queries client replay runtime metrics hosting connect config application_scope clock cluster",
     ),
 ];
-/// Re-exports that keep a public path although the item has moved to a higher module: the file with the `pub use`, and
-/// the module that it imports from.
+/// Exceptions for re-exports that keep an old public path after the item has moved to a higher layer. Each entry is
+/// (file with the `pub use`, module that it imports from).
 const KEPT_NAMES: [(&str, &str); 2] = [
     ("dsl/src/engine/mod.rs", "topology"),
     ("dsl/src/topology/mod.rs", "stream"),

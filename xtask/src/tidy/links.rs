@@ -1,4 +1,5 @@
-//! Checks that relative links in Markdown files point to existing files and headings, and that the book is complete.
+//! Checks that relative Markdown links point to existing files and headings, and that `SUMMARY` lists all
+//! pages.
 use std::collections::BTreeSet;
 
 use super::Finding;
@@ -21,7 +22,7 @@ pub(crate) fn linked_paths(page: &str, text: &str) -> Vec<String> {
     links(text).into_iter().filter_map(resolved).collect()
 }
 
-/// mdBook renders only the pages that the summary lists, so a link to any other would be broken in the book.
+/// Reports pages that are in `docs/` or linked from a chapter, but not in `SUMMARY`. mdBook would not render them.
 fn missing_chapters(files: &[File]) -> Vec<Finding> {
     let summary = files.iter().filter(|file| file.path == SUMMARY);
     let chapters: Vec<String> = summary.flat_map(|file| linked_paths(SUMMARY, &file.text)).collect();

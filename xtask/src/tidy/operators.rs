@@ -1,6 +1,7 @@
-//! The rule that the generator of random topologies uses every stateful or timed operator of the DSL.
+//! Checks that the generator of random test topologies calls every DSL operator that uses state or time.
 //!
-//! The source does not show whether an operator has state, so a new one must be generated or listed here.
+//! The source does not show whether an operator has state. A new operator must therefore be called by the generator,
+//! or be listed in `STATELESS` or `EXEMPT`.
 use std::collections::BTreeSet;
 
 use super::Finding;
@@ -8,7 +9,7 @@ use super::files::File;
 
 const DSL: &str = "dsl/src/";
 const GENERATOR: &str = "integration-tests/src/simulation/combinations/build/";
-/// Parts of the names of the types that have operators.
+/// An `impl` block defines operators if its header contains one of these type names.
 const TYPES: [&str; 3] = ["KStream<", "KTable<", "KGrouped"];
 /// Methods without state or time.
 const STATELESS: &str = "drop_null_keys filter_map filter_map_values filter_not flat_map for_each name peek print \
@@ -58,7 +59,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     findings
 }
 
-/// Returns the name that all variants of an operator share.
+/// Returns the base name of an operator's variants. For example, `try_join_with` becomes `join`.
 fn operator(method: &str) -> &str {
     let name = method.strip_prefix("try_").unwrap_or(method);
     let suffixes = ["_named", "_with_key", "_with", "_opt"];

@@ -2,7 +2,7 @@
 use super::Finding;
 use super::files::File;
 
-/// Each marker is split, so that this file does not match it.
+/// Each marker is written in two parts, so that this check does not report its own source file.
 const UNFINISHED_MARKERS: [&str; 4] = [
     concat!("FIX", "ME"),
     concat!("XX", "X:"),
