@@ -31,7 +31,7 @@ fn topology(time: EventTime, pipeline: impl FnOnce(Stream) -> Stream) -> Topolog
 }
 
 /// Adds an async operator whose calls each wait for one permit of `gate`.
-fn gated(stream: &Stream, gate: &Arc<Semaphore>, options: Async<i64, i64, i64>) -> Stream {
+fn with_gated_calls(stream: &Stream, gate: &Arc<Semaphore>, options: Async<i64, i64, i64>) -> Stream {
     let gate = gate.clone();
     let call = move |call: Call<i64, i64>| {
         let permit = gate.clone().acquire_owned();
@@ -69,7 +69,7 @@ async fn a_hanging_service_stops_input_at_the_limits_of_tasks_and_instance() {
             .concurrency(7)
             .hold(hold.0, hold.1)
             .order(CallOrder::Key);
-        let topology = topology(EventTime::default(), |s| gated(&s, &gate, options));
+        let topology = topology(EventTime::default(), |s| with_gated_calls(&s, &gate, options));
         let app = start_app(app(dir.path()).stream_threads(2), &cluster, topology).await;
         until("the limits are reached", || {
             (metrics(&app).held, metrics(&app).in_flight) == (held, in_flight)
@@ -84,17 +84,17 @@ async fn a_hanging_service_stops_input_at_the_limits_of_tasks_and_instance() {
 }
 
 #[tokio::test]
-async fn an_orderly_restart_repeats_nothing_and_restores_more_than_the_limit() {
+async fn clean_restart_repeats_no_call_and_restores_more_records_than_the_hold_limit() {
     let (cluster, gate) = (cluster(1, 5, 100), Arc::new(Semaphore::new(0)));
-    for (hold, permits, left) in [(100, 0, 100), (3, 40, 60), (3, 60, 0)] {
+    for (hold, permits, still_held) in [(100, 0, 100), (3, 40, 60), (3, 60, 0)] {
         let dir = tempfile::tempdir().unwrap();
         let topology = topology(EventTime::default(), |s| {
-            gated(&s, &gate, Async::named("a").concurrency(1).hold(hold, 1 << 20))
+            with_gated_calls(&s, &gate, Async::named("a").concurrency(1).hold(hold, 1 << 20))
         });
         let app = start_app(app(dir.path()).commit_interval(hours(1)), &cluster, topology).await;
         gate.add_permits(permits);
         until("the permits are used", || {
-            (metrics(&app).calls, metrics(&app).held) == (permits as u64, left)
+            (metrics(&app).calls, metrics(&app).held) == (permits as u64, still_held)
         })
         .await;
         let handle = app.metrics_handle();
@@ -123,8 +123,8 @@ async fn idle_time_and_ordered_readers_wait_for_held_records() {
     let topology = topology(
         EventTime::ordered().max_delay(millis(10)).close_when_idle(millis(10)),
         |s| {
-            let first = sums(gated(&s, &gate, Async::named("a")), 100);
-            sums(gated(&first, &gate, Async::named("b").hold(1, 1)), 1_000)
+            let first = sums(with_gated_calls(&s, &gate, Async::named("a")), 100);
+            sums(with_gated_calls(&first, &gate, Async::named("b").hold(1, 1)), 1_000)
         },
     );
     let app = start_app(app(dir.path()), &cluster, topology).await;
@@ -186,7 +186,7 @@ fn a_runtime_that_shuts_down_stops_the_application() {
     let [first, second] = [(); 2].map(|()| tokio::runtime::Runtime::new().unwrap());
     let (dir, gate) = (tempfile::tempdir().unwrap(), Arc::new(Semaphore::new(0)));
     let topology = topology(EventTime::default(), |s| {
-        gated(&s, &gate, Async::named("a").or_else(|_, _, _| -1))
+        with_gated_calls(&s, &gate, Async::named("a").or_else(|_, _, _| -1))
     });
     let app = first
         .block_on(app(dir.path()).start_on(cluster(1, 1, 1), topology))

@@ -136,7 +136,7 @@ async fn a_versioned_table_accepts_its_updates_again() {
 /// The table's changelog must be written without waiting for a commit. Otherwise the table would be restored without
 /// its row, and the reprocessed updates would add their values to the sum a second time.
 #[tokio::test]
-async fn an_idle_thread_logs_a_table_whose_updates_are_acknowledged() {
+async fn idle_thread_writes_a_changelog_once_the_output_is_acknowledged() {
     let version = |is_fixed: bool| {
         topology(|builder| {
             let input: Stream = builder.stream("in");

@@ -84,7 +84,7 @@ async fn a_sub_topology_that_feeds_itself_loses_nothing() {
 }
 
 #[tokio::test]
-async fn tasks_wait_for_one_that_is_still_restoring() {
+async fn tasks_wait_for_a_task_that_is_still_restoring() {
     let (cluster, guarantee) = (cluster(), ProcessingGuarantee::ExactlyOnce);
     // All of this state belongs to one task.
     let keys = (RECORDS..).filter(|key| millstream::partition_of(&key.to_be_bytes(), 6) == 5);

@@ -158,7 +158,7 @@ fn files(dir: &Path, matching: impl Fn(&str) -> bool) -> Vec<PathBuf> {
 }
 
 /// Runs an application and closes it, so that its rows are flushed to files.
-async fn leave_state(cluster: &MemoryCluster, dir: &Path, lines: &mut Lines) {
+async fn create_local_state(cluster: &MemoryCluster, dir: &Path, lines: &mut Lines) {
     for _ in 0..2 {
         let app = running_app(app(dir), cluster, word_count()).await;
         lines.send_many(100);
@@ -193,7 +193,7 @@ async fn corruption_at_startup_is_repaired_from_the_changelogs() {
     for (part, corruption) in corruptions {
         let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
         let mut lines = Lines::new(&cluster);
-        leave_state(&cluster, dir.path(), &mut lines).await;
+        create_local_state(&cluster, dir.path(), &mut lines).await;
         let targets = files(dir.path(), |name| name.contains(part));
         assert!(!targets.is_empty(), "no {part} to corrupt");
         targets.iter().for_each(|file| corruption(file));
@@ -212,7 +212,7 @@ async fn corruption_at_startup_is_repaired_from_the_changelogs() {
 async fn corruption_during_processing_is_repaired_from_the_changelogs() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    leave_state(&cluster, dir.path(), &mut lines).await;
+    create_local_state(&cluster, dir.path(), &mut lines).await;
     let app = running_app(app(dir.path()), &cluster, word_count()).await;
     assert_eq!(app.metrics().records_restored, 0);
     let tables = files(dir.path(), |name| name.ends_with(".sst"));

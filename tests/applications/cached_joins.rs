@@ -30,7 +30,7 @@ async fn run(join: fn(&Table, &Table) -> Table) -> [Rows; 3] {
         .to("out");
     let app = app(dir.path()).start_on(cluster.clone(), builder.build().unwrap());
     let (app, mut seed) = (app.await.unwrap(), 1_i64);
-    let mut below = |limit: i64| {
+    let mut random_below = |limit: i64| {
         seed = seed * 48_271 % 0x7fff_ffff;
         seed % limit
     };
@@ -39,9 +39,9 @@ async fn run(join: fn(&Table, &Table) -> Table) -> [Rows; 3] {
         for (side, topic) in (0..).zip(&topics[..2]) {
             let mut writer = cluster.writer(topic, I64Serde, nullable()).unwrap();
             for n in 0..2 * KEYS {
-                let value = (below(2) == 0).then(|| below(KEYS));
+                let value = (random_below(2) == 0).then(|| random_below(KEYS));
                 writer
-                    .send_at(below(KEYS), value, (round * 2 * KEYS + n) * 2 + side + 1)
+                    .send_at(random_below(KEYS), value, (round * 2 * KEYS + n) * 2 + side + 1)
                     .unwrap();
             }
             writer.flush().unwrap();
@@ -74,7 +74,7 @@ async fn an_aggregate_of_a_join_counts_each_result_once() {
 }
 
 #[tokio::test]
-async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
+async fn foreign_key_join_deletes_the_result_of_a_row_that_was_only_cached() {
     static JOINED: AtomicI64 = AtomicI64::new(0);
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     let nullable = || OptionSerde::new(I64Serde);

@@ -93,13 +93,13 @@ fn read_and_write_errors_name_their_location() {
     cluster
         .write("words", StringSerde, StringSerde, [("a", "canary")])
         .unwrap();
-    let wrong = cluster.read("words", StringSerde, I64Serde).unwrap_err();
-    assert_eq!(wrong.kind(), ErrorKind::Processing);
+    let serde_error = cluster.read("words", StringSerde, I64Serde).unwrap_err();
+    assert_eq!(serde_error.kind(), ErrorKind::Processing);
     assert_eq!(
-        (wrong.context().topic.as_deref(), wrong.context().offset),
+        (serde_error.context().topic.as_deref(), serde_error.context().offset),
         (Some("words"), Some(0))
     );
-    assert!(!format!("{wrong:?}").contains("canary"));
+    assert!(!format!("{serde_error:?}").contains("canary"));
 }
 
 #[tokio::test]
@@ -159,8 +159,8 @@ async fn catching_up_waits_until_results_are_readable() {
     let app = caught_up_app(app, &cluster, builder.build().unwrap()).await;
     for topic in ["late-spread-repartition", "counts", "of-b"] {
         let results = write_in_open_transaction(&cluster, topic);
-        let left = u64::from(topic.starts_with("late-"));
-        assert_eq!(app.lag().await.unwrap(), left, "{topic}");
+        let expected_lag = u64::from(topic.starts_with("late-"));
+        assert_eq!(app.lag().await.unwrap(), expected_lag, "{topic}");
         let soon = tokio::time::timeout(Duration::from_millis(300), app.until_caught_up(TIMEOUT));
         assert!(soon.await.is_err(), "the records of {topic} are not readable yet");
         commit_transaction(results);

@@ -40,7 +40,7 @@ fn final_counts(input: &Input) -> Input {
 
 /// Partition 2 never gets a record.
 #[tokio::test]
-async fn a_quiet_partition_emits_its_results_when_another_passes_them() {
+async fn idle_partition_emits_its_results_when_another_partition_advances_the_clock() {
     for (n, finals) in FINALS.into_iter().enumerate() {
         let (cluster, dir) = (cluster(3), tempdir().unwrap());
         let topology = topology(|builder, input| {
@@ -171,7 +171,7 @@ fn records_that_a_processor_backdates_are_not_late() {
 }
 
 #[test]
-fn a_record_cache_stays_only_before_a_topic_or_on_request() {
+fn ordered_topology_caches_a_store_only_before_a_sink_or_if_requested() {
     let cached = |store: Materialized<String, i64>, filters: bool| {
         let topology = topology(|builder, input| {
             builder.event_time(EventTime::ordered());

@@ -20,25 +20,25 @@ fn app(dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
 }
 
 /// Returns a topology that copies the topic `lines` to `counts`, and calls `each` for every line.
-fn copies(each: impl Fn() + Send + Sync + 'static) -> Topology {
+fn copy_topology(each: impl Fn() + Send + Sync + 'static) -> Topology {
     let builder = StreamsBuilder::new();
     let lines = builder.stream::<Option<String>, String>("lines");
     lines.peek(move |_, _| each()).to("counts");
     builder.build().unwrap()
 }
 
-async fn copied(cluster: &MemoryCluster, lines: usize) {
+async fn until_copied(cluster: &MemoryCluster, lines: usize) {
     let count = || records_in(cluster, "counts", Isolation::ReadCommitted);
     until("the lines are copied", || count() >= lines).await;
 }
 
 /// Returns an instance that is blocked in its user function, and a sender that releases it. The send fails if the
 /// function has stopped waiting.
-async fn blocked(cluster: &MemoryCluster, dir: &tempfile::TempDir) -> (KafkaStreams, mpsc::Sender<()>) {
+async fn start_blocked_app(cluster: &MemoryCluster, dir: &tempfile::TempDir) -> (KafkaStreams, mpsc::Sender<()>) {
     let (release, released) = mpsc::channel();
     let gate = Arc::new(Mutex::new(Some(released)));
     let entered = gate.clone();
-    let topology = copies(move || {
+    let topology = copy_topology(move || {
         let released = gate.lock().unwrap().take();
         let _ = released.map(|released| released.recv_timeout(TIMEOUT / 3));
     });
@@ -58,14 +58,14 @@ async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_
     };
     let cluster = cluster_with_config(config, &["lines", "counts"], PARTITIONS);
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let first = running_app(app(&dirs[0]), &cluster, copies(|| ())).await;
-    let second = running_app(app(&dirs[1]), &cluster, copies(|| ())).await;
+    let first = running_app(app(&dirs[0]), &cluster, copy_topology(|| ())).await;
+    let second = running_app(app(&dirs[1]), &cluster, copy_topology(|| ())).await;
     // Wait until the members have returned to the normal heartbeat interval.
     tokio::time::sleep(Duration::from_secs(7)).await;
     close(first).await;
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
-    copied(&cluster, 30).await;
+    until_copied(&cluster, 30).await;
     close(second).await;
 }
 
@@ -74,7 +74,7 @@ async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_
 async fn drop_commits_without_blocking_the_executor() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
-    let (app, release) = blocked(&cluster, &dir).await;
+    let (app, release) = start_blocked_app(&cluster, &dir).await;
     drop(app);
     assert!(release.send(()).is_ok(), "dropping waited for the function");
     let is_committed = || cluster.committed_offsets("copies").iter().any(|o| o.offset > 0);
@@ -90,9 +90,9 @@ fn instance_can_be_dropped_at_program_exit() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let _app = running_app(self::app(&dir), &cluster, copies(|| ())).await;
+        let _app = running_app(self::app(&dir), &cluster, copy_topology(|| ())).await;
         Lines::new(&cluster).send_many(30);
-        copied(&cluster, 30).await;
+        until_copied(&cluster, 30).await;
     });
     drop(runtime);
     let committed: i64 = cluster.committed_offsets("copies").iter().map(|o| o.offset).sum();
@@ -103,7 +103,7 @@ fn instance_can_be_dropped_at_program_exit() {
 async fn close_times_out_when_a_function_hangs() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
-    let (app, release) = blocked(&cluster, &dir).await;
+    let (app, release) = start_blocked_app(&cluster, &dir).await;
     let error = app
         .close(CloseOptions::default().timeout(Duration::from_secs(1)))
         .await
@@ -118,11 +118,11 @@ async fn close_times_out_when_a_function_hangs() {
 async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     let cluster = cluster();
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let first = start_app(app(&dirs[0]), &cluster, copies(|| ())).await;
-    let second = start_app(app(&dirs[1]), &cluster, copies(|| ())).await;
+    let first = start_app(app(&dirs[0]), &cluster, copy_topology(|| ())).await;
+    let second = start_app(app(&dirs[1]), &cluster, copy_topology(|| ())).await;
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
-    copied(&cluster, 30).await;
+    until_copied(&cluster, 30).await;
     // Wait for the tasks to be assigned.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let before = second.metrics().tasks_restored;
@@ -135,8 +135,8 @@ async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     assert!(waiting > 0, "they wait for it");
     if cfg!(feature = "rocksdb") {
         // The state directory stores the instance's identity.
-        let again = start_app(app(&dirs[0]), &cluster, copies(|| ())).await;
-        copied(&cluster, 60).await;
+        let again = start_app(app(&dirs[0]), &cluster, copy_topology(|| ())).await;
+        until_copied(&cluster, 60).await;
         assert_eq!(second.metrics().tasks_restored, before, "nothing has moved");
         close(again).await;
     }

@@ -78,19 +78,19 @@ impl Fixture {
             .uncommitted_bytes(64 << 10)
             .state_dir(dir.path());
         let app = KafkaStreams::with_config(config).start_on(cluster.through(gate.clone()), builder.build().unwrap());
-        let mut scene = Self {
+        let mut fixture = Self {
             app: app.await.unwrap(),
             cluster,
             commit: None,
             _dir: dir,
         };
-        scene.write(1);
-        scene.app.until_caught_up(TIMEOUT).await.unwrap();
+        fixture.write(1);
+        fixture.app.until_caught_up(TIMEOUT).await.unwrap();
         gate.is_armed.store(true, SeqCst);
-        scene.write(1);
+        fixture.write(1);
         until("a commit is in flight", || gate.held.lock().unwrap().is_some()).await;
-        scene.commit = gate.held.lock().unwrap().take();
-        scene
+        fixture.commit = gate.held.lock().unwrap().take();
+        fixture
     }
 
     fn write(&self, size: i64) {
@@ -137,50 +137,53 @@ impl Fixture {
 
 #[tokio::test]
 async fn results_wait_for_the_commit_and_queries_see_only_what_is_committed() {
-    let mut scene = Fixture::start().await;
-    scene.process_more().await;
-    let handle = scene.app.handle();
+    let mut fixture = Fixture::start().await;
+    fixture.process_more().await;
+    let handle = fixture.app.handle();
     let store = handle.local(&handle.store::<i64, i64>("counts").unwrap()).unwrap();
     for key in 0..KEYS {
-        assert_eq!((scene.counts(key), store.get(&key).unwrap().value), (vec![1], Some(1)));
+        assert_eq!(
+            (fixture.counts(key), store.get(&key).unwrap().value),
+            (vec![1], Some(1))
+        );
     }
-    scene.deliver(Delivery::Answered);
-    assert_eq!(scene.assert_counted_once().await, 0);
+    fixture.deliver(Delivery::Answered);
+    assert_eq!(fixture.assert_counted_once().await, 0);
 }
 
 #[tokio::test]
 async fn later_work_is_repeated_if_the_commit_fails_or_its_response_is_lost() {
     for delivery in [Delivery::RequestLost, Delivery::AnswerLost] {
-        let mut scene = Fixture::start().await;
-        scene.process_more().await;
-        scene.deliver(delivery);
-        assert_eq!(scene.assert_counted_once().await, 1, "{delivery:?}");
+        let mut fixture = Fixture::start().await;
+        fixture.process_more().await;
+        fixture.deliver(delivery);
+        assert_eq!(fixture.assert_counted_once().await, 1, "{delivery:?}");
     }
 }
 
 #[tokio::test]
 async fn output_beyond_the_memory_limit_waits_for_the_commit() {
     for delivery in [Delivery::Answered, Delivery::RequestLost, Delivery::AnswerLost] {
-        let mut scene = Fixture::start().await;
-        scene.write(200 << 10);
+        let mut fixture = Fixture::start().await;
+        fixture.write(200 << 10);
         tokio::time::sleep(millis(200)).await;
-        assert!(scene.app.metrics().records_processed <= 2 * KEYS.unsigned_abs());
-        scene.deliver(delivery);
-        let aborts = scene.assert_counted_once().await;
+        assert!(fixture.app.metrics().records_processed <= 2 * KEYS.unsigned_abs());
+        fixture.deliver(delivery);
+        let aborts = fixture.assert_counted_once().await;
         assert_eq!(aborts, u64::from(delivery != Delivery::Answered), "{delivery:?}");
     }
 }
 
 #[tokio::test]
 async fn a_failing_record_stops_the_thread_after_the_commit_of_earlier_ones() {
-    let mut scene = Fixture::start().await;
-    scene.process_more().await;
-    scene.write(POISON);
+    let mut fixture = Fixture::start().await;
+    fixture.process_more().await;
+    fixture.write(POISON);
     tokio::time::sleep(millis(200)).await;
-    scene.deliver(Delivery::Answered);
-    until("the application has failed", || scene.app.error().is_some()).await;
-    assert_eq!(scene.app.error().unwrap().kind(), millstream::ErrorKind::Processing);
-    let counts: Vec<_> = (0..KEYS).map(|key| scene.counts(key)).collect();
+    fixture.deliver(Delivery::Answered);
+    until("the application has failed", || fixture.app.error().is_some()).await;
+    assert_eq!(fixture.app.error().unwrap().kind(), millstream::ErrorKind::Processing);
+    let counts: Vec<_> = (0..KEYS).map(|key| fixture.counts(key)).collect();
     assert!(
         counts.contains(&vec![1, 2]) && counts.iter().all(|counts| counts.len() <= 2),
         "{counts:?}"

@@ -150,7 +150,7 @@ fn results_survive_faults() {
     }
 }
 
-static CODED: AtomicUsize = AtomicUsize::new(0);
+static SERDE_CALLS: AtomicUsize = AtomicUsize::new(0);
 
 /// Counts how often it is serialized or deserialized.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -159,14 +159,14 @@ struct Counted(i64);
 
 impl From<i64> for Counted {
     fn from(number: i64) -> Self {
-        CODED.fetch_add(1, SeqCst);
+        SERDE_CALLS.fetch_add(1, SeqCst);
         Self(number)
     }
 }
 
 impl From<Counted> for i64 {
     fn from(counted: Counted) -> Self {
-        CODED.fetch_add(1, SeqCst);
+        SERDE_CALLS.fetch_add(1, SeqCst);
         counted.0
     }
 }
@@ -184,7 +184,7 @@ async fn an_aggregate_is_not_serialized_for_each_record() {
     assert_eq!(counts.values().sum::<i64>(), 2_000);
     // Each of the seven aggregates is serialized twice: once for its first value, and once when the cache is flushed.
     // The sink reuses the bytes from the flush.
-    assert_eq!(CODED.load(SeqCst), 14);
+    assert_eq!(SERDE_CALLS.load(SeqCst), 14);
 }
 
 #[tokio::test]

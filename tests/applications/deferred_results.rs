@@ -11,7 +11,7 @@ use crate::{
 
 /// Cards expire after an hour, and are joined with their owners. Each expiry must delete the joined row.
 #[tokio::test]
-async fn a_row_that_expires_leaves_its_foreign_key_join() {
+async fn expired_row_is_deleted_from_a_foreign_key_join() {
     let (shop, t) = (Shop::new(&["cards", "owners", "out"], 3), ago(9 * HOUR));
     let version = || {
         topology(|builder| {

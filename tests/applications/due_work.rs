@@ -96,7 +96,7 @@ fn count_all(stream: &KStream<String, i64>, windows: TimeWindows) {
 }
 
 /// The last count of each window.
-fn last(output: &[(String, i64)]) -> BTreeMap<i64, i64> {
+fn last_counts(output: &[(String, i64)]) -> BTreeMap<i64, i64> {
     output
         .iter()
         .map(|(minute, count)| (minute.parse().unwrap(), *count))
@@ -119,7 +119,7 @@ fn timeouts(event_time: EventTime, grace: Duration) -> Topology {
 
 /// Joins each record of the topic `other` with the number of distinct keys in the last 10 minutes of the topic `in`.
 /// The keys of `in` are users, and the records of `other` are called lookups. Each lookup sleeps for `pause`.
-fn online(event_time: EventTime, pause: Duration) -> Topology {
+fn online_users(event_time: EventTime, pause: Duration) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(event_time);
     let users = builder.table_with::<String, i64>("in", Materialized::named("users").ttl(minutes(10)));
@@ -142,7 +142,12 @@ fn values(output: Vec<(String, i64)>) -> Vec<i64> {
 async fn timeouts_after_the_end_of_a_backlog(partitions: i32) -> BTreeMap<i64, i64> {
     let input = (0..60).map(|n| ("in", key(n as i32 % 2, n), 1, n * 15_000)).collect();
     let topology = timeouts(EventTime::ordered().close_when_idle(minutes(1)), minutes(1));
-    last(&replay_until(topology, partitions, input, |output| last(output).get(&25) == Some(&20)).await)
+    last_counts(
+        &replay_until(topology, partitions, input, |output| {
+            last_counts(output).get(&25) == Some(&20)
+        })
+        .await,
+    )
 }
 
 #[tokio::test]
@@ -166,7 +171,7 @@ async fn lookups_that_see_the_user(event_time: EventTime) -> i64 {
     let mut input: Vec<Input> = (1..=200).map(|n| ("other", key(0, 0), 0, n * 1000)).collect();
     input.push(("in", key(0, 0), 1, 0));
     // A row that expires too early races with the lookups. The pause guarantees that the expiry would come first.
-    values(replay(online(event_time, millis(25)), 1, input).await)
+    values(replay(online_users(event_time, millis(25)), 1, input).await)
         .iter()
         .sum()
 }
@@ -187,7 +192,7 @@ async fn control_a_row_does_not_expire_early_without_close_when_idle() {
 #[tokio::test]
 async fn control_a_row_does_not_expire_early_on_live_input() {
     let (cluster, state) = (cluster(1), tempfile::tempdir().unwrap());
-    let topology = online(EventTime::ordered().close_when_idle(minutes(1)), Duration::ZERO);
+    let topology = online_users(EventTime::ordered().close_when_idle(minutes(1)), Duration::ZERO);
     let app = start_app(settings(&state), &cluster, topology).await;
     let now = now_ms() - START;
     write(&cluster, vec![("in", key(0, 0), 1, now)]);
@@ -204,7 +209,7 @@ async fn control_a_row_does_not_expire_early_on_live_input() {
 async fn timeouts_of_minutes_15_to_20(partitions: i32) -> i64 {
     let mut input: Vec<Input> = (0..=60).map(|n| ("in", key(1, n), 1, n * MINUTE)).collect();
     input.extend([("in", key(0, 0), 1, 0), ("in", key(0, 1), 1, 60 * MINUTE)]);
-    last(&replay(timeouts(EventTime::ordered(), minutes(5)), partitions, input).await)[&15]
+    last_counts(&replay(timeouts(EventTime::ordered(), minutes(5)), partitions, input).await)[&15]
 }
 
 #[tokio::test]
@@ -224,7 +229,7 @@ async fn online_at_minute_31(partitions: i32) -> Vec<i64> {
         ("in", key(1, 0), 1, 30 * MINUTE),
         ("other", key(1, 0), 0, 31 * MINUTE),
     ];
-    values(replay(online(EventTime::ordered(), Duration::ZERO), partitions, input).await)
+    values(replay(online_users(EventTime::ordered(), Duration::ZERO), partitions, input).await)
 }
 
 #[tokio::test]
@@ -350,23 +355,23 @@ async fn counts_by_minute(restart: bool) -> BTreeMap<i64, i64> {
     let mut rest: Vec<Input> = (1..=11).map(|n| ("in", key(1, 0), 1, n * MINUTE)).collect();
     rest.push(("in", key(0, 0), 0, 20 * MINUTE));
     write(&cluster, rest);
-    until("minute 11", || last(&output(&cluster)).contains_key(&11)).await;
+    until("minute 11", || last_counts(&output(&cluster)).contains_key(&11)).await;
     close(app).await;
-    last(&output(&cluster))
+    last_counts(&output(&cluster))
 }
 
-fn one_a_minute_and_the_timer() -> BTreeMap<i64, i64> {
+fn expected_counts_by_minute() -> BTreeMap<i64, i64> {
     (1..=11).map(|minute| (minute, 1 + i64::from(minute == 10))).collect()
 }
 
 #[tokio::test]
 async fn a_restart_between_timers_changes_no_result() {
-    assert_eq!(counts_by_minute(true).await, one_a_minute_and_the_timer());
+    assert_eq!(counts_by_minute(true).await, expected_counts_by_minute());
 }
 
 #[tokio::test]
 async fn control_the_same_timers_without_a_restart() {
-    assert_eq!(counts_by_minute(false).await, one_a_minute_and_the_timer());
+    assert_eq!(counts_by_minute(false).await, expected_counts_by_minute());
 }
 
 /// Writes ten orders at second 55 that are never paid, and an order at second 114 that is paid at second 174.

@@ -32,11 +32,12 @@ async fn processing_error_stops_the_instance_and_names_the_record() {
     let states: Vec<State> = changes.collect().await;
     assert_eq!(states.last(), Some(&State::Error));
     assert!(app.until_stopped().await.is_err());
-    let place = |o: &millstream::cluster::OffsetToCommit| &*o.partition.topic == "lines" && o.partition.partition == 0;
+    let is_first_input_partition =
+        |o: &millstream::cluster::OffsetToCommit| &*o.partition.topic == "lines" && o.partition.partition == 0;
     let committed = cluster
         .committed_offsets("word-count")
         .into_iter()
-        .find(place)
+        .find(is_first_input_partition)
         .map_or(0, |o| o.offset);
     assert!(committed <= 3, "nothing is committed beyond the record: {committed}");
 }

@@ -167,7 +167,7 @@ async fn a_final_result_stays_final_after_a_restart_a_move_and_an_upgrade() {
 }
 
 #[tokio::test]
-async fn a_restart_does_not_move_a_window_to_the_time_of_records_that_it_never_saw() {
+async fn restart_does_not_advance_a_window_clock_to_the_time_of_filtered_records() {
     let topology = topology(|b, input| suppressed(b, input.filter(|key, _| key != "ignored")).to("out"));
     for upgrades in [false, true] {
         let (cluster, dir) = (cluster(1), tempdir().unwrap());
@@ -232,7 +232,7 @@ async fn a_long_emission_is_committed_in_parts_and_resumes_after_an_abort() {
 }
 
 #[tokio::test]
-async fn a_skipped_record_leaves_the_sessions_that_it_would_have_merged() {
+async fn skipped_record_does_not_delete_the_sessions_that_it_would_have_merged() {
     let topology = topology(|_, input| {
         let calls = std::sync::atomic::AtomicU32::new(0);
         let add = move |_: &String, n: &i64, sum: i64| {

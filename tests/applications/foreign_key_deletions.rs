@@ -18,7 +18,7 @@ fn row(order: i64, step: u32) -> Option<i64> {
     STATES[usize::try_from(order / 6_i64.pow(step) % 6).unwrap()].map(|row| row + i64::from(step))
 }
 
-async fn converges(cache_bytes: usize) {
+async fn assert_join_converges(cache_bytes: usize) {
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     cluster.create_topics(&["orders", "customers", "out"], 4).unwrap();
     let nullable = || OptionSerde::new(I64Serde);
@@ -58,16 +58,16 @@ async fn converges(cache_bytes: usize) {
     });
     read.unwrap();
     let expected = |order: i64| row(order, 3).filter(|row| (10..30).contains(row));
-    let wrong = (0..ORDERS).filter(|order| results.get(order).copied().flatten() != expected(*order));
-    assert_eq!(wrong.count(), 0);
+    let mismatches = (0..ORDERS).filter(|order| results.get(order).copied().flatten() != expected(*order));
+    assert_eq!(mismatches.count(), 0);
 }
 
 #[tokio::test]
 async fn every_sequence_of_updates_converges_without_a_cache() {
-    converges(0).await;
+    assert_join_converges(0).await;
 }
 
 #[tokio::test]
 async fn every_sequence_of_updates_converges_with_a_cache_that_evicts() {
-    converges(32 << 10).await;
+    assert_join_converges(32 << 10).await;
 }

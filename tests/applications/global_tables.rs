@@ -148,27 +148,27 @@ impl Fixture {
 async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates() {
     for guarantee in GUARANTEES {
         for materialized in [names(), names().in_memory()] {
-            let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+            let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
             for code in 0..3_000 {
-                world.send_city(code % 2, &format!("c{code}"), Some(format!("city {code}").as_bytes()));
+                fixture.send_city(code % 2, &format!("c{code}"), Some(format!("city {code}").as_bytes()));
             }
-            world.cities.flush();
+            fixture.cities.flush();
             // These visitors cover every partition, and therefore both threads.
             for (visitor, city) in [("a", "c0"), ("bb", "c2999"), ("ccc", "c1500"), ("dddd", "nowhere")] {
-                world.visit(visitor, city);
+                fixture.visit(visitor, city);
             }
-            let app = start_app(app(guarantee, dir.path()), &world.cluster, visits(materialized)).await;
-            assert_eq!(world.seen("a", 1).await, ["city 0"]);
-            assert_eq!(world.seen("bb", 1).await, ["city 2999"]);
-            assert_eq!(world.seen("ccc", 1).await, ["city 1500"]);
-            assert_eq!(world.seen("dddd", 1).await, ["?"]);
-            world.city("c0", Some("Rome"));
-            world.city("c2999", None);
-            world.city("nowhere", Some("Atlantis"));
+            let app = start_app(app(guarantee, dir.path()), &fixture.cluster, visits(materialized)).await;
+            assert_eq!(fixture.seen("a", 1).await, ["city 0"]);
+            assert_eq!(fixture.seen("bb", 1).await, ["city 2999"]);
+            assert_eq!(fixture.seen("ccc", 1).await, ["city 1500"]);
+            assert_eq!(fixture.seen("dddd", 1).await, ["?"]);
+            fixture.city("c0", Some("Rome"));
+            fixture.city("c2999", None);
+            fixture.city("nowhere", Some("Atlantis"));
             for visitor in ["a", "bb", "ccc"] {
-                world.visit_until_joined(visitor, "c0", "Rome").await;
-                world.visit_until_joined(visitor, "c2999", "?").await;
-                world.visit_until_joined(visitor, "nowhere", "Atlantis").await;
+                fixture.visit_until_joined(visitor, "c0", "Rome").await;
+                fixture.visit_until_joined(visitor, "c2999", "?").await;
+                fixture.visit_until_joined(visitor, "nowhere", "Atlantis").await;
             }
             assert_eq!(
                 app.metrics().records_restored,
@@ -184,23 +184,23 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
 /// feature there is no such directory, and the successor would have to wait for the session timeout.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
-async fn restart_restores_the_tail_on_disk_and_everything_in_memory() {
+async fn restart_restores_new_records_of_a_persistent_store_and_all_of_an_in_memory_store() {
     for (materialized, again) in [(names as fn() -> _, 1), (|| names().in_memory(), 101)] {
-        let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+        let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
         for code in 0..100 {
-            world.city(&format!("c{code}"), Some("old"));
+            fixture.city(&format!("c{code}"), Some("old"));
         }
-        let first = world.start(dir.path(), visits(materialized())).await;
-        world.visit_until_joined("a", "c7", "old").await;
+        let first = fixture.start(dir.path(), visits(materialized())).await;
+        fixture.visit_until_joined("a", "c7", "old").await;
         assert_eq!(first.metrics().records_restored, 100);
         // Simulate a kill: no flush and no leave request.
         first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
-        world.city("c7", Some("new"));
-        let second = world.start(dir.path(), visits(materialized())).await;
-        let before = world.out()["a"].len();
-        world.visit("a", "c7");
-        world.visit("a", "c8");
-        assert_eq!(world.seen("a", before + 2).await[before..], ["new", "old"]);
+        fixture.city("c7", Some("new"));
+        let second = fixture.start(dir.path(), visits(materialized())).await;
+        let before = fixture.out()["a"].len();
+        fixture.visit("a", "c7");
+        fixture.visit("a", "c8");
+        assert_eq!(fixture.seen("a", before + 2).await[before..], ["new", "old"]);
         assert_eq!(second.metrics().records_restored, again);
         close(second).await;
     }
@@ -208,26 +208,26 @@ async fn restart_restores_the_tail_on_disk_and_everything_in_memory() {
 
 #[tokio::test]
 async fn store_that_does_not_match_its_topic_is_rebuilt() {
-    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     for code in ["c1", "c2", "c4"] {
-        world.city(code, Some("old"));
+        fixture.city(code, Some("old"));
     }
-    let start = || app(AtLeastOnce, dir.path()).start_on(world.cluster.clone(), visits(names()));
+    let start = || app(AtLeastOnce, dir.path()).start_on(fixture.cluster.clone(), visits(names()));
     start().await.unwrap().close(CloseOptions::default()).await.unwrap();
     // Delete records beyond the checkpointed offset.
-    world.city("c6", Some("gone"));
-    world.city("c8", Some("new"));
-    delete_records(&world.cluster, &[(TopicPartition::new("cities", 0), 3)]);
+    fixture.city("c6", Some("gone"));
+    fixture.city("c8", Some("new"));
+    delete_records(&fixture.cluster, &[(TopicPartition::new("cities", 0), 3)]);
     let starting = app(AtLeastOnce, dir.path());
-    let again = start_app(starting, &world.cluster, visits(names())).await;
+    let again = start_app(starting, &fixture.cluster, visits(names())).await;
     for (visitor, city, name) in [
         ("a", "c8", "new"),
         ("b", "c1", "old"),
         ("c", "c2", "?"),
         ("d", "c6", "?"),
     ] {
-        world.visit(visitor, city);
-        assert_eq!(world.seen(visitor, 1).await, [name], "{city}");
+        fixture.visit(visitor, city);
+        assert_eq!(fixture.seen(visitor, 1).await, [name], "{city}");
     }
     close(again).await;
 }
@@ -235,13 +235,13 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn corrupt_directory_is_rebuilt() {
-    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
-    world.city("c1", Some("Rome"));
-    close(world.start(dir.path(), visits(names())).await).await;
+    let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    fixture.city("c1", Some("Rome"));
+    close(fixture.start(dir.path(), visits(names())).await).await;
     std::fs::write(dir.path().join("visits/global/CURRENT"), "garbage").unwrap();
-    let app = world.start(dir.path(), visits(names())).await;
-    world.visit("a", "c1");
-    assert_eq!(world.seen("a", 1).await, ["Rome"]);
+    let app = fixture.start(dir.path(), visits(names())).await;
+    fixture.visit("a", "c1");
+    assert_eq!(fixture.seen("a", 1).await, ["Rome"]);
     assert_eq!(app.metrics().records_restored, 1);
     close(app).await;
 }
@@ -259,14 +259,14 @@ fn corrupt_tables(dir: &Path) -> usize {
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_store() {
-    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
-    world.city("c1", Some("Rome"));
-    let cluster = world.cluster.clone();
+    let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    fixture.city("c1", Some("Rome"));
+    let cluster = fixture.cluster.clone();
     let start = || app(ExactlyOnce, dir.path()).start_on(cluster.clone(), visits(names()));
     start().await.unwrap().close(CloseOptions::default()).await.unwrap();
     let broken = start().await.unwrap();
     assert!(corrupt_tables(&dir.path().join("visits/global")) > 0);
-    world.visit("a", "c1");
+    fixture.visit("a", "c1");
     let error = error_of(&broken).await;
     assert_eq!(error.kind(), ErrorKind::State, "{error}");
     let text = error.to_string();
@@ -281,18 +281,18 @@ async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_s
     }
     drop(broken);
     let repaired = start().await.unwrap();
-    assert_eq!(world.seen("a", 1).await, ["Rome"]);
+    assert_eq!(fixture.seen("a", 1).await, ["Rome"]);
     assert_eq!(repaired.metrics().records_restored, 1);
     close(repaired).await;
 }
 
 #[tokio::test]
 async fn instance_can_restart_as_soon_as_the_final_state_is_reported() {
-    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
-    world.city("c1", Some("Rome"));
-    world.visit("a", "c1");
+    let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    fixture.city("c1", Some("Rome"));
+    fixture.visit("a", "c1");
     for _ in 0..20 {
-        let app = world.start(dir.path(), failing()).await;
+        let app = fixture.start(dir.path(), failing()).await;
         let last = app.state_changes().collect::<Vec<_>>().await;
         assert_eq!(last.last(), Some(&State::Error));
         assert_eq!(app.error().unwrap().kind(), ErrorKind::Processing);
@@ -300,7 +300,7 @@ async fn instance_can_restart_as_soon_as_the_final_state_is_reported() {
 }
 
 /// A global table of numbers by city, in which some values cannot be deserialized.
-fn counted() -> Topology {
+fn numbers_by_city() -> Topology {
     let builder = StreamsBuilder::new();
     let cities = builder.global_table::<String, i64>("cities");
     builder
@@ -314,43 +314,43 @@ fn counted() -> Topology {
 async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
     // The bad record arrives either before start-up, so that `start` fails, or while the instance runs.
     for before in [true, false] {
-        let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
-        world.send_city(1, "c1", Some(&7i64.to_be_bytes()));
-        world.cities.flush();
+        let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+        fixture.send_city(1, "c1", Some(&7i64.to_be_bytes()));
+        fixture.cities.flush();
         if before {
-            world.city("c3", Some("canary"));
+            fixture.city("c3", Some("canary"));
         }
         let started = app(ExactlyOnce, dir.path())
-            .start_on(world.cluster.clone(), counted())
+            .start_on(fixture.cluster.clone(), numbers_by_city())
             .await;
         let error = match started {
             Err(error) => error,
             Ok(app) => {
                 assert!(!before);
                 app.until_running(TIMEOUT).await.unwrap();
-                world.city("c3", Some("canary"));
+                fixture.city("c3", Some("canary"));
                 let error = error_of(&app).await;
                 assert_eq!(app.state(), State::Error);
                 error
             }
         };
         assert_eq!(error.kind(), ErrorKind::Processing, "{error}");
-        let place = error.context();
+        let context = error.context();
         assert_eq!(
             (
-                place.topic.as_deref(),
-                place.partition,
-                place.offset,
-                place.task.as_deref()
+                context.topic.as_deref(),
+                context.partition,
+                context.offset,
+                context.task.as_deref()
             ),
             (Some("cities"), Some(1), Some(1), Some("global"))
         );
         assert!(!format!("{error} {error:?}").contains("canary"), "{error:?}");
         let skipping = skip_unreadable(None);
         let starting = app(ExactlyOnce, dir.path()).handlers(skipping);
-        let app = start_app(starting, &world.cluster, counted()).await;
-        world.visit("a", "c1");
-        assert_eq!(world.seen("a", 1).await, ["7"]);
+        let app = start_app(starting, &fixture.cluster, numbers_by_city()).await;
+        fixture.visit("a", "c1");
+        assert_eq!(fixture.seen("a", 1).await, ["7"]);
         assert_eq!(app.metrics().records_dropped, 1);
         close(app).await;
     }
@@ -433,14 +433,14 @@ fn city_lister_topology() -> Topology {
 
 #[tokio::test]
 async fn global_store_is_writable_only_by_its_own_processor() {
-    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     for (code, name) in [("c1", "Rome"), ("c2", "Paris"), ("c1", "Roma aeterna"), ("c2", "P")] {
-        world.city(code, Some(name));
+        fixture.city(code, Some(name));
     }
-    let app = world.start(dir.path(), city_lister_topology()).await;
-    world.visit("a", "all");
-    assert_eq!(world.seen("a", 1).await, ["Roma aeterna Paris"]);
-    world.visit("a", "write");
+    let app = fixture.start(dir.path(), city_lister_topology()).await;
+    fixture.visit("a", "all");
+    assert_eq!(fixture.seen("a", 1).await, ["Roma aeterna Paris"]);
+    fixture.visit("a", "write");
     let text = error_of(&app).await.to_string();
     for part in ["longest", "is global and only read here", "topic visits", "offset 1"] {
         assert!(text.contains(part), "no {part} in {text}");
@@ -449,12 +449,12 @@ async fn global_store_is_writable_only_by_its_own_processor() {
 
 #[tokio::test]
 async fn a_topology_of_global_tables_alone_runs_and_stops() {
-    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
-    world.city("c1", Some("Rome"));
+    let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
+    fixture.city("c1", Some("Rome"));
     let builder = StreamsBuilder::new();
     builder.global_table::<String, String>("cities");
     let starting = app(ExactlyOnce, dir.path());
-    let app = running_app(starting, &world.cluster, builder.build().unwrap()).await;
+    let app = running_app(starting, &fixture.cluster, builder.build().unwrap()).await;
     assert_eq!(app.metrics().records_restored, 1);
     close(app).await;
 }

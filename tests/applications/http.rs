@@ -208,9 +208,9 @@ async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
     cluster.write("in", StringSerde, I64Serde, records).unwrap();
     app.until_caught_up(TIMEOUT).await.unwrap();
 
-    let mut deaf = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let mut stalled_reader = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let request = "GET /tables/counts?limit=10000 HTTP/1.1\r\nHost: test\r\n\r\n";
-    deaf.write_all(request.repeat(20).as_bytes()).await.unwrap();
+    stalled_reader.write_all(request.repeat(20).as_bytes()).await.unwrap();
     let mut idle = Vec::new();
     for _ in 0..1_000 {
         idle.push(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
@@ -221,6 +221,6 @@ async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
         .unwrap();
     app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(*app.local(&counts).unwrap().get(&keys[0]).unwrap(), Some(2));
-    drop((deaf, idle));
+    drop((stalled_reader, idle));
     close(app).await;
 }

@@ -83,7 +83,7 @@ fn recent(input: &KStream<String, i64>) {
 }
 
 #[tokio::test]
-async fn rolling_features_of_merged_topics_of_different_sizes_are_rejected() {
+async fn rolling_features_of_merged_topics_with_different_partition_counts_are_rejected() {
     let shop = merged_topics();
     let merged = topology(|builder| recent(&builder.stream("in").merge(&builder.stream("other"))));
     let one_source = topology(|builder| recent(&builder.stream(Consumed::topics(["in", "other"]))));
@@ -109,7 +109,7 @@ async fn rolling_features_of_repartitioned_topics_are_right() {
 /// Merging topics with different partition counts is correct if no key occurs in both topics. An application that
 /// already has state must therefore still start.
 #[tokio::test]
-async fn rolling_features_with_state_start_despite_different_sizes() {
+async fn rolling_features_with_state_start_despite_different_partition_counts() {
     let shop = merged_topics();
     shop.cluster.create_topics(&["third"], 2).unwrap();
     shop.run(topology(|builder| recent(&builder.stream("other")))).await;

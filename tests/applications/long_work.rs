@@ -92,9 +92,9 @@ async fn closing_does_not_wait_for_a_backlog_in_the_cache() {
 }
 
 #[tokio::test]
-async fn cheap_work_is_still_deduplicated() {
+async fn record_cache_still_merges_updates_if_downstream_work_is_cheap() {
     // The stream thread flushes a few results early to measure the cost of a function. They add up to 50 results.
-    for (with_function, most) in [(false, 1_000), (true, 1_050)] {
+    for (with_function, max_results) in [(false, 1_000), (true, 1_050)] {
         let builder = StreamsBuilder::new();
         let mut counts = builder.stream::<String, i64>("in").group_by_key().count().to_stream();
         if with_function {
@@ -107,7 +107,7 @@ async fn cheap_work_is_still_deduplicated() {
         wait(|| app.metrics().records_processed == 5_000).await;
         close(app).await;
         let results = results(&cluster).len();
-        assert!((1_000..=most).contains(&results), "{results}");
+        assert!((1_000..=max_results).contains(&results), "{results}");
     }
 }
 

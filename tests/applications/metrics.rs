@@ -127,9 +127,10 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
     }
     // Each instance has standby replicas of the other instance's tasks, so both instances report every store.
     let copies = |r: &MetricsReport| r.stores.iter().filter(|store| store.is_copy).count();
-    let shared = |r: &MetricsReport| r.stores.len() == PARTITIONS as usize && (1..3).contains(&copies(r));
+    let has_active_and_standby_stores =
+        |r: &MetricsReport| r.stores.len() == PARTITIONS as usize && (1..3).contains(&copies(r));
     for app in &apps {
-        report_when(&app.metrics_handle(), "shared", shared).await;
+        report_when(&app.metrics_handle(), "shared", has_active_and_standby_stores).await;
     }
     let mut lines = Lines::new(&cluster);
     lines.send_many(200);
@@ -137,11 +138,11 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
     let changes = records_in(&cluster, "word-count-counts-changelog", Isolation::ReadCommitted) as u64;
     let mut copied = 0;
     for app in &apps {
-        let whole = |r: &MetricsReport| {
+        let is_caught_up = |r: &MetricsReport| {
             let mut copies = r.stores.iter().filter(|store| store.is_copy);
-            shared(r) && copies.all(|copy| copy.remaining_records == Some(0))
+            has_active_and_standby_stores(r) && copies.all(|copy| copy.remaining_records == Some(0))
         };
-        let report = report_when(&app.metrics_handle(), "whole", whole).await;
+        let report = report_when(&app.metrics_handle(), "whole", is_caught_up).await;
         let copies = report.stores.iter().filter(|store| store.is_copy);
         copied += copies.map(|copy| copy.restored_records).sum::<u64>();
         assert!(report.openmetrics().contains(r#"role="standby"} "#));

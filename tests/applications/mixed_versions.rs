@@ -264,7 +264,7 @@ impl ClassicMember for EarlierMember {
         self.inner.send(request);
     }
 
-    fn poll(&mut self) -> Option<Checked<ClassicResponse>> {
+    fn poll(&mut self) -> Option<ClusterResult<ClassicResponse>> {
         let mut response = self.inner.poll();
         if let Some(Ok(ClassicResponse::Joined(group))) = &mut response {
             group.protocol.clone_from(&self.preferred);
@@ -279,22 +279,22 @@ impl ClassicMember for EarlierMember {
     }
 }
 
-type Checked<T> = std::result::Result<T, ClusterError>;
+type ClusterResult<T> = std::result::Result<T, ClusterError>;
 
 impl Cluster for EarlierRelease {
-    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Checked<Box<dyn Consumer>> {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn Consumer>> {
         self.0.consumer(config, waker)
     }
-    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Checked<Box<dyn Producer>> {
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn Producer>> {
         self.0.producer(config, waker)
     }
-    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Checked<Box<dyn GroupClient>> {
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn GroupClient>> {
         self.0.group(client_id, group_id, waker)
     }
-    fn admin(&self, client_id: &str) -> Checked<Box<dyn Admin>> {
+    fn admin(&self, client_id: &str) -> ClusterResult<Box<dyn Admin>> {
         self.0.admin(client_id)
     }
-    fn group_admin(&self, client_id: &str) -> Checked<Option<Box<dyn millstream::cluster::GroupAdmin>>> {
+    fn group_admin(&self, client_id: &str) -> ClusterResult<Option<Box<dyn millstream::cluster::GroupAdmin>>> {
         self.0.group_admin(client_id)
     }
     fn classic_member(
@@ -302,7 +302,7 @@ impl Cluster for EarlierRelease {
         client_id: &str,
         group_id: &str,
         waker: Arc<dyn Waker>,
-    ) -> Checked<Box<dyn ClassicMember>> {
+    ) -> ClusterResult<Box<dyn ClassicMember>> {
         let inner = self.0.classic_member(client_id, group_id, waker)?;
         Ok(Box::new(EarlierMember {
             inner,

@@ -40,9 +40,9 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
         .state_dir(dir.path());
     let app = start_app(starting, &cluster, builder.build().unwrap()).await;
     let mut producer = plain_producer(&cluster);
-    let mut hundred =
+    let mut send_parcels =
         || (0..100).for_each(|n| send(producer.as_mut(), "parcels", 0, &format!("parcel {n}"), "to Bern"));
-    hundred();
+    send_parcels();
     let start = Instant::now();
     while record_counts(&cluster, "labels").iter().sum::<i64>() < 100 {
         assert!(start.elapsed() < TIMEOUT);
@@ -51,7 +51,7 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
     cluster.add_partitions("labels", 8).unwrap();
     while record_counts(&cluster, "labels")[2..].contains(&0) {
         assert!(start.elapsed() < TIMEOUT, "{:?}", record_counts(&cluster, "labels"));
-        hundred();
+        send_parcels();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     close(app).await;

@@ -48,7 +48,7 @@ async fn a_replacement_without_a_disk_takes_over_and_aborts_the_open_transaction
 }
 
 #[tokio::test]
-async fn of_two_live_instances_with_one_name_the_older_stops_and_results_stay_exact() {
+async fn older_of_two_instances_with_the_same_name_stops_and_results_stay_exact() {
     for protocol in PROTOCOLS {
         let (cluster, root) = (support::cluster(), tempfile::tempdir().unwrap());
         let start = |dir: &str| {

@@ -25,18 +25,22 @@ fn send(clicks: &mut RawWriter, value: &str, age: Duration) {
     clicks.flush();
 }
 
-fn seen(cluster: &MemoryCluster) -> Vec<String> {
-    let mut seen = Vec::new();
+fn output(cluster: &MemoryCluster) -> Vec<String> {
+    let mut values = Vec::new();
     visit(cluster, "out", Isolation::ReadUncommitted, |_, value| {
-        seen.push(String::from_utf8_lossy(value).into_owned());
+        values.push(String::from_utf8_lossy(value).into_owned());
     });
-    seen
+    values
 }
 
-async fn until_seen(cluster: &MemoryCluster, expected: &[&str]) {
+async fn until_output_is(cluster: &MemoryCluster, expected: &[&str]) {
     let start = Instant::now();
-    while seen(cluster) != expected {
-        assert!(start.elapsed() < TIMEOUT, "{:?} instead of {expected:?}", seen(cluster));
+    while output(cluster) != expected {
+        assert!(
+            start.elapsed() < TIMEOUT,
+            "{:?} instead of {expected:?}",
+            output(cluster)
+        );
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -69,13 +73,13 @@ async fn reset_by_duration_skips_older_records() {
     let dir = tempfile::tempdir().unwrap();
     let app = start(&cluster, dir.path()).await;
     // Reading starts at the first recent record. Later records are read regardless of their timestamps.
-    until_seen(&cluster, &["young", "late"]).await;
+    until_output_is(&cluster, &["young", "late"]).await;
     close(app).await;
 
     // A committed offset takes precedence over the reset policy.
     send(&mut clicks, "very late", hours(4));
     let app = start(&cluster, dir.path()).await;
-    until_seen(&cluster, &["young", "late", "very late"]).await;
+    until_output_is(&cluster, &["young", "late", "very late"]).await;
     close(app).await;
 }
 
@@ -86,7 +90,7 @@ async fn reset_by_duration_starts_at_the_end_if_all_records_are_older() {
     let dir = tempfile::tempdir().unwrap();
     let app = start(&cluster, dir.path()).await;
     send(&mut clicks, "new", Duration::ZERO);
-    until_seen(&cluster, &["new"]).await;
+    until_output_is(&cluster, &["new"]).await;
     close(app).await;
 }
 
@@ -97,8 +101,8 @@ struct SpuriousErrorCluster(MemoryCluster, Arc<AtomicBool>);
 struct SpuriousErrorConsumer {
     inner: Box<dyn Consumer>,
     admin: Box<dyn Admin>,
-    read: bool,
-    refused: Arc<AtomicBool>,
+    has_returned_records: bool,
+    has_failed: Arc<AtomicBool>,
 }
 
 impl Cluster for SpuriousErrorCluster {
@@ -106,8 +110,8 @@ impl Cluster for SpuriousErrorCluster {
         Ok(Box::new(SpuriousErrorConsumer {
             inner: self.0.consumer(config, waker)?,
             admin: self.0.admin("bounds")?,
-            read: false,
-            refused: self.1.clone(),
+            has_returned_records: false,
+            has_failed: self.1.clone(),
         }))
     }
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn Producer>> {
@@ -132,12 +136,12 @@ impl Consumer for SpuriousErrorConsumer {
         self.inner.seek(partition, offset)
     }
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> ClusterResult<Fetched> {
-        if self.read && !self.refused.swap(true, SeqCst) {
+        if self.has_returned_records && !self.has_failed.swap(true, SeqCst) {
             let error = ClusterError::new(ErrorClass::Corrupted, 1, "the offset is out of range");
             return Err(error.at(partition.clone()));
         }
         let fetched = self.inner.fetch(partition, max_records)?;
-        self.read |= matches!(fetched, Fetched::Records(_));
+        self.has_returned_records |= matches!(fetched, Fetched::Records(_));
         Ok(fetched)
     }
     fn serve(&mut self) -> ClusterResult<()> {
@@ -161,20 +165,20 @@ async fn spurious_out_of_range_error_does_not_reset_the_offset() {
     let dir = tempfile::tempdir().unwrap();
     let builder = StreamsBuilder::new();
     builder.stream::<Option<String>, String>("clicks").to("out");
-    let refused = Arc::new(AtomicBool::new(false));
+    let has_failed = Arc::new(AtomicBool::new(false));
     let app = KafkaStreams::builder("all")
         .state_dir(dir.path())
         .start_on(
-            SpuriousErrorCluster(cluster.clone(), refused.clone()),
+            SpuriousErrorCluster(cluster.clone(), has_failed.clone()),
             builder.build().unwrap(),
         )
         .await
         .unwrap();
-    until_seen(&cluster, &["one", "two"]).await;
+    until_output_is(&cluster, &["one", "two"]).await;
     send(&mut clicks, "three", Duration::ZERO);
     // A reset to the beginning would deliver these records again.
-    until_seen(&cluster, &["one", "two", "three"]).await;
-    assert!(refused.load(SeqCst));
+    until_output_is(&cluster, &["one", "two", "three"]).await;
+    assert!(has_failed.load(SeqCst));
     close(app).await;
-    assert_eq!(seen(&cluster), ["one", "two", "three"]);
+    assert_eq!(output(&cluster), ["one", "two", "three"]);
 }

@@ -49,7 +49,7 @@ fn global_table() -> Topology {
 async fn look_up(
     cluster: &MemoryCluster,
     topology: Topology,
-    read: bool,
+    tasks_read_rows: bool,
     dir: &Path,
     rows: &[(&str, Option<&str>)],
 ) -> String {
@@ -66,11 +66,11 @@ async fn look_up(
     for (key, row) in rows {
         write(cluster, "customers", key, *row);
     }
-    let rows = if read { rows.len() } else { 0 };
+    let rows = if tasks_read_rows { rows.len() } else { 0 };
     while waits_for(rows) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    if !read {
+    if !tasks_read_rows {
         // There is no way to wait for the global table to catch up.
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
@@ -86,25 +86,27 @@ async fn look_up(
     result
 }
 
-async fn delete_row_while_an_instance_is_stopped(topology: fn() -> Topology, read: bool) {
+async fn delete_row_while_an_instance_is_stopped(topology: fn() -> Topology, tasks_read_rows: bool) {
     let cluster = MemoryCluster::new();
-    let forgetful = [("cleanup.policy", "compact"), ("delete.retention.ms", "1")];
-    cluster.create_topic("customers", 1, &forgetful).unwrap();
+    let short_tombstone_retention = [("cleanup.policy", "compact"), ("delete.retention.ms", "1")];
+    cluster
+        .create_topic("customers", 1, &short_tombstone_retention)
+        .unwrap();
     cluster.create_topic("calls", 1, &[]).unwrap();
     cluster.create_topic("answers", PARTITIONS, &[]).unwrap();
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let rows = [("ann", Some("Ann Lee")), ("bob", Some("Bob Ray"))];
-    let result = look_up(&cluster, topology(), read, first.path(), &rows).await;
+    let result = look_up(&cluster, topology(), tasks_read_rows, first.path(), &rows).await;
     assert_eq!(result, "Ann Lee");
     let rows = [("ann", None), ("cid", Some("Cid Fox"))];
-    let result = look_up(&cluster, topology(), read, second.path(), &rows).await;
+    let result = look_up(&cluster, topology(), tasks_read_rows, second.path(), &rows).await;
     assert_eq!(result, "nobody");
     // Simulate a day passing, in which compaction removes the row and its tombstone.
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_millis(50)).await;
         cluster.clean_logs();
     }
-    let result = look_up(&cluster, topology(), read, first.path(), &[]).await;
+    let result = look_up(&cluster, topology(), tasks_read_rows, first.path(), &[]).await;
     assert_eq!(result, "nobody", "she was deleted");
 }
 

@@ -90,7 +90,7 @@ fn the_simulator_finds_results_that_depend_on_speed_and_ordering_removes_them() 
 }
 
 #[test]
-fn at_least_once_the_first_copy_of_each_record_is_in_order() {
+fn first_copy_of_each_record_is_in_order_under_at_least_once() {
     let config = StreamsConfig::new("app")
         .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .repartition_purge_interval(seconds(1));
@@ -156,7 +156,7 @@ fn a_backlog_does_not_wait_for_an_idle_table_once_per_buffer() {
 }
 
 #[test]
-fn a_stream_that_is_joined_with_its_own_aggregate_never_deadlocks_and_is_exact_after_a_repartition() {
+fn join_with_its_own_aggregate_never_deadlocks_and_is_exact_after_a_repartition() {
     let joined = |repartitions: bool| {
         build(strict(), |builder| {
             let lines = builder.stream::<i64, i64>("lines");
@@ -257,7 +257,7 @@ async fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
 }
 
 #[tokio::test]
-async fn held_records_are_lag_name_their_writer_and_survive_a_restart() {
+async fn held_records_count_as_lag_report_the_blocking_writer_and_survive_a_restart() {
     let (cluster, directory) = (support::cluster(), tempfile::tempdir().unwrap());
     send(
         &cluster,

@@ -9,7 +9,7 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 /// In some partitions the last data record is an hour old, and only markers are unread. That is not an hour of lag.
 #[tokio::test(flavor = "multi_thread")]
-async fn markers_do_not_make_a_quiet_task_an_hour_late() -> Outcome {
+async fn unread_markers_do_not_add_to_the_lag_in_seconds() -> Outcome {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
     let cards = builder

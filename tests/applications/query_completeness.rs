@@ -53,7 +53,7 @@ fn table(app: &KafkaStreams, name: &str) -> Local<String, i64> {
     app.local(&app.store(name).unwrap()).unwrap()
 }
 
-fn scanned(table: &Local<String, i64>) -> millstream::Result<usize> {
+fn count_rows(table: &Local<String, i64>) -> millstream::Result<usize> {
     table.all().try_fold(0, |rows, row| row.map(|_| rows + 1))
 }
 
@@ -90,12 +90,12 @@ async fn a_scan_fails_after_close() {
     let (cluster, dir) = (cluster(2, 2), tempdir().unwrap());
     let app = caught_up_app(app(&dir), &cluster, counting()).await;
     let counts = table(&app, "counts");
-    let mut begun = counts.all();
-    begun.next().unwrap().unwrap();
+    let mut open_scan = counts.all();
+    open_scan.next().unwrap().unwrap();
     close(app).await;
-    assert!(begun.next().unwrap().is_err());
-    assert!(scanned(&counts).unwrap_err().message().contains("closed"));
-    assert!(scanned(&counts.in_partition(0)).is_err());
+    assert!(open_scan.next().unwrap().is_err());
+    assert!(count_rows(&counts).unwrap_err().message().contains("closed"));
+    assert!(count_rows(&counts.in_partition(0)).is_err());
 }
 
 #[tokio::test]
@@ -106,7 +106,7 @@ async fn a_scan_during_restoration_is_complete_or_fails() {
     let app = start_app(starting, &cluster, counting()).await;
     let counts = table(&app, "counts");
     until("the store is restored", || {
-        let complete = scanned(&counts).map(|rows| assert_eq!(rows, 4_000)).is_ok();
+        let complete = count_rows(&counts).map(|rows| assert_eq!(rows, 4_000)).is_ok();
         assert!(!counts.get(&key(3_999)).is_ok_and(|count| count.is_none()));
         complete
     })
@@ -120,7 +120,7 @@ async fn a_scan_is_complete_or_fails_while_tasks_move_between_threads() {
         let (cluster, dir) = (cluster(PARTITIONS, 40), tempdir().unwrap());
         let app = caught_up_app(app(&dir).group_protocol(protocol), &cluster, counting()).await;
         let counts = table(&app, "counts");
-        let is_complete = || scanned(&counts).map(|rows| assert_eq!(rows, 40)).is_ok();
+        let is_complete = || count_rows(&counts).map(|rows| assert_eq!(rows, 40)).is_ok();
         for threads in [2, 1] {
             let restored = app.metrics().tasks_restored;
             app.handle().set_stream_threads(threads).unwrap();
@@ -142,13 +142,13 @@ async fn an_instance_with_only_standby_replicas_serves_them_once_they_have_caugh
     let standby = table(&spare, "counts").with_standbys();
     until("the standby replica has caught up", || {
         assert!(!standby.get(&key(1_999)).is_ok_and(|count| count.is_none()));
-        scanned(&standby).map(|rows| assert_eq!(rows, 2_000)).is_ok()
+        count_rows(&standby).map(|rows| assert_eq!(rows, 2_000)).is_ok()
     })
     .await;
     assert_eq!(*standby.get(&key(7)).unwrap(), Some(1));
     assert_eq!(*standby.get(&key(2_000)).unwrap(), None);
     until("a scan of active tasks is rejected", || {
-        scanned(&table(&spare, "counts")).unwrap_err().kind() == ErrorKind::NotHere
+        count_rows(&table(&spare, "counts")).unwrap_err().kind() == ErrorKind::NotHere
     })
     .await;
     for app in [spare, active] {
@@ -171,7 +171,7 @@ async fn several_instances_find_a_key_whichever_partitioner_wrote_it() {
             tokio::spawn(millstream::http::HttpService::new(starting.handle()).serve(*port));
             apps.push(starting.start_on(cluster.clone(), every_store_type()).await.unwrap());
         }
-        let has_half = |app| scanned(&table(app, "counts")).is_ok_and(|rows| rows == 8);
+        let has_half = |app| count_rows(&table(app, "counts")).is_ok_and(|rows| rows == 8);
         until("each instance hosts half", || apps.iter().all(has_half)).await;
         let (app, port) = (&apps[0], instances[0].0);
         let local = table(app, "counts");
@@ -199,7 +199,7 @@ async fn several_instances_find_a_key_whichever_partitioner_wrote_it() {
         assert_eq!(apps.iter().filter(absent).count(), 1);
         let missing = local.all().missing_partitions().unwrap();
         assert_eq!(missing.len(), 4);
-        assert!(scanned(&local.in_partition(missing[0])).is_err());
+        assert!(count_rows(&local.in_partition(missing[0])).is_err());
         let head = request(port, "/tables/counts?limit=7", "").await.replace(' ', "");
         let expected = format!("millstream-missing-partitions:{missing:?}").replace(' ', "");
         assert!(
@@ -223,7 +223,7 @@ async fn a_standby_replica_of_an_optimized_source_table_serves_queries() {
     let spare = caught_up_app(classic(&second), &cluster, topology).await;
     let standby = table(&spare, "rows").with_standbys();
     until("the standby replica has caught up", || {
-        scanned(&standby).map(|rows| assert_eq!(rows, 40)).is_ok()
+        count_rows(&standby).map(|rows| assert_eq!(rows, 40)).is_ok()
     })
     .await;
     for app in [spare, active] {

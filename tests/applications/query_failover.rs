@@ -29,13 +29,13 @@ use crate::{
 
 /// The network between one instance and Kafka. It can lose all requests, all fetches, or the next EndTxn request.
 #[derive(Default)]
-struct Link {
+struct FaultyNetwork {
     is_cut: AtomicBool,
     drops_fetches: AtomicBool,
     drops_commits: AtomicBool,
 }
 
-impl Network for Link {
+impl Network for FaultyNetwork {
     fn send(&self, _: Connection, mut message: Box<dyn Message>) {
         if message.kind() == RequestKind::EndTransaction && self.drops_commits.swap(false, SeqCst) {
             return;
@@ -63,18 +63,22 @@ impl Network for Link {
     }
 }
 
-struct Node {
+struct Instance {
     app: KafkaStreams,
     port: u16,
-    link: Arc<Link>,
+    link: Arc<FaultyNetwork>,
     counts: Local<String, i64>,
     _dir: tempfile::TempDir,
 }
 
-impl Node {
+impl Instance {
     async fn start(cluster: &MemoryCluster, with: impl Fn(KafkaStreamsBuilder) -> KafkaStreamsBuilder) -> Self {
         let (topology, counts) = counting();
-        let (port, link, dir) = (free_port(), Arc::<Link>::default(), tempfile::tempdir().unwrap());
+        let (port, link, dir) = (
+            free_port(),
+            Arc::<FaultyNetwork>::default(),
+            tempfile::tempdir().unwrap(),
+        );
         let app = with(support::app(dir.path()).application_server("127.0.0.1", port));
         let app = app.start_on(cluster.through(link.clone()), topology).await.unwrap();
         app.until_caught_up(TIMEOUT).await.unwrap();
@@ -109,9 +113,9 @@ fn cluster() -> MemoryCluster {
     cluster
 }
 
-async fn owner_and_standby(cluster: &MemoryCluster) -> (Node, Node) {
-    let owner = Node::start(cluster, |app| app.standby_replicas(1)).await;
-    let standby = Node::start(cluster, |app| app).await;
+async fn owner_and_standby(cluster: &MemoryCluster) -> (Instance, Instance) {
+    let owner = Instance::start(cluster, |app| app.standby_replicas(1)).await;
+    let standby = Instance::start(cluster, |app| app).await;
     until("the replica catches up", || standby.read(TIMEOUT).is_ok()).await;
     (owner, standby)
 }
@@ -156,7 +160,7 @@ async fn a_standby_on_a_third_instance_serves_reads_while_the_owner_is_frozen() 
     let cluster = cluster();
     let (owner, standby) = owner_and_standby(&cluster).await;
     let _frozen = TcpListener::bind(("127.0.0.1", owner.port)).unwrap();
-    let router = Node::start(&cluster, |app| app).await;
+    let router = Instance::start(&cluster, |app| app).await;
     assert_eq!(router.read(TIMEOUT), Err(ErrorKind::NotHere));
     standby.serve().await;
     router.serve().await;
@@ -177,8 +181,8 @@ async fn a_standby_on_a_third_instance_serves_reads_while_the_owner_is_frozen() 
 #[tokio::test]
 async fn forwarded_queries_keep_their_status_and_an_instance_serves_while_it_restores() {
     let cluster = cluster();
-    let owner = Node::start(&cluster, |app| app).await;
-    let other = Node::start(&cluster, |app| app).await;
+    let owner = Instance::start(&cluster, |app| app).await;
+    let other = Instance::start(&cluster, |app| app).await;
     owner.serve().await;
     other.serve().await;
     for (path, status, part) in [
@@ -221,7 +225,7 @@ async fn queries_reach_a_named_replacement_at_its_new_address() {
     for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
         let cluster = cluster();
         let start =
-            |name: &'static str| Node::start(&cluster, move |app| app.group_protocol(protocol).instance_name(name));
+            |name: &'static str| Instance::start(&cluster, move |app| app.group_protocol(protocol).instance_name(name));
         let (first, other) = (start("a").await, start("b").await);
         first
             .app
@@ -241,11 +245,11 @@ async fn queries_reach_a_named_replacement_at_its_new_address() {
 #[tokio::test]
 async fn task_blocked_by_a_hanging_transaction_reports_it() {
     let cluster = cluster();
-    let owner = Node::start(&cluster, |app| {
+    let owner = Instance::start(&cluster, |app| {
         app.transaction_timeout(minutes(5)).session_timeout(seconds(3))
     })
     .await;
-    let other = Node::start(&cluster, |app| app).await;
+    let other = Instance::start(&cluster, |app| app).await;
     owner.link.drops_commits.store(true, SeqCst);
     cluster.write("in", StringSerde, I64Serde, [("k", 1_i64)]).unwrap();
     until("the commit is lost", || !owner.link.drops_commits.load(SeqCst)).await;

@@ -75,9 +75,9 @@ async fn record_rejected_by_the_broker_can_be_skipped_without_its_batch() {
         let (written, error) = print_documents(RejectedBy::Brokers, guarantee, skip_rejected(None)).await;
         assert_eq!(error.map(|e| e.to_string()), None, "{guarantee:?}");
         // Under at-least-once, records written before the rejection may be duplicated.
-        let twice = guarantee == ProcessingGuarantee::AtLeastOnce;
+        let allows_duplicates = guarantee == ProcessingGuarantee::AtLeastOnce;
         assert!(
-            written == 4 || twice && written > 4,
+            written == 4 || allows_duplicates && written > 4,
             "{written} documents, {guarantee:?}"
         );
     }
@@ -89,8 +89,8 @@ async fn rejection_error_names_the_input_record() {
         for guarantee in GUARANTEES {
             let (_, error) = print_documents(by, guarantee, Handlers::default()).await;
             let error = error.unwrap();
-            let place = (error.context().topic.as_deref(), error.context().offset);
-            assert_eq!(place, (Some("orders"), Some(2)), "{error}");
+            let input_record = (error.context().topic.as_deref(), error.context().offset);
+            assert_eq!(input_record, (Some("orders"), Some(2)), "{error}");
         }
     }
 }

@@ -105,7 +105,7 @@ async fn a_repartitioned_backlog_is_complete_and_can_be_queried() {
 }
 
 #[tokio::test]
-async fn a_preview_equals_the_result_in_whichever_partition_the_key_is() {
+async fn preview_equals_the_later_result_with_a_custom_partitioner() {
     let (builder, mut f) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
     f.sum("sum", [days(1)], |n| *n);
     f.distinct("values", [days(1)], |n| *n);

@@ -137,7 +137,7 @@ async fn a_global_table_drops_the_same_records_on_every_instance() {
 }
 
 async fn switched_off_and_on(protocol: GroupProtocol, prices: fn(Optimizations) -> Topology) {
-    let (cluster, kept) = (cluster(), tempdir().unwrap());
+    let (cluster, kept_dir) = (cluster(), tempdir().unwrap());
     let mut expected = vec![3; 40];
     write(&cluster, "prices", 0..KEYS, Some(3));
     write_unreadable(&cluster, 20..30);
@@ -158,7 +158,7 @@ async fn switched_off_and_on(protocol: GroupProtocol, prices: fn(Optimizations) 
             expected[usize::from(key)] = price.unwrap_or(-1);
         }
         let empty = tempdir().unwrap();
-        let app = app(if keeps_directory { &kept } else { &empty }).group_protocol(protocol);
+        let app = app(if keeps_directory { &kept_dir } else { &empty }).group_protocol(protocol);
         assert_eq!(run(app, &cluster, prices(optimizations)).await, expected, "step {step}");
     }
     assert_eq!(
@@ -207,36 +207,39 @@ async fn failure_of(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology:
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn switching_off_keeps_rows_that_retention_has_deleted_from_the_source() {
-    let (cluster, kept, empty) = (cluster(), tempdir().unwrap(), tempdir().unwrap());
+    let (cluster, kept_dir, empty) = (cluster(), tempdir().unwrap(), tempdir().unwrap());
     write(&cluster, "prices", 0..KEYS, Some(3));
-    run(app(&kept), &cluster, prices(Optimizations::ALL)).await;
+    run(app(&kept_dir), &cluster, prices(Optimizations::ALL)).await;
     expire_prices(&cluster);
-    for dir in [&kept, &empty] {
+    for dir in [&kept_dir, &empty] {
         assert_eq!(run(app(dir), &cluster, prices(Optimizations::NONE)).await, [3; 40]);
     }
 }
 
 #[tokio::test]
 async fn switching_on_is_rejected_if_the_source_has_lost_rows() {
-    let (cluster, kept, empty) = (cluster(), tempdir().unwrap(), tempdir().unwrap());
+    let (cluster, kept_dir, empty) = (cluster(), tempdir().unwrap(), tempdir().unwrap());
     write(&cluster, "prices", 0..KEYS, Some(3));
     // The long interval makes the run commit only once.
-    let starting = app(&kept).commit_interval(seconds(5));
+    let starting = app(&kept_dir).commit_interval(seconds(5));
     let first = start_app(starting, &cluster, prices(Optimizations::NONE)).await;
     until("prices are processed", || first.metrics().records_processed == 40).await;
     close(first).await;
     expire_prices(&cluster);
-    for dir in [&kept, &empty] {
+    for dir in [&kept_dir, &empty] {
         let error = failure_of(app(dir), &cluster, prices(Optimizations::ALL)).await;
         assert_eq!(error.kind(), ErrorKind::TopologyChanged, "{error}");
     }
-    assert_eq!(run(app(&kept), &cluster, prices(Optimizations::NONE)).await, [3; 40]);
-    let accepting = app(&kept).topology_changes(TopologyChanges::Always);
+    assert_eq!(
+        run(app(&kept_dir), &cluster, prices(Optimizations::NONE)).await,
+        [3; 40]
+    );
+    let accepting = app(&kept_dir).topology_changes(TopologyChanges::Always);
     assert_eq!(run(accepting, &cluster, prices(Optimizations::ALL)).await, [-1; 40]);
 }
 
 #[tokio::test]
-async fn an_interrupted_backfill_after_an_earlier_release_starts_over() {
+async fn interrupted_changelog_backfill_restarts_after_an_upgrade() {
     const CHANGELOG: &str = "word-count-prices-changelog";
     let (cluster, dirs) = (cluster(), [(); 4].map(|()| tempdir().unwrap()));
     write(&cluster, "prices", 0..6_000, Some(3));

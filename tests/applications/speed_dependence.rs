@@ -5,7 +5,7 @@ use millstream::{partition_of, prelude::*};
 use crate::shop::{HOUR, Shop, ago, topology};
 
 /// Runs on two stream threads. Returns the number of incorrect feature values, and the warnings of the topology.
-async fn wrong_features(event_time: EventTime) -> (usize, Vec<String>) {
+async fn count_incorrect_features(event_time: EventTime) -> (usize, Vec<String>) {
     let topology = topology(|builder| {
         builder.event_time(event_time);
         let mut features = Rolling::<i64>::named("recent");
@@ -33,14 +33,14 @@ async fn wrong_features(event_time: EventTime) -> (usize, Vec<String>) {
 
 #[tokio::test]
 async fn two_threads_give_right_features_or_a_warning() {
-    let (wrong, warnings) = wrong_features(EventTime::default()).await;
+    let (incorrect_count, warnings) = count_incorrect_features(EventTime::default()).await;
     assert!(
-        wrong == 0 || warnings.iter().any(|warning| warning.contains("recent")),
-        "{wrong}"
+        incorrect_count == 0 || warnings.iter().any(|warning| warning.contains("recent")),
+        "{incorrect_count}"
     );
 }
 
 #[tokio::test]
 async fn two_threads_give_right_features_with_ordering() {
-    assert_eq!(wrong_features(EventTime::ordered()).await, (0, Vec::new()));
+    assert_eq!(count_incorrect_features(EventTime::ordered()).await, (0, Vec::new()));
 }

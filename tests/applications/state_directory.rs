@@ -94,7 +94,7 @@ fn visit_each_page(cluster: &MemoryCluster) {
     writer.flush();
 }
 
-fn on_disk(dir: &Path) -> usize {
+fn task_directory_count(dir: &Path) -> usize {
     let tasks = (0..TASKS).filter(|task| dir.join("visits").join(format!("0_{task}")).exists());
     tasks.count()
 }
@@ -114,7 +114,7 @@ async fn state_of_unassigned_tasks_is_deleted() {
     let first = start(&cluster, dirs[0].path()).await;
     until("still counting", || first.metrics().records_processed >= PAGES as u64).await;
     let second = start(&cluster, dirs[1].path()).await;
-    let both = || on_disk(dirs[0].path()) + on_disk(dirs[1].path());
+    let both = || task_directory_count(dirs[0].path()) + task_directory_count(dirs[1].path());
     if cfg!(feature = "rocksdb") {
         until("the state of tasks that have left is still there", || {
             both() == TASKS as usize
@@ -152,7 +152,7 @@ async fn state_is_restored_after_clean_up() {
     }
     close(app).await;
     visits(dir.path()).0.clean_up().unwrap();
-    assert_eq!(on_disk(dir.path()), 0);
+    assert_eq!(task_directory_count(dir.path()), 0);
     let app = start(&cluster, dir.path()).await;
     visit_each_page(&cluster);
     until("not all are counted", || {

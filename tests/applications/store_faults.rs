@@ -67,11 +67,11 @@ fn dead_letter_headers(cluster: &MemoryCluster, name: &str) -> Vec<Option<String
 
 /// The serde of stored values. If `changed` is true, deserialization fails, as if the value type had changed.
 #[derive(Clone, Copy)]
-struct Stored {
+struct ChangeableSerde {
     changed: bool,
 }
 
-impl Serde<String> for Stored {
+impl Serde<String> for ChangeableSerde {
     fn serialize(&self, value: &String, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         StringSerde.serialize(value, out)
     }
@@ -122,7 +122,7 @@ fn stores(kinds: &[&'static str], changed: bool) -> Topology {
     let builder = StreamsBuilder::new();
     let input = builder.stream::<String, String>("in");
     let other = builder.stream::<String, String>("other");
-    let (grouped, serde) = (input.group_by_key(), Stored { changed });
+    let (grouped, serde) = (input.group_by_key(), ChangeableSerde { changed });
     for &kind in kinds {
         let store = Materialized::<String, String>::named(kind).with(StringSerde, serde);
         let results = match kind {

@@ -50,7 +50,7 @@ async fn idle_input_closes_the_windows_that_are_older_than_the_delay() {
 }
 
 #[tokio::test]
-async fn time_waits_for_an_open_transaction_and_does_not_go_back_after_a_restart() {
+async fn idle_time_waits_for_an_open_transaction_and_is_kept_across_a_restart() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     write(&cluster, "in", [("ann", 1_000)]);
     let mut slow = RawWriter::in_transaction(&cluster, "in", minutes(5));

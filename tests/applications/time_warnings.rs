@@ -92,8 +92,8 @@ fn a_jump_and_the_drops_after_it_are_reported_at_a_limited_rate() {
 }
 
 #[test]
-fn a_wrong_unit_is_named_and_a_quiet_weekend_is_not_reported() {
-    let of = |records: &[(i64, i64)]| {
+fn wrong_timestamp_unit_is_reported_but_a_gap_of_two_days_is_not() {
+    let warnings_for = |records: &[(i64, i64)]| {
         warnings(|| pipe(&counting(Consumed::topic("in"), Handlers::default()), records)).concat()
     };
     for (time, unit) in [
@@ -101,9 +101,9 @@ fn a_wrong_unit_is_named_and_a_quiet_weekend_is_not_reported() {
         (NOW * 1_000, "in microseconds"),
         (NOW * 1_000_000, "in nanoseconds"),
     ] {
-        assert_mentions(&of(&[(time, 0)]), &[unit, "in-0 offset 0 "]);
+        assert_mentions(&warnings_for(&[(time, 0)]), &[unit, "in-0 offset 0 "]);
     }
-    assert_eq!(of(&[(NOW - 200_000_000, 0), (NOW, 0)]), "");
+    assert_eq!(warnings_for(&[(NOW - 200_000_000, 0), (NOW, 0)]), "");
 }
 
 #[test]

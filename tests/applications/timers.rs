@@ -46,7 +46,7 @@ fn compacted(cluster: &MemoryCluster, topic: &str) -> Vec<(String, i64)> {
 }
 
 #[tokio::test]
-async fn a_burst_of_restored_timers_spans_commits_and_precedes_its_record() {
+async fn restored_timers_fire_over_several_commits_before_the_record_that_triggers_them() {
     for (is_ordered, guarantee) in [
         (false, ProcessingGuarantee::ExactlyOnce),
         (true, ProcessingGuarantee::AtLeastOnce),
@@ -82,7 +82,7 @@ async fn a_burst_of_restored_timers_spans_commits_and_precedes_its_record() {
 /// The second version adds timers on a new source topic with old records, and joins their output with an existing
 /// table. Every payment was confirmed within a minute, so no timer may fire, although the table is hours ahead.
 #[tokio::test]
-async fn timers_on_a_new_source_follow_the_time_of_that_source() {
+async fn timers_on_a_new_source_topic_use_the_stream_time_of_that_topic() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     cluster.create_topics(&["customers", "payments"], 1).unwrap();
     let version = |has_payments: bool| {

@@ -21,10 +21,10 @@ use millstream::{
     dsl::{engine::Topology, prelude::*},
 };
 
-type Checked<T> = Result<T, ClusterError>;
+type ClusterResult<T> = Result<T, ClusterError>;
 
 /// Counts words, with generated store and topic names. `filtered` adds an upstream filter, which changes those names.
-fn unnamed(filtered: bool) -> Topology {
+fn unnamed_count(filtered: bool) -> Topology {
     let builder = StreamsBuilder::new();
     let mut words = builder.stream::<Option<String>, String>("lines");
     if filtered {
@@ -59,7 +59,7 @@ impl Processor<Option<String>, String, (), ()> for Idle {
 }
 
 /// Counts words, with explicit names for all stores and internal topics.
-fn named(more: Addition) -> Topology {
+fn named_count(more: Addition) -> Topology {
     let builder = StreamsBuilder::new();
     let mut words = builder.stream::<Option<String>, String>("lines");
     match more {
@@ -102,7 +102,7 @@ async fn named_operators_keep_their_state_when_others_are_added() {
         Addition::Nothing,
         Addition::Count,
     ] {
-        run(&cluster, dir.path(), named(more), &mut lines).await;
+        run(&cluster, dir.path(), named_count(more), &mut lines).await;
     }
     lines.assert_counted_once(&cluster).await;
     assert!(cluster.committed_offsets("word-count-topology-change").is_empty());
@@ -112,8 +112,8 @@ async fn named_operators_keep_their_state_when_others_are_added() {
 async fn version_that_would_lose_state_is_rejected_and_names_it() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    run(&cluster, dir.path(), unnamed(false), &mut lines).await;
-    let error = try_run(&cluster, dir.path(), unnamed(true), &mut lines)
+    run(&cluster, dir.path(), unnamed_count(false), &mut lines).await;
+    let error = try_run(&cluster, dir.path(), unnamed_count(true), &mut lines)
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
@@ -124,10 +124,10 @@ async fn version_that_would_lose_state_is_rejected_and_names_it() {
         "{text}"
     );
     // The previous version is unaffected, and the new one starts if the loss is accepted.
-    run(&cluster, dir.path(), unnamed(false), &mut lines).await;
+    run(&cluster, dir.path(), unnamed_count(false), &mut lines).await;
     lines.assert_counted_once(&cluster).await;
     let accepting = app(dir.path()).topology_changes(TopologyChanges::Always);
-    let accepting = running_app(accepting, &cluster, unnamed(true)).await;
+    let accepting = running_app(accepting, &cluster, unnamed_count(true)).await;
     close(accepting).await;
 }
 
@@ -135,7 +135,7 @@ async fn version_that_would_lose_state_is_rejected_and_names_it() {
 async fn any_topology_change_is_accepted_before_there_is_state() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     for filtered in [false, true] {
-        let app = running_app(app(dir.path()), &cluster, unnamed(filtered)).await;
+        let app = running_app(app(dir.path()), &cluster, unnamed_count(filtered)).await;
         close(app).await;
     }
 }
@@ -170,10 +170,13 @@ async fn a_longer_retention_reaches_the_changelog() {
 async fn nothing_changes_while_the_previous_version_runs() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    let old = start_app(app(dir.path()), &cluster, named(Addition::Nothing)).await;
+    let old = start_app(app(dir.path()), &cluster, named_count(Addition::Nothing)).await;
     let beside = tempfile::tempdir().unwrap();
     let new = app(beside.path()).startup_timeout(Duration::from_secs(1));
-    let error = new.start_on(cluster.clone(), named(Addition::Store)).await.unwrap_err();
+    let error = new
+        .start_on(cluster.clone(), named_count(Addition::Store))
+        .await
+        .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
     assert!(error.message().contains("still members"), "{error}");
     lines.send_all(&["oak", "elm", "oak"]);
@@ -186,51 +189,54 @@ async fn nothing_changes_while_the_previous_version_runs() {
 struct DisconnectingCluster {
     cluster: MemoryCluster,
     /// The number of group requests that still succeed.
-    left: Arc<AtomicU32>,
+    remaining_requests: Arc<AtomicU32>,
 }
 
 struct DisconnectingGroupAdmin(Box<dyn GroupAdmin>, Arc<AtomicU32>);
 
 impl DisconnectingGroupAdmin {
-    fn pass(&mut self) -> Checked<&mut dyn GroupAdmin> {
+    fn pass(&mut self) -> ClusterResult<&mut dyn GroupAdmin> {
         let gone = |_| ClusterError::new(ErrorClass::Fatal, 0, "killed");
-        let left = self.1.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1));
-        left.map_err(gone)?;
+        let remaining_requests = self.1.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1));
+        remaining_requests.map_err(gone)?;
         Ok(&mut *self.0)
     }
 }
 
 impl GroupAdmin for DisconnectingGroupAdmin {
-    fn describe(&mut self, group: &str, timeout: Duration) -> Checked<Option<GroupDescription>> {
+    fn describe(&mut self, group: &str, timeout: Duration) -> ClusterResult<Option<GroupDescription>> {
         self.pass()?.describe(group, timeout)
     }
-    fn committed(&mut self, group: &str, timeout: Duration) -> Checked<Vec<OffsetToCommit>> {
+    fn committed(&mut self, group: &str, timeout: Duration) -> ClusterResult<Vec<OffsetToCommit>> {
         self.pass()?.committed(group, timeout)
     }
-    fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Checked<()> {
+    fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> ClusterResult<()> {
         self.pass()?.commit(group, offsets, timeout)
     }
-    fn delete(&mut self, group: &str, timeout: Duration) -> Checked<()> {
+    fn delete(&mut self, group: &str, timeout: Duration) -> ClusterResult<()> {
         self.pass()?.delete(group, timeout)
     }
 }
 
 impl Cluster for DisconnectingCluster {
-    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Checked<Box<dyn Consumer>> {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn Consumer>> {
         self.cluster.consumer(config, waker)
     }
-    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Checked<Box<dyn Producer>> {
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn Producer>> {
         self.cluster.producer(config, waker)
     }
-    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Checked<Box<dyn GroupClient>> {
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn GroupClient>> {
         self.cluster.group(client_id, group_id, waker)
     }
-    fn admin(&self, client_id: &str) -> Checked<Box<dyn Admin>> {
+    fn admin(&self, client_id: &str) -> ClusterResult<Box<dyn Admin>> {
         self.cluster.admin(client_id)
     }
-    fn group_admin(&self, client_id: &str) -> Checked<Option<Box<dyn GroupAdmin>>> {
+    fn group_admin(&self, client_id: &str) -> ClusterResult<Option<Box<dyn GroupAdmin>>> {
         let groups = self.cluster.group_admin(client_id)?.unwrap();
-        Ok(Some(Box::new(DisconnectingGroupAdmin(groups, self.left.clone()))))
+        Ok(Some(Box::new(DisconnectingGroupAdmin(
+            groups,
+            self.remaining_requests.clone(),
+        ))))
     }
 }
 
@@ -238,20 +244,20 @@ impl Cluster for DisconnectingCluster {
 async fn a_deployment_that_is_killed_anywhere_is_finished_by_the_next_start() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    run(&cluster, dir.path(), named(Addition::Nothing), &mut lines).await;
+    run(&cluster, dir.path(), named_count(Addition::Nothing), &mut lines).await;
     let mut interrupted = 0;
     for requests in 0.. {
         let more = [Addition::Store, Addition::Nothing][requests as usize % 2];
         let leaving = DisconnectingCluster {
             cluster: cluster.clone(),
-            left: Arc::new(AtomicU32::new(requests)),
+            remaining_requests: Arc::new(AtomicU32::new(requests)),
         };
-        let started = app(dir.path()).start_on(leaving, named(more)).await;
+        let started = app(dir.path()).start_on(leaving, named_count(more)).await;
         let got_through = match started {
             Ok(app) => app.close(CloseOptions::default()).await.is_ok(),
             Err(_) => false,
         };
-        run(&cluster, dir.path(), named(more), &mut lines).await;
+        run(&cluster, dir.path(), named_count(more), &mut lines).await;
         if got_through {
             break;
         }
@@ -266,10 +272,10 @@ async fn a_deployment_that_is_killed_anywhere_is_finished_by_the_next_start() {
 async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    run(&cluster, dir.path(), named(Addition::Nothing), &mut lines).await;
+    run(&cluster, dir.path(), named_count(Addition::Nothing), &mut lines).await;
     let offsets = cluster.committed_offsets("word-count");
     cluster.delete_group("word-count").unwrap();
-    let error = try_run(&cluster, dir.path(), named(Addition::Nothing), &mut lines)
+    let error = try_run(&cluster, dir.path(), named_count(Addition::Nothing), &mut lines)
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::OffsetsLost);
@@ -277,7 +283,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
 
     // First remedy: restore the group's offsets.
     commit_offsets(&cluster, "word-count", &offsets);
-    run(&cluster, dir.path(), named(Addition::Nothing), &mut lines).await;
+    run(&cluster, dir.path(), named_count(Addition::Nothing), &mut lines).await;
     lines.assert_counted_once(&cluster).await;
 
     // Second remedy: delete the application's internal topics and state, and count everything again.
@@ -289,7 +295,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     let mut admin = cluster.admin("operator").unwrap();
     admin.delete_topics(&internal.collect::<Vec<_>>(), TIMEOUT).unwrap();
     app(dir.path()).clean_up().unwrap();
-    let app = start_app(app(dir.path()), &cluster, named(Addition::Nothing)).await;
+    let app = start_app(app(dir.path()), &cluster, named_count(Addition::Nothing)).await;
     let counts = || support::committed(&cluster, "counts");
     let has_restarted = || counts()["oak"].iter().filter(|n| **n == 1).count() >= 2;
     until("counting starts again", has_restarted).await;

@@ -127,10 +127,10 @@ async fn counts_stay_exact_after_a_kill_during_a_transaction() {
     let last = start_app(starting, &cluster, word_count()).await;
     lines.assert_counted_once(&cluster).await;
     processed += last.metrics().records_processed;
-    let needed = u64::try_from(lines.words.values().sum::<i64>() / 3 * 4).unwrap();
+    let records_without_retries = u64::try_from(lines.words.values().sum::<i64>() / 3 * 4).unwrap();
     assert!(
-        processed > needed,
-        "some records were processed again: {processed} for {needed}"
+        processed > records_without_retries,
+        "some records were processed again: {processed} for {records_without_retries}"
     );
     close(last).await;
 }

@@ -5,7 +5,7 @@ use millstream::dsl::topology::manifest;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn progress_belongs_to_the_name_and_the_manifest_stays_the_same() {
+async fn sources_and_sinks_keep_their_progress_by_name_and_do_not_change_the_manifest() {
     let (site, log, target) = (Site::new(), Broker::new(Recovery::Position, 1), Target::with_offsets());
     let with = |name: &str| {
         let app = site.app("a").source("in", SourceOptions::new(log.clone()).named(name));

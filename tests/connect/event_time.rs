@@ -44,12 +44,12 @@ pub(crate) fn count_windows(records: &KStream<String, String>) {
     unwindowed(&windows.emit(EmitStrategy::OnWindowClose).count()).to("counts");
 }
 
-fn counted(site: &Site) -> usize {
+fn total_count(site: &Site) -> usize {
     let counts = site.cluster.read("counts", StringSerde, I64Serde).unwrap();
     counts.iter().map(|(_, count)| *count as usize).sum()
 }
 
-fn late(app: &KafkaStreams) -> u64 {
+fn late_count(app: &KafkaStreams) -> u64 {
     app.metrics_handle().report().dropped.of(DropReason::Late)
 }
 
@@ -86,20 +86,20 @@ async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protoc
     // No record may become late: before the source has a position, in the middle of its backlog, or during a failover.
     stay_live().await;
     queue.withhold("0", PAYMENTS - 120);
-    let has_closed = || counted(&site) >= 100 || apps.iter().any(|app| late(app) > 0);
+    let has_closed = || total_count(&site) >= 100 || apps.iter().any(|app| late_count(app) > 0);
     until("the windows of the first third close", has_closed).await;
     stay_live().await;
     queue.lock().error = Some(ConnectError::unavailable("connection refused"));
     let is_owner = |app: &KafkaStreams| !app.metrics_handle().report().connectors.is_empty();
     let owner = apps.remove(apps.iter().position(is_owner).unwrap());
-    assert_eq!((late(&owner), late(&apps[0])), (0, 0));
+    assert_eq!((late_count(&owner), late_count(&apps[0])), (0, 0));
     close(owner).await;
     stay_live().await;
     queue.withhold("0", 0);
     queue.lock().error = None;
 
     apps[0].finish(TIMEOUT).await.unwrap();
-    assert_eq!((counted(&site), late(&apps[0])), (PAYMENTS, 0));
+    assert_eq!((total_count(&site), late_count(&apps[0])), (PAYMENTS, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -138,8 +138,11 @@ async fn count_backlog(time: EventTime, broker: Broker, per_split: bool) {
     until("idle time advances elsewhere", || site.numbers("out").len() == 1).await;
     sleep(PAUSE).await;
     broker.withhold("0", 0);
-    until("every window closes", || counted(&site) == PAYMENTS || late(&app) > 0).await;
-    assert_eq!(late(&app), 0);
+    until("every window closes", || {
+        total_count(&site) == PAYMENTS || late_count(&app) > 0
+    })
+    .await;
+    assert_eq!(late_count(&app), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -151,12 +154,12 @@ async fn idle_time_waits_for_a_backlog_and_advances_once_the_source_has_caught_u
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_a_partition_per_split_the_slowest_split_makes_no_record_late() {
+async fn slow_split_makes_no_record_late_with_a_partition_per_split() {
     count_backlog(ordered(), Broker::new(Recovery::Position, 2), true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn source_does_not_hold_back_topics_that_never_meet_it() {
+async fn source_does_not_hold_back_the_event_time_of_unrelated_topics() {
     let builder = StreamsBuilder::new();
     builder.event_time(ordered().close_when_idle(millis(200)));
     builder.stream::<String, String>("payments").repartition().to("out");
@@ -169,7 +172,7 @@ async fn source_does_not_hold_back_topics_that_never_meet_it() {
     logins.flush().unwrap();
     let app = site.app("a").source("payments", queue);
     let _app = start_app(app, &site.cluster, builder.build().unwrap()).await;
-    until("the window closes", || counted(&site) == 1).await;
+    until("the window closes", || total_count(&site) == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -195,10 +198,10 @@ async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
     queue.publish(all[100..].to_vec());
     queue.withhold("0", 60);
     let app = start().await;
-    until("the windows pass the overlap", || counted(&site) >= 280).await;
+    until("the windows pass the overlap", || total_count(&site) >= 280).await;
     close(app).await;
     queue.withhold("0", 0);
     let app = start().await;
     app.finish(TIMEOUT).await.unwrap();
-    assert_eq!(counted(&site), PAYMENTS);
+    assert_eq!(total_count(&site), PAYMENTS);
 }

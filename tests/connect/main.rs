@@ -41,14 +41,14 @@ fn copy() -> Topology {
     builder.build().unwrap()
 }
 
-struct Seen {
+struct TopicRecord {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     timestamp: i64,
     headers: Headers,
 }
 
-impl Seen {
+impl TopicRecord {
     fn header(&self, name: &str) -> String {
         let value = self.headers.last(name).and_then(|header| header.value);
         String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned()
@@ -103,12 +103,12 @@ impl Site {
         writer.flush().unwrap();
     }
 
-    fn records(&self, topic: &str) -> Vec<Seen> {
+    fn records(&self, topic: &str) -> Vec<TopicRecord> {
         let mut all = Vec::new();
         support::visit_records(&self.cluster, topic, Isolation::ReadCommitted, |record| {
             let headers = Headers::new();
             record.headers.read_into(&headers);
-            all.push(Seen {
+            all.push(TopicRecord {
                 key: record.key.map(<[u8]>::to_vec),
                 value: record.value.map(<[u8]>::to_vec),
                 timestamp: record.timestamp,
@@ -119,7 +119,7 @@ impl Site {
     }
 
     fn numbers(&self, topic: &str) -> Vec<usize> {
-        let number = |seen: Seen| String::from_utf8(seen.value.unwrap()).unwrap().parse().unwrap();
+        let number = |record: TopicRecord| String::from_utf8(record.value.unwrap()).unwrap().parse().unwrap();
         sorted(self.records(topic).into_iter().map(number))
     }
 }

@@ -86,7 +86,7 @@ mod extended {
     use crate::event_time::{count_windows, ordered, site};
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn sink_without_progress_is_a_stall_that_fails_no_probe() {
+    async fn stalled_sink_is_reported_but_health_probes_pass() {
         let site = Site::new();
         let (app, _queue, target) = start(&site).await;
         tokio::time::sleep(seconds(25)).await;

@@ -79,7 +79,7 @@ async fn rejected_record_goes_to_the_production_handler() {
             .await;
     }
     assert_eq!(target.numbers(), up_to(200));
-    let letter = |seen: &Seen| (seen.value.clone().unwrap(), seen.header("__streams.errors.sink"));
+    let letter = |record: &TopicRecord| (record.value.clone().unwrap(), record.header("__streams.errors.sink"));
     let letters: Vec<_> = site.records("dead").iter().map(letter).collect();
     assert_eq!(letters, vec![(b"bad".to_vec(), "in".to_owned()); 2]);
 }

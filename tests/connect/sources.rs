@@ -7,7 +7,7 @@ use millstream::{
 
 use super::{fakes::now_ms, *};
 
-fn changed(n: usize, change: impl FnOnce(&mut Message)) -> Message {
+fn message_with(n: usize, change: impl FnOnce(&mut Message)) -> Message {
     let mut message = message(n);
     change(&mut message);
     message
@@ -56,11 +56,11 @@ async fn key_and_time_come_from_headers_and_keys_are_partitioned_by_default() {
     let (site, broker, time) = (Site::new(), Broker::queue(), now_ms() - 5_000);
     let headers =
         |n| [("user", format!("user-{n}")), ("at", time.to_string())].map(|(k, v)| (k.into(), Some(v.into())));
-    broker.publish((0..20).map(|n| changed(n, |m| m.headers = headers(n).into())));
+    broker.publish((0..20).map(|n| message_with(n, |m| m.headers = headers(n).into())));
     let source = SourceOptions::new(broker).key_header("user").time_header("at");
     site.run(site.app("a").source("in", source)).await;
     let all = site.records("in");
-    let has_both = |seen: &Seen| seen.timestamp == time && seen.key == Some(seen.header("user").into());
+    let has_both = |record: &TopicRecord| record.timestamp == time && record.key == Some(record.header("user").into());
     assert!(all.len() == 20 && all.iter().all(has_both));
     let reader = site
         .cluster
@@ -74,14 +74,20 @@ async fn key_and_time_come_from_headers_and_keys_are_partitioned_by_default() {
 /// Returns invalid messages, each with a substring of the expected reason.
 fn invalid_messages() -> Vec<(Message, &'static str)> {
     vec![
-        (changed(100, |m| m.key = None), "no key"),
-        (changed(101, |m| m.timestamp = None), "no timestamp"),
-        (changed(102, |m| m.id = None), "no ID"),
-        (changed(103, |m| m.timestamp = Some(5)), "retention.ms"),
-        (changed(104, |m| m.timestamp = Some(-1)), "negative"),
-        (changed(105, |m| m.error = Some("not UTF-8".into())), "not UTF-8"),
-        (changed(106, |m| m.value = Some(vec![0; 50_000])), "MESSAGE_TOO_LARGE"),
-        (changed(107, |m| m.value = Some(vec![0; 2 << 20])), "MESSAGE_TOO_LARGE"),
+        (message_with(100, |m| m.key = None), "no key"),
+        (message_with(101, |m| m.timestamp = None), "no timestamp"),
+        (message_with(102, |m| m.id = None), "no ID"),
+        (message_with(103, |m| m.timestamp = Some(5)), "retention.ms"),
+        (message_with(104, |m| m.timestamp = Some(-1)), "negative"),
+        (message_with(105, |m| m.error = Some("not UTF-8".into())), "not UTF-8"),
+        (
+            message_with(106, |m| m.value = Some(vec![0; 50_000])),
+            "MESSAGE_TOO_LARGE",
+        ),
+        (
+            message_with(107, |m| m.value = Some(vec![0; 2 << 20])),
+            "MESSAGE_TOO_LARGE",
+        ),
     ]
 }
 
@@ -129,18 +135,18 @@ async fn invalid_message_stops_the_instance_and_stays_in_its_queue() {
 #[tokio::test(flavor = "multi_thread")]
 async fn options_accept_messages_without_id_key_and_time() {
     let (site, broker, start) = (Site::new(), Broker::queue(), now_ms());
-    broker.publish((0..9).map(|n| changed(n, |m| (m.id, m.key, m.timestamp) = (None, None, None))));
+    broker.publish((0..9).map(|n| message_with(n, |m| (m.id, m.key, m.timestamp) = (None, None, None))));
     let source = SourceOptions::new(broker)
         .at_least_once()
         .allow_null_keys()
         .arrival_time();
     site.run(site.app("a").source("dead", source)).await;
     assert_eq!(site.numbers("dead"), up_to(9));
-    assert!((site.records("dead").iter()).all(|seen| seen.key.is_none() && seen.timestamp >= start));
+    assert!((site.records("dead").iter()).all(|record| record.key.is_none() && record.timestamp >= start));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn outage_is_named_by_until_caught_up_and_survived() {
+async fn until_caught_up_reports_an_outage_and_the_source_recovers() {
     let (site, broker) = (Site::new(), Broker::new(Recovery::Position, 1));
     let app = site.start(site.app("a").source("in", broker.clone())).await;
     broker.publish((0..60).map(message));

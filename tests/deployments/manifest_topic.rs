@@ -21,14 +21,14 @@ fn manifests(site: &Site) -> Vec<(String, String)> {
 
 /// Counts one record in one-minute windows. Returns the test environment and the record's
 /// timestamp.
-async fn started(protocol: GroupProtocol) -> (Site, i64) {
+async fn run_first_version(protocol: GroupProtocol) -> (Site, i64) {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));
     site.write("in", [("ann", 1, t)]);
     site.run_in(protocol, windowed("clicks", 1, t)).await;
     (site, t)
 }
 
-async fn continues(site: &Site, protocol: GroupProtocol, t: i64) {
+async fn assert_count_continues(site: &Site, protocol: GroupProtocol, t: i64) {
     site.write("in", [("ann", 1, t)]);
     site.run_in(protocol, windowed("clicks", 1, t)).await;
     assert_eq!(site.values("out", "ann@0"), [1, 2]);
@@ -36,8 +36,8 @@ async fn continues(site: &Site, protocol: GroupProtocol, t: i64) {
 
 #[tokio::test]
 async fn only_a_change_is_recorded_and_a_stateless_application_gets_no_topic() {
-    let (site, t) = started(GroupProtocol::Streams).await;
-    continues(&site, GroupProtocol::Streams, t).await;
+    let (site, t) = run_first_version(GroupProtocol::Streams).await;
+    assert_count_continues(&site, GroupProtocol::Streams, t).await;
     assert_eq!(manifests(&site).len(), 1);
     let site = Site::new(&["in", "out"], 1);
     let copy = topology(|builder| builder.stream::<String, i64>("in").to("out"));
@@ -48,16 +48,16 @@ async fn only_a_change_is_recorded_and_a_stateless_application_gets_no_topic() {
 #[tokio::test]
 async fn an_application_without_a_manifest_adopts_its_settings() {
     for protocol in PROTOCOLS {
-        let (site, t) = started(protocol).await;
+        let (site, t) = run_first_version(protocol).await;
         site.delete(MANIFEST);
-        continues(&site, protocol, t).await;
+        assert_count_continues(&site, protocol, t).await;
         site.rejects(protocol, windowed("clicks", 2, t), &["window size"]).await;
     }
 }
 
 #[tokio::test]
 async fn without_a_manifest_a_streams_group_reveals_renamed_and_converted_stores() {
-    let (site, t) = started(GroupProtocol::Streams).await;
+    let (site, t) = run_first_version(GroupProtocol::Streams).await;
     site.delete(MANIFEST);
     let renamed = windowed("visits", 1, t);
     site.rejects(GroupProtocol::Streams, renamed, &["would be given up"])
@@ -78,7 +78,7 @@ async fn an_unreadable_manifest_stops_the_start_until_its_topic_is_deleted() {
         ),
     ];
     for ((value, message), protocol) in cases.into_iter().zip(PROTOCOLS.into_iter().cycle()) {
-        let (site, t) = started(protocol).await;
+        let (site, t) = run_first_version(protocol).await;
         site.cluster
             .write(MANIFEST, StringSerde, StringSerde, [("", value)])
             .unwrap();
@@ -91,14 +91,14 @@ async fn an_unreadable_manifest_stops_the_start_until_its_topic_is_deleted() {
         let error = site.run(windowed("clicks", 1, t)).await.unwrap_err();
         assert!(!format!("{error:?}").contains("secret"), "{error:?}");
         site.delete(MANIFEST);
-        continues(&site, protocol, t).await;
+        assert_count_continues(&site, protocol, t).await;
     }
 }
 
 /// Later releases must be able to read this exact text, and must find no topology change in it.
 #[tokio::test]
 async fn the_stored_format_is_stable() {
-    let (site, _) = started(GroupProtocol::Streams).await;
+    let (site, _) = run_first_version(GroupProtocol::Streams).await;
     let expected = concat!(
         r#"{"version":1,"manifest":{"generation":1,"stores":{"clicks":{"settings":{"kind":"windowed-aggregation","#,
         r#""values":{"store-type":"window","window-type":"time","window-size":"60000 ms","advance":"60000 ms","#,
@@ -112,7 +112,7 @@ async fn the_stored_format_is_stable() {
 
 /// A cluster that calls a function before the start-up code creates a consumer or a producer. The function may fail.
 #[derive(Clone)]
-struct Hooked(MemoryCluster, Arc<dyn Fn(Client) -> Result<()> + Send + Sync>);
+struct HookedCluster(MemoryCluster, Arc<dyn Fn(Client) -> Result<()> + Send + Sync>);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Client {
@@ -120,7 +120,7 @@ enum Client {
     Producer,
 }
 
-impl Cluster for Hooked {
+impl Cluster for HookedCluster {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         if config.client_id == "shop-start" {
             self.1(Client::Consumer)?;
@@ -147,7 +147,7 @@ impl Cluster for Hooked {
 #[tokio::test]
 async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
     for denied in [Client::Consumer, Client::Producer] {
-        let (site, t) = started(GroupProtocol::Streams).await;
+        let (site, t) = run_first_version(GroupProtocol::Streams).await;
         if denied == Client::Producer {
             site.delete(MANIFEST);
         }
@@ -156,7 +156,7 @@ async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
             false => Ok(()),
         };
         site.write("in", [("ann", 1, t)]);
-        let cluster = Hooked(site.cluster.clone(), Arc::new(deny));
+        let cluster = HookedCluster(site.cluster.clone(), Arc::new(deny));
         let app = site.app().start_on(cluster, windowed("clicks", 1, t)).await.unwrap();
         app.until_caught_up(site.left()).await.unwrap();
         assert_eq!(site.values("out", "ann@0"), [1, 2]);
@@ -167,7 +167,7 @@ async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
 /// Both versions pass the start-up check before either has written its manifest. They use the same topics, so the group
 /// coordinator would accept both. Only the order of the two manifests decides which version runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_conflicting_versions_that_start_together_only_one_runs() {
+async fn only_one_of_two_conflicting_versions_runs_if_they_start_together() {
     let (site, second) = (Site::new(&["in", "out"], 2), tempfile::tempdir().unwrap());
     let version = |advance| {
         topology(|builder| {
@@ -183,7 +183,7 @@ async fn of_two_conflicting_versions_that_start_together_only_one_runs() {
         }
         Ok(())
     };
-    let cluster = Hooked(site.cluster.clone(), Arc::new(meet));
+    let cluster = HookedCluster(site.cluster.clone(), Arc::new(meet));
     let (first, other) = tokio::join!(
         site.app().start_on(cluster.clone(), version(1)),
         site.app().state_dir(second.path()).start_on(cluster, version(2)),
@@ -205,14 +205,14 @@ async fn of_two_conflicting_versions_that_start_together_only_one_runs() {
 }
 
 /// Returns a cluster and a flag, which is initially true. While the flag is true, manifests cannot be written.
-fn with_outage(site: &Site) -> (Hooked, Arc<AtomicBool>) {
+fn with_outage(site: &Site) -> (HookedCluster, Arc<AtomicBool>) {
     let is_down = Arc::new(AtomicBool::new(true));
     let flag = is_down.clone();
     let fail = move |client| match client == Client::Producer && flag.load(Relaxed) {
         true => Err(ClusterError::new(ErrorClass::Retry, 19, "NOT_ENOUGH_REPLICAS")),
         false => Ok(()),
     };
-    (Hooked(site.cluster.clone(), Arc::new(fail)), is_down)
+    (HookedCluster(site.cluster.clone(), Arc::new(fail)), is_down)
 }
 
 #[tokio::test]
@@ -227,8 +227,8 @@ async fn the_tasks_of_a_new_application_wait_for_its_manifest() {
 }
 
 #[tokio::test]
-async fn an_outage_of_the_manifest_stops_a_change_but_not_an_adoption() {
-    let (site, t) = started(GroupProtocol::Streams).await;
+async fn manifest_outage_stops_a_changed_version_but_not_one_without_a_manifest() {
+    let (site, t) = run_first_version(GroupProtocol::Streams).await;
     let (cluster, _) = with_outage(&site);
     let start = |version| {
         site.app()

@@ -51,7 +51,7 @@ fn joined(grace: Duration, origin: i64) -> Topology {
 
 /// In a rolling deployment, a task could move back to the previous version, whose shorter hold would make results late.
 #[tokio::test]
-async fn a_longer_hold_before_a_window_is_not_rolled_out() {
+async fn longer_hold_before_a_window_needs_a_full_stop() {
     needs_a_full_stop(joined(minutes(1), 0), joined(hours(1), 0), "stream join").await;
 }
 

@@ -50,7 +50,7 @@ async fn state_follows_added_partitions_with_the_previous_count_and_partitioner(
         for is_default in [true, false] {
             let site = Site::new(&["raw", "in", "out"], 2);
             let pinned = |count| Repartitioned::named("pinned").partitions(count);
-            let behind = |topic| topology(|builder| counter(&builder.stream("in").repartition_with(topic)));
+            let counter_after = |topic| topology(|builder| counter(&builder.stream("in").repartition_with(topic)));
             produce(&site, is_default, ago(HOUR)).await;
             site.run_in(protocol, topology(|builder| counter(&builder.stream("in"))))
                 .await;
@@ -58,11 +58,12 @@ async fn state_follows_added_partitions_with_the_previous_count_and_partitioner(
             produce(&site, is_default, ago(HOUR)).await;
             let parts = ["would lose their state", "Repartitioned::partitioner"];
             if is_default {
-                site.rejects(protocol, behind(pinned(4)), &parts).await;
-                site.run_in(protocol, behind(pinned(2))).await;
+                site.rejects(protocol, counter_after(pinned(4)), &parts).await;
+                site.run_in(protocol, counter_after(pinned(2))).await;
             } else {
-                site.rejects(protocol, behind(pinned(2)), &parts).await;
-                site.run_in(protocol, behind(pinned(2).partitioner(by_value))).await;
+                site.rejects(protocol, counter_after(pinned(2)), &parts).await;
+                site.run_in(protocol, counter_after(pinned(2).partitioner(by_value)))
+                    .await;
             }
             let counts = site.read("out").into_iter().filter(|(_, count)| *count == 2);
             assert_eq!(BTreeMap::from_iter(counts).len(), 40);
@@ -114,11 +115,11 @@ async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
     if is_rejected(site.run(version(true)).await) {
         return;
     }
-    let wrong = BTreeMap::from_iter(site.read("out"))
+    let incorrect_keys = BTreeMap::from_iter(site.read("out"))
         .into_values()
         .filter(|count| *count != 2)
         .count();
-    assert_eq!(wrong, 0, "of 40 keys, so many have lost their count");
+    assert_eq!(incorrect_keys, 0, "of 40 keys, so many have lost their count");
 }
 
 /// Writers of an ordered repartition topic report their progress in marker records. Whether some markers are still

@@ -5,7 +5,7 @@ use crate::{PROTOCOLS, site::*};
 
 type Define = fn(&StreamsBuilder, &KStream<String, i64>);
 
-fn with(define: Define) -> Topology {
+fn with_operator(define: Define) -> Topology {
     topology(|builder| {
         let input = builder.stream("in");
         input.to("copy");
@@ -13,8 +13,8 @@ fn with(define: Define) -> Topology {
     })
 }
 
-fn without() -> Topology {
-    with(|_, _| ())
+fn without_operator() -> Topology {
+    with_operator(|_, _| ())
 }
 
 fn site() -> Site {
@@ -28,7 +28,7 @@ fn per_minute(input: &KStream<String, i64>, emit: EmitStrategy) -> KTable<Window
 
 /// Operators that have one unemitted result after one input record. Each entry is (operator, expected error text when
 /// the operator is removed, changelog topic).
-const HOLDERS: [(Define, &str, &str); 4] = [
+const BUFFERING_OPERATORS: [(Define, &str, &str); 4] = [
     (
         |_, input| publish(&per_minute(input, EmitStrategy::OnWindowClose), 0),
         "the windowed aggregation clicks is removed: its unemitted results would be lost",
@@ -68,14 +68,15 @@ const HOLDERS: [(Define, &str, &str); 4] = [
 #[tokio::test]
 async fn an_operator_with_unemitted_results_can_be_removed_after_finish() {
     for protocol in PROTOCOLS {
-        for (define, message, _) in HOLDERS {
+        for (define, message, _) in BUFFERING_OPERATORS {
             let site = site();
             site.write("in", [("ann", 1, ago(HOUR))]);
-            site.run_in(protocol, with(define)).await;
-            site.rejects(protocol, without(), &[message, "KafkaStreams::finish"])
+            site.run_in(protocol, with_operator(define)).await;
+            site.rejects(protocol, without_operator(), &[message, "KafkaStreams::finish"])
                 .await;
-            site.finish(site.app().group_protocol(protocol), with(define)).await;
-            site.run_in(protocol, without()).await;
+            site.finish(site.app().group_protocol(protocol), with_operator(define))
+                .await;
+            site.run_in(protocol, without_operator()).await;
             assert_eq!(site.read("out").len(), 1, "{message}");
         }
     }
@@ -88,16 +89,16 @@ async fn pending_work_is_discarded_with_its_changelog() {
         "its timers would be lost",
         "shop-unconfirmed-timers-changelog",
     );
-    for (define, message, changelog) in HOLDERS.into_iter().chain([timers]) {
+    for (define, message, changelog) in BUFFERING_OPERATORS.into_iter().chain([timers]) {
         let site = site();
         site.write("in", [("ann", 1, ago(HOUR))]);
-        site.run(with(define)).await.unwrap();
+        site.run(with_operator(define)).await.unwrap();
         let remedy = format!("deleting the topic {changelog}");
-        site.rejects(GroupProtocol::Streams, without(), &[message, &remedy])
+        site.rejects(GroupProtocol::Streams, without_operator(), &[message, &remedy])
             .await;
         site.delete(changelog);
         site.write("in", [("bob", 1, ago(0))]);
-        site.run(without()).await.unwrap();
+        site.run(without_operator()).await.unwrap();
         assert_eq!((site.read("out").len(), site.read("copy").len()), (0, 2));
     }
 }
@@ -106,14 +107,14 @@ async fn pending_work_is_discarded_with_its_changelog() {
 async fn an_operator_with_timers_can_be_removed_once_they_have_fired_or_are_cancelled() {
     for protocol in PROTOCOLS {
         let (site, t) = (site(), ago(6 * HOUR));
-        let timers = || with(|_, input| unconfirmed(input).to("out"));
+        let timers = || with_operator(|_, input| unconfirmed(input).to("out"));
         site.write("in", [("ann", 70, t), ("bob", 80, t)]);
         site.run_in(protocol, timers()).await;
-        site.rejects(protocol, without(), &["unconfirmed-timers", "2 are pending"])
+        site.rejects(protocol, without_operator(), &["unconfirmed-timers", "2 are pending"])
             .await;
         site.write("in", [("ann", 0, t + 1), ("cem", 0, t + HOUR)]);
         site.run_in(protocol, timers()).await;
-        site.run_in(protocol, without()).await;
+        site.run_in(protocol, without_operator()).await;
         assert_eq!(site.read("out"), [("bob".to_owned(), 80)]);
     }
 }
@@ -128,7 +129,7 @@ fn hanging_echo(input: &KStream<String, i64>) {
 
 /// Runs and closes a version whose async operator `echo` hangs, so that 5 records remain in the operator's store.
 async fn hang(site: &Site, app: KafkaStreamsBuilder) {
-    let hanging = with(|_, input| hanging_echo(input));
+    let hanging = with_operator(|_, input| hanging_echo(input));
     site.write("in", (0..5).map(|n| ("ann", n, ago(HOUR))));
     let app = site.start(app, hanging).await;
     let is_committed = || site.cluster.committed_offsets("shop").iter().any(|o| o.offset == 5);
@@ -151,11 +152,11 @@ async fn an_async_operator_can_be_removed_once_it_has_caught_up_and_can_return()
                 "5 are pending",
                 "catch up",
             ];
-            site.rejects(protocol, without(), &parts).await;
-            let working = || with(|_, input| echo(input).to("out"));
+            site.rejects(protocol, without_operator(), &parts).await;
+            let working = || with_operator(|_, input| echo(input).to("out"));
             site.run_as(app(), working()).await.unwrap();
             site.write("in", [("bob", 1, ago(0))]);
-            site.run_as(app(), without()).await.unwrap();
+            site.run_as(app(), without_operator()).await.unwrap();
             site.run_as(app(), working()).await.unwrap();
             assert_eq!(site.values("out", "ann"), [0, 1, 2, 3, 4]);
         }
@@ -168,9 +169,10 @@ async fn held_records_are_found_without_a_manifest_and_can_be_discarded() {
     hang(&site, site.app()).await;
     site.delete(crate::MANIFEST);
     let remedy = "deleting the topic shop-echo-held-records-changelog";
-    site.rejects(GroupProtocol::Streams, without(), &[remedy]).await;
+    site.rejects(GroupProtocol::Streams, without_operator(), &[remedy])
+        .await;
     site.delete("shop-echo-held-records-changelog");
-    site.run(without()).await.unwrap();
+    site.run(without_operator()).await.unwrap();
 }
 
 fn counting(names: &[&str]) -> Topology {
@@ -184,7 +186,7 @@ fn counting(names: &[&str]) -> Topology {
 }
 
 #[tokio::test]
-async fn a_store_that_has_missed_input_returns_empty_or_under_a_new_name() {
+async fn store_that_missed_input_can_only_be_added_again_empty_or_renamed() {
     for protocol in PROTOCOLS {
         for name in ["clicks", "clicks-again"] {
             let site = site();
@@ -208,7 +210,7 @@ async fn a_store_that_has_missed_input_returns_empty_or_under_a_new_name() {
 }
 
 #[tokio::test]
-async fn a_store_that_has_missed_no_input_returns_with_its_rows() {
+async fn store_that_missed_no_input_keeps_its_rows_when_added_again() {
     for protocol in PROTOCOLS {
         let site = site();
         site.write("in", [("ann", 1, ago(HOUR))]);

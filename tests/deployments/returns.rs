@@ -15,7 +15,7 @@ fn write(table: &KTable<String, i64>) {
 /// Deploys the operator `add`, removes it, and adds it again. If `misses_input` is true, the table's values double
 /// while the operator is absent. If the last deployment is rejected, deletes the topics that the error names and
 /// retries. Returns the last result of each key.
-async fn returns(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_input: bool) -> Vec<i64> {
+async fn add_again(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_input: bool) -> Vec<i64> {
     let (site, t) = (Site::new(&["in", "other", "out"], 4), ago(HOUR));
     let run = async |add: Add| {
         let app = site.app().group_protocol(protocol);
@@ -55,11 +55,15 @@ async fn returns(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_inp
 async fn check(add: Add, unchanged: &[i64], doubled: &[i64]) {
     for (protocol, is_ordered) in PROTOCOLS.into_iter().zip([false, true]) {
         assert_eq!(
-            returns(add, protocol, is_ordered, false).await,
+            add_again(add, protocol, is_ordered, false).await,
             unchanged,
             "{protocol:?}"
         );
-        assert_eq!(returns(add, protocol, is_ordered, true).await, doubled, "{protocol:?}");
+        assert_eq!(
+            add_again(add, protocol, is_ordered, true).await,
+            doubled,
+            "{protocol:?}"
+        );
     }
 }
 
@@ -89,7 +93,7 @@ async fn a_foreign_key_join_has_the_current_rows() {
 /// A task records which operators have received a table's existing rows in the offset metadata of its first input. Here
 /// that input is removed and added again.
 #[tokio::test]
-async fn a_join_has_the_current_rows_if_the_first_input_returns() {
+async fn join_has_the_current_rows_if_the_first_input_is_added_again() {
     for protocol in PROTOCOLS {
         let (site, t) = (Site::new(&["a", "in", "out"], 2), ago(HOUR));
         let version = |joins: bool| {

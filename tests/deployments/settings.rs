@@ -5,7 +5,7 @@ use crate::{PROTOCOLS, site::*, windowed};
 
 type Define = fn(&KStream<String, i64>);
 
-fn of(define: Define) -> Topology {
+fn topology_of(define: Define) -> Topology {
     topology(|builder| define(&builder.stream("in")))
 }
 
@@ -114,9 +114,9 @@ async fn settings_that_would_misread_the_rows_are_rejected_and_the_previous_vers
         for (old, new, message) in CONFLICTS {
             let site = Site::new(&["in", "out"], 1);
             site.write("in", [("ann", 1, ago(HOUR))]);
-            site.run_in(protocol, of(old)).await;
-            site.rejects(protocol, of(new), &[message, "Remedy"]).await;
-            site.run_in(protocol, of(old)).await;
+            site.run_in(protocol, topology_of(old)).await;
+            site.rejects(protocol, topology_of(new), &[message, "Remedy"]).await;
+            site.run_in(protocol, topology_of(old)).await;
         }
     }
 }
@@ -140,7 +140,7 @@ async fn another_window_size_starts_empty_under_a_new_name() {
 }
 
 #[tokio::test]
-async fn always_accepts_a_rejected_change_permanently() {
+async fn topology_changes_always_accepts_a_rejected_change_permanently() {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
     site.write("in", [("ann", 1, t)]);
     site.run(windowed("clicks", 1, t)).await.unwrap();
@@ -152,7 +152,7 @@ async fn always_accepts_a_rejected_change_permanently() {
 }
 
 #[tokio::test]
-async fn never_rejects_another_store_in_both_kinds_of_group() {
+async fn topology_changes_never_rejects_a_renamed_store_under_both_group_protocols() {
     for protocol in PROTOCOLS {
         let site = Site::new(&["in", "out"], 1);
         let app = || {
@@ -176,14 +176,14 @@ async fn the_windows_of_an_empty_store_may_change_unless_the_other_version_runs(
             time(s, windows, EmitStrategy::OnWindowUpdate);
         };
         let app = || site.app().group_protocol(protocol);
-        let old = site.start(app(), of(tumbling)).await;
+        let old = site.start(app(), topology_of(tumbling)).await;
         let error = site
-            .run_as(app().state_dir(second.path()), of(hopping))
+            .run_as(app().state_dir(second.path()), topology_of(hopping))
             .await
             .unwrap_err();
         assert!(error.message().contains("the other version is running"), "{error}");
         site.close(old).await.unwrap();
-        site.run_in(protocol, of(hopping)).await;
+        site.run_in(protocol, topology_of(hopping)).await;
     }
 }
 
@@ -223,7 +223,7 @@ async fn another_ttl_and_another_time_limit_keep_the_state() {
 
 /// Windows grow from one minute to ten under the same store name. The change must be rejected or give correct results.
 #[tokio::test]
-async fn another_window_size_is_rejected_or_right() {
+async fn changed_window_size_is_rejected_or_gives_correct_results() {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
 
     site.write("in", (0..8).map(|n| ("ann", 1, t + n * MINUTE)));

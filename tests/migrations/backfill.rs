@@ -11,7 +11,7 @@ use crate::{Mode, site::*};
 
 type Table = KTable<String, i64>;
 
-const ONCE: Mode = Mode {
+const EOS: Mode = Mode {
     guarantee: ProcessingGuarantee::ExactlyOnce,
     is_ordered: false,
 };
@@ -74,7 +74,7 @@ async fn a_ranking_that_is_added_to_a_table_has_its_existing_rows() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_added_aggregation_gets_the_rows_once() {
     for is_ordered in [false, true] {
-        let ((site, t), mode) = (shop(), Mode { is_ordered, ..ONCE });
+        let ((site, t), mode) = (shop(), Mode { is_ordered, ..EOS });
         let version = |builder: &StreamsBuilder, has_counts: bool| {
             let large = sold(builder).filter(|_, sold| *sold > 10);
             write(&totals(&large, "totals"), "out");
@@ -102,7 +102,7 @@ async fn a_renamed_repartition_topic_is_not_filled_again() {
             let groups = sold(builder).group_by_with(|item, sold| (category(item), *sold), Grouped::named(name));
             write(&groups.count_with("items"), "out");
         };
-        ONCE.run(&site, version).await;
+        EOS.run(&site, version).await;
     }
     assert_table(&site, &[("food", 2), ("toys", 1)]);
 }
@@ -113,7 +113,7 @@ async fn a_back_fill_resumes_after_a_failure() {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
     let (site, empty) = (Site::new(&["in", "out", "copy"], 1), tempdir().unwrap());
     site.write("in", (0..100).map(|n| (format!("food/{n}"), 1, ago(HOUR))));
-    ONCE.run(&site, |builder| drop(sold(builder))).await;
+    EOS.run(&site, |builder| drop(sold(builder))).await;
     let version = |builder: &StreamsBuilder| {
         let slow = sold(builder).map_values(|sold| {
             std::thread::sleep(millis(15));
@@ -122,7 +122,7 @@ async fn a_back_fill_resumes_after_a_failure() {
         });
         write(&totals(&slow, "totals"), "out");
     };
-    ONCE.try_run(&site, version).await.unwrap_err();
+    EOS.try_run(&site, version).await.unwrap_err();
     site.run_as(site.app().state_dir(empty.path()), topology(version))
         .await
         .unwrap();
@@ -130,7 +130,7 @@ async fn a_back_fill_resumes_after_a_failure() {
     assert!(CALLS.load(SeqCst) < 171, "it started again from the first row");
 }
 
-fn both(builder: &StreamsBuilder) -> (Table, Table) {
+fn both_tables(builder: &StreamsBuilder) -> (Table, Table) {
     (sold(builder), builder.table_with("other", "returned"))
 }
 
@@ -139,9 +139,9 @@ async fn an_added_join_emits_each_result_once() {
     for mode in Mode::all() {
         let (site, t) = shop();
         site.write("other", [("food/tea", 100, t), ("food/oil", 2, t)]);
-        mode.run(&site, |builder| drop(both(builder))).await;
+        mode.run(&site, |builder| drop(both_tables(builder))).await;
         let version = |builder: &StreamsBuilder| {
-            let (sold, returned) = both(builder);
+            let (sold, returned) = both_tables(builder);
             let net = sold.outer_join(&returned, |sold, returned| sold.unwrap_or(&0) - returned.unwrap_or(&0));
             write(&net.filter_with(|_, _| true, "net"), "out");
             let lists = net.top_n("best", 10, |_, _| "all".to_owned(), |net| *net);
@@ -163,9 +163,9 @@ async fn an_aggregation_of_an_added_join_counts_each_row_once() {
     for is_stored in [false, true] {
         let (site, t) = shop();
         site.write("other", [("food/tea", 100, t), ("food/oil", 2, t)]);
-        ONCE.run(&site, |builder| drop(both(builder))).await;
+        EOS.run(&site, |builder| drop(both_tables(builder))).await;
         let version = |builder: &StreamsBuilder| {
-            let (sold, returned) = both(builder);
+            let (sold, returned) = both_tables(builder);
             let joiner = |sold: Option<&i64>, returned: Option<&i64>| sold.unwrap_or(&0) - returned.unwrap_or(&0);
             let net = match is_stored {
                 true => sold.outer_join_with(&returned, joiner, "net"),
@@ -173,7 +173,7 @@ async fn an_aggregation_of_an_added_join_counts_each_row_once() {
             };
             write(&totals(&net, "totals"), "out");
         };
-        ONCE.run(&site, version).await;
+        EOS.run(&site, version).await;
         assert_table(&site, &[("food", 878), ("toys", 7)]);
     }
 }
@@ -182,21 +182,21 @@ async fn an_aggregation_of_an_added_join_counts_each_row_once() {
 async fn an_added_foreign_key_join_and_its_aggregation_have_the_existing_rows() {
     let (site, t) = shop();
     site.write("other", [("food", 2, t), ("toys", 3, t)]);
-    ONCE.run(&site, |builder| drop(both(builder))).await;
+    EOS.run(&site, |builder| drop(both_tables(builder))).await;
     let version = |builder: &StreamsBuilder| {
-        let (sold, prices) = both(builder);
+        let (sold, prices) = both_tables(builder);
         let foreign_key = |item: &String, _: &i64| category(item);
         let joined = TableJoined::named("priced");
         let revenue =
             sold.join_on_with::<String, _, _, _>(&prices, foreign_key, |sold, price| sold * price, joined, "revenue");
         write(&totals(&revenue, "totals"), "out");
     };
-    ONCE.run(&site, version).await;
+    EOS.run(&site, version).await;
     assert_table(&site, &[("food", 1_960), ("toys", 21)]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_kind_of_stored_table_has_its_rows_sent() {
+async fn back_fill_sends_the_rows_of_every_kind_of_stored_table() {
     for kind in ["versioned", "aggregate", "cogroup", "windows", "sessions"] {
         let (site, _) = shop();
         let version = |builder: &StreamsBuilder, is_counted: bool| {
@@ -229,8 +229,8 @@ async fn every_kind_of_stored_table_has_its_rows_sent() {
                 _ => count!(grouped().windowed_by(SessionWindows::of(minutes(1))).count_with("sold")),
             }
         };
-        ONCE.run(&site, |builder| version(builder, false)).await;
-        ONCE.run(&site, |builder| version(builder, true)).await;
+        EOS.run(&site, |builder| version(builder, false)).await;
+        EOS.run(&site, |builder| version(builder, true)).await;
         assert_eq!(site.values("out", "rows").last(), Some(&3), "{kind}");
     }
 }
@@ -238,14 +238,14 @@ async fn every_kind_of_stored_table_has_its_rows_sent() {
 #[tokio::test]
 async fn a_filter_that_gains_a_store_is_filled_without_repeating_its_output() {
     let (site, _) = shop();
-    ONCE.run(&site, |builder| write(&sold(builder).filter(|_, _| true), "copy"))
+    EOS.run(&site, |builder| write(&sold(builder).filter(|_, _| true), "copy"))
         .await;
     let version = |builder: &StreamsBuilder| {
         let large = sold(builder).filter_with(|_, _| true, "large");
         write(&large, "copy");
         write(&totals(&large, "totals"), "out");
     };
-    ONCE.run(&site, version).await;
+    EOS.run(&site, version).await;
     assert_table(&site, &[("food", 980), ("toys", 7)]);
     assert_eq!(site.read("copy").len(), 6);
 }
@@ -255,12 +255,12 @@ async fn an_aggregation_is_added_with_exactly_once_and_continues_with_at_least_o
     let (site, t) = shop();
     let mode = Mode {
         guarantee: ProcessingGuarantee::AtLeastOnce,
-        ..ONCE
+        ..EOS
     };
     let version = |builder: &StreamsBuilder| write(&totals(&sold(builder), "totals"), "out");
     mode.run(&site, |builder| drop(sold(builder))).await;
     assert_rejected(&site, mode.try_run(&site, version).await, &["totals", "ExactlyOnce"]);
-    ONCE.run(&site, version).await;
+    EOS.run(&site, version).await;
     site.write("in", [("toys/car", 9, t + 1)]);
     mode.run(&site, version).await;
     assert_table(&site, &[("food", 980), ("toys", 9)]);
@@ -281,35 +281,35 @@ async fn a_table_without_a_store_is_rejected_unless_the_loss_is_accepted() {
                     .to("out"),
             }
         };
-        ONCE.run(&site, |builder| write(&builder.stream("in").to_table(), "copy"))
+        EOS.run(&site, |builder| write(&builder.stream("in").to_table(), "copy"))
             .await;
         assert_rejected(
             &site,
-            ONCE.try_run(&site, version).await,
+            EOS.try_run(&site, version).await,
             &[operator, "no store", "millstream reset"],
         );
         site.write("in", [("food/salt", 1, t + 1)]);
         site.write("other", [("food/salt", 1, t + 2)]);
         let app = site.app().topology_changes(TopologyChanges::Always);
         site.run_as(app, topology(version)).await.unwrap();
-        ONCE.run(&site, version).await;
+        EOS.run(&site, version).await;
         assert_eq!(site.read("out").len(), 1, "{operator}");
     }
 }
 
 #[tokio::test]
-async fn a_table_of_a_topic_gets_a_store_from_there() {
+async fn store_added_to_a_source_table_is_filled_from_its_topic() {
     let unstored = |builder: &StreamsBuilder| write(&builder.table("in"), "copy");
     let (site, _) = shop();
-    ONCE.run(&site, unstored).await;
-    let result = ONCE.try_run(&site, |builder| ranking(&builder.table("in"), 10)).await;
+    EOS.run(&site, unstored).await;
+    let result = EOS.try_run(&site, |builder| ranking(&builder.table("in"), 10)).await;
     assert_rejected(&site, result, &["best", "table_with"]);
-    ONCE.run(&site, |builder| ranking(&sold(builder), 10)).await;
+    EOS.run(&site, |builder| ranking(&sold(builder), 10)).await;
     assert_table(&site, &[("food", 2), ("toys", 1)]);
 
     let (site, _) = shop();
-    ONCE.run(&site, unstored).await;
-    ONCE.run(&site, |builder| write(&totals(&builder.table("in"), "totals"), "out"))
+    EOS.run(&site, unstored).await;
+    EOS.run(&site, |builder| write(&totals(&builder.table("in"), "totals"), "out"))
         .await;
     assert_table(&site, &[("food", 980), ("toys", 7)]);
     assert_eq!(site.read("copy").len(), 3);
@@ -331,10 +331,10 @@ async fn a_second_aggregation_needs_its_own_repartition_topic() {
             None => {}
         }
     };
-    ONCE.run(&site, |builder| version(builder, None)).await;
-    let result = ONCE.try_run(&site, |builder| version(builder, Some(true))).await;
+    EOS.run(&site, |builder| version(builder, None)).await;
+    let result = EOS.try_run(&site, |builder| version(builder, Some(true))).await;
     assert_rejected(&site, result, &["totals", "group_by"]);
-    ONCE.run(&site, |builder| version(builder, Some(false))).await;
+    EOS.run(&site, |builder| version(builder, Some(false))).await;
     assert_table(&site, &[("food", 980), ("toys", 7)]);
 }
 
@@ -343,8 +343,8 @@ async fn an_operator_is_added_before_a_suppress_that_holds_updates() {
     let (site, _) = shop();
     let limited =
         |sold: &Table| sold.suppress(Suppressed::until_time_limit(hours(1), BufferConfig::unbounded()).named("limit"));
-    ONCE.run(&site, |builder| drop(limited(&sold(builder)))).await;
-    let result = ONCE
+    EOS.run(&site, |builder| drop(limited(&sold(builder)))).await;
+    let result = EOS
         .try_run(&site, |builder| ranking(&limited(&sold(builder)), 10))
         .await;
     assert_rejected(&site, result, &["best", "before `suppress`"]);
@@ -353,7 +353,7 @@ async fn an_operator_is_added_before_a_suppress_that_holds_updates() {
         drop(limited(&sold));
         ranking(&sold, 10);
     };
-    ONCE.run(&site, version).await;
+    EOS.run(&site, version).await;
     assert_table(&site, &[("food", 2), ("toys", 1)]);
 }
 
@@ -367,6 +367,6 @@ async fn an_operator_is_added_after_a_suppress_that_has_emitted_its_updates() {
     let earlier = || topology(|builder| drop(limited(builder)));
     site.run(earlier()).await.unwrap();
     site.finish(site.app(), earlier()).await;
-    ONCE.run(&site, |builder| ranking(&limited(builder), 10)).await;
+    EOS.run(&site, |builder| ranking(&limited(builder), 10)).await;
     assert_table(&site, &[("food", 1)]);
 }

@@ -7,7 +7,7 @@ use millstream::prelude::*;
 use crate::{clicks_per_minute, site::*, support::commit_offsets};
 
 /// Replaces the metadata of all offsets with a partition time and processor values, in the format of Kafka Streams.
-fn commit_only(site: &Site, time: i64, values: &[(&str, i64)]) {
+fn replace_offset_metadata(site: &Site, time: i64, values: &[(&str, i64)]) {
     let mut bytes = [&[2][..], &time.to_be_bytes(), &(values.len() as u32).to_be_bytes()].concat();
     for (name, value) in values {
         bytes.extend(
@@ -48,25 +48,25 @@ async fn existing_operators_are_not_backfilled_and_a_new_ranking_is_recognized()
     site.write("in", [("food/tea", 900, t), ("food/jam", 800, t)]);
     site.run(version(false)).await.unwrap();
     for is_ranked in [false, true, true] {
-        commit_only(&site, t, &[]);
+        replace_offset_metadata(&site, t, &[]);
         site.run(version(is_ranked)).await.unwrap();
     }
     assert_eq!(site.values("totals", "all").last(), Some(&2));
     let lists = site.read("out");
     assert_eq!(lists.last(), Some(&("food".to_owned(), 2)));
-    commit_only(&site, t, &[]);
+    replace_offset_metadata(&site, t, &[]);
     site.run(version(true)).await.unwrap();
     assert_eq!(site.read("out"), lists);
 }
 
 #[tokio::test]
-async fn the_emit_position_alone_migrates_the_grace_period() {
+async fn grace_period_can_change_if_the_metadata_has_only_the_emit_position() {
     for grace in [Duration::ZERO, hours(2)] {
         let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
         let version = |grace| clicks_per_minute(grace, t);
         site.write("in", (0..=30).map(|n| ("ann", 1, t + n * MINUTE)));
         site.run(version(minutes(20))).await.unwrap();
-        commit_only(&site, t + 30 * MINUTE, &[("clicks", t + 10 * MINUTE)]);
+        replace_offset_metadata(&site, t + 30 * MINUTE, &[("clicks", t + 10 * MINUTE)]);
         site.write("in", [("cem", 1, t + 9 * MINUTE), ("bob", 1, t + 5 * HOUR)]);
         site.run(version(grace)).await.unwrap();
         let expected: Vec<_> = (0..=30).map(|n| (format!("ann@{n}"), 1)).collect();

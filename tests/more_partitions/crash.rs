@@ -17,7 +17,7 @@ use crate::Site;
 struct Crash {
     /// The kind of request that is counted, or `None` to count all.
     kind: Option<RequestKind>,
-    left: AtomicI64,
+    remaining_steps: AtomicI64,
     has_moved: Box<dyn Fn() -> bool + Send + Sync>,
     is_dead: AtomicBool,
 }
@@ -25,7 +25,7 @@ struct Crash {
 impl Crash {
     /// Counts down to the kill. Each request is one step. The response to a non-blocking request is a second step.
     fn step(&self, kind: RequestKind) {
-        let is_due = self.kind.is_none_or(|counted| counted == kind) && self.left.fetch_sub(1, SeqCst) == 0;
+        let is_due = self.kind.is_none_or(|counted| counted == kind) && self.remaining_steps.fetch_sub(1, SeqCst) == 0;
         if (is_due || (self.has_moved)()) && !self.is_dead.swap(true, SeqCst) {
             std::panic::resume_unwind(Box::new("killed"));
         }
@@ -63,7 +63,7 @@ impl Site {
         let (cluster, group) = (self.cluster.clone(), id.to_owned());
         let crash = Arc::new(Crash {
             kind,
-            left: steps.into(),
+            remaining_steps: steps.into(),
             has_moved: Box::new(move || !cluster.committed_offsets(&group).is_empty()),
             is_dead: false.into(),
         });

@@ -47,7 +47,7 @@ impl Site {
             .move_state_from(from)
     }
 
-    fn moved(&self) -> KafkaStreamsBuilder {
+    fn grown_app(&self) -> KafkaStreamsBuilder {
         self.successor("grown", "shop")
     }
 
@@ -63,7 +63,7 @@ impl Site {
     }
 
     /// Returns the offset ranges of the internal topics of the application `id`, and its committed offsets, as text.
-    fn traces_of(&self, id: &str) -> Vec<String> {
+    fn topics_and_offsets_of(&self, id: &str) -> Vec<String> {
         let (mut admin, mut topics) = (self.cluster.admin("test").unwrap(), self.cluster.topics());
         topics.retain(|topic| topic.starts_with(id));
         let partitions = admin.partitions(&topics, seconds(5)).unwrap();

@@ -8,7 +8,7 @@ use millstream::{
 
 use crate::{counts, site, site::*, support::optimized_builder};
 
-async fn rejected(site: &Site, app: KafkaStreamsBuilder, topology: Topology, cause: &str) {
+async fn assert_rejected(site: &Site, app: KafkaStreamsBuilder, topology: Topology, cause: &str) {
     let error = site
         .run_as(app, topology)
         .await
@@ -17,7 +17,7 @@ async fn rejected(site: &Site, app: KafkaStreamsBuilder, topology: Topology, cau
     assert!(error.message().contains(cause), "{cause}: {error}");
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
     assert_ne!(error.advice(), error.kind().advice());
-    assert_eq!(site.traces_of("grown"), [""; 0]);
+    assert_eq!(site.topics_and_offsets_of("grown"), [""; 0]);
 }
 
 /// Runs `topology` on `old` partitions, calls `meanwhile`, and asserts that a move to 6 partitions fails with `cause`.
@@ -29,9 +29,9 @@ async fn rejected_after(old: i32, topology: Topology, meanwhile: impl FnOnce(&Si
     if old < 6 {
         site.grow(6);
     }
-    let before = site.traces_of("shop");
-    rejected(&site, site.moved(), topology, cause).await;
-    assert_eq!(site.traces_of("shop"), before);
+    let before = site.topics_and_offsets_of("shop");
+    assert_rejected(&site, site.grown_app(), topology, cause).await;
+    assert_eq!(site.topics_and_offsets_of("shop"), before);
     site
 }
 
@@ -72,7 +72,7 @@ async fn a_dry_run_reports_the_stores() {
     )
     .unwrap();
     StreamsConfig::from_file(&settings).unwrap();
-    let dry_run = || site.moved().move_dry_run(true);
+    let dry_run = || site.grown_app().move_dry_run(true);
     let report = site.run_as(dry_run(), counts()).await.unwrap_err();
     assert!(
         report
@@ -84,7 +84,7 @@ async fn a_dry_run_reports_the_stores() {
         .run_on(site.cluster.clone(), counts(), CloseOptions::default())
         .await
         .unwrap();
-    assert_eq!(site.traces_of("grown"), [""; 0]);
+    assert_eq!(site.topics_and_offsets_of("grown"), [""; 0]);
     for invalid in [site.app().move_dry_run(true), site.app().move_state_from("shop")] {
         assert_eq!(
             site.run_as(invalid, counts()).await.unwrap_err().kind(),
@@ -99,8 +99,14 @@ async fn a_running_application_cannot_move_but_a_dry_run_checks_its_rows() {
     site.write_keys(30);
     let old = site.start(site.app(), own_keys()).await;
     old.until_caught_up(site.left()).await.unwrap();
-    rejected(&site, site.moved(), own_keys(), "still running").await;
-    rejected(&site, site.moved().move_dry_run(true), own_keys(), "keys of its own").await;
+    assert_rejected(&site, site.grown_app(), own_keys(), "still running").await;
+    assert_rejected(
+        &site,
+        site.grown_app().move_dry_run(true),
+        own_keys(),
+        "keys of its own",
+    )
+    .await;
     site.close(old).await.unwrap();
 }
 
@@ -124,7 +130,7 @@ async fn a_store_without_a_changelog_cannot_move() {
             .count_with(Materialized::named("local").logging(false))
     });
     let site = rejected_after(2, unlogged.clone(), |_| {}, "store local: it has no changelog").await;
-    site.run_as(site.moved().topology_changes(TopologyChanges::Always), unlogged)
+    site.run_as(site.grown_app().topology_changes(TopologyChanges::Always), unlogged)
         .await
         .unwrap();
     let builder = optimized_builder();
@@ -160,7 +166,7 @@ async fn unprocessed_records_and_corrupt_logs_cannot_move() {
     }
     site.cluster.truncate("shop-counts-changelog", 0, 0).unwrap();
     site.grow(6);
-    rejected(&site, site.moved(), counts(), "recreated or truncated").await;
+    assert_rejected(&site, site.grown_app(), counts(), "recreated or truncated").await;
 }
 
 #[tokio::test]
@@ -182,11 +188,11 @@ async fn held_async_records_cannot_move() {
     calls.recv().await;
     site.close(old).await.unwrap();
     site.grow(6);
-    rejected(&site, site.moved(), topology, "are pending").await;
+    assert_rejected(&site, site.grown_app(), topology, "are pending").await;
 }
 
 #[tokio::test]
-async fn held_results_that_would_become_late_need_a_multiple() {
+async fn buffered_results_that_could_become_late_need_a_multiple_of_the_old_partition_count() {
     let chained = topology(|builder| {
         let input = builder.stream::<String, i64>("in");
         let other = builder.stream::<String, i64>("other");
@@ -195,7 +201,7 @@ async fn held_results_that_would_become_late_need_a_multiple() {
     });
     let site = rejected_after(4, chained.clone(), |_| {}, "the clocks of its partitions differ").await;
     site.grow(8);
-    site.run_as(site.moved(), chained).await.unwrap();
+    site.run_as(site.grown_app(), chained).await.unwrap();
 }
 
 struct UnusedSink;
@@ -219,11 +225,11 @@ async fn sinks_history_and_other_topologies_cannot_move() {
     let site = site(2);
     site.run(requests).await.unwrap();
     site.grow(6);
-    rejected(&site, site.moved(), counts(), "the topology differs").await;
-    rejected(&site, site.successor("grown", "typo"), counts(), "typo has no manifest").await;
-    rejected(
+    assert_rejected(&site, site.grown_app(), counts(), "the topology differs").await;
+    assert_rejected(&site, site.successor("grown", "typo"), counts(), "typo has no manifest").await;
+    assert_rejected(
         &site,
-        site.moved().sink("out", UnusedSink),
+        site.grown_app().sink("out", UnusedSink),
         counts(),
         "sources and sinks",
     )
@@ -236,11 +242,11 @@ async fn sinks_history_and_other_topologies_cannot_move() {
             .count();
     });
     let history = millstream::replay::MemoryInput::new([("k".to_owned(), 1_i64, 0_i64)]);
-    rejected(&site, site.moved().history("in", history), warm, "warm start").await;
+    assert_rejected(&site, site.grown_app().history("in", history), warm, "warm start").await;
 }
 
 #[tokio::test]
-async fn an_application_that_has_run_takes_no_state() {
+async fn state_cannot_move_to_an_application_that_has_already_run() {
     let site = site(2);
     site.write_keys(30);
     site.run(counts()).await.unwrap();
@@ -248,6 +254,6 @@ async fn an_application_that_has_run_takes_no_state() {
     site.run_as(KafkaStreams::builder("grown").state_dir(site.dir.path()), counts())
         .await
         .unwrap();
-    let error = site.run_as(site.moved(), counts()).await.unwrap_err();
+    let error = site.run_as(site.grown_app(), counts()).await.unwrap_err();
     assert!(error.message().contains("grown has already run"), "{error}");
 }

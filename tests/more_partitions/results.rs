@@ -18,7 +18,7 @@ async fn results(old: i32, guarantee: ProcessingGuarantee, is_ordered: bool, (or
     scenario::write(&site.cluster, origin, scenario::BEFORE);
     if moves {
         site.run_as(tuned(site.app()), topology.clone()).await.unwrap();
-        before = site.traces_of("shop");
+        before = site.topics_and_offsets_of("shop");
         site.grow(6);
         // An even number of steps kills the instance before an EndTxn request, and an odd number before its response.
         let mut steps = 10 + i64::from(old) + i64::from(is_ordered);
@@ -30,9 +30,9 @@ async fn results(old: i32, guarantee: ProcessingGuarantee, is_ordered: bool, (or
         }
     }
     scenario::write(&site.cluster, origin, scenario::AFTER);
-    let app = tuned(if moves { site.moved() } else { site.app() });
+    let app = tuned(if moves { site.grown_app() } else { site.app() });
     site.finish(app, topology).await;
-    assert!(!moves || site.traces_of("shop") == before);
+    assert!(!moves || site.topics_and_offsets_of("shop") == before);
     Results::read(&site.cluster, is_ordered)
 }
 
@@ -94,7 +94,7 @@ async fn a_partition_that_is_days_behind_keeps_its_open_windows_and_versions_thr
     assert!(site.crash("grown", topology.clone(), None, i64::MAX).await);
     site.cluster.clean_logs();
     site.write("other", [(behind, 0, t + 2 * DAY)]);
-    site.run_as(site.moved(), topology.clone()).await.unwrap();
+    site.run_as(site.grown_app(), topology.clone()).await.unwrap();
     site.grow(9);
     site.write("in", [(ahead, 1, t + 3 * DAY)]);
     site.write("other", [(behind, 0, t + 3 * DAY)]);
@@ -120,7 +120,7 @@ async fn later_join_records_do_not_replace_moved_ones_of_the_same_time() {
     site.grow(6);
     site.write("in", (1..40).map(|n| (&keys[0], n, t)));
     site.write("other", [(&keys[0], 0, t + 1)]);
-    site.run_as(site.moved(), topology).await.unwrap();
+    site.run_as(site.grown_app(), topology).await.unwrap();
     assert_eq!(site.values("out", &keys[0]), Vec::from_iter(0..40));
 }
 
@@ -152,7 +152,7 @@ async fn rolling_features_that_were_added_later_keep_their_slots_and_stay_incomp
     }
     site.grow(6);
     site.write_keys(30);
-    site.run_as(site.moved(), version(true)).await.unwrap();
+    site.run_as(site.grown_app(), version(true)).await.unwrap();
     (0..30).for_each(|n| assert_eq!(site.values("out", &format!("k{n}")), [n, 2 * n, 3 * n]));
 }
 
@@ -171,7 +171,7 @@ async fn evicted_rows_stay_evicted() {
     site.run(topology.clone()).await.unwrap();
     site.grow(6);
     write();
-    site.run_as(site.moved(), topology).await.unwrap();
+    site.run_as(site.grown_app(), topology).await.unwrap();
     assert_eq!([0, 2].map(|n| site.values("out", &keys[n])), [[1, 1], [1, 2]]);
 }
 
@@ -189,14 +189,14 @@ async fn a_repartition_topic_grows_while_its_source_has_a_backlog() {
     site.write_keys(30);
     site.run(regrouped(1)).await.unwrap();
     site.write_keys(30);
-    site.run_as(site.moved().group_protocol(GroupProtocol::Classic), regrouped(5))
+    site.run_as(site.grown_app().group_protocol(GroupProtocol::Classic), regrouped(5))
         .await
         .unwrap();
     site.assert_counts(30, 2);
 }
 
 #[tokio::test]
-async fn a_retry_after_the_move_gets_the_reply_from_before() {
+async fn request_retried_after_the_move_gets_its_original_reply() {
     for repartitions in [false, true] {
         let (site, keys) = (site(4), keys());
         let topology = topology(|builder| {
@@ -225,7 +225,7 @@ async fn a_retry_after_the_move_gets_the_reply_from_before() {
         assert_eq!(sums(site.app(), &["first"]).await, [5; 12]);
         site.grow(6);
         assert_eq!(
-            sums(site.moved(), &["second", "first", "third"]).await,
+            sums(site.grown_app(), &["second", "first", "third"]).await,
             [10, 5, 15].repeat(12)
         );
     }

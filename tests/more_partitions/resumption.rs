@@ -50,7 +50,7 @@ async fn a_move_resumes_within_a_partition() {
 async fn instances_that_start_together_move_once_and_restart_without_the_old_state() {
     let site = grown(3_000).await;
     let start = |name: &str| {
-        site.moved()
+        site.grown_app()
             .state_dir(site.dir.path().join(name))
             .start_on(site.cluster.clone(), counts())
     };
@@ -63,7 +63,7 @@ async fn instances_that_start_together_move_once_and_restart_without_the_old_sta
     site.delete("shop-millstream-manifest");
     site.cluster.delete_group("shop").unwrap();
     site.write_keys(3_000);
-    site.run_as(site.moved(), counts()).await.unwrap();
+    site.run_as(site.grown_app(), counts()).await.unwrap();
     site.assert_counts(3_000, 2);
 }
 
@@ -76,7 +76,7 @@ async fn no_task_runs_on_a_copy_that_is_wrong_or_outdated() {
         let site = grown(12).await;
         assert!(!site.crash("grown", counts(), Some(EndTransaction), 3).await);
         site.write(topic, [("k0", 99, ago(HOUR))]);
-        let error = site.run_as(site.moved(), counts()).await.unwrap_err();
+        let error = site.run_as(site.grown_app(), counts()).await.unwrap_err();
         assert!(error.message().contains(cause), "{error}");
         let without_setting = KafkaStreams::builder("grown").state_dir(site.dir.path());
         let error = site.run_as(without_setting, counts()).await.unwrap_err();
@@ -95,6 +95,6 @@ async fn compaction_during_a_move_does_not_fail_its_verification() {
     site.cluster.clean_logs();
     assert!(site.read(CHANGELOG).len() < 36);
     site.write_keys(12);
-    site.run_as(site.moved(), counts()).await.unwrap();
+    site.run_as(site.grown_app(), counts()).await.unwrap();
     site.assert_counts(12, 4);
 }

@@ -128,7 +128,7 @@ async fn a_mirror_neither_repeats_nor_skips_records_after_the_committed_offset()
 
 /// `kafka-consumer-groups --reset-offsets --to-current` commits the same offsets without their metadata.
 #[tokio::test]
-async fn confirming_the_offsets_of_an_ordered_application_repeats_nothing() {
+async fn ordered_application_repeats_nothing_after_its_offset_metadata_is_cleared() {
     for guarantee in [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce] {
         let cluster = stopped_with_held_records(guarantee).await;
         let mut offsets = cluster.committed_offsets("shop");

@@ -145,7 +145,7 @@ async fn assert_survives(change: impl Fn(&Site)) {
 }
 
 #[tokio::test]
-async fn confirming_the_offsets_repeats_no_final_result() {
+async fn clearing_the_offset_metadata_repeats_no_final_result() {
     assert_survives(|site| change_offsets(site, |all| all.iter_mut().for_each(|offset| offset.metadata.clear()))).await;
 }
 
@@ -243,7 +243,7 @@ async fn timers_fire_once_across_an_offset_reset() {
 /// again, together with its own newer offsets and partition times.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
-async fn clocks_that_kafka_streams_has_carried_along_reopen_no_window() {
+async fn outdated_clocks_committed_by_kafka_streams_reopen_no_window() {
     use base64::{Engine, engine::general_purpose::STANDARD};
     let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
     let version = || {

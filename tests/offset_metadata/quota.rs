@@ -112,11 +112,11 @@ async fn assert_keeps_committing(cost: Duration) {
 }
 
 #[tokio::test]
-async fn under_a_quota_of_a_fifth_of_the_output_rate_few_transactions_abort() {
+async fn few_transactions_abort_under_a_quota_of_a_fifth_of_the_output_rate() {
     assert_keeps_committing(Duration::from_micros(200)).await;
 }
 
 #[tokio::test]
-async fn under_a_quota_far_below_the_output_rate_few_transactions_abort() {
+async fn few_transactions_abort_under_a_quota_far_below_the_output_rate() {
     assert_keeps_committing(Duration::ZERO).await;
 }

@@ -15,7 +15,7 @@ fn copy() -> Replay {
 
 #[test]
 fn a_wrong_setting_is_an_error_that_lists_what_exists() {
-    let fed = || copy().input("in", input(&[]));
+    let with_input = || copy().input("in", input(&[]));
     let cases = [
         (copy(), "reads `in`, which has no input"),
         (copy().input("inn", input(&[])), "it does read `in`"),
@@ -23,17 +23,17 @@ fn a_wrong_setting_is_an_error_that_lists_what_exists() {
             copy().input("in", MemoryInput::new([(1_i64, 1.0_f64, 0_i64)])),
             "declares (i64, i64)",
         ),
-        (fed().input("in", input(&[])), "two inputs"),
+        (with_input().input("in", input(&[])), "two inputs"),
         (
-            fed().output("in", MemoryOutput::<i64, i64>::new()),
+            with_input().output("in", MemoryOutput::<i64, i64>::new()),
             "it does write `out`",
         ),
         (
-            fed().output("out", MemoryOutput::<i64, String>::new()),
+            with_input().output("out", MemoryOutput::<i64, String>::new()),
             "declares (i64, i64)",
         ),
-        (fed().partitions_of("other", 2), "`in`, `out`"),
-        (fed().partitions(0), "0 partitions"),
+        (with_input().partitions_of("other", 2), "`in`, `out`"),
+        (with_input().partitions(0), "0 partitions"),
     ];
     for (replay, text) in cases {
         let error = replay.run().unwrap_err();
@@ -42,13 +42,13 @@ fn a_wrong_setting_is_an_error_that_lists_what_exists() {
             "{error}"
         );
     }
-    assert_eq!(run(fed()).0, []);
+    assert_eq!(run(with_input()).0, []);
 }
 
 /// An input with 5,000 rows, of which the second to last is unreadable.
-struct Flawed(i64);
+struct InputWithBadRow(i64);
 
-impl Input for Flawed {
+impl Input for InputWithBadRow {
     type Key = i64;
     type Value = i64;
 
@@ -70,7 +70,7 @@ fn the_deserialization_handler_decides_about_a_bad_row() {
     let output = MemoryOutput::<i64, i64>::new();
     let failing = copy()
         .round_rows(10)
-        .input("in", Flawed(0))
+        .input("in", InputWithBadRow(0))
         .output("out", output.clone());
     assert_eq!(failing.run().unwrap_err().message(), "line 4999");
     assert!(output.take().is_empty());
@@ -78,7 +78,7 @@ fn the_deserialization_handler_decides_about_a_bad_row() {
         deserialization: Arc::new(LogAndContinue),
         ..Handlers::default()
     };
-    let (_, report) = run(copy().handlers(handlers).input("in", Flawed(0)));
+    let (_, report) = run(copy().handlers(handlers).input("in", InputWithBadRow(0)));
     assert_eq!((report.read, report.written, report.skipped), (5_000, 4_999, 1));
 }
 

@@ -43,7 +43,7 @@ fn twice(value: Option<i64>) -> [i64; 2] {
 }
 
 /// Topology variants that each build a foreign-key join from the tables `cards` and `owners`.
-const SHAPES: [fn(&Table, &Table) -> Table; 11] = [
+const JOIN_VARIANTS: [fn(&Table, &Table) -> Table; 11] = [
     joined,
     |cards, _| joined(cards, cards),
     |cards, owners| joined(&joined(cards, owners), owners),
@@ -86,18 +86,18 @@ const SHAPES: [fn(&Table, &Table) -> Table; 11] = [
 #[test]
 fn results_do_not_depend_on_the_rounds() {
     let mut state = 1_u64;
-    let mut below = |n: i64| {
+    let mut random_below = |n: i64| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (state >> 33) as i64 % n
     };
     let mut inputs: [Vec<Triple>; 3] = Default::default();
     for n in 0..60 {
-        inputs[[0, 1, 1, 1, 2][below(5) as usize]].push((below(8), below(50), n / 2));
+        inputs[[0, 1, 1, 1, 2][random_below(5) as usize]].push((random_below(8), random_below(50), n / 2));
     }
-    for shape in SHAPES {
+    for variant in JOIN_VARIANTS {
         let topology = ordered(|builder| {
             let (owners, cards) = (builder.table("owners"), builder.table("cards"));
-            let table = shape(&cards, &owners);
+            let table = variant(&cards, &owners);
             let payments = builder.stream::<i64, i64>("in").join(&table, |_, row| *row);
             let all = table.to_stream().map_values(|row| row.unwrap_or(-1)).merge(&payments);
             let sums = all

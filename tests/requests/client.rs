@@ -210,7 +210,7 @@ async fn a_client_follows_topics_that_are_recreated_with_fewer_partitions() {
 
 /// With more partitions, a retry could reach a task that has not stored its request ID, and would be processed again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repartition_does_not_let_an_application_continue_with_more_request_partitions() {
+async fn added_request_partitions_stop_the_application_even_with_a_repartition() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let topology = totals(1, EventTime::default(), REPLIES);
     let start = || application(&dir).start_on(cluster.clone(), topology.clone());
@@ -227,7 +227,7 @@ async fn a_repartition_does_not_let_an_application_continue_with_more_request_pa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backdated_rule_takes_effect_the_lead_time_after_it_was_written() {
+async fn backdated_rule_takes_effect_at_its_append_time_plus_the_lead_time() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let log_append_time = [("message.timestamp.type", "LogAppendTime")];
     cluster.create_topic("limits", 1, &log_append_time).unwrap();

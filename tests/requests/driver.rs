@@ -14,9 +14,9 @@ fn pay(driver: &TopologyTestDriver, id: &str, card: &str) -> Result<i64, DriverE
     driver.request::<String, i64, i64>(REQUESTS, id, card, 5)
 }
 
-fn pipe(driver: &TopologyTestDriver, value: &[u8], time: i64, given: &[(&str, &[u8])]) -> Result<(), DriverError> {
+fn pipe(driver: &TopologyTestDriver, value: &[u8], time: i64, pairs: &[(&str, &[u8])]) -> Result<(), DriverError> {
     let headers = Headers::new();
-    given.iter().for_each(|(name, value)| headers.add(name, Some(value)));
+    pairs.iter().for_each(|(name, value)| headers.add(name, Some(value)));
     driver.pipe_bytes(REQUESTS, Some(b"card"), Some(value), time, &headers)
 }
 
@@ -72,9 +72,9 @@ fn an_expired_id_starts_a_new_request_with_its_own_reply() {
 
 /// Forwards each record a second after its arrival, with its headers.
 #[derive(Default)]
-struct Slow(Vec<(i64, Headers)>);
+struct DelayedForwarder(Vec<(i64, Headers)>);
 
-impl Processor<String, i64, String, i64> for Slow {
+impl Processor<String, i64, String, i64> for DelayedForwarder {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, i64>) -> Result<(), BoxError> {
         ctx.schedule(seconds(1), PunctuationType::WallClock)?;
         Ok(())
@@ -99,7 +99,7 @@ impl Processor<String, i64, String, i64> for Slow {
 fn retries_wait_for_a_first_attempt_that_is_in_flight() {
     let builder = StreamsBuilder::new();
     let payments = builder.requests::<String, i64>(REQUESTS, Replies::to(REPLIES).or_to("others"));
-    payments.repartition().process(Slow::default).reply();
+    payments.repartition().process(DelayedForwarder::default).reply();
     let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
     let id = ("millstream.request-id", &b"a"[..]);
     for attempt in 0..20 {
@@ -166,7 +166,7 @@ fn a_request_sees_all_earlier_arrivals_whatever_the_clocks_of_the_callers() {
 }
 
 #[test]
-fn a_record_without_a_caller_is_read_as_by_a_stream() {
+fn record_without_request_headers_is_processed_but_gets_no_reply() {
     let driver = TopologyTestDriver::new(&totals(0, EventTime::default(), REPLIES)).unwrap();
     pipe(&driver, FIVE, 0, &[]).unwrap();
     // A producer cannot get a reply by forging the internal header that identifies a request.
@@ -235,7 +235,7 @@ fn a_request_that_can_still_have_a_result_gets_no_error_reply() {
         .flat_map_values(|n| [0, *n])
         .repartition()
         .filter(|_, n| *n > 0);
-    let held = payments.filter(|_, n| *n < 0).process(Slow::default);
+    let held = payments.filter(|_, n| *n < 0).process(DelayedForwarder::default);
     copies.merge(&held).reply();
     let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
     assert_eq!(pay(&driver, "a", "card").unwrap(), 5);
@@ -247,16 +247,16 @@ fn a_request_that_can_still_have_a_result_gets_no_error_reply() {
     let builder = StreamsBuilder::new();
     builder
         .requests::<String, i64>(REQUESTS, REPLIES)
-        .process(Slow::default)
+        .process(DelayedForwarder::default)
         .reply();
     let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
     assert!(matches!(pay(&driver, "a", "card"), Err(DriverError::NoReply)));
 }
 
 /// A serde that adds a header when it serializes, and fails to deserialize because its registry is unavailable.
-struct Registered;
+struct RegistrySerde;
 
-impl Serde<i64> for Registered {
+impl Serde<i64> for RegistrySerde {
     fn serialize(&self, n: &i64, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         I64Serde.serialize(n, out)
     }
@@ -273,7 +273,7 @@ impl Serde<i64> for Registered {
 fn a_repeated_reply_has_the_headers_of_its_serde() {
     let builder = StreamsBuilder::new();
     let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
-    payments.reply_with(Registered);
+    payments.reply_with(RegistrySerde);
     let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
     for _ in 0..2 {
         pipe(&driver, FIVE, 0, &[(CORRELATION, b"a"), ("__TypeId__", b"Payment")]).unwrap();
@@ -284,7 +284,7 @@ fn a_repeated_reply_has_the_headers_of_its_serde() {
 #[test]
 fn an_unavailable_serde_stops_the_task_instead_of_rejecting_the_request() {
     let builder = StreamsBuilder::new();
-    let source = Consumed::<String, i64>::topic(REQUESTS).value_serde(Registered);
+    let source = Consumed::<String, i64>::topic(REQUESTS).value_serde(RegistrySerde);
     builder.requests(source, REPLIES).reply();
     let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
     assert!(matches!(pay(&driver, "a", "card"), Err(DriverError::Process(_))));

@@ -106,7 +106,7 @@ async fn unreadable_rows_go_to_the_deserialization_handler() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn input_that_panics_is_no_complete_history() {
+async fn history_input_that_panics_fails_the_start() {
     let site = Site::new();
     let input = Rows(Box::new(std::iter::from_fn(|| panic!("a bug of the input"))));
     let (app, topology) = (site.app("a").history("payments", input), counting(Some(site.cut_over)));

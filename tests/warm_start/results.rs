@@ -11,7 +11,7 @@ use millstream::{cluster::Isolation, testing::TopologyTestDriver};
 use super::{support::until, *};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn history_and_topic_meet_without_gap_or_overlap() {
+async fn topic_continues_the_history_without_gap_or_overlap() {
     for guarantee in [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce] {
         for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
             let site = Site::new();
@@ -91,7 +91,7 @@ async fn no_instance_is_ready_and_history_cannot_be_removed_until_it_is_processe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn windows_that_close_from_the_cut_over_on_are_written() {
+async fn only_windows_that_close_at_or_after_the_cut_over_are_written() {
     let site = Site::new();
     let builder = ordered();
     let payments = builder.stream(source("payments", Some(site.cut_over)));

@@ -114,10 +114,10 @@ fn feature_for(file: &str, has_compiler: impl Fn() -> bool) -> &'static str {
 /// itself does not accept that option.
 fn split_store_option(mut store: Store, arguments: &[String]) -> Result<(Store, Vec<&str>)> {
     let mut rest = Vec::new();
-    let mut left = arguments.iter().map(String::as_str);
-    while let Some(argument) = left.next() {
+    let mut arguments_left = arguments.iter().map(String::as_str);
+    while let Some(argument) = arguments_left.next() {
         let name = match argument {
-            "--store" => left.next().unwrap_or_default(),
+            "--store" => arguments_left.next().unwrap_or_default(),
             _ => match argument.strip_prefix("--store=") {
                 Some(name) => name,
                 None => {

@@ -233,19 +233,19 @@ fn parse_major_version(text: &str) -> Option<u32> {
 
 /// Searches the same paths as bindgen. The headers are a separate package that is often missing.
 fn has_libclang() -> bool {
-    let mut places: Vec<PathBuf> = std::env::var_os("LIBCLANG_PATH")
+    let mut directories: Vec<PathBuf> = std::env::var_os("LIBCLANG_PATH")
         .map(PathBuf::from)
         .into_iter()
         .collect();
     for base in ["/usr/lib", "/usr/lib64", "/usr/local/lib", "/opt"] {
-        places.push(PathBuf::from(base));
-        places.extend(children(Path::new(base)));
+        directories.push(PathBuf::from(base));
+        directories.extend(children(Path::new(base)));
     }
-    for llvm in places.clone() {
-        places.push(llvm.join("lib"));
+    for llvm in directories.clone() {
+        directories.push(llvm.join("lib"));
     }
-    let library = places.iter().any(|p| children(p).iter().any(|f| is_libclang(f)));
-    let headers = places.iter().any(|p| {
+    let library = directories.iter().any(|p| children(p).iter().any(|f| is_libclang(f)));
+    let headers = directories.iter().any(|p| {
         let versions = children(&p.join("clang"));
         versions.iter().any(|v| v.join("include/stddef.h").is_file())
     });

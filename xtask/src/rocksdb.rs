@@ -27,12 +27,12 @@ pub(crate) fn link(command: &mut Command) {
 
 /// Makes a program find the prebuilt library at run time.
 pub(crate) fn find(command: &mut Command) {
-    const PLACES: &str = "LD_LIBRARY_PATH";
+    const SEARCH_PATH: &str = "LD_LIBRARY_PATH";
     if let Some(dir) = ready() {
-        let known = env::var_os(PLACES).unwrap_or_default();
-        let places = [dir.to_path_buf()].into_iter().chain(env::split_paths(&known));
-        if let Ok(places) = env::join_paths(places.filter(|place| !place.as_os_str().is_empty())) {
-            command.env(PLACES, places);
+        let known = env::var_os(SEARCH_PATH).unwrap_or_default();
+        let directories = [dir.to_path_buf()].into_iter().chain(env::split_paths(&known));
+        if let Ok(directories) = env::join_paths(directories.filter(|place| !place.as_os_str().is_empty())) {
+            command.env(SEARCH_PATH, directories);
         }
     }
 }
@@ -80,9 +80,9 @@ fn install(release: &str, home: &Path) -> Option<()> {
         .arg(&part)
         .arg(format!("rocksdb={release}=*_default"))
         .status();
-    let is_whole = installed.is_ok_and(|status| status.success()) && part.join("lib/librocksdb.so").exists();
+    let is_complete = installed.is_ok_and(|status| status.success()) && part.join("lib/librocksdb.so").exists();
     // A concurrent run may have installed the same files first.
-    let is_installed = is_whole && (fs::rename(&part, home).is_ok() || home.is_dir());
+    let is_installed = is_complete && (fs::rename(&part, home).is_ok() || home.is_dir());
     let _ = fs::remove_dir_all(&part);
     if !is_installed {
         println!("conda-forge has not given RocksDB {release}: it will be compiled");

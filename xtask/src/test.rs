@@ -165,10 +165,10 @@ impl Options {
                 let mut tests = build()?.broker_tests()?;
                 tests.args(NOT_SECURED.split(' ').map(|module| format!("--skip={module}::")));
                 tests.env("MILLSTREAM_TEST_SECURED", "1");
-                self.run_and_prebuild(|| run::run(&mut tests), Step::Extended, &optimised())
+                self.run_and_prebuild(|| run::run(&mut tests), Step::Extended, &optimised_build())
             }
             Step::Extended => {
-                run::run(&mut optimised())?;
+                run::run(&mut optimised_build())?;
                 let build = build()?;
                 let mut tests = build.broker_tests()?;
                 // Several of these tests run three brokers each.
@@ -177,18 +177,18 @@ impl Options {
                 self.run_and_prebuild(
                     || build.run_with(&[EXTENDED], &mut tests),
                     Step::RustLints,
-                    &pure_rust(),
+                    &pure_rust_build(),
                 )
             }
             Step::Pipelines => pipelines::run(self.workspace("test")),
             Step::Connectors => connectors::test(),
             Step::Simulation => {
-                run::run(&mut optimised())?;
+                run::run(&mut optimised_build())?;
                 let results = SIMULATIONS.map(|arguments| run::run(built("simulate").args(arguments.split(' '))));
                 results.into_iter().collect()
             }
-            Step::RustLints => Build::of(&mut pure_rust())?.deny_warnings(),
-            Step::RustTests => Build::of(&mut pure_rust())?.run_without_brokers(),
+            Step::RustLints => Build::of(&mut pure_rust_build())?.deny_warnings(),
+            Step::RustTests => Build::of(&mut pure_rust_build())?.run_without_brokers(),
             Step::Api => api::check(),
             Step::Docs => run::run(
                 cargo_for_tests("doc")
@@ -272,12 +272,12 @@ pub(crate) fn compiler() -> PathBuf {
     }
 }
 
-fn pure_rust() -> Command {
+fn pure_rust_build() -> Command {
     let mut build = lean::cargo_on_all("build");
     build.arg("--all-targets").env("RUSTC_WORKSPACE_WRAPPER", compiler());
     build
 }
 
-fn optimised() -> Command {
+fn optimised_build() -> Command {
     cargo_for_faults(&["simulate", "counting-app"])
 }

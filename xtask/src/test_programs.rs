@@ -103,15 +103,15 @@ impl Build {
 
     /// Runs all test programs with the arguments `filter`, and then `broker_tests`. `CPU_BOUND` programs run alongside.
     pub(crate) fn run_with(&self, filter: &[&str], broker_tests: &mut Command) -> Result {
-        let computes = |program: &Program| CPU_BOUND.iter().any(|path| program.source.starts_with(path));
+        let is_cpu_bound = |program: &Program| CPU_BOUND.iter().any(|path| program.source.starts_with(path));
         let command = |program: &Program| {
             let mut command = self.command(program);
             command.args(filter);
             command
         };
         thread::scope(|scope| {
-            let background = scope.spawn(|| self.run(|p| computes(p).then(|| run::niced(&command(p)))));
-            let result = self.run(|p| (!computes(p)).then(|| command(p)));
+            let background = scope.spawn(|| self.run(|p| is_cpu_bound(p).then(|| run::niced(&command(p)))));
+            let result = self.run(|p| (!is_cpu_bound(p)).then(|| command(p)));
             let result = result.and(run::run(broker_tests.args(filter)));
             result.and(background.join().map_err(|_| "the test runner panicked")?)
         })
@@ -121,8 +121,8 @@ impl Build {
         let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
         let work = || {
             while let Some(program) = self.programs.get(next.fetch_add(1, Relaxed)) {
-                let is_due = program.is_test && !program.source.ends_with(BROKER_TESTS);
-                if is_due && select(program).is_some_and(|command| !Self::passes(program, command)) {
+                let should_run = program.is_test && !program.source.ends_with(BROKER_TESTS);
+                if should_run && select(program).is_some_and(|command| !Self::passes(program, command)) {
                     failed.fetch_add(1, Relaxed);
                 }
             }

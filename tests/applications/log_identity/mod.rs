@@ -66,7 +66,7 @@ fn write<K: Into<String>>(cluster: &MemoryCluster, topic: &str, records: impl In
 }
 
 /// Writes one record with the value 1 for each of `count` keys.
-fn ones(cluster: &MemoryCluster, topic: &str, count: usize) {
+fn write_ones(cluster: &MemoryCluster, topic: &str, count: usize) {
     write(cluster, topic, (0..count).map(|n| (format!("key {n}"), 1)));
 }
 
@@ -74,7 +74,7 @@ fn total(cluster: &MemoryCluster) -> i64 {
     latest(cluster).values().sum()
 }
 
-fn end(cluster: &MemoryCluster, partition: TopicPartition) -> i64 {
+fn end_offset(cluster: &MemoryCluster, partition: TopicPartition) -> i64 {
     support::bounds(cluster, &partition.topic, Isolation::ReadUncommitted)[partition.partition as usize].1
 }
 
@@ -93,7 +93,7 @@ fn reset(cluster: &MemoryCluster) {
     cluster.delete_group("shop").unwrap();
     delete_topic(cluster, CHANGELOG);
     let input = TopicPartition::new("in", 0);
-    set_offset(cluster, input.clone(), end(cluster, input));
+    set_offset(cluster, input.clone(), end_offset(cluster, input));
 }
 
 /// Sums the values of each key of a stream into the store `sums` and the topic `out`.

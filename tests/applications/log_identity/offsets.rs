@@ -7,12 +7,12 @@ fn sums_of_both() -> Topology {
 }
 
 #[tokio::test]
-async fn an_expired_offset_stops_until_it_is_set_again() {
+async fn expired_offset_stops_the_application_until_the_offset_is_set_again() {
     let (cluster, dir) = setup(8);
-    ones(&cluster, "in", 100);
+    write_ones(&cluster, "in", 100);
     run(&dir, &cluster, sums()).await;
     let quiet = || TopicPartition::new("in", 5);
-    let offset = end(&cluster, quiet());
+    let offset = end_offset(&cluster, quiet());
     cluster.expire_offsets("shop", &[quiet()]);
     let text = match cfg!(feature = "rocksdb") {
         true => format!("in-5 (last known offset {offset})"),
@@ -21,7 +21,7 @@ async fn an_expired_offset_stops_until_it_is_set_again() {
     assert_offsets_lost(&dir, &cluster, sums(), &text).await;
     assert_offsets_lost(&tempdir().unwrap(), &cluster, sums(), "in-5").await;
     set_offset(&cluster, quiet(), offset);
-    ones(&cluster, "in", 100);
+    write_ones(&cluster, "in", 100);
     run(&dir, &cluster, sums()).await;
     assert_eq!(total(&cluster), 200);
 }
@@ -30,10 +30,10 @@ async fn an_expired_offset_stops_until_it_is_set_again() {
 #[tokio::test]
 async fn an_outdated_directory_reports_only_a_lower_bound_for_an_expired_offset() {
     let (cluster, outdated) = setup(8);
-    ones(&cluster, "in", 100);
+    write_ones(&cluster, "in", 100);
     run(&outdated, &cluster, sums()).await;
-    let offset = end(&cluster, TopicPartition::new("in", 5));
-    ones(&cluster, "in", 100);
+    let offset = end_offset(&cluster, TopicPartition::new("in", 5));
+    write_ones(&cluster, "in", 100);
     run(&tempdir().unwrap(), &cluster, sums()).await;
     cluster.expire_offsets("shop", &[TopicPartition::new("in", 5)]);
     let text = format!("in-5 (the offset was {offset} or higher");
@@ -43,15 +43,15 @@ async fn an_outdated_directory_reports_only_a_lower_bound_for_an_expired_offset(
 /// To change the topology, a deployment saves the offsets in the group `shop-topology-change` and deletes the group.
 /// Here a member has recreated the group before the offsets were copied back.
 #[tokio::test]
-async fn an_interrupted_deployment_keeps_the_offsets_that_the_group_lacks() {
+async fn saved_offsets_are_recovered_after_an_interrupted_deployment() {
     let (cluster, dir) = setup(8);
-    ones(&cluster, "in", 100);
+    write_ones(&cluster, "in", 100);
     run(&dir, &cluster, sums()).await;
     let offsets = cluster.committed_offsets("shop");
     commit_offsets(&cluster, "shop-topology-change", &offsets);
     let partitions: Vec<_> = offsets.into_iter().map(|offset| offset.partition).collect();
     cluster.expire_offsets("shop", &partitions);
-    ones(&cluster, "in", 100);
+    write_ones(&cluster, "in", 100);
     run(&dir, &cluster, sums()).await;
     assert_eq!(total(&cluster), 200);
 }
@@ -59,8 +59,8 @@ async fn an_interrupted_deployment_keeps_the_offsets_that_the_group_lacks() {
 #[tokio::test]
 async fn new_source_is_distinguished_from_an_expired_one_without_local_state() {
     let (cluster, dir) = setup(2);
-    ones(&cluster, "in", 20);
-    ones(&cluster, "prices", 20);
+    write_ones(&cluster, "in", 20);
+    write_ones(&cluster, "prices", 20);
     run(&dir, &cluster, sums()).await;
     run(&tempdir().unwrap(), &cluster, sums_of_both()).await;
     assert_eq!(total(&cluster), 40);
@@ -72,10 +72,10 @@ async fn new_source_is_distinguished_from_an_expired_one_without_local_state() {
 async fn upstream_of_a_store_new_partitions_are_distinguished_from_expired_ones() {
     let topology = || sums_of(|builder| builder.stream::<String, i64>("in").repartition());
     let (cluster, dir) = setup(2);
-    ones(&cluster, "in", 50);
+    write_ones(&cluster, "in", 50);
     run(&dir, &cluster, topology()).await;
     cluster.add_partitions("in", 4).unwrap();
-    ones(&cluster, "in", 50);
+    write_ones(&cluster, "in", 50);
     run(&dir, &cluster, topology()).await;
     for expired in [3..4, 0..4] {
         cluster.expire_offsets(
@@ -91,8 +91,8 @@ async fn upstream_of_a_store_new_partitions_are_distinguished_from_expired_ones(
 #[tokio::test]
 async fn a_store_continues_with_another_source_topic() {
     let (cluster, dir) = setup(2);
-    ones(&cluster, "in", 20);
-    ones(&cluster, "prices", 20);
+    write_ones(&cluster, "in", 20);
+    write_ones(&cluster, "prices", 20);
     run(&dir, &cluster, sums()).await;
     run(&dir, &cluster, sums_of(|builder| builder.stream("prices"))).await;
     assert_eq!(total(&cluster), 40);
@@ -109,7 +109,7 @@ async fn a_crash_before_the_first_commit_loses_nothing() {
         let first = app(&dir).processing_guarantee(ProcessingGuarantee::AtLeastOnce);
         let first = first.commit_interval(hours(1)).record_cache_bytes(0);
         let first = running_app(first, &cluster, crashing).await;
-        ones(&cluster, "in", 20);
+        write_ones(&cluster, "in", 20);
         until("the input is summed", || total(&cluster) == 20).await;
         write(&cluster, "in", [("crash", 1)]);
         assert_eq!(error_of(first).await.kind(), ErrorKind::Processing);
@@ -127,10 +127,10 @@ async fn offsets_copied_to_another_cluster_are_continued() {
         builder.build().unwrap()
     };
     let ((old, dir), (new, _)) = (setup(1), setup(1));
-    ones(&old, "in", 10);
+    write_ones(&old, "in", 10);
     run(&dir, &old, copying()).await;
     recreate(&new, "in", 1);
-    ones(&new, "in", 13);
+    write_ones(&new, "in", 13);
     commit_offsets(&new, "shop", &old.committed_offsets("shop"));
     run(&dir, &new, copying()).await;
     assert_eq!(total(&new), 3);

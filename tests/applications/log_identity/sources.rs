@@ -11,12 +11,12 @@ async fn a_recreated_topic_is_read_from_its_beginning() {
     ] {
         let (cluster, dir) = setup(8);
         let app = start(app(&dir), &cluster, sums_from(reset)).await;
-        ones(&cluster, "in", 100);
+        write_ones(&cluster, "in", 100);
         app.until_caught_up(TIMEOUT).await.unwrap();
         delete_topic(&cluster, "in");
         tokio::time::sleep(millis(gap)).await;
         cluster.create_topics(&["in"], 8).unwrap();
-        ones(&cluster, "in", 250);
+        write_ones(&cluster, "in", 250);
         drain(app).await;
         assert_eq!(total(&cluster), 350, "{gap} ms, {reset:?}");
     }
@@ -27,13 +27,13 @@ async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
     // Kafka deletes the committed offsets of a deleted topic, but a late commit can write them again.
     for (records, offsets_are_deleted) in [(25, false), (3, false), (25, true)] {
         let (cluster, dir) = setup(1);
-        ones(&cluster, "in", 10);
+        write_ones(&cluster, "in", 10);
         run(&dir, &cluster, sums()).await;
         recreate(&cluster, "in", 1);
         if offsets_are_deleted {
             cluster.expire_offsets("shop", &[TopicPartition::new("in", 0)]);
         }
-        ones(&cluster, "in", records);
+        write_ones(&cluster, "in", records);
         if offsets_are_deleted && !cfg!(feature = "rocksdb") {
             // Without a state directory, this is indistinguishable from an expired offset.
             assert_offsets_lost(&dir, &cluster, sums(), "in-0").await;
@@ -49,7 +49,7 @@ async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
 async fn a_truncated_log_is_continued_where_it_diverges() {
     for records in [5, 30] {
         let (cluster, dir) = setup(1);
-        ones(&cluster, "in", 100);
+        write_ones(&cluster, "in", 100);
         let app = start(app(&dir), &cluster, sums()).await;
         cluster.truncate("in", 0, 90).unwrap();
         write(&cluster, "in", vec![("new", 1); records]);
@@ -65,7 +65,7 @@ async fn a_truncated_log_is_continued_where_it_diverges() {
 #[tokio::test]
 async fn truncation_stops_a_source_that_forbids_resets() {
     let (cluster, dir) = setup(1);
-    ones(&cluster, "in", 10);
+    write_ones(&cluster, "in", 10);
     set_offset(&cluster, TopicPartition::new("in", 0), 0);
     let app = start(app(&dir), &cluster, sums_from(OffsetReset::None)).await;
     cluster.truncate("in", 0, 7).unwrap();
@@ -73,12 +73,12 @@ async fn truncation_stops_a_source_that_forbids_resets() {
 }
 
 #[tokio::test]
-async fn an_offset_beyond_the_end_stops_until_another_is_set() {
+async fn offset_beyond_the_log_end_stops_the_application_until_it_is_reset() {
     let (cluster, dir) = setup(1);
-    ones(&cluster, "in", 10);
+    write_ones(&cluster, "in", 10);
     run(&dir, &cluster, sums()).await;
     set_offset(&cluster, TopicPartition::new("in", 0), 50);
-    ones(&cluster, "in", 2);
+    write_ones(&cluster, "in", 2);
     assert_offsets_lost(&dir, &cluster, sums(), "ends at offset 12").await;
     set_offset(&cluster, TopicPartition::new("in", 0), 10);
     run(&dir, &cluster, sums()).await;
@@ -89,9 +89,9 @@ async fn an_offset_beyond_the_end_stops_until_another_is_set() {
 async fn records_deleted_before_they_were_read_are_skipped_only_on_request() {
     for by_policy in [true, false] {
         let (cluster, dir) = setup(1);
-        ones(&cluster, "in", 10);
+        write_ones(&cluster, "in", 10);
         run(&dir, &cluster, sums()).await;
-        ones(&cluster, "in", 10);
+        write_ones(&cluster, "in", 10);
         support::delete_records(&cluster, &[(TopicPartition::new("in", 0), 14)]);
         assert_offsets_lost(&dir, &cluster, sums(), "offsets 10 to 13").await;
         if by_policy {
@@ -106,10 +106,10 @@ async fn records_deleted_before_they_were_read_are_skipped_only_on_request() {
 }
 
 #[tokio::test]
-async fn a_recreated_repartition_topic_stops_until_the_loss_is_accepted() {
+async fn recreated_repartition_topic_stops_the_application_until_its_offset_is_reset() {
     let topology = || sums_of(|builder| builder.stream::<String, i64>("in").repartition());
     let (cluster, dir) = setup(1);
-    ones(&cluster, "in", 10);
+    write_ones(&cluster, "in", 10);
     let app = start(app(&dir), &cluster, topology()).await;
     let topic = cluster
         .topics()
@@ -122,7 +122,7 @@ async fn a_recreated_repartition_topic_stops_until_the_loss_is_accepted() {
     assert_error(&error_of(app).await, ErrorKind::OffsetsLost, "repartition topic");
     assert_offsets_lost(&dir, &cluster, topology(), "repartition topic").await;
     set_offset(&cluster, TopicPartition::new(topic, 0), 0);
-    ones(&cluster, "in", 25);
+    write_ones(&cluster, "in", 25);
     run(&dir, &cluster, topology()).await;
     assert_eq!(total(&cluster), 35);
 }

@@ -55,7 +55,7 @@ async fn an_optimized_table_follows_a_topic_recreated_while_it_runs() {
 }
 
 #[tokio::test]
-async fn a_global_table_whose_log_changes_stops_and_is_refilled() {
+async fn changed_global_topic_stops_the_instance_and_a_restart_reloads_the_table() {
     for is_truncated in [true, false] {
         let (cluster, dir) = setup(1);
         write(&cluster, "prices", OLD_PRICES);
@@ -72,7 +72,7 @@ async fn a_global_table_whose_log_changes_stops_and_is_refilled() {
 
 /// Builds state in the directory `stale`, resets the application, and starts the instance `other`. That instance makes
 /// the new changelog longer than the old one, so the offsets alone do not show that the state in `stale` is outdated.
-pub(super) async fn reset_without(
+pub(super) async fn reset_leaving_stale_state(
     stale: &TempDir,
     other: KafkaStreamsBuilder,
     cluster: &MemoryCluster,
@@ -95,14 +95,14 @@ pub(super) async fn assert_state_after_reset(cluster: &MemoryCluster, app: Kafka
 #[tokio::test]
 async fn state_from_before_a_reset_is_not_continued() {
     let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
-    drain(reset_without(&stale, app(&other), &cluster, &cluster).await).await;
+    drain(reset_leaving_stale_state(&stale, app(&other), &cluster, &cluster).await).await;
     assert_state_after_reset(&cluster, start(app(&stale), &cluster, sums()).await).await;
 }
 
 #[tokio::test]
 async fn a_standby_from_before_a_reset_is_not_continued() {
     let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
-    let active = reset_without(&stale, app(&other).standby_replicas(1), &cluster, &cluster).await;
+    let active = reset_leaving_stale_state(&stale, app(&other).standby_replicas(1), &cluster, &cluster).await;
     let standby = start(app(&stale).standby_replicas(1), &cluster, sums()).await;
     until("the standby has caught up", || standby.metrics().standby_records == 4).await;
     drain(active).await;
@@ -137,7 +137,7 @@ async fn shorter_changelog_copy_requires_confirmation() {
 async fn a_truncated_changelog_is_noticed_without_local_state() {
     let (cluster, dir) = setup(1);
     for _ in 0..2 {
-        ones(&cluster, "in", 10);
+        write_ones(&cluster, "in", 10);
         run(&dir, &cluster, sums()).await;
     }
     cluster.truncate(CHANGELOG, 0, 4).unwrap();

@@ -11,18 +11,18 @@ use millstream::cluster::{
 };
 
 use super::{
-    stores::{assert_state_after_reset, reset_without},
+    stores::{assert_state_after_reset, reset_leaving_stale_state},
     *,
 };
 
 /// Wraps a cluster or one of its clients, and hides topic IDs while `upgraded` is false.
 #[derive(Clone)]
-struct Old<T> {
+struct WithoutTopicIds<T> {
     inner: T,
     upgraded: Arc<AtomicBool>,
 }
 
-impl Old<MemoryCluster> {
+impl WithoutTopicIds<MemoryCluster> {
     fn new(cluster: &MemoryCluster) -> Self {
         Self {
             inner: cluster.clone(),
@@ -30,15 +30,15 @@ impl Old<MemoryCluster> {
         }
     }
 
-    fn wrap<T>(&self, inner: T) -> Box<Old<T>> {
-        Box::new(Old {
+    fn wrap<T>(&self, inner: T) -> Box<WithoutTopicIds<T>> {
+        Box::new(WithoutTopicIds {
             inner,
             upgraded: self.upgraded.clone(),
         })
     }
 }
 
-impl Cluster for Old<MemoryCluster> {
+impl Cluster for WithoutTopicIds<MemoryCluster> {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         Ok(self.wrap(self.inner.consumer(config, waker)?))
     }
@@ -53,7 +53,7 @@ impl Cluster for Old<MemoryCluster> {
     }
 }
 
-impl Consumer for Old<Box<dyn Consumer>> {
+impl Consumer for WithoutTopicIds<Box<dyn Consumer>> {
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
         self.inner.topic_id(partition).filter(|_| self.upgraded.load(SeqCst))
     }
@@ -77,7 +77,7 @@ impl Consumer for Old<Box<dyn Consumer>> {
     }
 }
 
-impl Admin for Old<Box<dyn Admin>> {
+impl Admin for WithoutTopicIds<Box<dyn Admin>> {
     fn topic_ids(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<Option<TopicId>>> {
         let ids = self.inner.topic_ids(topics, timeout)?.into_iter();
         Ok(ids.map(|id| id.filter(|_| self.upgraded.load(SeqCst))).collect())
@@ -105,17 +105,17 @@ impl Admin for Old<Box<dyn Admin>> {
 #[tokio::test]
 async fn ids_that_appear_and_disappear_are_adopted() {
     let (cluster, dir) = setup(4);
-    let old = Old::new(&cluster);
+    let old = WithoutTopicIds::new(&cluster);
     let first = start(app(&dir), &old, sums()).await;
     for upgraded in [false, true, false, true] {
         old.upgraded.store(upgraded, SeqCst);
-        ones(&cluster, "in", 25);
+        write_ones(&cluster, "in", 25);
         first.until_caught_up(TIMEOUT).await.unwrap();
     }
     drain(first).await;
     assert_eq!(total(&cluster), 100);
     recreate(&cluster, "in", 4);
-    ones(&cluster, "in", 200);
+    write_ones(&cluster, "in", 200);
     let second = start(app(&dir), &old, sums()).await;
     assert_eq!(second.metrics().records_restored == 0, cfg!(feature = "rocksdb"));
     assert_eq!(total(&cluster), 300);
@@ -125,21 +125,21 @@ async fn ids_that_appear_and_disappear_are_adopted() {
 #[tokio::test]
 async fn state_from_before_a_reset_is_not_continued() {
     let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
-    let old = Old::new(&cluster);
-    drain(reset_without(&stale, app(&other), &cluster, &old).await).await;
+    let old = WithoutTopicIds::new(&cluster);
+    drain(reset_leaving_stale_state(&stale, app(&other), &cluster, &old).await).await;
     assert_state_after_reset(&cluster, start(app(&stale), &old, sums()).await).await;
 }
 
 #[tokio::test]
-async fn a_topic_that_returns_without_its_offsets_is_not_continued() {
+async fn recreated_topic_without_offsets_is_not_read_from_the_old_position() {
     let (cluster, dir) = setup(1);
-    ones(&cluster, "in", 10);
-    let app = start(app(&dir), &Old::new(&cluster), sums()).await;
+    write_ones(&cluster, "in", 10);
+    let app = start(app(&dir), &WithoutTopicIds::new(&cluster), sums()).await;
     delete_topic(&cluster, "in");
     tokio::time::sleep(millis(1500)).await;
     cluster.expire_offsets("shop", &[TopicPartition::new("in", 0)]);
     cluster.create_topics(&["in"], 1).unwrap();
-    ones(&cluster, "in", 25);
+    write_ones(&cluster, "in", 25);
     // There is a race. If the task sees the new topic while it is still empty, it reads all of it instead of failing.
     until("it stops or has read the new topic", || {
         app.state().is_final() || total(&cluster) == 35

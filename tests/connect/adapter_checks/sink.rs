@@ -40,7 +40,7 @@ enum Fault {
 }
 
 /// A topic ID and the next offset.
-type Stored = Option<(String, i64)>;
+type StoredOffset = Option<(String, i64)>;
 
 #[derive(Default)]
 struct Server {
@@ -92,7 +92,7 @@ impl Sink for Fake {
 struct Writer {
     fake: Fake,
     partition: SinkPartition,
-    stored: Stored,
+    stored: StoredOffset,
     buffer: Vec<(Vec<u8>, u64)>,
 }
 
@@ -120,7 +120,7 @@ impl Writer {
             .offsets
             .get(&self.partition.name)
             .cloned();
-        let offset = |stored: &Stored| stored.as_ref().map(|(_, offset)| *offset);
+        let offset = |stored: &StoredOffset| stored.as_ref().map(|(_, offset)| *offset);
         match self.fake.fault {
             Fault::NoFence => false,
             Fault::FencesOnlyOlderOffsets => offset(&current) > Some(first),

@@ -81,8 +81,8 @@ impl Results {
             .keys()
             .chain(self.0.keys())
             .filter(|key| self.0.get(*key) != expected.get(*key));
-        let wrong =
+        let mismatches =
             BTreeMap::from_iter(keys.map(|key| (key, format!("{:?}, not {:?}", self.0.get(key), expected.get(key)))));
-        assert!(wrong.is_empty(), "{wrong:#?}");
+        assert!(mismatches.is_empty(), "{mismatches:#?}");
     }
 }

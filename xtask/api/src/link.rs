@@ -5,30 +5,32 @@ use serde_json::{Map, Value};
 
 /// Returns the JSON of `crates[root]`, extended with the items of all crates. Item IDs are renumbered to be unique.
 pub(crate) fn link(crates: &[Value], root: usize) -> Value {
-    let unique = |of: usize, id: u64| id * crates.len() as u64 + of as u64;
+    let unique_id = |crate_index: usize, id: u64| id * crates.len() as u64 + crate_index as u64;
     let name = |summary: &Value| format!("{} {}", summary["kind"], summary["path"]);
     let mut definitions = HashMap::new();
-    for (of, json) in crates.iter().enumerate() {
+    for (crate_index, json) in crates.iter().enumerate() {
         let own = entries(&json["paths"]).filter(|(_, summary)| summary["crate_id"] == 0);
-        definitions.extend(own.map(|(id, summary)| (name(summary), unique(of, id))));
+        definitions.extend(own.map(|(id, summary)| (name(summary), unique_id(crate_index, id))));
     }
     let (mut index, mut paths) = (Map::new(), Map::new());
-    for (of, json) in crates.iter().enumerate() {
+    for (crate_index, json) in crates.iter().enumerate() {
         let foreign: HashMap<u64, u64> = entries(&json["paths"])
             .filter(|(_, summary)| summary["crate_id"] != 0)
             .filter_map(|(id, summary)| Some((id, *definitions.get(&name(summary))?)))
             .collect();
-        let resolve = |id| foreign.get(&id).copied().unwrap_or(unique(of, id));
-        paths.extend(entries(&json["paths"]).map(|(id, summary)| (unique(of, id).to_string(), summary.clone())));
+        let resolve = |id| foreign.get(&id).copied().unwrap_or(unique_id(crate_index, id));
+        paths.extend(
+            entries(&json["paths"]).map(|(id, summary)| (unique_id(crate_index, id).to_string(), summary.clone())),
+        );
         for (id, item) in entries(&json["index"]) {
             let mut item = item.clone();
-            item["id"] = unique(of, id).into();
+            item["id"] = unique_id(crate_index, id).into();
             renumber(&mut item["inner"], &resolve);
-            index.insert(unique(of, id).to_string(), item);
+            index.insert(unique_id(crate_index, id).to_string(), item);
         }
     }
     let mut linked = crates[root].clone();
-    renumber(&mut linked["root"], &|id| unique(root, id));
+    renumber(&mut linked["root"], &|id| unique_id(root, id));
     (linked["index"], linked["paths"]) = (index.into(), paths.into());
     linked
 }

@@ -17,7 +17,7 @@ use serde_json::Value;
 
 /// Baseline lines that may disappear, because no program can use their types. Those types only occur in the methods of
 /// `Avro<T>`, and no release has a way to obtain an `Avro<T>`.
-const UNUSABLE: [&str; 2] = [
+const UNUSABLE_ITEMS: [&str; 2] = [
     "millstream_schemas::avro::AvroReader",
     "millstream_schemas::Avro<T>::Writer =",
 ];
@@ -46,17 +46,17 @@ fn write(release: &Path, files: &[PathBuf]) -> Result<(), Box<dyn Error>> {
 
 fn check(baselines: &Path, files: &[PathBuf]) -> Result<ExitCode, Box<dyn Error>> {
     let crates = read(files)?;
-    let (mut count, mut present) = (0, vec![String::new(); crates.len()]);
+    let (mut count, mut current_api) = (0, vec![String::new(); crates.len()]);
     for release in fs::read_dir(baselines)? {
         for baseline in fs::read_dir(release?.path())? {
             let baseline = baseline?.path();
             let at = files.iter().position(|json| json.file_stem() == baseline.file_stem());
             let at = at.ok_or_else(|| format!("no JSON file for {}", baseline.display()))?;
-            if present[at].is_empty() {
+            if current_api[at].is_empty() {
                 // Older baselines have a re-export as one `pub use` line.
-                present[at] = items(&crates[at])? + &items(&link::link(&crates, at))?;
+                current_api[at] = items(&crates[at])? + &items(&link::link(&crates, at))?;
             }
-            for line in missing(&fs::read_to_string(&baseline)?, &present[at]) {
+            for line in missing_lines(&fs::read_to_string(&baseline)?, &current_api[at]) {
                 println!("{}: {line}", baseline.display());
                 count += 1;
             }
@@ -90,10 +90,10 @@ fn items(json: &Value) -> Result<String, Box<dyn Error>> {
 ///
 /// A method is listed under an arbitrary one of its type's paths, so signatures are compared without module paths.
 /// Types, traits and other named items must also keep their full path.
-fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
-    let bare: BTreeSet<String> = present.lines().map(without_modules).collect();
-    let named: BTreeSet<&str> = present.lines().filter_map(name).collect();
-    let renamed = renamed_structs(promised, present);
+fn missing_lines<'a>(baseline_api: &'a str, current_api: &str) -> Vec<&'a str> {
+    let bare: BTreeSet<String> = current_api.lines().map(without_modules).collect();
+    let named: BTreeSet<&str> = current_api.lines().filter_map(name).collect();
+    let renamed = renamed_structs(baseline_api, current_api);
     let has_signature = |line: &str| {
         let line = without_modules(line);
         bare.contains(&line) || bare.contains(&with_new_names(&line, &renamed))
@@ -102,8 +102,8 @@ fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
         Some(name) if line.strip_prefix("pub use ") == Some(name) => named.contains(name),
         name => has_signature(line) && name.is_none_or(|name| named.contains(name)),
     };
-    let is_usable = |line: &&str| !UNUSABLE.iter().any(|part| line.contains(part));
-    promised
+    let is_usable = |line: &&str| !UNUSABLE_ITEMS.iter().any(|part| line.contains(part));
+    baseline_api
         .lines()
         .filter(is_usable)
         .filter(|line| !is_there(line))
@@ -114,12 +114,12 @@ fn missing<'a>(promised: &'a str, present: &str) -> Vec<&'a str> {
 ///
 /// A type alias cannot replace a tuple constructor, nor an enum in `use Enum::*`. Other crates can do neither with a
 /// non-exhaustive struct, so only such a struct may be renamed.
-fn renamed_structs(promised: &str, present: &str) -> BTreeMap<String, String> {
-    let structs = promised
+fn renamed_structs(baseline_api: &str, current_api: &str) -> BTreeMap<String, String> {
+    let structs = baseline_api
         .lines()
         .filter(|line| line.starts_with("#[non_exhaustive] pub struct "));
     let structs: BTreeSet<&str> = structs.filter_map(name).collect();
-    let aliases = present
+    let aliases = current_api
         .lines()
         .filter(|line| name(line).is_some_and(|name| structs.contains(name)));
     let rename = |line: &str| {
@@ -184,16 +184,16 @@ mod tests {
     fn added_items_and_changed_method_paths_are_accepted() {
         let now =
             "pub struct a::b::Shop\npub struct a::New\npub fn a::c::Shop::open(&self, core::time::Duration) -> bool\n";
-        assert_eq!(missing(BEFORE, now), Vec::<&str>::new());
+        assert_eq!(missing_lines(BEFORE, now), Vec::<&str>::new());
     }
 
     #[test]
     fn removed_moved_or_changed_items_are_reported() {
         let moved = BEFORE.replace("struct a::b", "struct a::c");
-        assert_eq!(missing(BEFORE, &moved), ["pub struct a::b::Shop"]);
+        assert_eq!(missing_lines(BEFORE, &moved), ["pub struct a::b::Shop"]);
         let changed = BEFORE.replace("&self, core::time::Duration", "&self");
-        assert_eq!(missing(BEFORE, &changed).len(), 1);
-        assert_eq!(missing(BEFORE, "").len(), 2);
+        assert_eq!(missing_lines(BEFORE, &changed).len(), 1);
+        assert_eq!(missing_lines(BEFORE, "").len(), 2);
     }
 
     /// The items of a crate `a` that depends on a crate `b`.
@@ -222,11 +222,11 @@ mod tests {
         let shop = "mod m { pub struct Shop; impl Shop { pub fn open(&self) {} } } pub use m::Shop;";
         let before = linked(shop, "");
         for export in ["pub use b::Shop;", "pub use b::*;"] {
-            assert_eq!(missing(&before, &linked(export, shop)), [""; 0]);
+            assert_eq!(missing_lines(&before, &linked(export, shop)), [""; 0]);
             let removed = linked(export, &shop.replace("open", "close"));
-            assert_eq!(missing(&before, &removed), ["pub fn a::Shop::open(&self)"]);
+            assert_eq!(missing_lines(&before, &removed), ["pub fn a::Shop::open(&self)"]);
         }
-        assert!(missing(&before, &linked("pub use b as moved;", shop)).contains(&"pub struct a::Shop"));
+        assert!(missing_lines(&before, &linked("pub use b as moved;", shop)).contains(&"pub struct a::Shop"));
     }
 
     #[test]
@@ -234,13 +234,13 @@ mod tests {
         let old = "#[non_exhaustive] pub struct Old<T> { pub value: T } pub fn get() -> Option<Old<u8>> { None }";
         let (before, new) = (linked(old, ""), old.replace("Old", "New"));
         let aliased = format!("{new} #[deprecated] pub type Old<T> = New<T>;");
-        assert_eq!(missing(&before, &linked(&aliased, "")), [""; 0]);
-        assert_eq!(missing(&before, &linked(&new, "")).len(), 3);
+        assert_eq!(missing_lines(&before, &linked(&aliased, "")), [""; 0]);
+        assert_eq!(missing_lines(&before, &linked(&new, "")).len(), 3);
         let without_field = linked(&aliased.replace("pub value", "value"), "");
-        assert_eq!(missing(&before, &without_field), ["pub a::Old::value: T"]);
+        assert_eq!(missing_lines(&before, &without_field), ["pub a::Old::value: T"]);
         let tuple = linked("pub struct Old(pub u8);", "");
         assert_ne!(
-            missing(&tuple, &linked("pub struct New(pub u8); pub type Old = New;", "")),
+            missing_lines(&tuple, &linked("pub struct New(pub u8); pub type Old = New;", "")),
             [""; 0]
         );
     }

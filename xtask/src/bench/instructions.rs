@@ -44,7 +44,7 @@ pub(crate) fn run(options: &Options) -> Result {
     println!("| | instructions per record | records |\n|---|---|---|");
     for id in ids {
         let name = id.full.strip_suffix("/memory/10").unwrap_or(&id.full);
-        let Counted { instructions, records } = count(&binary, &id, options.seconds)?;
+        let ProfileTotals { instructions, records } = count(&binary, &id, options.seconds)?;
         let each = format_number(Some(instructions as f64 / records as f64));
         println!("| {name} | {each} | {records} |");
     }
@@ -52,7 +52,7 @@ pub(crate) fn run(options: &Options) -> Result {
 }
 
 /// Runs one benchmark under callgrind. Counts only the instructions inside `Feed::pipe`, which excludes criterion.
-fn count(binary: &Binary, id: &Id, seconds: u32) -> Result<Counted> {
+fn count(binary: &Binary, id: &Id, seconds: u32) -> Result<ProfileTotals> {
     let file = paths::target().join("callgrind.operators");
     let mut valgrind = Command::new("valgrind");
     valgrind
@@ -67,23 +67,23 @@ fn count(binary: &Binary, id: &Id, seconds: u32) -> Result<Counted> {
 
 /// The totals of a profile.
 #[derive(Debug, PartialEq, Eq)]
-struct Counted {
+struct ProfileTotals {
     instructions: u64,
     records: u64,
 }
 
 /// Parses a callgrind profile. The record count is the number of calls to `TopologyTestDriver::pipe_bytes`.
-fn parse(profile: &str) -> Option<Counted> {
+fn parse(profile: &str) -> Option<ProfileTotals> {
     let (mut total, mut records) = (None, 0);
     // Callgrind identifies each function by a number, and prints the name only where that number first appears.
-    let (mut of_driver, mut calls_driver) = (None, false);
+    let (mut pipe_bytes_number, mut calls_driver) = (None, false);
     for line in profile.lines() {
         if let Some(function) = line.strip_prefix("cfn=").or_else(|| line.strip_prefix("fn=")) {
             let (number, name) = function.split_once(' ').unwrap_or((function, ""));
             if name.contains("TopologyTestDriver") && name.ends_with("::pipe_bytes") {
-                of_driver = Some(number);
+                pipe_bytes_number = Some(number);
             }
-            calls_driver = of_driver == Some(number);
+            calls_driver = pipe_bytes_number == Some(number);
         } else if let Some(calls) = line.strip_prefix("calls=").filter(|_| calls_driver) {
             records += calls.split(' ').next()?.parse::<u64>().ok()?;
         } else if let Some(sum) = line.strip_prefix("totals:") {
@@ -91,7 +91,7 @@ fn parse(profile: &str) -> Option<Counted> {
         }
     }
     let instructions = total.filter(|_| records > 0)?;
-    Some(Counted { instructions, records })
+    Some(ProfileTotals { instructions, records })
 }
 
 #[cfg(test)]
@@ -106,14 +106,14 @@ mod tests {
     #[test]
     fn all_calls_of_the_driver_are_counted() {
         let (instructions, records) = (6_000, 3);
-        assert_eq!(parse(PROFILE), Some(Counted { instructions, records }));
+        assert_eq!(parse(PROFILE), Some(ProfileTotals { instructions, records }));
     }
 
     #[test]
     fn a_name_may_come_before_the_first_call() {
         let profile = "fn=(3) <a::TopologyTestDriver>::pipe_bytes\n1 1\nfn=(1) b\ncfn=(3)\ncalls=4 0\n1 1\ntotals: 8\n";
         let (instructions, records) = (8, 4);
-        assert_eq!(parse(profile), Some(Counted { instructions, records }));
+        assert_eq!(parse(profile), Some(ProfileTotals { instructions, records }));
     }
 
     #[test]

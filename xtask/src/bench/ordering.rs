@@ -52,7 +52,7 @@ pub(crate) fn run(options: &Options) -> Result {
     Ok(())
 }
 
-fn failed(path: &Path) -> impl Fn(std::io::Error) -> String {
+fn io_error_at(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }
 
@@ -62,7 +62,7 @@ fn extract(home: &Path, commit: &str) -> Result<PathBuf> {
     git.current_dir(paths::root());
     let id = captured(git.args(["rev-parse", "--verify", "--end-of-options", commit]))?;
     let (sources, archive) = (home.join(id.trim()), home.join("sources.tar"));
-    fs::create_dir_all(&sources).map_err(failed(&sources))?;
+    fs::create_dir_all(&sources).map_err(io_error_at(&sources))?;
     let mut git = Command::new("git");
     git.current_dir(paths::root());
     quietly(git.args(["archive", id.trim(), "-o"]).arg(&archive))?;
@@ -96,9 +96,9 @@ fn build(home: &Path, name: &str, library: &Path) -> Result<PathBuf> {
         graviola.opt-level = 0
         "#
     );
-    fs::create_dir_all(&package).map_err(failed(&package))?;
-    fs::write(package.join("Cargo.toml"), manifest).map_err(failed(&package))?;
-    fs::copy(library.join("Cargo.lock"), package.join("Cargo.lock")).map_err(failed(&package))?;
+    fs::create_dir_all(&package).map_err(io_error_at(&package))?;
+    fs::write(package.join("Cargo.toml"), manifest).map_err(io_error_at(&package))?;
+    fs::copy(library.join("Cargo.lock"), package.join("Cargo.lock")).map_err(io_error_at(&package))?;
     let mut cargo = cargo();
     rocksdb::link(&mut cargo);
     run::run(cargo.current_dir(&package).args(["build", "--release", "--quiet"]))?;
@@ -111,14 +111,14 @@ fn measure(home: &Path, program: &Path, arguments: [&str; 2], runs: u32) -> Resu
     let profiles = home.join("profiles");
     for _ in 0..runs {
         if profiles.exists() {
-            fs::remove_dir_all(&profiles).map_err(failed(&profiles))?;
+            fs::remove_dir_all(&profiles).map_err(io_error_at(&profiles))?;
         }
-        fs::create_dir_all(&profiles).map_err(failed(&profiles))?;
+        fs::create_dir_all(&profiles).map_err(io_error_at(&profiles))?;
         let mut valgrind = runnable("valgrind".as_ref());
         valgrind.args(["--tool=callgrind", "--separate-threads=yes"]);
         valgrind.arg(format!("--callgrind-out-file={}/thread", profiles.display()));
         output = captured(valgrind.arg(program).args(arguments).arg(RECORDS.to_string()))?;
-        let files = fs::read_dir(&profiles).map_err(failed(&profiles))?;
+        let files = fs::read_dir(&profiles).map_err(io_error_at(&profiles))?;
         let mut texts = files.flatten().filter_map(|file| fs::read_to_string(file.path()).ok());
         let total = texts.find_map(|profile| stream_thread_total(&profile));
         let total = total.ok_or_else(|| format!("{}: no profile of a stream thread", profiles.display()))?;

@@ -28,14 +28,14 @@ pub(crate) fn check() -> Result {
 }
 
 fn check_in(folder: &Path) -> Result {
-    let (project, last) = follow(folder)?;
+    let (project, last) = follow_tutorial(folder)?;
     let manifest = project.join("Cargo.toml");
     let from_path = read(&manifest)?;
 
     println!("the program of README.md");
     let program = page::first_program(&read(&paths::root().join("README.md"))?).ok_or("README.md has no program")?;
     let main = project.join("src/main.rs");
-    let of_page = read(&main)?;
+    let tutorial_program = read(&main)?;
     write(&main, &program)?;
     let printed = output(cargo(&project).args(["run", "--quiet"]))?;
     if !printed.lines().any(|line| line == README_OUTPUT) {
@@ -43,7 +43,7 @@ fn check_in(folder: &Path) -> Result {
             "the program of README.md printed no line `{README_OUTPUT}`:\n{printed}"
         ));
     }
-    write(&main, &of_page)?;
+    write(&main, &tutorial_program)?;
 
     let run_with = |dependency: String| {
         println!("{dependency}");
@@ -74,22 +74,22 @@ fn check_in(folder: &Path) -> Result {
 }
 
 /// Follows the tutorial, and returns the project directory and its program's output.
-fn follow(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
-    let (mut place, mut last) = (folder.to_path_buf(), Vec::new());
+fn follow_tutorial(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
+    let (mut directory, mut last) = (folder.to_path_buf(), Vec::new());
     for step in steps(&read(&paths::root().join(PAGE))?) {
         match step {
-            Step::Write { path, text } => write(&place.join(path), &text)?,
+            Step::Write { path, text } => write(&directory.join(path), &text)?,
             Step::Run { command, output } => {
                 println!("$ {command}");
                 let clone = paths::root().display().to_string();
                 let words: Vec<String> = command.split_whitespace().map(|w| w.replace(CLONE, &clone)).collect();
                 match words.split_first() {
-                    Some((cd, to)) if cd == "cd" => place.extend(to),
+                    Some((cd, to)) if cd == "cd" => directory.extend(to),
                     Some((program, arguments)) if program == "cargo" => {
-                        expect(cargo(&place).args(arguments), &output)?;
+                        expect(cargo(&directory).args(arguments), &output)?;
                         if words.get(1).is_some_and(|verb| verb == "new") {
                             // Use the tested dependency versions, which are already compiled.
-                            let project = place.join(words.last().map_or("", String::as_str));
+                            let project = directory.join(words.last().map_or("", String::as_str));
                             fs::copy(paths::root().join("Cargo.lock"), project.join("Cargo.lock"))
                                 .map_err(|e| format!("Cargo.lock: {e}"))?;
                         }
@@ -105,7 +105,7 @@ fn follow(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
     if last.is_empty() {
         return Err(format!("{PAGE} has no program that prints something"));
     }
-    Ok((place, last))
+    Ok((directory, last))
 }
 
 /// Packages every published crate and unpacks it in `folder`. Projects in `folder` then use these instead of crates.io.
@@ -143,11 +143,11 @@ fn with_dependency(manifest: &str, dependency: &str) -> String {
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Returns a cargo command that runs in `place` and reuses what the repository's tests have compiled.
-fn cargo(place: &Path) -> Command {
+/// Returns a cargo command that runs in `directory` and reuses what the repository's tests have compiled.
+fn cargo(directory: &Path) -> Command {
     let mut cargo = lean::plain_cargo();
     cargo
-        .current_dir(place)
+        .current_dir(directory)
         .env("CARGO_TARGET_DIR", lean::target())
         .envs([("CARGO_PROFILE_DEV_DEBUG", "0"), ("CARGO_INCREMENTAL", "0")]);
     cargo

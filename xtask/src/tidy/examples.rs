@@ -14,10 +14,10 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
 
 fn check_file(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let (mut docs, mut of_options, mut in_docs) = (String::new(), false, false);
+    let (mut docs, mut in_options_impl, mut in_docs) = (String::new(), false, false);
     for (number, line) in file.text.lines().enumerate() {
         if line.starts_with("impl") {
-            of_options = OPTIONS.iter().any(|options| line.contains(&format!(" {options}")));
+            in_options_impl = OPTIONS.iter().any(|options| line.contains(&format!(" {options}")));
         }
         if let Some(text) = line.strip_prefix("    ///") {
             if !in_docs {
@@ -29,7 +29,7 @@ fn check_file(file: &File) -> Vec<Finding> {
             continue;
         }
         in_docs = false;
-        let Some(method) = line.strip_prefix("    pub fn ").filter(|_| !of_options) else {
+        let Some(method) = line.strip_prefix("    pub fn ").filter(|_| !in_options_impl) else {
             if !line.starts_with("    #[") {
                 docs.clear();
             }

@@ -26,7 +26,7 @@ const ORDERS: [(&str, &str); 4] = [
 ];
 /// Exceptions for re-exports that keep an old public path after the item has moved to a higher layer. Each entry is
 /// (file with the `pub use`, module that it imports from).
-const KEPT_NAMES: [(&str, &str); 2] = [
+const ALLOWED_RE_EXPORTS: [(&str, &str); 2] = [
     ("dsl/src/engine/mod.rs", "topology"),
     ("dsl/src/topology/mod.rs", "stream"),
 ];
@@ -43,11 +43,11 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
 
 fn check_file(file: &File, root: &str, order: &str, exports: &str) -> Vec<Finding> {
     let path = file.path.as_str();
-    let place_of = |module: &str| order.split(' ').position(|known| known == module);
+    let layer_of = |module: &str| order.split(' ').position(|known| known == module);
     let Some(module) = path.strip_prefix(root).map(word).filter(|module| *module != "lib") else {
         return Vec::new();
     };
-    let Some(place) = place_of(module) else {
+    let Some(layer) = layer_of(module) else {
         return vec![format!("{path}:1: `{module}` has no place in the order of {root}")];
     };
     let mut code = code_of(&file.text);
@@ -56,13 +56,13 @@ fn check_file(file: &File, root: &str, order: &str, exports: &str) -> Vec<Findin
         let tests = path.contains("tests").then_some(0).or(code.find("\nmod tests {"));
         code.truncate(tests.unwrap_or(code.len()));
     }
-    let against = |(at, name): (usize, &str)| {
-        let used = place_of(name).map(|_| name).or_else(|| exporter(exports, name))?;
+    let violation = |(at, name): (usize, &str)| {
+        let used = layer_of(name).map(|_| name).or_else(|| exporter(exports, name))?;
         let line = code.get(..at)?.matches('\n').count() + 1;
-        (place_of(used)? < place && !KEPT_NAMES.contains(&(path, used)))
+        (layer_of(used)? < layer && !ALLOWED_RE_EXPORTS.contains(&(path, used)))
             .then(|| format!("{path}:{line}: `{module}` must not use `{used}`, which is above it"))
     };
-    used_modules(&code).into_iter().filter_map(against).collect()
+    used_modules(&code).into_iter().filter_map(violation).collect()
 }
 
 /// Returns the module from which the crate root re-exports a name.

@@ -11,7 +11,7 @@ pub(crate) const SUMMARY: &str = "docs/SUMMARY.md";
 pub(super) fn check(files: &[File]) -> Vec<Finding> {
     let root = paths::root();
     // Images and directories are not among the text files.
-    let mut findings = broken(files, |path| root.join(path).exists());
+    let mut findings = broken_links(files, |path| root.join(path).exists());
     findings.extend(missing_chapters(files));
     findings
 }
@@ -29,13 +29,13 @@ fn missing_chapters(files: &[File]) -> Vec<Finding> {
     let listed = files.iter().filter(|file| chapters.contains(&file.path));
     let linked = listed.flat_map(|file| linked_paths(&file.path, &file.text));
     let manual = files.iter().filter(|file| file.path.starts_with("docs/"));
-    let needed: BTreeSet<String> = linked.chain(manual.map(|file| file.path.clone())).collect();
+    let required_pages: BTreeSet<String> = linked.chain(manual.map(|file| file.path.clone())).collect();
     let missing = |path: &&String| path.ends_with(".md") && *path != SUMMARY && !chapters.contains(path);
     let finding = |path| format!("{SUMMARY}:1: lacks the chapter `{path}`");
-    needed.iter().filter(missing).map(finding).collect()
+    required_pages.iter().filter(missing).map(finding).collect()
 }
 
-fn broken(files: &[File], exists: impl Fn(&str) -> bool) -> Vec<Finding> {
+fn broken_links(files: &[File], exists: impl Fn(&str) -> bool) -> Vec<Finding> {
     let pages = || files.iter().filter(|file| file.path.ends_with(".md"));
     let resolves = |from: &str, target: &str| {
         let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
@@ -145,7 +145,7 @@ mod tests {
             path: path.to_owned(),
             text: text.to_owned(),
         });
-        broken(&files, |path| path == "docs/ui.png")
+        broken_links(&files, |path| path == "docs/ui.png")
     }
 
     #[test]

@@ -8,15 +8,15 @@ use super::files::File;
 const TABLE: &str = "docs/metrics.md";
 const PREFIX: &str = "millstream_";
 /// The suffixes of a histogram's series.
-const PARTS: [&str; 3] = ["_bucket", "_sum", "_count"];
+const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let table = files.iter().find(|file| file.path == TABLE);
     let known: BTreeSet<&str> = table.into_iter().flat_map(|file| names(&file.text)).collect();
     let deployed = files.iter().filter(|file| file.path.starts_with("deploy/"));
     let is_known = |name: &str| {
-        let whole = PARTS.iter().find_map(|part| name.strip_suffix(part));
-        known.contains(name) || whole.is_some_and(|whole| known.contains(whole))
+        let base_name = HISTOGRAM_SUFFIXES.iter().find_map(|part| name.strip_suffix(part));
+        known.contains(name) || base_name.is_some_and(|base_name| known.contains(base_name))
     };
     let unknown = |file: &File| -> Vec<Finding> {
         let unknown = names(&file.text).filter(|name| !is_known(name));

@@ -8,7 +8,7 @@ const UNSAFE: &str = "client/kafka/src/rdkafka/ffi.rs";
 const RDKAFKA: &str = "client/kafka/src/rdkafka/";
 /// The library crates. Tests and tools may use librdkafka directly, as an independent client.
 const LIBRARY: [&str; 5] = ["client/", "core/", "src/", "dsl/", "state/"];
-const CORES: [&str; 3] = [
+const SANS_IO_PATHS: [&str; 3] = [
     "client/kafka/src/producer/accumulator",
     "client/kafka/src/producer/transaction",
     "core/src",
@@ -17,7 +17,7 @@ const MAX_LINES: usize = 1000;
 const MEDIAN_LINES: usize = 150;
 
 /// The names of clocks, randomness and I/O, which sans-I/O code must not use.
-const NOT_IN_CORES: [&str; 10] = [
+const FORBIDDEN_IN_SANS_IO: [&str; 10] = [
     "Instant::now",
     "SystemTime::now",
     "thread::sleep",
@@ -40,18 +40,18 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
 fn check_file(file: &File) -> Vec<Finding> {
     let code = code_of(&file.text);
     let mut findings = Vec::new();
-    let mut say = |line: usize, what: &str| findings.push(format!("{}:{}: {what}", file.path, line + 1));
+    let mut report = |line: usize, what: &str| findings.push(format!("{}:{}: {what}", file.path, line + 1));
     for (number, line) in code.lines().enumerate() {
         if file.path != UNSAFE && has_word(line, "unsafe") {
-            say(number, &format!("`unsafe` is allowed only in {UNSAFE}"));
+            report(number, &format!("`unsafe` is allowed only in {UNSAFE}"));
         }
         if in_library(&file.path) && !file.path.starts_with(RDKAFKA) && line.contains("rdkafka_sys") {
-            say(number, &format!("librdkafka's names are allowed only in {RDKAFKA}"));
+            report(number, &format!("librdkafka's names are allowed only in {RDKAFKA}"));
         }
         // A test needs the clock to obtain an `Instant`.
-        if is_core(&file.path) && !(file.path.contains("tests") && line.contains("Instant::now")) {
-            for word in NOT_IN_CORES.iter().filter(|word| line.contains(*word)) {
-                say(
+        if is_sans_io(&file.path) && !(file.path.contains("tests") && line.contains("Instant::now")) {
+            for word in FORBIDDEN_IN_SANS_IO.iter().filter(|word| line.contains(*word)) {
+                report(
                     number,
                     &format!(
                         "`{word}` in sans-I/O code: take time and randomness as arguments, and return I/O as an action"
@@ -60,15 +60,15 @@ fn check_file(file: &File) -> Vec<Finding> {
             }
         }
         if line.contains("#[ignore") {
-            say(number, "tests must not be ignored");
+            report(number, "tests must not be ignored");
         }
     }
     if !file.text.starts_with("//!") && !file.text.starts_with("#!") {
-        say(0, "a file must start with a `//!` comment that states its job");
+        report(0, "a file must start with a `//!` comment that states its job");
     }
     let lines = file.text.lines().count();
     if lines > MAX_LINES {
-        say(lines - 1, &format!("{lines} lines; {MAX_LINES} at most"));
+        report(lines - 1, &format!("{lines} lines; {MAX_LINES} at most"));
     }
     findings
 }
@@ -85,8 +85,8 @@ fn in_library(path: &str) -> bool {
 }
 
 /// Returns whether the path is a sans-I/O module, as a file or a directory.
-fn is_core(path: &str) -> bool {
-    CORES.iter().any(|core| {
+fn is_sans_io(path: &str) -> bool {
+    SANS_IO_PATHS.iter().any(|core| {
         path.strip_prefix(core)
             .is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
     })
