@@ -11,11 +11,11 @@ const PAYMENTS: usize = 360;
 const PAUSE: std::time::Duration = millis(700);
 
 /// A cluster with the topics `payments`, `logins` and `counts`. There are three cards, so most partitions are quiet.
-pub(crate) fn site() -> Site {
-    let site = Site::new();
+pub(crate) fn test_env() -> TestEnv {
+    let env = TestEnv::new();
     let topics = ["payments", "logins", "counts"];
-    site.cluster.create_topics(&topics, 12).unwrap();
-    site
+    env.cluster.create_topics(&topics, 12).unwrap();
+    env
 }
 
 /// One payment every ten seconds of an hour that ended at least two minutes ago.
@@ -44,8 +44,8 @@ pub(crate) fn count_windows(records: &KStream<String, String>) {
     unwindowed(&windows.emit(EmitStrategy::OnWindowClose).count()).to("counts");
 }
 
-fn total_count(site: &Site) -> usize {
-    let counts = site.cluster.read("counts", StringSerde, I64Serde).unwrap();
+fn total_count(env: &TestEnv) -> usize {
+    let counts = env.cluster.read("counts", StringSerde, I64Serde).unwrap();
     counts.iter().map(|(_, count)| *count as usize).sum()
 }
 
@@ -61,8 +61,8 @@ async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protoc
     count_windows(&pairs.select_key(|_, _| "all".to_owned()));
     let topology = builder.build().unwrap();
 
-    let (site, queue, backlog) = (site(), Broker::queue(), backlog());
-    let mut logins = site.cluster.writer("logins", StringSerde, StringSerde).unwrap();
+    let (env, queue, backlog) = (test_env(), Broker::queue(), backlog());
+    let mut logins = env.cluster.writer("logins", StringSerde, StringSerde).unwrap();
     for (n, payment) in backlog.iter().enumerate() {
         let card = format!("card-{}", n % 3);
         logins.send_at(card, "login", payment.timestamp.unwrap()).unwrap();
@@ -72,9 +72,9 @@ async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protoc
     queue.withhold("0", PAYMENTS);
     let mut apps = Vec::new();
     for name in ["a", "b"] {
-        let app = site.app(name).processing_guarantee(guarantee).group_protocol(protocol);
+        let app = env.app(name).processing_guarantee(guarantee).group_protocol(protocol);
         let app = app.source("payments", source(&queue));
-        apps.push(app.start_on(site.cluster.clone(), topology.clone()).await.unwrap());
+        apps.push(app.start_on(env.cluster.clone(), topology.clone()).await.unwrap());
     }
     let mut stay_live = async || {
         for n in 0..12 {
@@ -86,7 +86,7 @@ async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protoc
     // No record may become late: before the source has a position, in the middle of its backlog, or during a failover.
     stay_live().await;
     queue.withhold("0", PAYMENTS - 120);
-    let has_closed = || total_count(&site) >= 100 || apps.iter().any(|app| late_count(app) > 0);
+    let has_closed = || total_count(&env) >= 100 || apps.iter().any(|app| late_count(app) > 0);
     until("the windows of the first third close", has_closed).await;
     stay_live().await;
     queue.lock().error = Some(ConnectError::unavailable("connection refused"));
@@ -99,7 +99,7 @@ async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protoc
     queue.lock().error = None;
 
     apps[0].finish(TIMEOUT).await.unwrap();
-    assert_eq!((total_count(&site), late_count(&apps[0])), (PAYMENTS, 0));
+    assert_eq!((total_count(&env), late_count(&apps[0])), (PAYMENTS, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,24 +122,24 @@ async fn count_backlog(time: EventTime, broker: Broker, per_split: bool) {
     closed.map(|window, _| (window.key.clone(), "0".to_owned())).to("out");
     broker.publish(backlog());
     broker.withhold("0", 100);
-    let (site, source) = (site(), source(&broker));
+    let (env, source) = (test_env(), source(&broker));
     let source = if per_split {
         source.partition_per_split()
     } else {
         source
     };
-    let app = site.app("a").source("payments", source);
-    let app = start_app(app, &site.cluster, builder.build().unwrap()).await;
+    let app = env.app("a").source("payments", source);
+    let app = start_app(app, &env.cluster, builder.build().unwrap()).await;
     until("the first part is copied", || broker.lock().acknowledged == 260).await;
     // `logins` has no external source. When its window closes, idle time has advanced, however slow the machine is.
-    let mut logins = site.cluster.writer("logins", StringSerde, StringSerde).unwrap();
+    let mut logins = env.cluster.writer("logins", StringSerde, StringSerde).unwrap();
     logins.send_at("card", "login", now_ms() + 1_000).unwrap();
     logins.flush().unwrap();
-    until("idle time advances elsewhere", || site.numbers("out").len() == 1).await;
+    until("idle time advances elsewhere", || env.numbers("out").len() == 1).await;
     sleep(PAUSE).await;
     broker.withhold("0", 0);
     until("every window closes", || {
-        total_count(&site) == PAYMENTS || late_count(&app) > 0
+        total_count(&env) == PAYMENTS || late_count(&app) > 0
     })
     .await;
     assert_eq!(late_count(&app), 0);
@@ -164,20 +164,20 @@ async fn source_does_not_hold_back_the_event_time_of_unrelated_topics() {
     builder.event_time(ordered().close_when_idle(millis(200)));
     builder.stream::<String, String>("payments").repartition().to("out");
     count_windows(&builder.stream("logins"));
-    let (site, queue) = (site(), Broker::queue());
+    let (env, queue) = (test_env(), Broker::queue());
     queue.publish(backlog());
     queue.withhold("0", PAYMENTS);
-    let mut logins = site.cluster.writer("logins", StringSerde, StringSerde).unwrap();
+    let mut logins = env.cluster.writer("logins", StringSerde, StringSerde).unwrap();
     logins.send_at("card", "login", now_ms() - 120_000).unwrap();
     logins.flush().unwrap();
-    let app = site.app("a").source("payments", queue);
-    let _app = start_app(app, &site.cluster, builder.build().unwrap()).await;
-    until("the window closes", || total_count(&site) == 1).await;
+    let app = env.app("a").source("payments", queue);
+    let _app = start_app(app, &env.cluster, builder.build().unwrap()).await;
+    until("the window closes", || total_count(&env) == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
-    let (site, queue, all) = (site(), Broker::queue(), backlog());
+    let (env, queue, all) = (test_env(), Broker::queue(), backlog());
     let builder = StreamsBuilder::new();
     builder.event_time(ordered());
     let input = Consumed::<String, String>::topic("payments").history_before(all[150].timestamp.unwrap());
@@ -190,18 +190,18 @@ async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
     let row = |m: Message| (text(m.key), text(m.value), m.timestamp.unwrap());
     let start = async || {
         let history = MemoryInput::<_, String, String>::new(Vec::from_iter(all[..200].iter().cloned().map(row)));
-        let app = site.app("a").history("payments", history);
+        let app = env.app("a").history("payments", history);
         let app = app.source("payments", source(&queue));
-        start_app(app, &site.cluster, topology.clone()).await
+        start_app(app, &env.cluster, topology.clone()).await
     };
     // Payments 100 to 199 are both in the history and in the queue.
     queue.publish(all[100..].to_vec());
     queue.withhold("0", 60);
     let app = start().await;
-    until("the windows pass the overlap", || total_count(&site) >= 280).await;
+    until("the windows pass the overlap", || total_count(&env) >= 280).await;
     close(app).await;
     queue.withhold("0", 0);
     let app = start().await;
     app.finish(TIMEOUT).await.unwrap();
-    assert_eq!(total_count(&site), PAYMENTS);
+    assert_eq!(total_count(&env), PAYMENTS);
 }

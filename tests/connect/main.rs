@@ -56,12 +56,12 @@ impl TopicRecord {
 }
 
 /// A cluster with the topics `in`, `out` and `dead`.
-struct Site {
+struct TestEnv {
     cluster: MemoryCluster,
     dir: tempfile::TempDir,
 }
 
-impl Site {
+impl TestEnv {
     fn new() -> Self {
         Self::with_input(&[])
     }
@@ -131,11 +131,11 @@ async fn messages_pass_once_under_each_guarantee_and_protocol_and_across_a_resta
         (ExactlyOnce, Streams, Broker::queue()),
         (AtLeastOnce, Classic, Broker::new(Recovery::Position, 5)),
     ] {
-        let (site, target) = (Site::new(), Target::default());
+        let (env, target) = (TestEnv::new(), Target::default());
         for round in 1..=2 {
             broker.publish((300 * round - 300..300 * round).map(message));
-            let app = site.app("a").processing_guarantee(guarantee).group_protocol(protocol);
-            let app = site
+            let app = env.app("a").processing_guarantee(guarantee).group_protocol(protocol);
+            let app = env
                 .start(app.source("in", broker.clone()).sink("out", target.clone()))
                 .await;
             app.until_caught_up(TIMEOUT).await.unwrap();
@@ -149,12 +149,16 @@ async fn messages_pass_once_under_each_guarantee_and_protocol_and_across_a_resta
 
 #[tokio::test(flavor = "multi_thread")]
 async fn splits_and_partitions_move_with_their_tasks() {
-    let (site, broker, target) = (Site::new(), Broker::new(Recovery::Position, 6), Target::with_offsets());
-    let app = |name| site.app(name).source("in", broker.clone()).sink("out", target.clone());
-    let first = site.start(app("a")).await;
+    let (env, broker, target) = (
+        TestEnv::new(),
+        Broker::new(Recovery::Position, 6),
+        Target::with_offsets(),
+    );
+    let app = |name| env.app(name).source("in", broker.clone()).sink("out", target.clone());
+    let first = env.start(app("a")).await;
     broker.publish((0..600).map(message));
     until("the first instance has all splits", || broker.lock().readers == 6).await;
-    let second = site.start(app("b")).await;
+    let second = env.start(app("b")).await;
     broker.publish((600..1200).map(message));
     until("splits have moved", || broker.lock().opened > 6).await;
     broker.publish((1200..1800).map(message));
@@ -169,16 +173,16 @@ async fn splits_and_partitions_move_with_their_tasks() {
 
 #[tokio::test]
 async fn invalid_setups_fail_at_start_up() {
-    let (site, broker, target) = (Site::new(), Broker::queue(), Target::default());
+    let (env, broker, target) = (TestEnv::new(), Broker::queue(), Target::default());
     let fails = async |app: KafkaStreamsBuilder, kind, text| {
         assert_error(
-            &app.start_on(site.cluster.clone(), copy()).await.unwrap_err(),
+            &app.start_on(env.cluster.clone(), copy()).await.unwrap_err(),
             kind,
             text,
         );
     };
-    let source = || site.app("a").source("in", broker.clone());
-    let sink = || site.app("a").sink("out", target.clone());
+    let source = || env.app("a").source("in", broker.clone());
+    let sink = || env.app("a").sink("out", target.clone());
     let invalid = ErrorKind::Configuration;
     fails(source().source("in", broker.clone()), invalid, "same name").await;
     fails(
@@ -202,7 +206,7 @@ async fn invalid_setups_fail_at_start_up() {
     )
     .await;
     let split = SourceOptions::new(Broker::new(Recovery::Position, 99)).partition_per_split();
-    fails(site.app("a").source("in", split), invalid, "has 99 splits").await;
+    fails(env.app("a").source("in", split), invalid, "has 99 splits").await;
     fails(sink().sink("app-x-changelog", target.clone()), invalid, "internal").await;
     broker.lock().error = Some(ConnectError::fatal("wrong password"));
     fails(
@@ -224,7 +228,7 @@ async fn invalid_setups_fail_at_start_up() {
 
 #[tokio::test]
 async fn repartition_topic_cannot_be_published() {
-    let (site, builder) = (Site::new(), StreamsBuilder::new());
+    let (env, builder) = (TestEnv::new(), StreamsBuilder::new());
     builder.event_time(EventTime::ordered());
     let by_value = builder
         .stream::<String, String>("in")
@@ -233,7 +237,7 @@ async fn repartition_topic_cannot_be_published() {
     let topology = builder.build().unwrap();
     let sources = topology.subtopologies().iter().flat_map(|s| &s.sources);
     let internal = sources.map(|topic| topic.full_name("app")).find(|name| name != "in");
-    let app = site.app("a").sink(internal.unwrap(), Target::default());
-    let error = app.start_on(site.cluster.clone(), topology).await.unwrap_err();
+    let app = env.app("a").sink(internal.unwrap(), Target::default());
+    let error = app.start_on(env.cluster.clone(), topology).await.unwrap_err();
     assert_error(&error, ErrorKind::Configuration, "ordering markers");
 }

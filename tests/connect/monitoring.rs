@@ -5,8 +5,8 @@ use millstream::metrics::ConnectorReport;
 use super::{fakes::now_ms, *};
 
 /// Starts an instance whose source has delivered 7 of its 10 messages, and whose sink cannot reach its target.
-async fn start(site: &Site) -> (KafkaStreams, Broker, Target) {
-    site.cluster.create_topic("single", 1, &[]).unwrap();
+async fn start(env: &TestEnv) -> (KafkaStreams, Broker, Target) {
+    env.cluster.create_topic("single", 1, &[]).unwrap();
     let (queue, target) = (Broker::queue(), Target::default());
     let old = |n| {
         let mut message = message(n);
@@ -16,8 +16,8 @@ async fn start(site: &Site) -> (KafkaStreams, Broker, Target) {
     queue.publish((0..10).map(old));
     queue.withhold("0", 3);
     target.lock().error = Some(ConnectError::unavailable("connection refused"));
-    let app = site.app("a").source("single", queue.clone());
-    let app = site.start(app.sink("single", target.clone())).await;
+    let app = env.app("a").source("single", queue.clone());
+    let app = env.start(app.sink("single", target.clone())).await;
     let is_behind = |[source, sink]: [ConnectorReport; 2]| {
         source.records == 7 && sink.state == "retrying" && sink.lag_records >= Some(7)
     };
@@ -31,8 +31,8 @@ fn reports(app: &KafkaStreams) -> Option<[ConnectorReport; 2]> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_show_a_backlog_an_outage_and_the_recovery() {
-    let site = Site::new();
-    let (app, queue, target) = start(&site).await;
+    let env = TestEnv::new();
+    let (app, queue, target) = start(&env).await;
     let [source, sink] = reports(&app).unwrap();
     assert!((61_000..120_000).contains(&(now_ms() - source.complete_to_ms.unwrap())));
     assert!(sink.errors > 0 && sink.last_error.unwrap().contains("connection refused"));
@@ -63,8 +63,8 @@ async fn status_for_the_web_ui_has_each_split_and_partition() {
 
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-    let site = Site::new();
-    let (app, ..) = start(&site).await;
+    let env = TestEnv::new();
+    let (app, ..) = start(&env).await;
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     tokio::spawn(millstream::http::HttpService::new(app.handle()).serve_at(address));
     until("the port is open", || TcpStream::connect(address).is_ok()).await;
@@ -83,12 +83,12 @@ async fn status_for_the_web_ui_has_each_split_and_partition() {
 
 mod extended {
     use super::*;
-    use crate::event_time::{count_windows, ordered, site};
+    use crate::event_time::{count_windows, ordered, test_env};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn stalled_sink_is_reported_but_health_probes_pass() {
-        let site = Site::new();
-        let (app, _queue, target) = start(&site).await;
+        let env = TestEnv::new();
+        let (app, _queue, target) = start(&env).await;
         tokio::time::sleep(seconds(25)).await;
         until("it stalls", || app.stall().is_some()).await;
         let stall = app.stall().unwrap().to_string();
@@ -107,10 +107,10 @@ mod extended {
         let builder = StreamsBuilder::new();
         builder.event_time(ordered());
         count_windows(&builder.stream("payments"));
-        let (topology, site, queue, mut apps) = (builder.build().unwrap(), site(), Broker::queue(), Vec::new());
+        let (topology, env, queue, mut apps) = (builder.build().unwrap(), test_env(), Broker::queue(), Vec::new());
         for name in ["a", "b"] {
-            let app = site.app(name).source("payments", queue.clone());
-            apps.push(app.start_on(site.cluster.clone(), topology.clone()).await.unwrap());
+            let app = env.app(name).source("payments", queue.clone());
+            apps.push(app.start_on(env.cluster.clone(), topology.clone()).await.unwrap());
         }
         queue.lock().error = Some(ConnectError::unavailable("connection refused"));
         tokio::time::sleep(seconds(25)).await;

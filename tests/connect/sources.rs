@@ -15,54 +15,57 @@ fn message_with(n: usize, change: impl FnOnce(&mut Message)) -> Message {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn redelivered_messages_are_stored_once_also_by_the_next_owner() {
-    let (site, broker) = (Site::new(), Broker::queue());
+    let (env, broker) = (TestEnv::new(), Broker::queue());
     broker.publish((0..200).chain(190..200).map(message));
     broker.lock().failing_acknowledgements = 2;
-    site.run(site.app("a").source("in", broker.clone())).await;
+    env.run(env.app("a").source("in", broker.clone())).await;
     assert!(broker.lock().delivered >= 310);
     broker.publish((100..250).map(message));
-    site.run(site.app("b").source("in", broker.clone())).await;
-    assert_eq!(site.numbers("in"), up_to(250));
+    env.run(env.app("b").source("in", broker.clone())).await;
+    assert_eq!(env.numbers("in"), up_to(250));
     assert_eq!(broker.lock().acknowledged, 360);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ids_are_deleted_after_the_window() {
-    let (site, broker) = (Site::new(), Broker::new(Recovery::Redelivery { window: millis(1) }, 1));
-    let app = site.start(site.app("a").source("in", broker.clone())).await;
+    let (env, broker) = (
+        TestEnv::new(),
+        Broker::new(Recovery::Redelivery { window: millis(1) }, 1),
+    );
+    let app = env.start(env.app("a").source("in", broker.clone())).await;
     for (count, n) in (1..).zip((0..9).chain([8, 0])) {
         broker.publish([message(n)]);
         until("it is acknowledged", || broker.lock().acknowledged == count).await;
     }
     close(app).await;
-    assert_eq!(site.numbers("in"), sorted((0..9).chain([0])));
+    assert_eq!(env.numbers("in"), sorted((0..9).chain([0])));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn fenced_source_acknowledges_nothing_and_claims_its_split_again() {
-    let (site, broker) = (Site::new(), Broker::queue());
-    let app = site.start(site.app("a").source("in", broker.clone())).await;
+    let (env, broker) = (TestEnv::new(), Broker::queue());
+    let app = env.start(env.app("a").source("in", broker.clone())).await;
     app.until_caught_up(TIMEOUT).await.unwrap();
     let config = ProducerConfig::new("zombie", Some("app-@in/0-source"), seconds(10));
-    let mut zombie = site.cluster.producer(&config, Arc::new(NoopWaker)).unwrap();
+    let mut zombie = env.cluster.producer(&config, Arc::new(NoopWaker)).unwrap();
     assert!(matches!(zombie.poll_init_transactions().unwrap(), Step::Done(())));
     broker.publish((0..30).map(message));
     app.until_caught_up(TIMEOUT).await.unwrap();
-    assert_eq!((site.numbers("in"), broker.lock().opened), (up_to(30), 2));
+    assert_eq!((env.numbers("in"), broker.lock().opened), (up_to(30), 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn key_and_time_come_from_headers_and_keys_are_partitioned_by_default() {
-    let (site, broker, time) = (Site::new(), Broker::queue(), now_ms() - 5_000);
+    let (env, broker, time) = (TestEnv::new(), Broker::queue(), now_ms() - 5_000);
     let headers =
         |n| [("user", format!("user-{n}")), ("at", time.to_string())].map(|(k, v)| (k.into(), Some(v.into())));
     broker.publish((0..20).map(|n| message_with(n, |m| m.headers = headers(n).into())));
     let source = SourceOptions::new(broker).key_header("user").time_header("at");
-    site.run(site.app("a").source("in", source)).await;
-    let all = site.records("in");
+    env.run(env.app("a").source("in", source)).await;
+    let all = env.records("in");
     let has_both = |record: &TopicRecord| record.timestamp == time && record.key == Some(record.header("user").into());
     assert!(all.len() == 20 && all.iter().all(has_both));
-    let reader = site
+    let reader = env
         .cluster
         .reader("in", StringSerde, StringSerde, StartOffset::Earliest);
     let check = |record: millstream::client::ReceivedRecord<String, String>| {
@@ -95,13 +98,13 @@ const STRICT: [(&str, &str); 2] = [("retention.ms", "3600000"), ("max.message.by
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_messages_become_dead_letters_without_a_redelivery() {
-    let (site, broker) = (Site::with_input(&STRICT), Broker::queue());
+    let (env, broker) = (TestEnv::with_input(&STRICT), Broker::queue());
     let (invalid, reasons): (Vec<_>, Vec<_>) = invalid_messages().into_iter().unzip();
     broker.publish((0..20).map(message).chain(invalid).chain((20..90).map(message)));
     let source = SourceOptions::new(broker.clone()).dead_letter_topic("dead");
-    site.run(site.app("a").source("in", source)).await;
-    assert_eq!(site.numbers("in"), up_to(90));
-    let mut letters = site.records("dead");
+    env.run(env.app("a").source("in", source)).await;
+    assert_eq!(env.numbers("in"), up_to(90));
+    let mut letters = env.records("dead");
     let omitted = letters
         .iter()
         .filter(|letter| letter.header("millstream.payload.omitted") == "value");
@@ -119,14 +122,14 @@ async fn invalid_messages_become_dead_letters_without_a_redelivery() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_message_stops_the_instance_and_stays_in_its_queue() {
     for (invalid, reason) in invalid_messages() {
-        let (site, broker) = (Site::with_input(&STRICT), Broker::queue());
+        let (env, broker) = (TestEnv::with_input(&STRICT), Broker::queue());
         broker.publish([message(0), invalid]);
-        let error = site.failure(site.app("a").source("in", broker.clone())).await;
+        let error = env.failure(env.app("a").source("in", broker.clone())).await;
         assert_error(&error, ErrorKind::Processing, reason);
-        assert_eq!(site.cluster.open_transactions(), [""; 0]);
+        assert_eq!(env.cluster.open_transactions(), [""; 0]);
         let system = broker.lock();
         assert_eq!(
-            (site.numbers("in").len(), system.delivered, system.acknowledged),
+            (env.numbers("in").len(), system.delivered, system.acknowledged),
             (0, 2, 0)
         );
     }
@@ -134,21 +137,21 @@ async fn invalid_message_stops_the_instance_and_stays_in_its_queue() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn options_accept_messages_without_id_key_and_time() {
-    let (site, broker, start) = (Site::new(), Broker::queue(), now_ms());
+    let (env, broker, start) = (TestEnv::new(), Broker::queue(), now_ms());
     broker.publish((0..9).map(|n| message_with(n, |m| (m.id, m.key, m.timestamp) = (None, None, None))));
     let source = SourceOptions::new(broker)
         .at_least_once()
         .allow_null_keys()
         .arrival_time();
-    site.run(site.app("a").source("dead", source)).await;
-    assert_eq!(site.numbers("dead"), up_to(9));
-    assert!((site.records("dead").iter()).all(|record| record.key.is_none() && record.timestamp >= start));
+    env.run(env.app("a").source("dead", source)).await;
+    assert_eq!(env.numbers("dead"), up_to(9));
+    assert!((env.records("dead").iter()).all(|record| record.key.is_none() && record.timestamp >= start));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn until_caught_up_reports_an_outage_and_the_source_recovers() {
-    let (site, broker) = (Site::new(), Broker::new(Recovery::Position, 1));
-    let app = site.start(site.app("a").source("in", broker.clone())).await;
+    let (env, broker) = (TestEnv::new(), Broker::new(Recovery::Position, 1));
+    let app = env.start(env.app("a").source("in", broker.clone())).await;
     broker.publish((0..60).map(message));
     app.until_caught_up(TIMEOUT).await.unwrap();
     broker.lock().error = Some(ConnectError::unavailable("connection refused"));
@@ -161,7 +164,7 @@ async fn until_caught_up_reports_an_outage_and_the_source_recovers() {
     );
     broker.lock().error = None;
     app.until_caught_up(TIMEOUT).await.unwrap();
-    assert_eq!(site.numbers("out"), up_to(120));
+    assert_eq!(env.numbers("out"), up_to(120));
     broker.lock().error = Some(ConnectError::fatal("the stream was trimmed"));
     let error = error_of(&app).await;
     assert_error(&error, ErrorKind::Processing, "split 0: the stream was trimmed");
@@ -169,9 +172,9 @@ async fn until_caught_up_reports_an_outage_and_the_source_recovers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn max_lag_pauses_reading() {
-    let (site, broker) = (Site::new(), Broker::queue());
+    let (env, broker) = (TestEnv::new(), Broker::queue());
     let source = SourceOptions::new(broker.clone()).max_lag(10);
-    let app = site.start(site.app("a").source("in", source)).await;
+    let app = env.start(env.app("a").source("in", source)).await;
     app.until_caught_up(TIMEOUT).await.unwrap();
     app.handle().pause().unwrap();
     tokio::time::sleep(millis(200)).await;
@@ -183,5 +186,5 @@ async fn max_lag_pauses_reading() {
     assert_eq!(broker.lock().delivered, 40);
     app.handle().resume().unwrap();
     app.until_caught_up(TIMEOUT).await.unwrap();
-    assert_eq!(site.numbers("out"), up_to(80));
+    assert_eq!(env.numbers("out"), up_to(80));
 }

@@ -17,7 +17,7 @@ use millstream::{
     cluster::{Cluster, Isolation},
     prelude::*,
 };
-use support::site::{self, Site, publish, topology};
+use support::site::{self, TestEnv, publish, topology};
 
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 const MANIFEST: &str = "shop-millstream-manifest";
@@ -31,7 +31,7 @@ fn windowed(name: &'static str, size_minutes: u64, origin: i64) -> Topology {
     })
 }
 
-impl Site {
+impl TestEnv {
     async fn run_in(&self, protocol: GroupProtocol, topology: Topology) {
         self.run_as(self.app().group_protocol(protocol), topology)
             .await

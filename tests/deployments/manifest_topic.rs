@@ -15,55 +15,55 @@ use millstream::{
 
 use crate::{MANIFEST, PROTOCOLS, site::*, windowed};
 
-fn manifests(site: &Site) -> Vec<(String, String)> {
-    site.cluster.read(MANIFEST, StringSerde, StringSerde).unwrap()
+fn manifests(env: &TestEnv) -> Vec<(String, String)> {
+    env.cluster.read(MANIFEST, StringSerde, StringSerde).unwrap()
 }
 
 /// Counts one record in one-minute windows. Returns the test environment and the record's
 /// timestamp.
-async fn run_first_version(protocol: GroupProtocol) -> (Site, i64) {
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));
-    site.write("in", [("ann", 1, t)]);
-    site.run_in(protocol, windowed("clicks", 1, t)).await;
-    (site, t)
+async fn run_first_version(protocol: GroupProtocol) -> (TestEnv, i64) {
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(HOUR));
+    env.write("in", [("ann", 1, t)]);
+    env.run_in(protocol, windowed("clicks", 1, t)).await;
+    (env, t)
 }
 
-async fn assert_count_continues(site: &Site, protocol: GroupProtocol, t: i64) {
-    site.write("in", [("ann", 1, t)]);
-    site.run_in(protocol, windowed("clicks", 1, t)).await;
-    assert_eq!(site.values("out", "ann@0"), [1, 2]);
+async fn assert_count_continues(env: &TestEnv, protocol: GroupProtocol, t: i64) {
+    env.write("in", [("ann", 1, t)]);
+    env.run_in(protocol, windowed("clicks", 1, t)).await;
+    assert_eq!(env.values("out", "ann@0"), [1, 2]);
 }
 
 #[tokio::test]
 async fn only_a_change_is_recorded_and_a_stateless_application_gets_no_topic() {
-    let (site, t) = run_first_version(GroupProtocol::Streams).await;
-    assert_count_continues(&site, GroupProtocol::Streams, t).await;
-    assert_eq!(manifests(&site).len(), 1);
-    let site = Site::new(&["in", "out"], 1);
+    let (env, t) = run_first_version(GroupProtocol::Streams).await;
+    assert_count_continues(&env, GroupProtocol::Streams, t).await;
+    assert_eq!(manifests(&env).len(), 1);
+    let env = TestEnv::new(&["in", "out"], 1);
     let copy = topology(|builder| builder.stream::<String, i64>("in").to("out"));
-    site.run(copy).await.unwrap();
-    assert_eq!(site.cluster.topics(), ["in", "out"]);
+    env.run(copy).await.unwrap();
+    assert_eq!(env.cluster.topics(), ["in", "out"]);
 }
 
 #[tokio::test]
 async fn an_application_without_a_manifest_adopts_its_settings() {
     for protocol in PROTOCOLS {
-        let (site, t) = run_first_version(protocol).await;
-        site.delete(MANIFEST);
-        assert_count_continues(&site, protocol, t).await;
-        site.rejects(protocol, windowed("clicks", 2, t), &["window size"]).await;
+        let (env, t) = run_first_version(protocol).await;
+        env.delete(MANIFEST);
+        assert_count_continues(&env, protocol, t).await;
+        env.rejects(protocol, windowed("clicks", 2, t), &["window size"]).await;
     }
 }
 
 #[tokio::test]
 async fn without_a_manifest_a_streams_group_reveals_renamed_and_converted_stores() {
-    let (site, t) = run_first_version(GroupProtocol::Streams).await;
-    site.delete(MANIFEST);
+    let (env, t) = run_first_version(GroupProtocol::Streams).await;
+    env.delete(MANIFEST);
     let renamed = windowed("visits", 1, t);
-    site.rejects(GroupProtocol::Streams, renamed, &["would be given up"])
+    env.rejects(GroupProtocol::Streams, renamed, &["would be given up"])
         .await;
     let plain = topology(|builder| drop(builder.stream::<String, i64>("in").group_by_key().count_with("clicks")));
-    site.rejects(GroupProtocol::Streams, plain, &["was compact,delete and is compact"])
+    env.rejects(GroupProtocol::Streams, plain, &["was compact,delete and is compact"])
         .await;
 }
 
@@ -78,27 +78,27 @@ async fn an_unreadable_manifest_stops_the_start_until_its_topic_is_deleted() {
         ),
     ];
     for ((value, message), protocol) in cases.into_iter().zip(PROTOCOLS.into_iter().cycle()) {
-        let (site, t) = run_first_version(protocol).await;
-        site.cluster
+        let (env, t) = run_first_version(protocol).await;
+        env.cluster
             .write(MANIFEST, StringSerde, StringSerde, [("", value)])
             .unwrap();
-        site.rejects(
+        env.rejects(
             protocol,
             windowed("clicks", 1, t),
             &[message, MANIFEST, "delete this topic"],
         )
         .await;
-        let error = site.run(windowed("clicks", 1, t)).await.unwrap_err();
+        let error = env.run(windowed("clicks", 1, t)).await.unwrap_err();
         assert!(!format!("{error:?}").contains("secret"), "{error:?}");
-        site.delete(MANIFEST);
-        assert_count_continues(&site, protocol, t).await;
+        env.delete(MANIFEST);
+        assert_count_continues(&env, protocol, t).await;
     }
 }
 
 /// Later releases must be able to read this exact text, and must find no topology change in it.
 #[tokio::test]
 async fn the_stored_format_is_stable() {
-    let (site, _) = run_first_version(GroupProtocol::Streams).await;
+    let (env, _) = run_first_version(GroupProtocol::Streams).await;
     let expected = concat!(
         r#"{"version":1,"manifest":{"generation":1,"stores":{"clicks":{"settings":{"kind":"windowed-aggregation","#,
         r#""values":{"store-type":"window","window-type":"time","window-size":"60000 ms","advance":"60000 ms","#,
@@ -107,7 +107,7 @@ async fn the_stored_format_is_stable() {
         r#""inputs":["in"],"partitioner":"producers","task_inputs":["in"],"sources":["in"],"tables":[],"#,
         r#""delays_other_tasks":false}},"repartition_topics":[],"reads_compact_offsets":true,"retired":{}}}"#,
     );
-    assert_eq!(manifests(&site)[0].1, expected);
+    assert_eq!(manifests(&env)[0].1, expected);
 }
 
 /// A cluster that calls a function before the start-up code creates a consumer or a producer. The function may fail.
@@ -147,20 +147,20 @@ impl Cluster for HookedCluster {
 #[tokio::test]
 async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
     for denied in [Client::Consumer, Client::Producer] {
-        let (site, t) = run_first_version(GroupProtocol::Streams).await;
+        let (env, t) = run_first_version(GroupProtocol::Streams).await;
         if denied == Client::Producer {
-            site.delete(MANIFEST);
+            env.delete(MANIFEST);
         }
         let deny = move |client| match client == denied {
             true => Err(ClusterError::new(ErrorClass::Fatal, 29, "TOPIC_AUTHORIZATION_FAILED")),
             false => Ok(()),
         };
-        site.write("in", [("ann", 1, t)]);
-        let cluster = HookedCluster(site.cluster.clone(), Arc::new(deny));
-        let app = site.app().start_on(cluster, windowed("clicks", 1, t)).await.unwrap();
-        app.until_caught_up(site.left()).await.unwrap();
-        assert_eq!(site.values("out", "ann@0"), [1, 2]);
-        assert_eq!(manifests(&site).len(), usize::from(denied == Client::Consumer));
+        env.write("in", [("ann", 1, t)]);
+        let cluster = HookedCluster(env.cluster.clone(), Arc::new(deny));
+        let app = env.app().start_on(cluster, windowed("clicks", 1, t)).await.unwrap();
+        app.until_caught_up(env.left()).await.unwrap();
+        assert_eq!(env.values("out", "ann@0"), [1, 2]);
+        assert_eq!(manifests(&env).len(), usize::from(denied == Client::Consumer));
     }
 }
 
@@ -168,7 +168,7 @@ async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
 /// coordinator would accept both. Only the order of the two manifests decides which version runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_one_of_two_conflicting_versions_runs_if_they_start_together() {
-    let (site, second) = (Site::new(&["in", "out"], 2), tempfile::tempdir().unwrap());
+    let (env, second) = (TestEnv::new(&["in", "out"], 2), tempfile::tempdir().unwrap());
     let version = |advance| {
         topology(|builder| {
             let clicks = builder.stream::<String, i64>("in").group_by_key();
@@ -183,10 +183,10 @@ async fn only_one_of_two_conflicting_versions_runs_if_they_start_together() {
         }
         Ok(())
     };
-    let cluster = HookedCluster(site.cluster.clone(), Arc::new(meet));
+    let cluster = HookedCluster(env.cluster.clone(), Arc::new(meet));
     let (first, other) = tokio::join!(
-        site.app().start_on(cluster.clone(), version(1)),
-        site.app().state_dir(second.path()).start_on(cluster, version(2)),
+        env.app().start_on(cluster.clone(), version(1)),
+        env.app().state_dir(second.path()).start_on(cluster, version(2)),
     );
     let (app, error, advance) = match (first, other) {
         (Ok(app), Err(error)) => (app, error, 1),
@@ -194,54 +194,50 @@ async fn only_one_of_two_conflicting_versions_runs_if_they_start_together() {
         (first, other) => panic!("{:?}", (first.err(), other.err())),
     };
     assert!(error.message().contains("window advance"), "{error}");
-    site.write("in", [("ann", 1, ago(HOUR))]);
-    app.until_caught_up(site.left()).await.unwrap();
-    site.close(app).await.unwrap();
-    site.cluster.clean_logs();
-    assert_eq!(manifests(&site).len(), 2);
-    site.rejects(GroupProtocol::Streams, version(3 - advance), &["window advance"])
+    env.write("in", [("ann", 1, ago(HOUR))]);
+    app.until_caught_up(env.left()).await.unwrap();
+    env.close(app).await.unwrap();
+    env.cluster.clean_logs();
+    assert_eq!(manifests(&env).len(), 2);
+    env.rejects(GroupProtocol::Streams, version(3 - advance), &["window advance"])
         .await;
-    site.run(version(advance)).await.unwrap();
+    env.run(version(advance)).await.unwrap();
 }
 
 /// Returns a cluster and a flag, which is initially true. While the flag is true, manifests cannot be written.
-fn with_outage(site: &Site) -> (HookedCluster, Arc<AtomicBool>) {
+fn with_outage(env: &TestEnv) -> (HookedCluster, Arc<AtomicBool>) {
     let is_down = Arc::new(AtomicBool::new(true));
     let flag = is_down.clone();
     let fail = move |client| match client == Client::Producer && flag.load(Relaxed) {
         true => Err(ClusterError::new(ErrorClass::Retry, 19, "NOT_ENOUGH_REPLICAS")),
         false => Ok(()),
     };
-    (HookedCluster(site.cluster.clone(), Arc::new(fail)), is_down)
+    (HookedCluster(env.cluster.clone(), Arc::new(fail)), is_down)
 }
 
 #[tokio::test]
 async fn the_tasks_of_a_new_application_wait_for_its_manifest() {
-    let site = Site::new(&["in", "out"], 1);
-    let (cluster, is_down) = with_outage(&site);
-    let app = site.app().start_on(cluster, windowed("clicks", 1, 0)).await.unwrap();
+    let env = TestEnv::new(&["in", "out"], 1);
+    let (cluster, is_down) = with_outage(&env);
+    let app = env.app().start_on(cluster, windowed("clicks", 1, 0)).await.unwrap();
     app.until_running(seconds(1)).await.unwrap_err();
     is_down.store(false, Relaxed);
-    app.until_running(site.left()).await.unwrap();
-    assert_eq!(manifests(&site).len(), 1);
+    app.until_running(env.left()).await.unwrap();
+    assert_eq!(manifests(&env).len(), 1);
 }
 
 #[tokio::test]
 async fn manifest_outage_stops_a_changed_version_but_not_one_without_a_manifest() {
-    let (site, t) = run_first_version(GroupProtocol::Streams).await;
-    let (cluster, _) = with_outage(&site);
-    let start = |version| {
-        site.app()
-            .startup_timeout(seconds(1))
-            .start_on(cluster.clone(), version)
-    };
+    let (env, t) = run_first_version(GroupProtocol::Streams).await;
+    let (cluster, _) = with_outage(&env);
+    let start = |version| env.app().startup_timeout(seconds(1)).start_on(cluster.clone(), version);
     let stateless = topology(|builder| builder.stream::<String, i64>("in").to("out"));
     let error = start(stateless).await.err().unwrap().to_string();
     assert!(
         error.contains(MANIFEST) && error.contains("NOT_ENOUGH_REPLICAS"),
         "{error}"
     );
-    site.delete(MANIFEST);
+    env.delete(MANIFEST);
     let app = start(windowed("clicks", 1, t)).await.unwrap();
-    app.until_running(site.left()).await.unwrap();
+    app.until_running(env.left()).await.unwrap();
 }

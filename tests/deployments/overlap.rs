@@ -13,18 +13,18 @@ const CLASSIC: GroupProtocol = GroupProtocol::Classic;
 
 /// Asserts that `new` is rejected while `old` is running, and accepted after `old` has stopped.
 async fn needs_a_full_stop(old: Topology, new: Topology, change: &str) {
-    let (site, other_host) = (Site::new(&["in", "refunds", "out"], 2), tempfile::tempdir().unwrap());
-    let app = site.app().group_protocol(CLASSIC).state_dir(other_host.path());
-    let app = site.start(app, old).await;
-    app.until_running(site.left()).await.unwrap();
-    let next = site.app().group_protocol(CLASSIC).startup_timeout(seconds(1));
-    let error = next.start_on(site.cluster.clone(), new.clone()).await.err().unwrap();
+    let (env, other_host) = (TestEnv::new(&["in", "refunds", "out"], 2), tempfile::tempdir().unwrap());
+    let app = env.app().group_protocol(CLASSIC).state_dir(other_host.path());
+    let app = env.start(app, old).await;
+    app.until_running(env.left()).await.unwrap();
+    let next = env.app().group_protocol(CLASSIC).startup_timeout(seconds(1));
+    let error = next.start_on(env.cluster.clone(), new.clone()).await.err().unwrap();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
     for part in [change, "stop all its instances"] {
         assert!(error.to_string().contains(part), "{error}");
     }
-    site.close(app).await.unwrap();
-    site.run_in(CLASSIC, new).await;
+    env.close(app).await.unwrap();
+    env.run_in(CLASSIC, new).await;
 }
 
 #[tokio::test]
@@ -58,16 +58,16 @@ async fn longer_hold_before_a_window_needs_a_full_stop() {
 #[tokio::test]
 async fn a_shorter_hold_before_a_window_of_the_same_task_needs_finish() {
     for protocol in PROTOCOLS {
-        let (site, t) = (Site::new(&["in", "refunds", "out"], 1), ago(6 * HOUR));
+        let (env, t) = (TestEnv::new(&["in", "refunds", "out"], 1), ago(6 * HOUR));
         // The joined result for `bob` advances the window's clock while the join still buffers the unmatched `ann`.
-        site.write("in", [("ann", 1, t), ("bob", 1, t + 30 * MINUTE)]);
-        site.write("refunds", [("bob", 1, t + 30 * MINUTE)]);
-        site.run_in(protocol, joined(hours(1), t)).await;
+        env.write("in", [("ann", 1, t), ("bob", 1, t + 30 * MINUTE)]);
+        env.write("refunds", [("bob", 1, t + 30 * MINUTE)]);
+        env.run_in(protocol, joined(hours(1), t)).await;
         let parts = ["grace period", "would be late", "KafkaStreams::finish"];
-        site.rejects(protocol, joined(minutes(1), t), &parts).await;
-        site.finish(site.app().group_protocol(protocol), joined(hours(1), t))
+        env.rejects(protocol, joined(minutes(1), t), &parts).await;
+        env.finish(env.app().group_protocol(protocol), joined(hours(1), t))
             .await;
-        site.run_in(protocol, joined(minutes(1), t)).await;
-        assert_eq!(site.values("out", "ann@0"), [1]);
+        env.run_in(protocol, joined(minutes(1), t)).await;
+        assert_eq!(env.values("out", "ann@0"), [1]);
     }
 }

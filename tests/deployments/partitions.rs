@@ -10,16 +10,16 @@ fn by_value(_: &str, _: &String, value: &i64, count: i32) -> Option<Vec<i32>> {
 }
 
 /// Writes one record for each of 40 keys to `in`, with the default partitioner or else with `by_value`.
-async fn produce(site: &Site, is_default: bool, time: i64) {
+async fn produce(env: &TestEnv, is_default: bool, time: i64) {
     let records = (0..40).map(|n| (format!("user {n}"), n, time));
     if is_default {
-        return site.write("in", records);
+        return env.write("in", records);
     }
-    site.write("raw", records);
+    env.write("raw", records);
     let sink = Produced::topic("in").partitioner(by_value);
     let copy = topology(|builder| builder.stream::<String, i64>("raw").to(sink));
-    let app = KafkaStreams::builder("producer").state_dir(site.dir.path());
-    site.run_as(app, copy).await.unwrap();
+    let app = KafkaStreams::builder("producer").state_dir(env.dir.path());
+    env.run_as(app, copy).await.unwrap();
 }
 
 /// Operators that each write the number of a key's records to `out`.
@@ -48,24 +48,24 @@ const COUNTERS: [fn(&KStream<String, i64>); 5] = [
 async fn state_follows_added_partitions_with_the_previous_count_and_partitioner() {
     for (counter, protocol) in COUNTERS.into_iter().zip(PROTOCOLS.into_iter().cycle()) {
         for is_default in [true, false] {
-            let site = Site::new(&["raw", "in", "out"], 2);
+            let env = TestEnv::new(&["raw", "in", "out"], 2);
             let pinned = |count| Repartitioned::named("pinned").partitions(count);
             let counter_after = |topic| topology(|builder| counter(&builder.stream("in").repartition_with(topic)));
-            produce(&site, is_default, ago(HOUR)).await;
-            site.run_in(protocol, topology(|builder| counter(&builder.stream("in"))))
+            produce(&env, is_default, ago(HOUR)).await;
+            env.run_in(protocol, topology(|builder| counter(&builder.stream("in"))))
                 .await;
-            site.cluster.add_partitions("in", 4).unwrap();
-            produce(&site, is_default, ago(HOUR)).await;
+            env.cluster.add_partitions("in", 4).unwrap();
+            produce(&env, is_default, ago(HOUR)).await;
             let parts = ["would lose their state", "Repartitioned::partitioner"];
             if is_default {
-                site.rejects(protocol, counter_after(pinned(4)), &parts).await;
-                site.run_in(protocol, counter_after(pinned(2))).await;
+                env.rejects(protocol, counter_after(pinned(4)), &parts).await;
+                env.run_in(protocol, counter_after(pinned(2))).await;
             } else {
-                site.rejects(protocol, counter_after(pinned(2)), &parts).await;
-                site.run_in(protocol, counter_after(pinned(2).partitioner(by_value)))
+                env.rejects(protocol, counter_after(pinned(2)), &parts).await;
+                env.run_in(protocol, counter_after(pinned(2).partitioner(by_value)))
                     .await;
             }
-            let counts = site.read("out").into_iter().filter(|(_, count)| *count == 2);
+            let counts = env.read("out").into_iter().filter(|(_, count)| *count == 2);
             assert_eq!(BTreeMap::from_iter(counts).len(), 40);
         }
     }
@@ -74,7 +74,7 @@ async fn state_follows_added_partitions_with_the_previous_count_and_partitioner(
 #[tokio::test]
 async fn a_repartition_topic_can_be_renamed_once_its_records_are_processed() {
     for protocol in PROTOCOLS {
-        let site = Site::new(&["in", "out"], 2);
+        let env = TestEnv::new(&["in", "out"], 2);
         let version = |name: &str| {
             topology(|builder| {
                 builder
@@ -83,21 +83,21 @@ async fn a_repartition_topic_can_be_renamed_once_its_records_are_processed() {
                     .to("out")
             })
         };
-        site.write("in", [("ann", 1, ago(HOUR))]);
-        site.run_in(protocol, version("old")).await;
-        site.write("shop-old-repartition", [("ann", 2, ago(HOUR))]);
+        env.write("in", [("ann", 1, ago(HOUR))]);
+        env.run_in(protocol, version("old")).await;
+        env.write("shop-old-repartition", [("ann", 2, ago(HOUR))]);
         let parts = ["shop-old-repartition is not used any more", "1 or more records"];
-        site.rejects(protocol, version("new"), &parts).await;
-        site.run_in(protocol, version("old")).await;
-        site.run_in(protocol, version("new")).await;
-        assert_eq!(site.values("out", "ann"), [1, 2]);
+        env.rejects(protocol, version("new"), &parts).await;
+        env.run_in(protocol, version("old")).await;
+        env.run_in(protocol, version("new")).await;
+        assert_eq!(env.values("out", "ann"), [1, 2]);
     }
 }
 
 /// The input has a custom partitioner and gets more partitions. The application follows the advice of the error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
-    let (site, t) = (Site::new(&["raw", "in", "out"], 2), ago(HOUR));
+    let (env, t) = (TestEnv::new(&["raw", "in", "out"], 2), ago(HOUR));
 
     let version = |is_pinned: bool| {
         topology(|builder| {
@@ -108,14 +108,14 @@ async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
             clicks.group_by_key().count_with("clicks").to_stream().to("out");
         })
     };
-    produce(&site, false, t).await;
-    site.run(version(false)).await.unwrap();
-    site.cluster.add_partitions("in", 4).unwrap();
-    produce(&site, false, t + 1).await;
-    if is_rejected(site.run(version(true)).await) {
+    produce(&env, false, t).await;
+    env.run(version(false)).await.unwrap();
+    env.cluster.add_partitions("in", 4).unwrap();
+    produce(&env, false, t + 1).await;
+    if is_rejected(env.run(version(true)).await) {
         return;
     }
-    let incorrect_keys = BTreeMap::from_iter(site.read("out"))
+    let incorrect_keys = BTreeMap::from_iter(env.read("out"))
         .into_values()
         .filter(|count| *count != 2)
         .count();
@@ -126,9 +126,9 @@ async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
 /// unread at shutdown depends on timing, so the test disables ordering several times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ordering_can_be_disabled_after_the_application_has_caught_up() {
-    let site = Site::new(&["in", "out"], 3);
+    let env = TestEnv::new(&["in", "out"], 3);
     let app = || {
-        site.app()
+        env.app()
             .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
             .stream_threads(3)
     };
@@ -143,14 +143,14 @@ async fn ordering_can_be_disabled_after_the_application_has_caught_up() {
     };
     let ordered = EventTime::ordered().max_delay(millis(100));
     for round in 1..=6 {
-        site.write("in", (0..30).map(|n| (format!("user {n}"), n, now_ms())));
-        let old = site.start(app(), version(ordered.close_when_idle(millis(500)))).await;
-        old.until_caught_up(site.left()).await.unwrap();
+        env.write("in", (0..30).map(|n| (format!("user {n}"), n, now_ms())));
+        let old = env.start(app(), version(ordered.close_when_idle(millis(500)))).await;
+        old.until_caught_up(env.left()).await.unwrap();
         tokio::time::sleep(millis(round * 170)).await;
         assert_eq!(old.lag().await.unwrap(), 0);
-        site.close(old).await.unwrap();
-        site.run_as(app(), version(EventTime::default())).await.unwrap();
-        if site.left() < seconds(8) {
+        env.close(old).await.unwrap();
+        env.run_as(app(), version(EventTime::default())).await.unwrap();
+        if env.left() < seconds(8) {
             break;
         }
     }

@@ -17,8 +17,8 @@ fn without_operator() -> Topology {
     with_operator(|_, _| ())
 }
 
-fn site() -> Site {
-    Site::new(&["in", "other", "out", "copy"], 1)
+fn test_env() -> TestEnv {
+    TestEnv::new(&["in", "other", "out", "copy"], 1)
 }
 
 fn per_minute(input: &KStream<String, i64>, emit: EmitStrategy) -> KTable<Windowed<String>, i64> {
@@ -69,15 +69,15 @@ const BUFFERING_OPERATORS: [(Define, &str, &str); 4] = [
 async fn an_operator_with_unemitted_results_can_be_removed_after_finish() {
     for protocol in PROTOCOLS {
         for (define, message, _) in BUFFERING_OPERATORS {
-            let site = site();
-            site.write("in", [("ann", 1, ago(HOUR))]);
-            site.run_in(protocol, with_operator(define)).await;
-            site.rejects(protocol, without_operator(), &[message, "KafkaStreams::finish"])
+            let env = test_env();
+            env.write("in", [("ann", 1, ago(HOUR))]);
+            env.run_in(protocol, with_operator(define)).await;
+            env.rejects(protocol, without_operator(), &[message, "KafkaStreams::finish"])
                 .await;
-            site.finish(site.app().group_protocol(protocol), with_operator(define))
+            env.finish(env.app().group_protocol(protocol), with_operator(define))
                 .await;
-            site.run_in(protocol, without_operator()).await;
-            assert_eq!(site.read("out").len(), 1, "{message}");
+            env.run_in(protocol, without_operator()).await;
+            assert_eq!(env.read("out").len(), 1, "{message}");
         }
     }
 }
@@ -90,32 +90,32 @@ async fn pending_work_is_discarded_with_its_changelog() {
         "shop-unconfirmed-timers-changelog",
     );
     for (define, message, changelog) in BUFFERING_OPERATORS.into_iter().chain([timers]) {
-        let site = site();
-        site.write("in", [("ann", 1, ago(HOUR))]);
-        site.run(with_operator(define)).await.unwrap();
+        let env = test_env();
+        env.write("in", [("ann", 1, ago(HOUR))]);
+        env.run(with_operator(define)).await.unwrap();
         let remedy = format!("deleting the topic {changelog}");
-        site.rejects(GroupProtocol::Streams, without_operator(), &[message, &remedy])
+        env.rejects(GroupProtocol::Streams, without_operator(), &[message, &remedy])
             .await;
-        site.delete(changelog);
-        site.write("in", [("bob", 1, ago(0))]);
-        site.run(without_operator()).await.unwrap();
-        assert_eq!((site.read("out").len(), site.read("copy").len()), (0, 2));
+        env.delete(changelog);
+        env.write("in", [("bob", 1, ago(0))]);
+        env.run(without_operator()).await.unwrap();
+        assert_eq!((env.read("out").len(), env.read("copy").len()), (0, 2));
     }
 }
 
 #[tokio::test]
 async fn an_operator_with_timers_can_be_removed_once_they_have_fired_or_are_cancelled() {
     for protocol in PROTOCOLS {
-        let (site, t) = (site(), ago(6 * HOUR));
+        let (env, t) = (test_env(), ago(6 * HOUR));
         let timers = || with_operator(|_, input| unconfirmed(input).to("out"));
-        site.write("in", [("ann", 70, t), ("bob", 80, t)]);
-        site.run_in(protocol, timers()).await;
-        site.rejects(protocol, without_operator(), &["unconfirmed-timers", "2 are pending"])
+        env.write("in", [("ann", 70, t), ("bob", 80, t)]);
+        env.run_in(protocol, timers()).await;
+        env.rejects(protocol, without_operator(), &["unconfirmed-timers", "2 are pending"])
             .await;
-        site.write("in", [("ann", 0, t + 1), ("cem", 0, t + HOUR)]);
-        site.run_in(protocol, timers()).await;
-        site.run_in(protocol, without_operator()).await;
-        assert_eq!(site.read("out"), [("bob".to_owned(), 80)]);
+        env.write("in", [("ann", 0, t + 1), ("cem", 0, t + HOUR)]);
+        env.run_in(protocol, timers()).await;
+        env.run_in(protocol, without_operator()).await;
+        assert_eq!(env.read("out"), [("bob".to_owned(), 80)]);
     }
 }
 
@@ -128,51 +128,50 @@ fn hanging_echo(input: &KStream<String, i64>) {
 }
 
 /// Runs and closes a version whose async operator `echo` hangs, so that 5 records remain in the operator's store.
-async fn hang(site: &Site, app: KafkaStreamsBuilder) {
+async fn hang(env: &TestEnv, app: KafkaStreamsBuilder) {
     let hanging = with_operator(|_, input| hanging_echo(input));
-    site.write("in", (0..5).map(|n| ("ann", n, ago(HOUR))));
-    let app = site.start(app, hanging).await;
-    let is_committed = || site.cluster.committed_offsets("shop").iter().any(|o| o.offset == 5);
-    site.until("the input is committed", is_committed).await;
-    site.close(app).await.unwrap();
+    env.write("in", (0..5).map(|n| ("ann", n, ago(HOUR))));
+    let app = env.start(app, hanging).await;
+    let is_committed = || env.cluster.committed_offsets("shop").iter().any(|o| o.offset == 5);
+    env.until("the input is committed", is_committed).await;
+    env.close(app).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_async_operator_can_be_removed_once_it_has_caught_up_and_can_return() {
     for protocol in PROTOCOLS {
         for guarantee in [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce] {
-            let site = site();
+            let env = test_env();
             let app = || {
-                let app = site.app().group_protocol(protocol).commit_interval(millis(50));
+                let app = env.app().group_protocol(protocol).commit_interval(millis(50));
                 app.processing_guarantee(guarantee)
             };
-            hang(&site, app()).await;
+            hang(&env, app()).await;
             let parts = [
                 "async operator echo-held-records is removed",
                 "5 are pending",
                 "catch up",
             ];
-            site.rejects(protocol, without_operator(), &parts).await;
+            env.rejects(protocol, without_operator(), &parts).await;
             let working = || with_operator(|_, input| echo(input).to("out"));
-            site.run_as(app(), working()).await.unwrap();
-            site.write("in", [("bob", 1, ago(0))]);
-            site.run_as(app(), without_operator()).await.unwrap();
-            site.run_as(app(), working()).await.unwrap();
-            assert_eq!(site.values("out", "ann"), [0, 1, 2, 3, 4]);
+            env.run_as(app(), working()).await.unwrap();
+            env.write("in", [("bob", 1, ago(0))]);
+            env.run_as(app(), without_operator()).await.unwrap();
+            env.run_as(app(), working()).await.unwrap();
+            assert_eq!(env.values("out", "ann"), [0, 1, 2, 3, 4]);
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_records_are_found_without_a_manifest_and_can_be_discarded() {
-    let site = site();
-    hang(&site, site.app()).await;
-    site.delete(crate::MANIFEST);
+    let env = test_env();
+    hang(&env, env.app()).await;
+    env.delete(crate::MANIFEST);
     let remedy = "deleting the topic shop-echo-held-records-changelog";
-    site.rejects(GroupProtocol::Streams, without_operator(), &[remedy])
-        .await;
-    site.delete("shop-echo-held-records-changelog");
-    site.run(without_operator()).await.unwrap();
+    env.rejects(GroupProtocol::Streams, without_operator(), &[remedy]).await;
+    env.delete("shop-echo-held-records-changelog");
+    env.run(without_operator()).await.unwrap();
 }
 
 fn counting(names: &[&str]) -> Topology {
@@ -189,22 +188,22 @@ fn counting(names: &[&str]) -> Topology {
 async fn store_that_missed_input_can_only_be_added_again_empty_or_renamed() {
     for protocol in PROTOCOLS {
         for name in ["clicks", "clicks-again"] {
-            let site = site();
+            let env = test_env();
             for names in [&["clicks"][..], &[]] {
-                site.write("in", [("ann", 1, ago(HOUR))]);
-                site.run_in(protocol, counting(names)).await;
+                env.write("in", [("ann", 1, ago(HOUR))]);
+                env.run_in(protocol, counting(names)).await;
             }
             let parts = [
                 "the table clicks was removed earlier",
                 "deleting the topic shop-clicks-changelog",
             ];
-            site.rejects(protocol, counting(&["clicks"]), &parts).await;
+            env.rejects(protocol, counting(&["clicks"]), &parts).await;
             if name == "clicks" {
-                site.delete("shop-clicks-changelog");
+                env.delete("shop-clicks-changelog");
             }
-            site.write("in", [("ann", 1, ago(HOUR))]);
-            site.run_in(protocol, counting(&[name])).await;
-            assert_eq!(site.values("out", "ann"), [1, 1]);
+            env.write("in", [("ann", 1, ago(HOUR))]);
+            env.run_in(protocol, counting(&[name])).await;
+            assert_eq!(env.values("out", "ann"), [1, 1]);
         }
     }
 }
@@ -212,28 +211,28 @@ async fn store_that_missed_input_can_only_be_added_again_empty_or_renamed() {
 #[tokio::test]
 async fn store_that_missed_no_input_keeps_its_rows_when_added_again() {
     for protocol in PROTOCOLS {
-        let site = site();
-        site.write("in", [("ann", 1, ago(HOUR))]);
-        site.run_in(protocol, counting(&["clicks"])).await;
-        site.run_in(protocol, counting(&[])).await;
-        site.write("in", [("ann", 1, ago(HOUR))]);
-        site.run_in(protocol, counting(&["clicks"])).await;
-        assert_eq!(site.values("out", "ann"), [1, 2]);
+        let env = test_env();
+        env.write("in", [("ann", 1, ago(HOUR))]);
+        env.run_in(protocol, counting(&["clicks"])).await;
+        env.run_in(protocol, counting(&[])).await;
+        env.write("in", [("ann", 1, ago(HOUR))]);
+        env.run_in(protocol, counting(&["clicks"])).await;
+        assert_eq!(env.values("out", "ann"), [1, 2]);
     }
 }
 
 #[tokio::test]
 async fn a_store_is_replaced_in_two_deployments() {
     for protocol in PROTOCOLS {
-        let site = site();
-        site.write("in", [("ann", 1, ago(HOUR))]);
-        site.run_in(protocol, counting(&["clicks"])).await;
+        let env = test_env();
+        env.write("in", [("ann", 1, ago(HOUR))]);
+        env.run_in(protocol, counting(&["clicks"])).await;
         let parts = ["give it the name clicks again", "separate deployments"];
-        site.rejects(protocol, counting(&["visits"]), &parts).await;
-        site.run_in(protocol, counting(&["clicks", "visits"])).await;
-        site.write("in", [("ann", 1, ago(HOUR))]);
-        site.run_in(protocol, counting(&["visits"])).await;
-        assert_eq!(site.values("out", "ann"), [1, 1]);
+        env.rejects(protocol, counting(&["visits"]), &parts).await;
+        env.run_in(protocol, counting(&["clicks", "visits"])).await;
+        env.write("in", [("ann", 1, ago(HOUR))]);
+        env.run_in(protocol, counting(&["visits"])).await;
+        assert_eq!(env.values("out", "ann"), [1, 1]);
     }
 }
 
@@ -241,45 +240,45 @@ async fn a_store_is_replaced_in_two_deployments() {
 /// must not be recorded as removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_version_that_a_classic_group_rejects_retires_no_store() {
-    let (site, second) = (site(), tempfile::tempdir().unwrap());
-    let app = || site.app().group_protocol(GroupProtocol::Classic);
-    site.write("in", [("ann", 1, ago(HOUR))]);
-    let old = site.start(app(), counting(&["clicks"])).await;
-    old.until_caught_up(site.left()).await.unwrap();
+    let (env, second) = (test_env(), tempfile::tempdir().unwrap());
+    let app = || env.app().group_protocol(GroupProtocol::Classic);
+    env.write("in", [("ann", 1, ago(HOUR))]);
+    let old = env.start(app(), counting(&["clicks"])).await;
+    old.until_caught_up(env.left()).await.unwrap();
     assert!(is_rejected(
-        site.run_as(app().state_dir(second.path()), counting(&[])).await
+        env.run_as(app().state_dir(second.path()), counting(&[])).await
     ));
-    site.write("in", [("ann", 1, ago(HOUR))]);
-    old.until_caught_up(site.left()).await.unwrap();
-    site.close(old).await.unwrap();
-    site.write("in", [("ann", 1, ago(HOUR))]);
-    site.run_as(app(), counting(&["clicks"])).await.unwrap();
-    assert_eq!(site.values("out", "ann"), [1, 2, 3]);
+    env.write("in", [("ann", 1, ago(HOUR))]);
+    old.until_caught_up(env.left()).await.unwrap();
+    env.close(old).await.unwrap();
+    env.write("in", [("ann", 1, ago(HOUR))]);
+    env.run_as(app(), counting(&["clicks"])).await.unwrap();
+    assert_eq!(env.values("out", "ann"), [1, 2, 3]);
 }
 
 /// The input offsets of records that wait for their async calls are committed. Removing the operator would lose them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_an_async_operator_does_not_drop_its_held_records() {
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(HOUR));
     let hanging = topology(|builder| hanging_echo(&builder.stream("in")));
-    site.write("in", (0..50).map(|n| ("ann", n, t + n)));
-    let old = site.start(site.app(), hanging).await;
-    site.until("the input is committed", || {
-        site.cluster.committed_offsets("shop").iter().any(|o| o.offset == 50)
+    env.write("in", (0..50).map(|n| ("ann", n, t + n)));
+    let old = env.start(env.app(), hanging).await;
+    env.until("the input is committed", || {
+        env.cluster.committed_offsets("shop").iter().any(|o| o.offset == 50)
     })
     .await;
-    site.close(old).await.unwrap();
+    env.close(old).await.unwrap();
     let direct = topology(|builder| builder.stream::<String, i64>("in").to("out"));
-    if is_rejected(site.run(direct).await) {
+    if is_rejected(env.run(direct).await) {
         return;
     }
-    assert_eq!(site.read("out").len(), 50);
+    assert_eq!(env.read("out").len(), 50);
 }
 
 /// An operator that is added again must start empty, like any new store, unless the deployment is rejected.
 #[tokio::test]
 async fn a_rollback_does_not_fire_the_timers_of_an_earlier_deployment() {
-    let (site, t) = (Site::new(&["in", "out", "copy"], 1), ago(3 * DAY));
+    let (env, t) = (TestEnv::new(&["in", "out", "copy"], 1), ago(3 * DAY));
     let version = |has_timers: bool| {
         topology(|builder| {
             let payments = builder.stream::<String, i64>("in");
@@ -289,15 +288,15 @@ async fn a_rollback_does_not_fire_the_timers_of_an_earlier_deployment() {
             }
         })
     };
-    site.write("in", [("ann", 70, t)]);
-    site.run(version(true)).await.unwrap();
-    site.write("in", [("ann", 0, t + MINUTE), ("bob", 0, t + DAY)]);
-    if is_rejected(site.run(version(false)).await) {
+    env.write("in", [("ann", 70, t)]);
+    env.run(version(true)).await.unwrap();
+    env.write("in", [("ann", 0, t + MINUTE), ("bob", 0, t + DAY)]);
+    if is_rejected(env.run(version(false)).await) {
         return;
     }
-    site.write("in", [("bob", 0, t + 2 * DAY)]);
-    if is_rejected(site.run(version(true)).await) {
+    env.write("in", [("bob", 0, t + 2 * DAY)]);
+    if is_rejected(env.run(version(true)).await) {
         return;
     }
-    assert_eq!(site.values("out", "ann"), [0; 0], "payments reported as unconfirmed");
+    assert_eq!(env.values("out", "ann"), [0; 0], "payments reported as unconfirmed");
 }

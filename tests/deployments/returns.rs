@@ -16,9 +16,9 @@ fn write(table: &KTable<String, i64>) {
 /// while the operator is absent. If the last deployment is rejected, deletes the topics that the error names and
 /// retries. Returns the last result of each key.
 async fn add_again(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_input: bool) -> Vec<i64> {
-    let (site, t) = (Site::new(&["in", "other", "out"], 4), ago(HOUR));
+    let (env, t) = (TestEnv::new(&["in", "other", "out"], 4), ago(HOUR));
     let run = async |add: Add| {
-        let app = site.app().group_protocol(protocol);
+        let app = env.app().group_protocol(protocol);
         let version = topology(|builder| {
             if is_ordered {
                 builder.event_time(EventTime::ordered());
@@ -26,14 +26,14 @@ async fn add_again(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_i
             let items = builder.table_with("in", "items");
             add(builder, &items);
         });
-        site.run_as(app.processing_guarantee(ProcessingGuarantee::ExactlyOnce), version)
+        env.run_as(app.processing_guarantee(ProcessingGuarantee::ExactlyOnce), version)
             .await
     };
-    site.write("other", [("food/jam", 1_000, t), ("food/tea", 2_000, t)]);
-    site.write("in", [("food/jam", 1, t), ("food/tea", 10, t)]);
+    env.write("other", [("food/jam", 1_000, t), ("food/tea", 2_000, t)]);
+    env.write("in", [("food/jam", 1, t), ("food/tea", 10, t)]);
     run(add).await.unwrap();
     if misses_input {
-        site.write(
+        env.write(
             "in",
             [("food/jam", 2, t + 1), ("food/tea", 20, t + 1), ("food/nut", 0, t + 1)],
         );
@@ -42,14 +42,14 @@ async fn add_again(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_i
     if let Err(error) = run(add).await {
         assert!(error.to_string().contains("was removed earlier"), "{error}");
         let is_named = |topic: &&String| error.to_string().contains(&format!("deleting the topic {topic}"));
-        site.cluster
+        env.cluster
             .topics()
             .iter()
             .filter(is_named)
-            .for_each(|topic| site.delete(topic));
+            .for_each(|topic| env.delete(topic));
         run(add).await.unwrap();
     }
-    BTreeMap::from_iter(site.read("out")).into_values().collect()
+    BTreeMap::from_iter(env.read("out")).into_values().collect()
 }
 
 async fn check(add: Add, unchanged: &[i64], doubled: &[i64]) {
@@ -95,7 +95,7 @@ async fn a_foreign_key_join_has_the_current_rows() {
 #[tokio::test]
 async fn join_has_the_current_rows_if_the_first_input_is_added_again() {
     for protocol in PROTOCOLS {
-        let (site, t) = (Site::new(&["a", "in", "out"], 2), ago(HOUR));
+        let (env, t) = (TestEnv::new(&["a", "in", "out"], 2), ago(HOUR));
         let version = |joins: bool| {
             topology(|builder| {
                 let prices = joins.then(|| builder.table_with::<String, i64>("a", "prices"));
@@ -103,19 +103,19 @@ async fn join_has_the_current_rows_if_the_first_input_is_added_again() {
                 prices.inspect(|prices| write(&prices.join(&items, |a, b| a + b)));
             })
         };
-        site.write("a", [("jam", 1_000, t)]);
+        env.write("a", [("jam", 1_000, t)]);
         for (n, joins) in [(1, true), (2, false)] {
-            site.write("in", [("jam", n, t + n)]);
-            site.run_in(protocol, version(joins)).await;
+            env.write("in", [("jam", n, t + n)]);
+            env.run_in(protocol, version(joins)).await;
         }
-        site.run_in(protocol, version(true)).await;
-        assert_eq!(site.values("out", "jam").last(), Some(&1_002));
+        env.run_in(protocol, version(true)).await;
+        assert_eq!(env.values("out", "jam").last(), Some(&1_002));
     }
 }
 
 #[tokio::test]
 async fn discarded_rolling_features_are_incomplete() {
-    let (site, t) = (Site::new(&["in", "out", "copy"], 2), ago(HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out", "copy"], 2), ago(HOUR));
     let version = |has_features: bool| {
         topology(|builder| {
             let input = builder.stream::<String, i64>("in");
@@ -126,11 +126,11 @@ async fn discarded_rolling_features_are_incomplete() {
         })
     };
     for n in 0..3 {
-        site.write("in", [("ann", 1, t + n)]);
-        site.run(version(n != 1)).await.unwrap();
+        env.write("in", [("ann", 1, t + n)]);
+        env.run(version(n != 1)).await.unwrap();
         if n == 1 {
-            site.delete("shop-recent-changelog");
+            env.delete("shop-recent-changelog");
         }
     }
-    assert_eq!(site.values("out", "all"), [1, -1]);
+    assert_eq!(env.values("out", "all"), [1, -1]);
 }

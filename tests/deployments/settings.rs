@@ -112,11 +112,11 @@ const CONFLICTS: [(Define, Define, &str); 12] = [
 async fn settings_that_would_misread_the_rows_are_rejected_and_the_previous_version_still_starts() {
     for protocol in PROTOCOLS {
         for (old, new, message) in CONFLICTS {
-            let site = Site::new(&["in", "out"], 1);
-            site.write("in", [("ann", 1, ago(HOUR))]);
-            site.run_in(protocol, topology_of(old)).await;
-            site.rejects(protocol, topology_of(new), &[message, "Remedy"]).await;
-            site.run_in(protocol, topology_of(old)).await;
+            let env = TestEnv::new(&["in", "out"], 1);
+            env.write("in", [("ann", 1, ago(HOUR))]);
+            env.run_in(protocol, topology_of(old)).await;
+            env.rejects(protocol, topology_of(new), &[message, "Remedy"]).await;
+            env.run_in(protocol, topology_of(old)).await;
         }
     }
 }
@@ -124,45 +124,45 @@ async fn settings_that_would_misread_the_rows_are_rejected_and_the_previous_vers
 #[tokio::test]
 async fn another_window_size_starts_empty_under_a_new_name() {
     for protocol in PROTOCOLS {
-        let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
-        site.write("in", (0..8).map(|n| ("ann", 1, t + n * MINUTE)));
-        site.run_in(protocol, windowed("clicks", 1, t)).await;
-        site.write("in", [("ann", 1, t + 9 * MINUTE), ("ann", 1, t + 9 * MINUTE)]);
+        let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
+        env.write("in", (0..8).map(|n| ("ann", 1, t + n * MINUTE)));
+        env.run_in(protocol, windowed("clicks", 1, t)).await;
+        env.write("in", [("ann", 1, t + 9 * MINUTE), ("ann", 1, t + 9 * MINUTE)]);
         let parts = [
             "window size of the windowed aggregation clicks was 60000 ms and is 600000 ms",
             "give the store a new name and delete the topic shop-clicks-changelog",
         ];
-        site.rejects(protocol, windowed("clicks", 10, t), &parts).await;
-        site.delete("shop-clicks-changelog");
-        site.run_in(protocol, windowed("clicks-10", 10, t)).await;
-        assert_eq!(site.values("out", "ann@0").last(), Some(&2));
+        env.rejects(protocol, windowed("clicks", 10, t), &parts).await;
+        env.delete("shop-clicks-changelog");
+        env.run_in(protocol, windowed("clicks-10", 10, t)).await;
+        assert_eq!(env.values("out", "ann@0").last(), Some(&2));
     }
 }
 
 #[tokio::test]
 async fn topology_changes_always_accepts_a_rejected_change_permanently() {
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
-    site.write("in", [("ann", 1, t)]);
-    site.run(windowed("clicks", 1, t)).await.unwrap();
-    let accepting = site.app().topology_changes(TopologyChanges::Always);
-    site.run_as(accepting, windowed("clicks", 10, t)).await.unwrap();
-    site.write("in", [("ann", 1, t + 9 * MINUTE)]);
-    site.run(windowed("clicks", 10, t)).await.unwrap();
-    assert_eq!(site.values("out", "ann@0"), [1, 2]);
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
+    env.write("in", [("ann", 1, t)]);
+    env.run(windowed("clicks", 1, t)).await.unwrap();
+    let accepting = env.app().topology_changes(TopologyChanges::Always);
+    env.run_as(accepting, windowed("clicks", 10, t)).await.unwrap();
+    env.write("in", [("ann", 1, t + 9 * MINUTE)]);
+    env.run(windowed("clicks", 10, t)).await.unwrap();
+    assert_eq!(env.values("out", "ann@0"), [1, 2]);
 }
 
 #[tokio::test]
 async fn topology_changes_never_rejects_a_renamed_store_under_both_group_protocols() {
     for protocol in PROTOCOLS {
-        let site = Site::new(&["in", "out"], 1);
+        let env = TestEnv::new(&["in", "out"], 1);
         let app = || {
-            site.app()
+            env.app()
                 .group_protocol(protocol)
                 .topology_changes(TopologyChanges::Never)
         };
-        site.run_as(app(), windowed("clicks", 1, 0)).await.unwrap();
-        site.run_as(app(), windowed("clicks", 1, 0)).await.unwrap();
-        let error = site.run_as(app(), windowed("visits", 1, 0)).await.unwrap_err();
+        env.run_as(app(), windowed("clicks", 1, 0)).await.unwrap();
+        env.run_as(app(), windowed("clicks", 1, 0)).await.unwrap();
+        let error = env.run_as(app(), windowed("visits", 1, 0)).await.unwrap_err();
         assert!(error.message().contains("set to Never"), "{error}");
     }
 }
@@ -170,34 +170,34 @@ async fn topology_changes_never_rejects_a_renamed_store_under_both_group_protoco
 #[tokio::test]
 async fn the_windows_of_an_empty_store_may_change_unless_the_other_version_runs() {
     for protocol in PROTOCOLS {
-        let (site, second) = (Site::new(&["in", "out"], 1), tempfile::tempdir().unwrap());
+        let (env, second) = (TestEnv::new(&["in", "out"], 1), tempfile::tempdir().unwrap());
         let hopping: Define = |s| {
             let windows = TimeWindows::of(minutes(2)).advance_by(minutes(1));
             time(s, windows, EmitStrategy::OnWindowUpdate);
         };
-        let app = || site.app().group_protocol(protocol);
-        let old = site.start(app(), topology_of(tumbling)).await;
-        let error = site
+        let app = || env.app().group_protocol(protocol);
+        let old = env.start(app(), topology_of(tumbling)).await;
+        let error = env
             .run_as(app().state_dir(second.path()), topology_of(hopping))
             .await
             .unwrap_err();
         assert!(error.message().contains("the other version is running"), "{error}");
-        site.close(old).await.unwrap();
-        site.run_in(protocol, topology_of(hopping)).await;
+        env.close(old).await.unwrap();
+        env.run_in(protocol, topology_of(hopping)).await;
     }
 }
 
 #[tokio::test]
 async fn a_classic_group_extends_the_retention_of_a_changelog_but_does_not_shorten_it() {
-    let site = Site::new(&["in", "out"], 1);
+    let env = TestEnv::new(&["in", "out"], 1);
     for (declared, expected) in [(1, 2), (3, 4), (2, 4)] {
         let version = topology(|builder| {
             let clicks = builder.stream::<String, i64>("in").group_by_key();
             let store = Materialized::named("clicks").retention(days(declared));
             let _ = clicks.windowed_by(TimeWindows::of(minutes(1))).count_with(store);
         });
-        site.run_in(GroupProtocol::Classic, version).await;
-        let configs = site.cluster.topic_configs("shop-clicks-changelog").unwrap();
+        env.run_in(GroupProtocol::Classic, version).await;
+        let configs = env.cluster.topic_configs("shop-clicks-changelog").unwrap();
         let retention = ("retention.ms".to_owned(), (expected * DAY).to_string());
         assert!(configs.contains(&retention), "{configs:?}");
     }
@@ -213,26 +213,26 @@ async fn another_ttl_and_another_time_limit_keep_the_state() {
             let _ = counts.suppress(Suppressed::until_time_limit(hours(n), BufferConfig::unbounded()).named("calm"));
         })
     };
-    let site = Site::new(&["in", "out"], 1);
+    let env = TestEnv::new(&["in", "out"], 1);
     for n in [1, 2] {
-        site.write("in", [("ann", 1, ago(HOUR))]);
-        site.run(version(n)).await.unwrap();
+        env.write("in", [("ann", 1, ago(HOUR))]);
+        env.run(version(n)).await.unwrap();
     }
-    assert_eq!(site.values("out", "ann"), [1, 2]);
+    assert_eq!(env.values("out", "ann"), [1, 2]);
 }
 
 /// Windows grow from one minute to ten under the same store name. The change must be rejected or give correct results.
 #[tokio::test]
 async fn changed_window_size_is_rejected_or_gives_correct_results() {
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
 
-    site.write("in", (0..8).map(|n| ("ann", 1, t + n * MINUTE)));
-    site.run(windowed("clicks", 1, t)).await.unwrap();
-    site.write("in", [("ann", 1, t + 9 * MINUTE)]);
-    if is_rejected(site.run(windowed("clicks", 10, t)).await) {
+    env.write("in", (0..8).map(|n| ("ann", 1, t + n * MINUTE)));
+    env.run(windowed("clicks", 1, t)).await.unwrap();
+    env.write("in", [("ann", 1, t + 9 * MINUTE)]);
+    if is_rejected(env.run(windowed("clicks", 10, t)).await) {
         return;
     }
-    assert_eq!(site.values("out", "ann@0").last(), Some(&9));
+    assert_eq!(env.values("out", "ann@0").last(), Some(&9));
 }
 
 /// A roll-up: final counts per minute go through a repartition topic and are added up into final sums per ten minutes.
@@ -260,49 +260,42 @@ async fn a_shorter_grace_period_before_a_roll_up_needs_finish() {
     let t = ago(6 * HOUR);
     let version = |grace| roll_up(t, grace);
     for protocol in PROTOCOLS {
-        let site = Site::new(&["in", "out"], 2);
-        site.write("in", (0..30).map(|n| (format!("user {n}"), 1, t + n * MINUTE)));
-        site.run_in(protocol, version(hours(1))).await;
+        let env = TestEnv::new(&["in", "out"], 2);
+        env.write("in", (0..30).map(|n| (format!("user {n}"), 1, t + n * MINUTE)));
+        env.run_in(protocol, version(hours(1))).await;
         let parts = ["grace period", "minutes", "would be late", "KafkaStreams::finish"];
-        site.rejects(protocol, version(minutes(1)), &parts).await;
-        site.finish(site.app().group_protocol(protocol), version(hours(1)))
-            .await;
-        site.run_in(protocol, version(minutes(1))).await;
-        assert_eq!(
-            Vec::from_iter(site.read("out").into_iter().map(|(_, sum)| sum)),
-            [10; 3]
-        );
+        env.rejects(protocol, version(minutes(1)), &parts).await;
+        env.finish(env.app().group_protocol(protocol), version(hours(1))).await;
+        env.run_in(protocol, version(minutes(1))).await;
+        assert_eq!(Vec::from_iter(env.read("out").into_iter().map(|(_, sum)| sum)), [10; 3]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_longer_grace_period_before_a_roll_up_needs_a_full_stop() {
-    let (t, site, classic) = (ago(6 * HOUR), Site::new(&["in", "out"], 2), GroupProtocol::Classic);
+    let (t, env, classic) = (ago(6 * HOUR), TestEnv::new(&["in", "out"], 2), GroupProtocol::Classic);
     let click = |n: i64| (format!("user {n}"), 1, t + n * MINUTE);
-    site.write("in", (0..15).map(click));
+    env.write("in", (0..15).map(click));
     let other_host = tempfile::tempdir().unwrap();
-    let app = site.app().group_protocol(classic).state_dir(other_host.path());
-    let app = site.start(app, roll_up(t, minutes(1))).await;
-    app.until_caught_up(site.left()).await.unwrap();
-    let next = site.app().group_protocol(classic);
+    let app = env.app().group_protocol(classic).state_dir(other_host.path());
+    let app = env.start(app, roll_up(t, minutes(1))).await;
+    app.until_caught_up(env.left()).await.unwrap();
+    let next = env.app().group_protocol(classic);
     let error = next
-        .start_on(site.cluster.clone(), roll_up(t, hours(1)))
+        .start_on(env.cluster.clone(), roll_up(t, hours(1)))
         .await
         .err()
         .unwrap();
     assert!(error.to_string().contains("stop all its instances"), "{error}");
-    site.close(app).await.unwrap();
-    site.write("in", (15..30).chain([200]).map(click));
-    site.run_in(classic, roll_up(t, hours(1))).await;
-    assert_eq!(
-        Vec::from_iter(site.read("out").into_iter().map(|(_, sum)| sum)),
-        [10; 3]
-    );
+    env.close(app).await.unwrap();
+    env.write("in", (15..30).chain([200]).map(click));
+    env.run_in(classic, roll_up(t, hours(1))).await;
+    assert_eq!(Vec::from_iter(env.read("out").into_iter().map(|(_, sum)| sum)), [10; 3]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
-    let (t, site, classic) = (ago(6 * HOUR), Site::new(&["in", "out"], 2), GroupProtocol::Classic);
+    let (t, env, classic) = (ago(6 * HOUR), TestEnv::new(&["in", "out"], 2), GroupProtocol::Classic);
     let version = |suppresses: bool| {
         topology(|builder| {
             builder.event_time(EventTime::ordered().max_delay(millis(100)));
@@ -319,35 +312,35 @@ async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
             publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("minutes"), t);
         })
     };
-    site.write("in", [("ann", 1, t)]);
+    env.write("in", [("ann", 1, t)]);
     let other_host = tempfile::tempdir().unwrap();
-    let app = site.app().group_protocol(classic).state_dir(other_host.path());
-    let app = site.start(app, version(false)).await;
-    app.until_caught_up(site.left()).await.unwrap();
-    let next = site.app().group_protocol(classic);
-    let error = next.start_on(site.cluster.clone(), version(true)).await.err().unwrap();
+    let app = env.app().group_protocol(classic).state_dir(other_host.path());
+    let app = env.start(app, version(false)).await;
+    app.until_caught_up(env.left()).await.unwrap();
+    let next = env.app().group_protocol(classic);
+    let error = next.start_on(env.cluster.clone(), version(true)).await.err().unwrap();
     assert!(
         error.to_string().contains("minutes was 0 ms and is 300000 ms"),
         "{error}"
     );
-    site.close(app).await.unwrap();
-    site.write("in", [("ben", 1, t + 1), ("cat", 1, t + HOUR)]);
-    site.run_in(classic, version(true)).await;
-    assert_eq!(site.values("out", "all@0"), [2]);
+    env.close(app).await.unwrap();
+    env.write("in", [("ben", 1, t + 1), ("cat", 1, t + HOUR)]);
+    env.run_in(classic, version(true)).await;
+    assert_eq!(env.values("out", "all@0"), [2]);
 }
 
 /// No window is open, but the running old version can still write results to the repartition topic. Those results are
 /// ordered by the time of their emission, which is later under the old, longer grace period.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_grace_period_before_a_roll_up_needs_a_full_stop_too() {
-    let (t, site) = (ago(6 * HOUR), Site::new(&["in", "out"], 2));
-    let classic = || site.app().group_protocol(GroupProtocol::Classic);
+    let (t, env) = (ago(6 * HOUR), TestEnv::new(&["in", "out"], 2));
+    let classic = || env.app().group_protocol(GroupProtocol::Classic);
     let other_host = tempfile::tempdir().unwrap();
     let app = classic().state_dir(other_host.path());
-    let app = site.start(app, roll_up(t, hours(1))).await;
-    app.until_running(site.left()).await.unwrap();
-    let next = classic().start_on(site.cluster.clone(), roll_up(t, minutes(1))).await;
+    let app = env.start(app, roll_up(t, hours(1))).await;
+    app.until_running(env.left()).await.unwrap();
+    let next = classic().start_on(env.cluster.clone(), roll_up(t, minutes(1))).await;
     assert!(next.is_err_and(|error| error.to_string().contains("stop all its instances")));
-    site.close(app).await.unwrap();
-    site.run_as(classic(), roll_up(t, minutes(1))).await.unwrap();
+    env.close(app).await.unwrap();
+    env.run_as(classic(), roll_up(t, minutes(1))).await.unwrap();
 }

@@ -21,10 +21,10 @@ fn category(item: &str) -> String {
 }
 
 /// Returns an environment whose topic `in` has the sales of three items in two categories, and their timestamp.
-fn shop() -> (Site, i64) {
-    let (site, t) = (Site::new(&["in", "other", "out", "copy", "ranked"], 2), ago(HOUR));
-    site.write("in", [("food/tea", 900, t), ("food/jam", 80, t), ("toys/car", 7, t)]);
-    (site, t)
+fn shop() -> (TestEnv, i64) {
+    let (env, t) = (TestEnv::new(&["in", "other", "out", "copy", "ranked"], 2), ago(HOUR));
+    env.write("in", [("food/tea", 900, t), ("food/jam", 80, t), ("toys/car", 7, t)]);
+    (env, t)
 }
 
 /// Defines the table `sold`, which all versions share, and writes its updates to the topic `copy`.
@@ -44,37 +44,37 @@ fn totals(table: &Table, name: &str) -> Table {
 }
 
 #[track_caller]
-fn assert_table(site: &Site, expected: &[(&str, i64)]) {
-    let rows = BTreeMap::from_iter(site.read("out"));
+fn assert_table(env: &TestEnv, expected: &[(&str, i64)]) {
+    let rows = BTreeMap::from_iter(env.read("out"));
     let rows: Vec<_> = rows.iter().map(|(key, value)| (key.as_str(), *value)).collect();
     assert_eq!(rows, expected);
 }
 
 #[track_caller]
-fn assert_rejected(site: &Site, result: millstream::Result<()>, parts: &[&str]) {
+fn assert_rejected(env: &TestEnv, result: millstream::Result<()>, parts: &[&str]) {
     let error = result.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged, "{error}");
     assert!(parts.iter().all(|part| error.to_string().contains(part)), "{error}");
     assert!(error.context().task.is_none(), "tasks have run before: {error}");
-    assert_eq!(site.read("out"), []);
+    assert_eq!(env.read("out"), []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ranking_that_is_added_to_a_table_has_its_existing_rows() {
     for mode in Mode::all() {
-        let (site, t) = shop();
-        mode.run(&site, |builder| drop(sold(builder))).await;
-        site.write("in", [("food/salt", 1, t + 1)]);
-        mode.run(&site, |builder| ranking(&sold(builder), 10)).await;
-        assert_table(&site, &[("food", 3), ("toys", 1)]);
-        assert_eq!(site.read("copy").len(), 4, "{mode:?}");
+        let (env, t) = shop();
+        mode.run(&env, |builder| drop(sold(builder))).await;
+        env.write("in", [("food/salt", 1, t + 1)]);
+        mode.run(&env, |builder| ranking(&sold(builder), 10)).await;
+        assert_table(&env, &[("food", 3), ("toys", 1)]);
+        assert_eq!(env.read("copy").len(), 4, "{mode:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_added_aggregation_gets_the_rows_once() {
     for is_ordered in [false, true] {
-        let ((site, t), mode) = (shop(), Mode { is_ordered, ..EOS });
+        let ((env, t), mode) = (shop(), Mode { is_ordered, ..EOS });
         let version = |builder: &StreamsBuilder, has_counts: bool| {
             let large = sold(builder).filter(|_, sold| *sold > 10);
             write(&totals(&large, "totals"), "out");
@@ -83,37 +83,37 @@ async fn each_added_aggregation_gets_the_rows_once() {
                 write(&groups.count_with("items"), "out");
             }
         };
-        mode.run(&site, |builder| drop(sold(builder))).await;
-        site.write("in", [("food/tea", 500, t + 1)]);
-        mode.run(&site, |builder| version(builder, false)).await;
-        assert_table(&site, &[("food", 580)]);
-        mode.run(&site, |builder| version(builder, true)).await;
-        mode.run(&site, |builder| version(builder, true)).await;
-        assert_table(&site, &[("food", 580), ("food items", 2)]);
-        assert_eq!(site.read("copy").len(), 4);
+        mode.run(&env, |builder| drop(sold(builder))).await;
+        env.write("in", [("food/tea", 500, t + 1)]);
+        mode.run(&env, |builder| version(builder, false)).await;
+        assert_table(&env, &[("food", 580)]);
+        mode.run(&env, |builder| version(builder, true)).await;
+        mode.run(&env, |builder| version(builder, true)).await;
+        assert_table(&env, &[("food", 580), ("food items", 2)]);
+        assert_eq!(env.read("copy").len(), 4);
     }
 }
 
 #[tokio::test]
 async fn a_renamed_repartition_topic_is_not_filled_again() {
-    let (site, _) = shop();
+    let (env, _) = shop();
     for name in ["before", "after"] {
         let version = |builder: &StreamsBuilder| {
             let groups = sold(builder).group_by_with(|item, sold| (category(item), *sold), Grouped::named(name));
             write(&groups.count_with("items"), "out");
         };
-        EOS.run(&site, version).await;
+        EOS.run(&env, version).await;
     }
-    assert_table(&site, &[("food", 2), ("toys", 1)]);
+    assert_table(&env, &[("food", 2), ("toys", 1)]);
 }
 
 /// The first attempt fails at the 71st row. The second attempt has no local state, but must resume.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_back_fill_resumes_after_a_failure() {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
-    let (site, empty) = (Site::new(&["in", "out", "copy"], 1), tempdir().unwrap());
-    site.write("in", (0..100).map(|n| (format!("food/{n}"), 1, ago(HOUR))));
-    EOS.run(&site, |builder| drop(sold(builder))).await;
+    let (env, empty) = (TestEnv::new(&["in", "out", "copy"], 1), tempdir().unwrap());
+    env.write("in", (0..100).map(|n| (format!("food/{n}"), 1, ago(HOUR))));
+    EOS.run(&env, |builder| drop(sold(builder))).await;
     let version = |builder: &StreamsBuilder| {
         let slow = sold(builder).map_values(|sold| {
             std::thread::sleep(millis(15));
@@ -122,11 +122,11 @@ async fn a_back_fill_resumes_after_a_failure() {
         });
         write(&totals(&slow, "totals"), "out");
     };
-    EOS.try_run(&site, version).await.unwrap_err();
-    site.run_as(site.app().state_dir(empty.path()), topology(version))
+    EOS.try_run(&env, version).await.unwrap_err();
+    env.run_as(env.app().state_dir(empty.path()), topology(version))
         .await
         .unwrap();
-    assert_table(&site, &[("food", 100)]);
+    assert_table(&env, &[("food", 100)]);
     assert!(CALLS.load(SeqCst) < 171, "it started again from the first row");
 }
 
@@ -137,9 +137,9 @@ fn both_tables(builder: &StreamsBuilder) -> (Table, Table) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_added_join_emits_each_result_once() {
     for mode in Mode::all() {
-        let (site, t) = shop();
-        site.write("other", [("food/tea", 100, t), ("food/oil", 2, t)]);
-        mode.run(&site, |builder| drop(both_tables(builder))).await;
+        let (env, t) = shop();
+        env.write("other", [("food/tea", 100, t), ("food/oil", 2, t)]);
+        mode.run(&env, |builder| drop(both_tables(builder))).await;
         let version = |builder: &StreamsBuilder| {
             let (sold, returned) = both_tables(builder);
             let net = sold.outer_join(&returned, |sold, returned| sold.unwrap_or(&0) - returned.unwrap_or(&0));
@@ -147,23 +147,23 @@ async fn an_added_join_emits_each_result_once() {
             let lists = net.top_n("best", 10, |_, _| "all".to_owned(), |net| *net);
             write(&lists.map_values(|list| list.len() as i64), "ranked");
         };
-        mode.run(&site, version).await;
-        mode.run(&site, version).await;
+        mode.run(&env, version).await;
+        mode.run(&env, version).await;
         assert_table(
-            &site,
+            &env,
             &[("food/jam", 80), ("food/oil", -2), ("food/tea", 800), ("toys/car", 7)],
         );
-        assert_eq!(site.values("ranked", "all").last(), Some(&4), "{mode:?}");
-        assert_eq!((site.read("out").len(), site.read("copy").len()), (4, 3), "{mode:?}");
+        assert_eq!(env.values("ranked", "all").last(), Some(&4), "{mode:?}");
+        assert_eq!((env.read("out").len(), env.read("copy").len()), (4, 3), "{mode:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_aggregation_of_an_added_join_counts_each_row_once() {
     for is_stored in [false, true] {
-        let (site, t) = shop();
-        site.write("other", [("food/tea", 100, t), ("food/oil", 2, t)]);
-        EOS.run(&site, |builder| drop(both_tables(builder))).await;
+        let (env, t) = shop();
+        env.write("other", [("food/tea", 100, t), ("food/oil", 2, t)]);
+        EOS.run(&env, |builder| drop(both_tables(builder))).await;
         let version = |builder: &StreamsBuilder| {
             let (sold, returned) = both_tables(builder);
             let joiner = |sold: Option<&i64>, returned: Option<&i64>| sold.unwrap_or(&0) - returned.unwrap_or(&0);
@@ -173,16 +173,16 @@ async fn an_aggregation_of_an_added_join_counts_each_row_once() {
             };
             write(&totals(&net, "totals"), "out");
         };
-        EOS.run(&site, version).await;
-        assert_table(&site, &[("food", 878), ("toys", 7)]);
+        EOS.run(&env, version).await;
+        assert_table(&env, &[("food", 878), ("toys", 7)]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_added_foreign_key_join_and_its_aggregation_have_the_existing_rows() {
-    let (site, t) = shop();
-    site.write("other", [("food", 2, t), ("toys", 3, t)]);
-    EOS.run(&site, |builder| drop(both_tables(builder))).await;
+    let (env, t) = shop();
+    env.write("other", [("food", 2, t), ("toys", 3, t)]);
+    EOS.run(&env, |builder| drop(both_tables(builder))).await;
     let version = |builder: &StreamsBuilder| {
         let (sold, prices) = both_tables(builder);
         let foreign_key = |item: &String, _: &i64| category(item);
@@ -191,14 +191,14 @@ async fn an_added_foreign_key_join_and_its_aggregation_have_the_existing_rows() 
             sold.join_on_with::<String, _, _, _>(&prices, foreign_key, |sold, price| sold * price, joined, "revenue");
         write(&totals(&revenue, "totals"), "out");
     };
-    EOS.run(&site, version).await;
-    assert_table(&site, &[("food", 1_960), ("toys", 21)]);
+    EOS.run(&env, version).await;
+    assert_table(&env, &[("food", 1_960), ("toys", 21)]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn back_fill_sends_the_rows_of_every_kind_of_stored_table() {
     for kind in ["versioned", "aggregate", "cogroup", "windows", "sessions"] {
-        let (site, _) = shop();
+        let (env, _) = shop();
         let version = |builder: &StreamsBuilder, is_counted: bool| {
             let grouped = || builder.stream::<String, i64>("in").group_by_key();
             macro_rules! count {
@@ -229,47 +229,47 @@ async fn back_fill_sends_the_rows_of_every_kind_of_stored_table() {
                 _ => count!(grouped().windowed_by(SessionWindows::of(minutes(1))).count_with("sold")),
             }
         };
-        EOS.run(&site, |builder| version(builder, false)).await;
-        EOS.run(&site, |builder| version(builder, true)).await;
-        assert_eq!(site.values("out", "rows").last(), Some(&3), "{kind}");
+        EOS.run(&env, |builder| version(builder, false)).await;
+        EOS.run(&env, |builder| version(builder, true)).await;
+        assert_eq!(env.values("out", "rows").last(), Some(&3), "{kind}");
     }
 }
 
 #[tokio::test]
 async fn a_filter_that_gains_a_store_is_filled_without_repeating_its_output() {
-    let (site, _) = shop();
-    EOS.run(&site, |builder| write(&sold(builder).filter(|_, _| true), "copy"))
+    let (env, _) = shop();
+    EOS.run(&env, |builder| write(&sold(builder).filter(|_, _| true), "copy"))
         .await;
     let version = |builder: &StreamsBuilder| {
         let large = sold(builder).filter_with(|_, _| true, "large");
         write(&large, "copy");
         write(&totals(&large, "totals"), "out");
     };
-    EOS.run(&site, version).await;
-    assert_table(&site, &[("food", 980), ("toys", 7)]);
-    assert_eq!(site.read("copy").len(), 6);
+    EOS.run(&env, version).await;
+    assert_table(&env, &[("food", 980), ("toys", 7)]);
+    assert_eq!(env.read("copy").len(), 6);
 }
 
 #[tokio::test]
 async fn an_aggregation_is_added_with_exactly_once_and_continues_with_at_least_once() {
-    let (site, t) = shop();
+    let (env, t) = shop();
     let mode = Mode {
         guarantee: ProcessingGuarantee::AtLeastOnce,
         ..EOS
     };
     let version = |builder: &StreamsBuilder| write(&totals(&sold(builder), "totals"), "out");
-    mode.run(&site, |builder| drop(sold(builder))).await;
-    assert_rejected(&site, mode.try_run(&site, version).await, &["totals", "ExactlyOnce"]);
-    EOS.run(&site, version).await;
-    site.write("in", [("toys/car", 9, t + 1)]);
-    mode.run(&site, version).await;
-    assert_table(&site, &[("food", 980), ("toys", 9)]);
+    mode.run(&env, |builder| drop(sold(builder))).await;
+    assert_rejected(&env, mode.try_run(&env, version).await, &["totals", "ExactlyOnce"]);
+    EOS.run(&env, version).await;
+    env.write("in", [("toys/car", 9, t + 1)]);
+    mode.run(&env, version).await;
+    assert_table(&env, &[("food", 980), ("toys", 9)]);
 }
 
 #[tokio::test]
 async fn a_table_without_a_store_is_rejected_unless_the_loss_is_accepted() {
     for operator in ["best", "totals", "KSTREAM-JOIN"] {
-        let (site, t) = shop();
+        let (env, t) = shop();
         let version = |builder: &StreamsBuilder| {
             let sold = builder.stream::<String, i64>("in").to_table();
             match operator {
@@ -281,43 +281,43 @@ async fn a_table_without_a_store_is_rejected_unless_the_loss_is_accepted() {
                     .to("out"),
             }
         };
-        EOS.run(&site, |builder| write(&builder.stream("in").to_table(), "copy"))
+        EOS.run(&env, |builder| write(&builder.stream("in").to_table(), "copy"))
             .await;
         assert_rejected(
-            &site,
-            EOS.try_run(&site, version).await,
+            &env,
+            EOS.try_run(&env, version).await,
             &[operator, "no store", "millstream reset"],
         );
-        site.write("in", [("food/salt", 1, t + 1)]);
-        site.write("other", [("food/salt", 1, t + 2)]);
-        let app = site.app().topology_changes(TopologyChanges::Always);
-        site.run_as(app, topology(version)).await.unwrap();
-        EOS.run(&site, version).await;
-        assert_eq!(site.read("out").len(), 1, "{operator}");
+        env.write("in", [("food/salt", 1, t + 1)]);
+        env.write("other", [("food/salt", 1, t + 2)]);
+        let app = env.app().topology_changes(TopologyChanges::Always);
+        env.run_as(app, topology(version)).await.unwrap();
+        EOS.run(&env, version).await;
+        assert_eq!(env.read("out").len(), 1, "{operator}");
     }
 }
 
 #[tokio::test]
 async fn store_added_to_a_source_table_is_filled_from_its_topic() {
     let unstored = |builder: &StreamsBuilder| write(&builder.table("in"), "copy");
-    let (site, _) = shop();
-    EOS.run(&site, unstored).await;
-    let result = EOS.try_run(&site, |builder| ranking(&builder.table("in"), 10)).await;
-    assert_rejected(&site, result, &["best", "table_with"]);
-    EOS.run(&site, |builder| ranking(&sold(builder), 10)).await;
-    assert_table(&site, &[("food", 2), ("toys", 1)]);
+    let (env, _) = shop();
+    EOS.run(&env, unstored).await;
+    let result = EOS.try_run(&env, |builder| ranking(&builder.table("in"), 10)).await;
+    assert_rejected(&env, result, &["best", "table_with"]);
+    EOS.run(&env, |builder| ranking(&sold(builder), 10)).await;
+    assert_table(&env, &[("food", 2), ("toys", 1)]);
 
-    let (site, _) = shop();
-    EOS.run(&site, unstored).await;
-    EOS.run(&site, |builder| write(&totals(&builder.table("in"), "totals"), "out"))
+    let (env, _) = shop();
+    EOS.run(&env, unstored).await;
+    EOS.run(&env, |builder| write(&totals(&builder.table("in"), "totals"), "out"))
         .await;
-    assert_table(&site, &[("food", 980), ("toys", 7)]);
-    assert_eq!(site.read("copy").len(), 3);
+    assert_table(&env, &[("food", 980), ("toys", 7)]);
+    assert_eq!(env.read("copy").len(), 3);
 }
 
 #[tokio::test]
 async fn a_second_aggregation_needs_its_own_repartition_topic() {
-    let (site, _) = shop();
+    let (env, _) = shop();
     let version = |builder: &StreamsBuilder, is_shared: Option<bool>| {
         let sold = sold(builder);
         let groups = sold.group_by_with(|item, sold| (category(item), *sold), Grouped::named("groups"));
@@ -331,42 +331,40 @@ async fn a_second_aggregation_needs_its_own_repartition_topic() {
             None => {}
         }
     };
-    EOS.run(&site, |builder| version(builder, None)).await;
-    let result = EOS.try_run(&site, |builder| version(builder, Some(true))).await;
-    assert_rejected(&site, result, &["totals", "group_by"]);
-    EOS.run(&site, |builder| version(builder, Some(false))).await;
-    assert_table(&site, &[("food", 980), ("toys", 7)]);
+    EOS.run(&env, |builder| version(builder, None)).await;
+    let result = EOS.try_run(&env, |builder| version(builder, Some(true))).await;
+    assert_rejected(&env, result, &["totals", "group_by"]);
+    EOS.run(&env, |builder| version(builder, Some(false))).await;
+    assert_table(&env, &[("food", 980), ("toys", 7)]);
 }
 
 #[tokio::test]
 async fn an_operator_is_added_before_a_suppress_that_holds_updates() {
-    let (site, _) = shop();
+    let (env, _) = shop();
     let limited =
         |sold: &Table| sold.suppress(Suppressed::until_time_limit(hours(1), BufferConfig::unbounded()).named("limit"));
-    EOS.run(&site, |builder| drop(limited(&sold(builder)))).await;
-    let result = EOS
-        .try_run(&site, |builder| ranking(&limited(&sold(builder)), 10))
-        .await;
-    assert_rejected(&site, result, &["best", "before `suppress`"]);
+    EOS.run(&env, |builder| drop(limited(&sold(builder)))).await;
+    let result = EOS.try_run(&env, |builder| ranking(&limited(&sold(builder)), 10)).await;
+    assert_rejected(&env, result, &["best", "before `suppress`"]);
     let version = |builder: &StreamsBuilder| {
         let sold = sold(builder);
         drop(limited(&sold));
         ranking(&sold, 10);
     };
-    EOS.run(&site, version).await;
-    assert_table(&site, &[("food", 2), ("toys", 1)]);
+    EOS.run(&env, version).await;
+    assert_table(&env, &[("food", 2), ("toys", 1)]);
 }
 
 #[tokio::test]
 async fn an_operator_is_added_after_a_suppress_that_has_emitted_its_updates() {
-    let site = Site::new(&["in", "out", "copy", "ranked"], 1);
+    let env = TestEnv::new(&["in", "out", "copy", "ranked"], 1);
     let limited = |builder: &StreamsBuilder| {
         sold(builder).suppress(Suppressed::until_time_limit(seconds(1), BufferConfig::unbounded()).named("limit"))
     };
-    site.write("in", [("food/tea", 900, ago(HOUR))]);
+    env.write("in", [("food/tea", 900, ago(HOUR))]);
     let earlier = || topology(|builder| drop(limited(builder)));
-    site.run(earlier()).await.unwrap();
-    site.finish(site.app(), earlier()).await;
-    EOS.run(&site, |builder| ranking(&limited(builder), 10)).await;
-    assert_table(&site, &[("food", 1)]);
+    env.run(earlier()).await.unwrap();
+    env.finish(env.app(), earlier()).await;
+    EOS.run(&env, |builder| ranking(&limited(builder), 10)).await;
+    assert_table(&env, &[("food", 1)]);
 }

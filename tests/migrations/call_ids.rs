@@ -6,54 +6,54 @@ use millstream::prelude::*;
 
 use crate::site::*;
 
-fn write(site: &Site, amounts: std::ops::RangeInclusive<i64>) {
-    site.write("in", amounts.map(|amount| ("ann", amount, ago(HOUR))));
+fn write(env: &TestEnv, amounts: std::ops::RangeInclusive<i64>) {
+    env.write("in", amounts.map(|amount| ("ann", amount, ago(HOUR))));
 }
 
-fn recreate(site: &Site) {
-    site.delete("in");
-    site.cluster.create_topics(&["in"], 1).unwrap();
+fn recreate(env: &TestEnv) {
+    env.delete("in");
+    env.cluster.create_topics(&["in"], 1).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_of_a_recreated_topic_get_new_call_ids() {
     for guarantee in [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce] {
-        let (site, ledger) = (Site::new(&["in"], 1), Ledger::default());
-        let builder = || site.app().processing_guarantee(guarantee);
-        write(&site, 1..=5);
-        let app = site.start(builder(), ledger.topology()).await;
-        app.until_caught_up(site.left()).await.unwrap();
-        recreate(&site);
-        write(&site, 6..=7);
-        site.until("the last record is booked", || ledger.booked().contains(&7))
+        let (env, ledger) = (TestEnv::new(&["in"], 1), Ledger::default());
+        let builder = || env.app().processing_guarantee(guarantee);
+        write(&env, 1..=5);
+        let app = env.start(builder(), ledger.topology()).await;
+        app.until_caught_up(env.left()).await.unwrap();
+        recreate(&env);
+        write(&env, 6..=7);
+        env.until("the last record is booked", || ledger.booked().contains(&7))
             .await;
-        app.until_caught_up(site.left()).await.unwrap();
-        site.close(app).await.unwrap();
+        app.until_caught_up(env.left()).await.unwrap();
+        env.close(app).await.unwrap();
         // After a restart, the application must not reuse the call IDs of the deleted topic.
-        write(&site, 8..=9);
-        site.run_as(builder(), ledger.topology()).await.unwrap();
+        write(&env, 8..=9);
+        env.run_as(builder(), ledger.topology()).await.unwrap();
         assert_eq!(ledger.booked(), Vec::from_iter(1..=9));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_after_a_truncation_get_new_call_ids() {
-    let (site, ledger) = (Site::new(&["in"], 1), Ledger::default());
-    write(&site, 1..=5);
-    let app = site.start(site.app(), ledger.topology()).await;
-    app.until_caught_up(site.left()).await.unwrap();
-    site.cluster.truncate("in", 0, 3).unwrap();
-    write(&site, 6..=8);
-    site.until("the last record is booked", || ledger.booked().contains(&8))
+    let (env, ledger) = (TestEnv::new(&["in"], 1), Ledger::default());
+    write(&env, 1..=5);
+    let app = env.start(env.app(), ledger.topology()).await;
+    app.until_caught_up(env.left()).await.unwrap();
+    env.cluster.truncate("in", 0, 3).unwrap();
+    write(&env, 6..=8);
+    env.until("the last record is booked", || ledger.booked().contains(&8))
         .await;
-    app.until_caught_up(site.left()).await.unwrap();
+    app.until_caught_up(env.left()).await.unwrap();
     assert_eq!(ledger.booked(), Vec::from_iter(1..=8));
 }
 
 /// The topic is recreated while the application is stopped and its store still has a record whose call never completed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_held_record_keeps_its_call_id() {
-    let (site, calls) = (Site::new(&["in"], 1), Arc::new(Mutex::new(Vec::new())));
+    let (env, calls) = (TestEnv::new(&["in"], 1), Arc::new(Mutex::new(Vec::new())));
     let version = |hangs: bool| {
         let calls = calls.clone();
         let call = move |call: Call<String, i64>| {
@@ -68,14 +68,14 @@ async fn a_held_record_keeps_its_call_id() {
         let options = Async::named("book").timeout(hours(1));
         topology(|builder| builder.stream::<String, i64>("in").for_each_async(call, options))
     };
-    write(&site, 1..=1);
-    let app = site.start(site.app(), version(true)).await;
-    site.until("the record is called", || !calls.lock().unwrap().is_empty())
+    write(&env, 1..=1);
+    let app = env.start(env.app(), version(true)).await;
+    env.until("the record is called", || !calls.lock().unwrap().is_empty())
         .await;
-    site.close(app).await.unwrap();
-    recreate(&site);
-    write(&site, 2..=2);
-    site.run(version(false)).await.unwrap();
+    env.close(app).await.unwrap();
+    recreate(&env);
+    write(&env, 2..=2);
+    env.run(version(false)).await.unwrap();
     let mut calls = calls.lock().unwrap().clone();
     calls.sort();
     let first = (1, "shop/book/in/0/0/0".to_owned());

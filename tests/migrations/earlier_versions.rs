@@ -7,7 +7,7 @@ use millstream::prelude::*;
 use crate::{clicks_per_minute, site::*, support::commit_offsets};
 
 /// Replaces the metadata of all offsets with a partition time and processor values, in the format of Kafka Streams.
-fn replace_offset_metadata(site: &Site, time: i64, values: &[(&str, i64)]) {
+fn replace_offset_metadata(env: &TestEnv, time: i64, values: &[(&str, i64)]) {
     let mut bytes = [&[2][..], &time.to_be_bytes(), &(values.len() as u32).to_be_bytes()].concat();
     for (name, value) in values {
         bytes.extend(
@@ -19,12 +19,12 @@ fn replace_offset_metadata(site: &Site, time: i64, values: &[(&str, i64)]) {
             .concat(),
         );
     }
-    let mut offsets = site.cluster.committed_offsets("shop");
+    let mut offsets = env.cluster.committed_offsets("shop");
     offsets
         .iter_mut()
         .for_each(|offset| offset.metadata = STANDARD.encode(&bytes));
-    commit_offsets(&site.cluster, "shop", &offsets);
-    let committed = site.cluster.committed_offsets("shop");
+    commit_offsets(&env.cluster, "shop", &offsets);
+    let committed = env.cluster.committed_offsets("shop");
     assert!(
         committed
             .iter()
@@ -34,7 +34,7 @@ fn replace_offset_metadata(site: &Site, time: i64, values: &[(&str, i64)]) {
 
 #[tokio::test]
 async fn existing_operators_are_not_backfilled_and_a_new_ranking_is_recognized() {
-    let (site, t) = (Site::new(&["in", "out", "totals"], 1), ago(HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out", "totals"], 1), ago(HOUR));
     let version = |is_ranked: bool| {
         topology(|builder| {
             let sold = builder.table_with::<String, i64>("in", "sold");
@@ -45,31 +45,31 @@ async fn existing_operators_are_not_backfilled_and_a_new_ranking_is_recognized()
             }
         })
     };
-    site.write("in", [("food/tea", 900, t), ("food/jam", 800, t)]);
-    site.run(version(false)).await.unwrap();
+    env.write("in", [("food/tea", 900, t), ("food/jam", 800, t)]);
+    env.run(version(false)).await.unwrap();
     for is_ranked in [false, true, true] {
-        replace_offset_metadata(&site, t, &[]);
-        site.run(version(is_ranked)).await.unwrap();
+        replace_offset_metadata(&env, t, &[]);
+        env.run(version(is_ranked)).await.unwrap();
     }
-    assert_eq!(site.values("totals", "all").last(), Some(&2));
-    let lists = site.read("out");
+    assert_eq!(env.values("totals", "all").last(), Some(&2));
+    let lists = env.read("out");
     assert_eq!(lists.last(), Some(&("food".to_owned(), 2)));
-    replace_offset_metadata(&site, t, &[]);
-    site.run(version(true)).await.unwrap();
-    assert_eq!(site.read("out"), lists);
+    replace_offset_metadata(&env, t, &[]);
+    env.run(version(true)).await.unwrap();
+    assert_eq!(env.read("out"), lists);
 }
 
 #[tokio::test]
 async fn grace_period_can_change_if_the_metadata_has_only_the_emit_position() {
     for grace in [Duration::ZERO, hours(2)] {
-        let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+        let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
         let version = |grace| clicks_per_minute(grace, t);
-        site.write("in", (0..=30).map(|n| ("ann", 1, t + n * MINUTE)));
-        site.run(version(minutes(20))).await.unwrap();
-        replace_offset_metadata(&site, t + 30 * MINUTE, &[("clicks", t + 10 * MINUTE)]);
-        site.write("in", [("cem", 1, t + 9 * MINUTE), ("bob", 1, t + 5 * HOUR)]);
-        site.run(version(grace)).await.unwrap();
+        env.write("in", (0..=30).map(|n| ("ann", 1, t + n * MINUTE)));
+        env.run(version(minutes(20))).await.unwrap();
+        replace_offset_metadata(&env, t + 30 * MINUTE, &[("clicks", t + 10 * MINUTE)]);
+        env.write("in", [("cem", 1, t + 9 * MINUTE), ("bob", 1, t + 5 * HOUR)]);
+        env.run(version(grace)).await.unwrap();
         let expected: Vec<_> = (0..=30).map(|n| (format!("ann@{n}"), 1)).collect();
-        assert_eq!(site.read("out"), expected);
+        assert_eq!(env.read("out"), expected);
     }
 }

@@ -49,9 +49,9 @@ fn final_counts(builder: &StreamsBuilder, grace: Duration, origin: i64) {
 }
 
 /// Returns the results in `out` whose key contains `key`, and asserts that none was written twice.
-fn results(site: &Site, key: &str) -> BTreeMap<String, i64> {
+fn results(env: &TestEnv, key: &str) -> BTreeMap<String, i64> {
     let mut results = BTreeMap::new();
-    for (name, count) in site.read("out").into_iter().filter(|(name, _)| name.contains(key)) {
+    for (name, count) in env.read("out").into_iter().filter(|(name, _)| name.contains(key)) {
         assert_eq!(results.insert(name.clone(), count), None, "{name} twice");
     }
     results
@@ -69,12 +69,12 @@ async fn a_shorter_grace_period_loses_no_final_result() {
     for (mode, (long, short)) in Mode::all().flat_map(|mode| changes.map(|change| (mode, change))) {
         let (t, mut outputs) = (ago(6 * HOUR), Vec::new());
         for second_grace in [long, short] {
-            let site = Site::new(&["in", "out"], 1);
-            site.write("in", (0..40).map(|n| ("ann", 1, t + n * 45 * SECOND)));
-            mode.run(&site, |builder| final_counts(builder, long, t)).await;
-            site.write("in", [("bob", 1, t + 3 * HOUR)]);
-            mode.run(&site, |builder| final_counts(builder, second_grace, t)).await;
-            outputs.push(results(&site, "ann"));
+            let env = TestEnv::new(&["in", "out"], 1);
+            env.write("in", (0..40).map(|n| ("ann", 1, t + n * 45 * SECOND)));
+            mode.run(&env, |builder| final_counts(builder, long, t)).await;
+            env.write("in", [("bob", 1, t + 3 * HOUR)]);
+            mode.run(&env, |builder| final_counts(builder, second_grace, t)).await;
+            outputs.push(results(&env, "ann"));
         }
         assert_eq!(stores(&outputs[0]), 8);
         assert_eq!(outputs[1], outputs[0], "{mode:?} {short:?}");
@@ -86,7 +86,7 @@ async fn a_shorter_grace_period_loses_no_final_result() {
 #[tokio::test]
 async fn a_shorter_grace_period_emits_what_it_closes_and_survives_a_failure() {
     static EMITTED: AtomicUsize = AtomicUsize::new(0);
-    let (site, t, empty) = (Site::new(&["in", "out"], 1), ago(6 * HOUR), tempdir().unwrap());
+    let (env, t, empty) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR), tempdir().unwrap());
     let version = |grace| {
         topology(|builder| {
             let clicks = builder.stream::<String, i64>("in").group_by_key();
@@ -99,57 +99,56 @@ async fn a_shorter_grace_period_emits_what_it_closes_and_survives_a_failure() {
             });
         })
     };
-    site.write("in", (0..30).map(|n| ("ann", 1, t + n * MINUTE)));
-    site.run(version(hours(1))).await.unwrap();
-    site.run(version(Duration::ZERO)).await.unwrap_err();
-    let app = site.app().state_dir(empty.path());
-    site.run_as(app, version(Duration::ZERO)).await.unwrap();
-    assert_eq!(results(&site, "ann").len(), 29);
+    env.write("in", (0..30).map(|n| ("ann", 1, t + n * MINUTE)));
+    env.run(version(hours(1))).await.unwrap();
+    env.run(version(Duration::ZERO)).await.unwrap_err();
+    let app = env.app().state_dir(empty.path());
+    env.run_as(app, version(Duration::ZERO)).await.unwrap();
+    assert_eq!(results(&env, "ann").len(), 29);
 }
 
 /// Half of the tasks move to the new version, and then back to the old version before that one stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn versions_with_different_grace_periods_overlap() {
-    let (site, t, second) = (Site::new(&["in", "out"], 4), ago(6 * HOUR), tempdir().unwrap());
+    let (env, t, second) = (TestEnv::new(&["in", "out"], 4), ago(6 * HOUR), tempdir().unwrap());
     let version = |grace| clicks_per_minute(grace, t);
     let users = |name: &'static str, time| (0..20).map(move |n| (format!("{name} {n}"), 1, time));
-    let app = || site.app().group_protocol(GroupProtocol::Classic);
-    site.write("in", (0..10).flat_map(|n| users("ann", t + n * MINUTE)));
-    let old = site.start(app(), version(hours(1))).await;
-    old.until_caught_up(site.left()).await.unwrap();
+    let app = || env.app().group_protocol(GroupProtocol::Classic);
+    env.write("in", (0..10).flat_map(|n| users("ann", t + n * MINUTE)));
+    let old = env.start(app(), version(hours(1))).await;
+    old.until_caught_up(env.left()).await.unwrap();
     let new = app().state_dir(second.path());
-    let new = site.start(new, version(Duration::ZERO)).await;
-    site.until("the new version has emitted", || !site.read("out").is_empty())
+    let new = env.start(new, version(Duration::ZERO)).await;
+    env.until("the new version has emitted", || !env.read("out").is_empty())
         .await;
-    site.close(new).await.unwrap();
-    site.write("in", users("ann", t));
-    old.until_caught_up(site.left()).await.unwrap();
-    site.close(old).await.unwrap();
-    site.write("in", users("bob", t + 3 * HOUR));
-    site.run_as(app(), version(Duration::ZERO)).await.unwrap();
-    assert_eq!(results(&site, "ann").len(), 200);
+    env.close(new).await.unwrap();
+    env.write("in", users("ann", t));
+    old.until_caught_up(env.left()).await.unwrap();
+    env.close(old).await.unwrap();
+    env.write("in", users("bob", t + 3 * HOUR));
+    env.run_as(app(), version(Duration::ZERO)).await.unwrap();
+    assert_eq!(results(&env, "ann").len(), 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_longer_grace_period_closed_windows_stay_closed() {
     for mode in Mode::all() {
-        let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
-        site.write(
+        let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
+        env.write(
             "in",
             [("ann", 1, t), ("ann", 1, t + SECOND), ("bob", 1, t + 10 * MINUTE)],
         );
-        mode.run(&site, |builder| final_counts(builder, Duration::ZERO, t))
-            .await;
-        let emitted = results(&site, "ann");
+        mode.run(&env, |builder| final_counts(builder, Duration::ZERO, t)).await;
+        let emitted = results(&env, "ann");
         assert_eq!(stores(&emitted), 8);
         // Windows that closed under the old grace period must stay closed, also after a second restart.
-        site.write("in", [("bob", 1, t + 40 * MINUTE), ("cem", 1, t + 20 * MINUTE)]);
-        mode.run(&site, |builder| final_counts(builder, hours(1), t)).await;
-        site.write("in", [("ann", 1, t + 2 * SECOND), ("bob", 1, t + 3 * HOUR)]);
-        mode.run(&site, |builder| final_counts(builder, hours(1), t)).await;
-        assert_eq!(results(&site, "ann"), emitted, "{mode:?}");
+        env.write("in", [("bob", 1, t + 40 * MINUTE), ("cem", 1, t + 20 * MINUTE)]);
+        mode.run(&env, |builder| final_counts(builder, hours(1), t)).await;
+        env.write("in", [("ann", 1, t + 2 * SECOND), ("bob", 1, t + 3 * HOUR)]);
+        mode.run(&env, |builder| final_counts(builder, hours(1), t)).await;
+        assert_eq!(results(&env, "ann"), emitted, "{mode:?}");
         assert_eq!(
-            stores(&results(&site, "cem")),
+            stores(&results(&env, "cem")),
             8,
             "{mode:?}: the new grace period applies"
         );
@@ -158,7 +157,7 @@ async fn after_a_longer_grace_period_closed_windows_stay_closed() {
 
 #[tokio::test]
 async fn after_a_longer_grace_period_each_record_is_counted_or_late() {
-    let (site, t) = (Site::new(&["in", "out", "late"], 1), ago(6 * HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out", "late"], 1), ago(6 * HOUR));
     let version = |grace| {
         topology(|builder| {
             let clicks = builder.stream::<String, i64>("in").group_by_key();
@@ -167,12 +166,12 @@ async fn after_a_longer_grace_period_each_record_is_counted_or_late() {
             publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), t);
         })
     };
-    site.write(
+    env.write(
         "in",
         [("ann", 1, t), ("ann", 1, t + SECOND), ("bob", 1, t + 10 * MINUTE)],
     );
-    site.run(version(Duration::ZERO)).await.unwrap();
-    site.write(
+    env.run(version(Duration::ZERO)).await.unwrap();
+    env.write(
         "in",
         [
             ("ann", 1, t + 2 * SECOND),
@@ -180,14 +179,14 @@ async fn after_a_longer_grace_period_each_record_is_counted_or_late() {
             ("bob", 1, t + 3 * HOUR),
         ],
     );
-    site.run(version(hours(1))).await.unwrap();
-    assert_eq!(site.read("out"), [("ann@0".to_owned(), 2), ("bob@10".to_owned(), 1)]);
-    assert_eq!(site.read("late"), [("ann".to_owned(), 1), ("cem".to_owned(), 1)]);
+    env.run(version(hours(1))).await.unwrap();
+    assert_eq!(env.read("out"), [("ann@0".to_owned(), 2), ("bob@10".to_owned(), 1)]);
+    assert_eq!(env.read("late"), [("ann".to_owned(), 1), ("cem".to_owned(), 1)]);
 }
 
 #[tokio::test]
 async fn a_shorter_retention_keeps_open_windows() {
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
     let version = |retention| {
         topology(|builder| {
             let clicks = builder.stream::<String, i64>("in").group_by_key();
@@ -197,10 +196,10 @@ async fn a_shorter_retention_keeps_open_windows() {
         })
     };
     for (n, retention) in (0..).zip([days(1), minutes(11), days(1)]) {
-        site.write("in", (n * 30..n * 30 + 30).map(|n| ("ann", 1, t + n * MINUTE)));
-        site.run(version(retention)).await.unwrap();
+        env.write("in", (n * 30..n * 30 + 30).map(|n| ("ann", 1, t + n * MINUTE)));
+        env.run(version(retention)).await.unwrap();
     }
-    assert_eq!(results(&site, "ann").len(), 79);
+    assert_eq!(results(&env, "ann").len(), 79);
 }
 
 /// Left-joins `in` with `right`, and writes the value of the right record to `out`, or -1 if there is no match.
@@ -214,15 +213,15 @@ fn left_join(builder: &StreamsBuilder, grace: Duration) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_join_emits_each_unmatched_record_once_and_does_not_match_it_later() {
     for mode in Mode::all() {
-        let (site, t) = (Site::new(&["in", "right", "out"], 1), ago(6 * HOUR));
-        site.write("in", (0..30).map(|n| (format!("ann {n}"), 1, t + n * MINUTE)));
-        site.write("right", [("bob", 1, t + 40 * MINUTE)]);
-        mode.run(&site, |builder| left_join(builder, hours(1))).await;
-        assert_eq!(results(&site, "ann").len(), 0);
-        mode.run(&site, |builder| left_join(builder, Duration::ZERO)).await;
-        assert_eq!(results(&site, "ann").len(), 30, "{mode:?}");
-        site.write("right", [("ann 3", 7, t + 3 * MINUTE), ("cem", 8, t + 70 * MINUTE)]);
-        mode.run(&site, |builder| left_join(builder, hours(1))).await;
-        assert_eq!(results(&site, "ann").len(), 30, "{mode:?}");
+        let (env, t) = (TestEnv::new(&["in", "right", "out"], 1), ago(6 * HOUR));
+        env.write("in", (0..30).map(|n| (format!("ann {n}"), 1, t + n * MINUTE)));
+        env.write("right", [("bob", 1, t + 40 * MINUTE)]);
+        mode.run(&env, |builder| left_join(builder, hours(1))).await;
+        assert_eq!(results(&env, "ann").len(), 0);
+        mode.run(&env, |builder| left_join(builder, Duration::ZERO)).await;
+        assert_eq!(results(&env, "ann").len(), 30, "{mode:?}");
+        env.write("right", [("ann 3", 7, t + 3 * MINUTE), ("cem", 8, t + 70 * MINUTE)]);
+        mode.run(&env, |builder| left_join(builder, hours(1))).await;
+        assert_eq!(results(&env, "ann").len(), 30, "{mode:?}");
     }
 }

@@ -13,7 +13,7 @@ mod support;
 use std::time::Duration;
 
 use millstream::prelude::*;
-use support::site::{self, Site};
+use support::site::{self, TestEnv};
 
 /// A test configuration: a processing guarantee, and whether the topology uses `EventTime::ordered()`.
 #[derive(Clone, Copy, Debug)]
@@ -39,13 +39,13 @@ impl Mode {
         })
     }
 
-    async fn try_run(self, site: &Site, define: impl FnOnce(&StreamsBuilder)) -> millstream::Result<()> {
-        let app = site.app().processing_guarantee(self.guarantee);
-        site.run_as(app, self.topology(define)).await
+    async fn try_run(self, env: &TestEnv, define: impl FnOnce(&StreamsBuilder)) -> millstream::Result<()> {
+        let app = env.app().processing_guarantee(self.guarantee);
+        env.run_as(app, self.topology(define)).await
     }
 
-    async fn run(self, site: &Site, define: impl FnOnce(&StreamsBuilder)) {
-        let result = self.try_run(site, define).await;
+    async fn run(self, env: &TestEnv, define: impl FnOnce(&StreamsBuilder)) {
+        let result = self.try_run(env, define).await;
         result.unwrap_or_else(|error| panic!("{self:?}: {error}"));
     }
 }

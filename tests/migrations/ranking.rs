@@ -14,18 +14,18 @@ async fn a_rolling_restart_with_a_larger_n_completes_every_list() {
 }
 
 async fn roll(guarantee: ProcessingGuarantee) {
-    let (site, t, second) = (Site::new(&["in", "out"], 4), ago(HOUR), tempdir().unwrap());
+    let (env, t, second) = (TestEnv::new(&["in", "out"], 4), ago(HOUR), tempdir().unwrap());
     let version = |n| topology(|builder| ranking(&builder.table_with("in", "sold"), n));
-    site.write("in", (0..200).map(|n| (format!("group {}/{n}", n / 2), n, t)));
+    env.write("in", (0..200).map(|n| (format!("group {}/{n}", n / 2), n, t)));
     let app = || {
-        site.app()
+        env.app()
             .group_protocol(GroupProtocol::Classic)
             .processing_guarantee(guarantee)
             .commit_interval(millis(100))
     };
-    let old = site.start(app(), version(1)).await;
-    old.until_caught_up(site.left()).await.unwrap();
-    let new = site.start(app().state_dir(second.path()), version(2)).await;
+    let old = env.start(app(), version(1)).await;
+    old.until_caught_up(env.left()).await.unwrap();
+    let new = env.start(app().state_dir(second.path()), version(2)).await;
     let running = || {
         new.metrics_handle()
             .report()
@@ -34,20 +34,20 @@ async fn roll(guarantee: ProcessingGuarantee) {
             .filter(|task| task.is_running)
             .count()
     };
-    site.until("the new instance has half of the tasks", || running() >= 4)
+    env.until("the new instance has half of the tasks", || running() >= 4)
         .await;
     tokio::time::sleep(seconds(1)).await;
-    new.until_caught_up(site.left()).await.unwrap();
-    site.close(old).await.unwrap();
-    site.until("the new instance has all tasks", || running() == 8).await;
+    new.until_caught_up(env.left()).await.unwrap();
+    env.close(old).await.unwrap();
+    env.until("the new instance has all tasks", || running() == 8).await;
     let short = || {
-        BTreeMap::from_iter(site.read("out"))
+        BTreeMap::from_iter(env.read("out"))
             .into_values()
             .filter(|length| *length != 2)
             .count()
     };
     for _ in 0..30 {
-        new.until_caught_up(site.left()).await.unwrap();
+        new.until_caught_up(env.left()).await.unwrap();
         if short() == 0 {
             return;
         }
@@ -58,28 +58,28 @@ async fn roll(guarantee: ProcessingGuarantee) {
 
 #[tokio::test]
 async fn a_restart_with_the_same_n_emits_nothing() {
-    let site = Site::new(&["in", "out"], 2);
+    let env = TestEnv::new(&["in", "out"], 2);
     let version = || topology(|builder| ranking(&builder.table_with("in", "sold"), 2));
-    site.write("in", (0..20).map(|n| (format!("group {}/{n}", n / 4), n, ago(HOUR))));
-    site.run(version()).await.unwrap();
-    let before = site.read("out");
-    site.run(version()).await.unwrap();
-    assert_eq!(site.read("out"), before);
+    env.write("in", (0..20).map(|n| (format!("group {}/{n}", n / 4), n, ago(HOUR))));
+    env.run(version()).await.unwrap();
+    let before = env.read("out");
+    env.run(version()).await.unwrap();
+    assert_eq!(env.read("out"), before);
 }
 
 /// The new version has no input lag, but it needs several steps to rank all groups again with the new `n`.
 #[tokio::test]
 async fn an_application_has_caught_up_only_after_it_has_ranked_again() {
     const GROUPS: i64 = 3_000;
-    let site = Site::new(&["in", "out"], 2);
+    let env = TestEnv::new(&["in", "out"], 2);
     let version = |n| topology(|builder| ranking(&builder.table_with("in", "sold"), n));
-    site.write(
+    env.write(
         "in",
         (0..2 * GROUPS).map(|n| (format!("group {}/{n}", n / 2), n, ago(HOUR))),
     );
     for n in [1, 2, 1] {
-        site.run(version(n)).await.unwrap();
-        let lengths = BTreeMap::from_iter(site.read("out")).into_values();
+        env.run(version(n)).await.unwrap();
+        let lengths = BTreeMap::from_iter(env.read("out")).into_values();
         assert_eq!(
             lengths.filter(|length| *length == n as i64).count() as i64,
             GROUPS,

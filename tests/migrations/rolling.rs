@@ -22,21 +22,21 @@ fn payments(builder: &StreamsBuilder, has_features: bool, is_regrouped: bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_rolling_operator_does_not_claim_a_complete_horizon() {
     for (mode, is_regrouped) in Mode::all().flat_map(|mode| [(mode, false), (mode, true)]) {
-        let (site, t) = (Site::new(&["in", "out", "copy"], 1), ago(20 * DAY));
-        site.write("in", (0..5).map(|n| ("ann", 1, t + n * DAY)));
-        mode.run(&site, |builder| payments(builder, false, is_regrouped)).await;
-        mode.run(&site, |builder| payments(builder, true, is_regrouped)).await;
-        site.write("in", [5, 14, 15].map(|n| ("ann", 1, t + n * DAY)));
-        mode.run(&site, |builder| payments(builder, true, is_regrouped)).await;
-        assert_eq!(site.values("out", "ann"), [-1, -1, 3], "{mode:?} {is_regrouped}");
+        let (env, t) = (TestEnv::new(&["in", "out", "copy"], 1), ago(20 * DAY));
+        env.write("in", (0..5).map(|n| ("ann", 1, t + n * DAY)));
+        mode.run(&env, |builder| payments(builder, false, is_regrouped)).await;
+        mode.run(&env, |builder| payments(builder, true, is_regrouped)).await;
+        env.write("in", [5, 14, 15].map(|n| ("ann", 1, t + n * DAY)));
+        mode.run(&env, |builder| payments(builder, true, is_regrouped)).await;
+        assert_eq!(env.values("out", "ann"), [-1, -1, 3], "{mode:?} {is_regrouped}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_preview_of_a_new_rolling_operator_does_not_claim_a_complete_horizon() {
-    let (site, t) = (Site::new(&["in", "out", "copy"], 1), ago(20 * DAY));
-    site.write("in", [("ann", 1, t)]);
-    site.run(topology(|builder| payments(builder, false, false)))
+    let (env, t) = (TestEnv::new(&["in", "out", "copy"], 1), ago(20 * DAY));
+    env.write("in", [("ann", 1, t)]);
+    env.run(topology(|builder| payments(builder, false, false)))
         .await
         .unwrap();
     let mut features = Rolling::<i64>::named("recent");
@@ -44,8 +44,8 @@ async fn a_preview_of_a_new_rolling_operator_does_not_claim_a_complete_horizon()
     let builder = StreamsBuilder::new();
     let cards = builder.stream::<String, i64>("in").group_by_key();
     cards.rolling(features, move |_, recent| recent[count]).to("out");
-    let app = site.start(site.app(), builder.build().unwrap()).await;
-    app.until_running(site.left()).await.unwrap();
+    let app = env.start(env.app(), builder.build().unwrap()).await;
+    app.until_running(env.left()).await.unwrap();
     let local = app.local(&query).unwrap();
     let is_complete = |day: i64| {
         local
@@ -54,16 +54,16 @@ async fn a_preview_of_a_new_rolling_operator_does_not_claim_a_complete_horizon()
             .is_complete(count)
     };
     assert!(!is_complete(1));
-    site.write("in", [("ann", 1, t + DAY)]);
-    app.until_caught_up(site.left()).await.unwrap();
+    env.write("in", [("ann", 1, t + DAY)]);
+    app.until_caught_up(env.left()).await.unwrap();
     assert_eq!([2, 12].map(is_complete), [false, true]);
-    site.close(app).await.unwrap();
+    env.close(app).await.unwrap();
 }
 
 /// Most partitions of the operator get their first record only after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_that_was_there_from_the_start_is_complete() {
-    let (site, t) = (Site::new(&["in", "out"], 4), ago(DAY));
+    let (env, t) = (TestEnv::new(&["in", "out"], 4), ago(DAY));
     let version = || {
         topology(|builder| {
             let large = builder.stream::<String, i64>("in").filter(|_, amount| *amount > 0);
@@ -75,41 +75,41 @@ async fn an_operator_that_was_there_from_the_start_is_complete() {
         })
     };
     for amount in [0, 1] {
-        site.write("in", (0..20).map(|n| (format!("card {n}"), amount, t)));
-        site.run(version()).await.unwrap();
+        env.write("in", (0..20).map(|n| (format!("card {n}"), amount, t)));
+        env.run(version()).await.unwrap();
     }
-    let counts: Vec<i64> = site.read("out").into_iter().map(|(_, count)| count).collect();
+    let counts: Vec<i64> = env.read("out").into_iter().map(|(_, count)| count).collect();
     assert_eq!(counts, [1; 20]);
 }
 
 #[tokio::test]
 async fn features_that_a_bad_timestamp_has_emptied_are_incomplete() {
-    let (site, t) = (Site::new(&["in", "out"], 1), now_ms() - MINUTE);
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), now_ms() - MINUTE);
     let version = || topology(|builder| recent(&builder.stream("in"), minutes(10), minutes(1)));
-    site.write("in", (0..3).map(|n| ("ann", 1, t + n)));
-    site.write("in", [("bob", 1, t + 50 * MINUTE)]);
-    site.run(version()).await.unwrap();
-    site.run_as(site.app().rewind_stream_time(t + 2), version())
+    env.write("in", (0..3).map(|n| ("ann", 1, t + n)));
+    env.write("in", [("bob", 1, t + 50 * MINUTE)]);
+    env.run(version()).await.unwrap();
+    env.run_as(env.app().rewind_stream_time(t + 2), version())
         .await
         .unwrap();
-    site.write("in", [("ann", 1, t + 10), ("ann", 1, t + 15 * MINUTE)]);
-    site.run(version()).await.unwrap();
-    assert_eq!(site.values("out", "ann"), [1, 2, 3, -1, 1]);
+    env.write("in", [("ann", 1, t + 10), ("ann", 1, t + 15 * MINUTE)]);
+    env.run(version()).await.unwrap();
+    assert_eq!(env.values("out", "ann"), [1, 2, 3, -1, 1]);
 }
 
 /// The state of `ann` has expired. If the longer grace period admitted its late record, the count would be too low.
 #[tokio::test]
 async fn a_longer_grace_period_admits_no_record_that_was_late() {
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(DAY));
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(DAY));
     let version = |grace| topology(|builder| recent(&builder.stream("in"), minutes(10), grace));
-    site.write("in", [("ann", 1, t), ("bob", 1, t + HOUR)]);
-    site.run(version(minutes(1))).await.unwrap();
-    site.write(
+    env.write("in", [("ann", 1, t), ("bob", 1, t + HOUR)]);
+    env.run(version(minutes(1))).await.unwrap();
+    env.write(
         "in",
         [("ann", 1, t + MINUTE), ("bob", 1, t + 2 * HOUR), ("cem", 1, t + HOUR)],
     );
-    site.run(version(hours(5))).await.unwrap();
-    assert_eq!([site.values("out", "ann"), site.values("out", "cem")], [[1], [1]]);
+    env.run(version(hours(5))).await.unwrap();
+    assert_eq!([env.values("out", "ann"), env.values("out", "cem")], [[1], [1]]);
 }
 
 /// The second version removes a distinct count of addresses. The key keeps receiving records, so it never expires.
@@ -125,18 +125,18 @@ async fn the_values_of_a_removed_distinct_count_are_deleted() {
         payments.rolling(features, move |_, r| r[shops]).to("out");
     };
     for mode in Mode::all() {
-        let (site, t) = (Site::new(&["in", "out"], 1), ago(9 * DAY));
-        site.write("in", (1..=40).map(|n| ("ann", n, t + n * MINUTE)));
-        mode.run(&site, |builder| version(builder, true)).await;
-        let before = site.rows_with(CHANGELOG, "address-");
-        site.write("in", [("ann", 0, t + HOUR)]);
-        mode.run(&site, |builder| version(builder, false)).await;
-        assert_eq!(site.rows_with(CHANGELOG, "address-"), before - 40, "{mode:?}");
-        assert_eq!(site.values("out", "ann").last(), Some(&5));
+        let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(9 * DAY));
+        env.write("in", (1..=40).map(|n| ("ann", n, t + n * MINUTE)));
+        mode.run(&env, |builder| version(builder, true)).await;
+        let before = env.rows_with(CHANGELOG, "address-");
+        env.write("in", [("ann", 0, t + HOUR)]);
+        mode.run(&env, |builder| version(builder, false)).await;
+        assert_eq!(env.rows_with(CHANGELOG, "address-"), before - 40, "{mode:?}");
+        assert_eq!(env.values("out", "ann").last(), Some(&5));
         // The records themselves expire after the longest horizon.
-        site.write("in", (3..300).map(|n| ("ann", 0, t + n * 30 * MINUTE)));
-        mode.run(&site, |builder| version(builder, false)).await;
-        assert_eq!(site.rows_with(CHANGELOG, "address-"), 0, "{mode:?}");
+        env.write("in", (3..300).map(|n| ("ann", 0, t + n * 30 * MINUTE)));
+        mode.run(&env, |builder| version(builder, false)).await;
+        assert_eq!(env.rows_with(CHANGELOG, "address-"), 0, "{mode:?}");
     }
 }
 
@@ -145,14 +145,14 @@ async fn the_values_of_a_removed_distinct_count_are_deleted() {
 async fn idle_keys_expire_by_the_shortened_horizon_or_grace_period() {
     let before = [(days(90), hours(1)), (days(1), days(90))];
     for (mode, (horizon, grace)) in Mode::all().flat_map(|mode| before.map(|before| (mode, before))) {
-        let (site, t) = (Site::new(&["in", "out"], 1), ago(30 * DAY));
-        site.write("in", (0..10).map(|n| (format!("former-{n}"), 1, t + n)));
-        mode.run(&site, |builder| recent(&builder.stream("in"), horizon, grace))
+        let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(30 * DAY));
+        env.write("in", (0..10).map(|n| (format!("former-{n}"), 1, t + n)));
+        mode.run(&env, |builder| recent(&builder.stream("in"), horizon, grace))
             .await;
-        site.write("in", (1..=20).map(|n| ("ann", 1, t + n * DAY)));
-        mode.run(&site, |builder| recent(&builder.stream("in"), days(1), hours(1)))
+        env.write("in", (1..=20).map(|n| ("ann", 1, t + n * DAY)));
+        mode.run(&env, |builder| recent(&builder.stream("in"), days(1), hours(1)))
             .await;
-        assert_eq!(site.rows_with(CHANGELOG, "former-"), 0, "{mode:?}");
-        assert_eq!(site.values("out", "ann").last(), Some(&2));
+        assert_eq!(env.rows_with(CHANGELOG, "former-"), 0, "{mode:?}");
+        assert_eq!(env.values("out", "ann").last(), Some(&2));
     }
 }

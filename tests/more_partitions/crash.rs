@@ -12,7 +12,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::Site;
+use crate::TestEnv;
 
 struct Crash {
     /// The kind of request that is counted, or `None` to count all.
@@ -56,7 +56,7 @@ impl Network for Crash {
     }
 }
 
-impl Site {
+impl TestEnv {
     /// Starts moving the state of `shop` to the application `id`. Kills the instance after `steps` steps, or as soon as
     /// `id` has committed offsets, which completes the move. Returns whether the move is complete.
     pub(crate) async fn crash(&self, id: &str, topology: Topology, kind: Option<RequestKind>, steps: i64) -> bool {

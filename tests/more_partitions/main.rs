@@ -16,15 +16,15 @@ use millstream::{
     prelude::*,
 };
 use scenario::INPUTS;
-use support::site::{self, HOUR, Site, ago, topology};
+use support::site::{self, HOUR, TestEnv, ago, topology};
 
 static ORIGIN: LazyLock<i64> = LazyLock::new(|| ago(HOUR));
 
-fn site(partitions: i32) -> Site {
-    let mut site = Site::new(&INPUTS, partitions);
-    site.cluster.create_topics(&["out"], 1).unwrap();
-    site.deadline = Instant::now() + minutes(2);
-    site
+fn test_env(partitions: i32) -> TestEnv {
+    let mut env = TestEnv::new(&INPUTS, partitions);
+    env.cluster.create_topics(&["out"], 1).unwrap();
+    env.deadline = Instant::now() + minutes(2);
+    env
 }
 
 fn counts() -> Topology {
@@ -34,7 +34,7 @@ fn counts() -> Topology {
     })
 }
 
-impl Site {
+impl TestEnv {
     fn grow(&self, partitions: i32) {
         for topic in INPUTS {
             self.cluster.add_partitions(topic, partitions).unwrap();

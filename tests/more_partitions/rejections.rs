@@ -6,10 +6,10 @@ use millstream::{
     prelude::*,
 };
 
-use crate::{counts, site, site::*, support::optimized_builder};
+use crate::{counts, site::*, support::optimized_builder, test_env};
 
-async fn assert_rejected(site: &Site, app: KafkaStreamsBuilder, topology: Topology, cause: &str) {
-    let error = site
+async fn assert_rejected(env: &TestEnv, app: KafkaStreamsBuilder, topology: Topology, cause: &str) {
+    let error = env
         .run_as(app, topology)
         .await
         .err()
@@ -17,22 +17,22 @@ async fn assert_rejected(site: &Site, app: KafkaStreamsBuilder, topology: Topolo
     assert!(error.message().contains(cause), "{cause}: {error}");
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
     assert_ne!(error.advice(), error.kind().advice());
-    assert_eq!(site.topics_and_offsets_of("grown"), [""; 0]);
+    assert_eq!(env.topics_and_offsets_of("grown"), [""; 0]);
 }
 
 /// Runs `topology` on `old` partitions, calls `meanwhile`, and asserts that a move to 6 partitions fails with `cause`.
-async fn rejected_after(old: i32, topology: Topology, meanwhile: impl FnOnce(&Site), cause: &str) -> Site {
-    let site = site(old);
-    site.write_keys(30);
-    site.run(topology.clone()).await.unwrap();
-    meanwhile(&site);
+async fn rejected_after(old: i32, topology: Topology, meanwhile: impl FnOnce(&TestEnv), cause: &str) -> TestEnv {
+    let env = test_env(old);
+    env.write_keys(30);
+    env.run(topology.clone()).await.unwrap();
+    meanwhile(&env);
     if old < 6 {
-        site.grow(6);
+        env.grow(6);
     }
-    let before = site.topics_and_offsets_of("shop");
-    assert_rejected(&site, site.grown_app(), topology, cause).await;
-    assert_eq!(site.topics_and_offsets_of("shop"), before);
-    site
+    let before = env.topics_and_offsets_of("shop");
+    assert_rejected(&env, env.grown_app(), topology, cause).await;
+    assert_eq!(env.topics_and_offsets_of("shop"), before);
+    env
 }
 
 fn of_input<T>(define: impl FnOnce(KStream<String, i64>) -> T) -> Topology {
@@ -63,17 +63,17 @@ fn own_keys() -> Topology {
 
 #[tokio::test]
 async fn a_dry_run_reports_the_stores() {
-    let site = rejected_after(6, counts(), |_| {}, "no store gets more partitions").await;
-    site.grow(8);
-    let settings = site.dir.path().join("move.properties");
+    let env = rejected_after(6, counts(), |_| {}, "no store gets more partitions").await;
+    env.grow(8);
+    let settings = env.dir.path().join("move.properties");
     std::fs::write(
         &settings,
         "application.id=grown\nmove_dry_run=true\nmove_state_from=shop",
     )
     .unwrap();
     StreamsConfig::from_file(&settings).unwrap();
-    let dry_run = || site.grown_app().move_dry_run(true);
-    let report = site.run_as(dry_run(), counts()).await.unwrap_err();
+    let dry_run = || env.grown_app().move_dry_run(true);
+    let report = env.run_as(dry_run(), counts()).await.unwrap_err();
     assert!(
         report
             .message()
@@ -81,13 +81,13 @@ async fn a_dry_run_reports_the_stores() {
         "{report}"
     );
     dry_run()
-        .run_on(site.cluster.clone(), counts(), CloseOptions::default())
+        .run_on(env.cluster.clone(), counts(), CloseOptions::default())
         .await
         .unwrap();
-    assert_eq!(site.topics_and_offsets_of("grown"), [""; 0]);
-    for invalid in [site.app().move_dry_run(true), site.app().move_state_from("shop")] {
+    assert_eq!(env.topics_and_offsets_of("grown"), [""; 0]);
+    for invalid in [env.app().move_dry_run(true), env.app().move_state_from("shop")] {
         assert_eq!(
-            site.run_as(invalid, counts()).await.unwrap_err().kind(),
+            env.run_as(invalid, counts()).await.unwrap_err().kind(),
             ErrorKind::Configuration
         );
     }
@@ -95,19 +95,13 @@ async fn a_dry_run_reports_the_stores() {
 
 #[tokio::test]
 async fn a_running_application_cannot_move_but_a_dry_run_checks_its_rows() {
-    let site = site(2);
-    site.write_keys(30);
-    let old = site.start(site.app(), own_keys()).await;
-    old.until_caught_up(site.left()).await.unwrap();
-    assert_rejected(&site, site.grown_app(), own_keys(), "still running").await;
-    assert_rejected(
-        &site,
-        site.grown_app().move_dry_run(true),
-        own_keys(),
-        "keys of its own",
-    )
-    .await;
-    site.close(old).await.unwrap();
+    let env = test_env(2);
+    env.write_keys(30);
+    let old = env.start(env.app(), own_keys()).await;
+    old.until_caught_up(env.left()).await.unwrap();
+    assert_rejected(&env, env.grown_app(), own_keys(), "still running").await;
+    assert_rejected(&env, env.grown_app().move_dry_run(true), own_keys(), "keys of its own").await;
+    env.close(old).await.unwrap();
 }
 
 #[tokio::test]
@@ -129,8 +123,8 @@ async fn a_store_without_a_changelog_cannot_move() {
             .group_by_key()
             .count_with(Materialized::named("local").logging(false))
     });
-    let site = rejected_after(2, unlogged.clone(), |_| {}, "store local: it has no changelog").await;
-    site.run_as(site.grown_app().topology_changes(TopologyChanges::Always), unlogged)
+    let env = rejected_after(2, unlogged.clone(), |_| {}, "store local: it has no changelog").await;
+    env.run_as(env.grown_app().topology_changes(TopologyChanges::Always), unlogged)
         .await
         .unwrap();
     let builder = optimized_builder();
@@ -146,27 +140,27 @@ async fn unprocessed_records_and_corrupt_logs_cannot_move() {
             .group_by_key()
             .count()
     });
-    let unread = |site: &Site| site.write("shop-keys-repartition", [("k", 1, ago(HOUR))]);
-    let expire = |site: &Site| site.cluster.expire_offsets("shop", &[TopicPartition::new("in", 1)]);
+    let unread = |env: &TestEnv| env.write("shop-keys-repartition", [("k", 1, ago(HOUR))]);
+    let expire = |env: &TestEnv| env.cluster.expire_offsets("shop", &[TopicPartition::new("in", 1)]);
     tokio::join!(
         rejected_after(2, regrouped, unread, "has up to 1 unprocessed records"),
         rejected_after(
             2,
             counts(),
-            |site| site.write_keys(30),
+            |env| env.write_keys(30),
             "unprocessed records in their old partitions"
         ),
         rejected_after(2, counts(), expire, "in-1 has no committed offset"),
     );
     // Offset metadata records the changelog positions of the previous commit, so two commits are needed.
-    let site = site(2);
+    let env = test_env(2);
     for _ in 0..2 {
-        site.write_keys(30);
-        site.run(counts()).await.unwrap();
+        env.write_keys(30);
+        env.run(counts()).await.unwrap();
     }
-    site.cluster.truncate("shop-counts-changelog", 0, 0).unwrap();
-    site.grow(6);
-    assert_rejected(&site, site.grown_app(), counts(), "recreated or truncated").await;
+    env.cluster.truncate("shop-counts-changelog", 0, 0).unwrap();
+    env.grow(6);
+    assert_rejected(&env, env.grown_app(), counts(), "recreated or truncated").await;
 }
 
 #[tokio::test]
@@ -176,19 +170,19 @@ async fn held_async_records_cannot_move() {
         called.send(()).ok();
         std::future::pending::<Result<i64, BoxError>>()
     };
-    let site = site(2);
+    let env = test_env(2);
     let topology = of_input(|input| {
         input
             .map_values_async(hangs, Async::named("call"))
             .group_by_key()
             .count()
     });
-    site.write_keys(1);
-    let old = site.start(site.app(), topology.clone()).await;
+    env.write_keys(1);
+    let old = env.start(env.app(), topology.clone()).await;
     calls.recv().await;
-    site.close(old).await.unwrap();
-    site.grow(6);
-    assert_rejected(&site, site.grown_app(), topology, "are pending").await;
+    env.close(old).await.unwrap();
+    env.grow(6);
+    assert_rejected(&env, env.grown_app(), topology, "are pending").await;
 }
 
 #[tokio::test]
@@ -199,9 +193,9 @@ async fn buffered_results_that_could_become_late_need_a_multiple_of_the_old_part
         let joined = input.outer_join_stream(&other, |_, _| 1_i64, JoinWindows::of(seconds(1)));
         let _ = joined.group_by_key().windowed_by(TimeWindows::of(seconds(1))).count();
     });
-    let site = rejected_after(4, chained.clone(), |_| {}, "the clocks of its partitions differ").await;
-    site.grow(8);
-    site.run_as(site.grown_app(), chained).await.unwrap();
+    let env = rejected_after(4, chained.clone(), |_| {}, "the clocks of its partitions differ").await;
+    env.grow(8);
+    env.run_as(env.grown_app(), chained).await.unwrap();
 }
 
 struct UnusedSink;
@@ -222,14 +216,14 @@ impl Sink for UnusedSink {
 #[tokio::test]
 async fn sinks_history_and_other_topologies_cannot_move() {
     let requests = topology(|builder| builder.requests::<String, i64>("other", "out").reply());
-    let site = site(2);
-    site.run(requests).await.unwrap();
-    site.grow(6);
-    assert_rejected(&site, site.grown_app(), counts(), "the topology differs").await;
-    assert_rejected(&site, site.successor("grown", "typo"), counts(), "typo has no manifest").await;
+    let env = test_env(2);
+    env.run(requests).await.unwrap();
+    env.grow(6);
+    assert_rejected(&env, env.grown_app(), counts(), "the topology differs").await;
+    assert_rejected(&env, env.successor("grown", "typo"), counts(), "typo has no manifest").await;
     assert_rejected(
-        &site,
-        site.grown_app().sink("out", UnusedSink),
+        &env,
+        env.grown_app().sink("out", UnusedSink),
         counts(),
         "sources and sinks",
     )
@@ -242,18 +236,18 @@ async fn sinks_history_and_other_topologies_cannot_move() {
             .count();
     });
     let history = millstream::replay::MemoryInput::new([("k".to_owned(), 1_i64, 0_i64)]);
-    assert_rejected(&site, site.grown_app().history("in", history), warm, "warm start").await;
+    assert_rejected(&env, env.grown_app().history("in", history), warm, "warm start").await;
 }
 
 #[tokio::test]
 async fn state_cannot_move_to_an_application_that_has_already_run() {
-    let site = site(2);
-    site.write_keys(30);
-    site.run(counts()).await.unwrap();
-    site.grow(6);
-    site.run_as(KafkaStreams::builder("grown").state_dir(site.dir.path()), counts())
+    let env = test_env(2);
+    env.write_keys(30);
+    env.run(counts()).await.unwrap();
+    env.grow(6);
+    env.run_as(KafkaStreams::builder("grown").state_dir(env.dir.path()), counts())
         .await
         .unwrap();
-    let error = site.run_as(site.grown_app(), counts()).await.unwrap_err();
+    let error = env.run_as(env.grown_app(), counts()).await.unwrap_err();
     assert!(error.message().contains("grown has already run"), "{error}");
 }

@@ -7,33 +7,33 @@ use millstream::{
 
 use crate::{
     scenario::{self, Results, keys},
-    site,
     site::*,
+    test_env,
 };
 
 async fn results(old: i32, guarantee: ProcessingGuarantee, is_ordered: bool, (origin, moves): (i64, bool)) -> Results {
     let topology = scenario::topology(is_ordered);
     let tuned = |app: KafkaStreamsBuilder| scenario::tuned(app).processing_guarantee(guarantee);
-    let (site, mut before) = (site(old), Vec::new());
-    scenario::write(&site.cluster, origin, scenario::BEFORE);
+    let (env, mut before) = (test_env(old), Vec::new());
+    scenario::write(&env.cluster, origin, scenario::BEFORE);
     if moves {
-        site.run_as(tuned(site.app()), topology.clone()).await.unwrap();
-        before = site.topics_and_offsets_of("shop");
-        site.grow(6);
+        env.run_as(tuned(env.app()), topology.clone()).await.unwrap();
+        before = env.topics_and_offsets_of("shop");
+        env.grow(6);
         // An even number of steps kills the instance before an EndTxn request, and an odd number before its response.
         let mut steps = 10 + i64::from(old) + i64::from(is_ordered);
-        while !site
+        while !env
             .crash("grown", topology.clone(), Some(RequestKind::EndTransaction), steps)
             .await
         {
             steps += 1;
         }
     }
-    scenario::write(&site.cluster, origin, scenario::AFTER);
-    let app = tuned(if moves { site.grown_app() } else { site.app() });
-    site.finish(app, topology).await;
-    assert!(!moves || site.topics_and_offsets_of("shop") == before);
-    Results::read(&site.cluster, is_ordered)
+    scenario::write(&env.cluster, origin, scenario::AFTER);
+    let app = tuned(if moves { env.grown_app() } else { env.app() });
+    env.finish(app, topology).await;
+    assert!(!moves || env.topics_and_offsets_of("shop") == before);
+    Results::read(&env.cluster, is_ordered)
 }
 
 async fn compare(old: i32, is_ordered: bool) {
@@ -70,7 +70,7 @@ async fn every_ordered_store_moves_from_4_to_6_partitions() {
 /// Keys 0 and 6 are in different partitions out of 4, and in the same partition out of 6.
 #[tokio::test]
 async fn a_partition_that_is_days_behind_keeps_its_open_windows_and_versions_through_two_moves() {
-    let (site, t, keys) = (site(4), ago(6 * DAY), keys());
+    let (env, t, keys) = (test_env(4), ago(6 * DAY), keys());
     let (ahead, behind) = (&*keys[0], &*keys[6]);
     let topology = topology(|builder| {
         let windows = builder
@@ -87,27 +87,27 @@ async fn a_partition_that_is_days_behind_keeps_its_open_windows_and_versions_thr
             .join(&table, |_, version| *version)
             .to("out");
     });
-    site.write("in", [(ahead, 1, t), (behind, 1, t), (ahead, 1, t + 2 * DAY)]);
-    site.write("table", [(behind, 7, t), (ahead, 8, t + 2 * DAY)]);
-    site.run(topology.clone()).await.unwrap();
-    site.grow(6);
-    assert!(site.crash("grown", topology.clone(), None, i64::MAX).await);
-    site.cluster.clean_logs();
-    site.write("other", [(behind, 0, t + 2 * DAY)]);
-    site.run_as(site.grown_app(), topology.clone()).await.unwrap();
-    site.grow(9);
-    site.write("in", [(ahead, 1, t + 3 * DAY)]);
-    site.write("other", [(behind, 0, t + 3 * DAY)]);
-    site.run_as(site.successor("third", "grown"), topology).await.unwrap();
+    env.write("in", [(ahead, 1, t), (behind, 1, t), (ahead, 1, t + 2 * DAY)]);
+    env.write("table", [(behind, 7, t), (ahead, 8, t + 2 * DAY)]);
+    env.run(topology.clone()).await.unwrap();
+    env.grow(6);
+    assert!(env.crash("grown", topology.clone(), None, i64::MAX).await);
+    env.cluster.clean_logs();
+    env.write("other", [(behind, 0, t + 2 * DAY)]);
+    env.run_as(env.grown_app(), topology.clone()).await.unwrap();
+    env.grow(9);
+    env.write("in", [(ahead, 1, t + 3 * DAY)]);
+    env.write("other", [(behind, 0, t + 3 * DAY)]);
+    env.run_as(env.successor("third", "grown"), topology).await.unwrap();
     for window in [format!("{ahead}@0"), format!("{behind}@0"), format!("{ahead}@2880")] {
-        assert_eq!(site.values("out", &window), [1], "{window}");
+        assert_eq!(env.values("out", &window), [1], "{window}");
     }
-    assert_eq!(site.values("out", behind), [7, 7]);
+    assert_eq!(env.values("out", behind), [7, 7]);
 }
 
 #[tokio::test]
 async fn later_join_records_do_not_replace_moved_ones_of_the_same_time() {
-    let (site, t, keys) = (site(2), ago(HOUR), keys());
+    let (env, t, keys) = (test_env(2), ago(HOUR), keys());
     let topology = topology(|builder| {
         let input = builder.stream::<String, i64>("in");
         let other = builder.stream::<String, i64>("other");
@@ -115,13 +115,13 @@ async fn later_join_records_do_not_replace_moved_ones_of_the_same_time() {
             .join_stream(&other, |a, _| *a, JoinWindows::of(minutes(1)))
             .to("out");
     });
-    site.write("in", (0..20).map(|n| (&keys[2], n, t)).chain([(&keys[0], 0, t)]));
-    site.run(topology.clone()).await.unwrap();
-    site.grow(6);
-    site.write("in", (1..40).map(|n| (&keys[0], n, t)));
-    site.write("other", [(&keys[0], 0, t + 1)]);
-    site.run_as(site.grown_app(), topology).await.unwrap();
-    assert_eq!(site.values("out", &keys[0]), Vec::from_iter(0..40));
+    env.write("in", (0..20).map(|n| (&keys[2], n, t)).chain([(&keys[0], 0, t)]));
+    env.run(topology.clone()).await.unwrap();
+    env.grow(6);
+    env.write("in", (1..40).map(|n| (&keys[0], n, t)));
+    env.write("other", [(&keys[0], 0, t + 1)]);
+    env.run_as(env.grown_app(), topology).await.unwrap();
+    assert_eq!(env.values("out", &keys[0]), Vec::from_iter(0..40));
 }
 
 #[tokio::test]
@@ -145,20 +145,20 @@ async fn rolling_features_that_were_added_later_keep_their_slots_and_stay_incomp
                 .to("out");
         })
     };
-    let site = site(4);
+    let env = test_env(4);
     for has_count in [false, true] {
-        site.write_keys(30);
-        site.run(version(has_count)).await.unwrap();
+        env.write_keys(30);
+        env.run(version(has_count)).await.unwrap();
     }
-    site.grow(6);
-    site.write_keys(30);
-    site.run_as(site.grown_app(), version(true)).await.unwrap();
-    (0..30).for_each(|n| assert_eq!(site.values("out", &format!("k{n}")), [n, 2 * n, 3 * n]));
+    env.grow(6);
+    env.write_keys(30);
+    env.run_as(env.grown_app(), version(true)).await.unwrap();
+    (0..30).for_each(|n| assert_eq!(env.values("out", &format!("k{n}")), [n, 2 * n, 3 * n]));
 }
 
 #[tokio::test]
 async fn evicted_rows_stay_evicted() {
-    let (site, t, keys) = (site(2), ago(HOUR), keys());
+    let (env, t, keys) = (test_env(2), ago(HOUR), keys());
     let topology = topology(|builder| {
         let groups = builder.stream::<String, i64>("in").group_by_key();
         groups
@@ -166,13 +166,13 @@ async fn evicted_rows_stay_evicted() {
             .to_stream()
             .to("out");
     });
-    let write = || site.write("in", [(&keys[0], 1, t), (&keys[2], 1, t)]);
+    let write = || env.write("in", [(&keys[0], 1, t), (&keys[2], 1, t)]);
     write();
-    site.run(topology.clone()).await.unwrap();
-    site.grow(6);
+    env.run(topology.clone()).await.unwrap();
+    env.grow(6);
     write();
-    site.run_as(site.grown_app(), topology).await.unwrap();
-    assert_eq!([0, 2].map(|n| site.values("out", &keys[n])), [[1, 1], [1, 2]]);
+    env.run_as(env.grown_app(), topology).await.unwrap();
+    assert_eq!([0, 2].map(|n| env.values("out", &keys[n])), [[1, 1], [1, 2]]);
 }
 
 #[tokio::test]
@@ -185,47 +185,40 @@ async fn a_repartition_topic_grows_while_its_source_has_a_backlog() {
             input.group_by_key().count_with("counts").to_stream().to("out");
         })
     };
-    let site = site(2);
-    site.write_keys(30);
-    site.run(regrouped(1)).await.unwrap();
-    site.write_keys(30);
-    site.run_as(site.grown_app().group_protocol(GroupProtocol::Classic), regrouped(5))
+    let env = test_env(2);
+    env.write_keys(30);
+    env.run(regrouped(1)).await.unwrap();
+    env.write_keys(30);
+    env.run_as(env.grown_app().group_protocol(GroupProtocol::Classic), regrouped(5))
         .await
         .unwrap();
-    site.assert_counts(30, 2);
+    env.assert_counts(30, 2);
 }
 
 #[tokio::test]
 async fn request_retried_after_the_move_gets_its_original_reply() {
     for repartitions in [false, true] {
-        let (site, keys) = (site(4), keys());
+        let (env, keys) = (test_env(4), keys());
         let topology = topology(|builder| {
             let requests = builder.requests::<String, i64>("in", "out");
             let requests = if repartitions { requests.repartition() } else { requests };
             requests.group_by_key().reduce(|a, b| a + b).to_stream().reply();
         });
-        let client = site.cluster.requester::<String, i64, i64>("in", "out").unwrap();
+        let client = env.cluster.requester::<String, i64, i64>("in", "out").unwrap();
         let sums = async |app: KafkaStreamsBuilder, ids: &[&str]| {
-            let app = site.start(app.commit_when_idle(true), topology.clone()).await;
+            let app = env.start(app.commit_when_idle(true), topology.clone()).await;
             let mut sums = Vec::new();
             for (key, id) in keys.iter().flat_map(|key| ids.iter().map(move |id| (key, *id))) {
-                sums.push(
-                    client
-                        .request(key.clone(), 5)
-                        .id(id)
-                        .timeout(site.left())
-                        .await
-                        .unwrap(),
-                );
+                sums.push(client.request(key.clone(), 5).id(id).timeout(env.left()).await.unwrap());
             }
-            app.until_caught_up(site.left()).await.unwrap();
-            site.close(app).await.unwrap();
+            app.until_caught_up(env.left()).await.unwrap();
+            env.close(app).await.unwrap();
             sums
         };
-        assert_eq!(sums(site.app(), &["first"]).await, [5; 12]);
-        site.grow(6);
+        assert_eq!(sums(env.app(), &["first"]).await, [5; 12]);
+        env.grow(6);
         assert_eq!(
-            sums(site.grown_app(), &["second", "first", "third"]).await,
+            sums(env.grown_app(), &["second", "first", "third"]).await,
             [10, 5, 15].repeat(12)
         );
     }

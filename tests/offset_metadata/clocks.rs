@@ -11,13 +11,13 @@ use tempfile::tempdir;
 
 use crate::support::{
     commit_offsets,
-    site::{HOUR, MINUTE, SECOND, Site, ago, publish, topology, unconfirmed},
+    site::{HOUR, MINUTE, SECOND, TestEnv, ago, publish, topology, unconfirmed},
 };
 
 /// An application with final results enables ordering, as the manual describes: it is drained and stopped first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn enabling_ordering_emits_no_final_result_twice() {
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
     let version = |event_time| {
         topology(|builder| {
             builder.event_time(event_time);
@@ -29,13 +29,13 @@ async fn enabling_ordering_emits_no_final_result_twice() {
         })
     };
     let ordered = EventTime::ordered().max_delay(millis(100));
-    site.write("in", [("ann", 1, t), ("ann", 2, t + 1), ("ann", 3, t + 100 * SECOND)]);
-    site.run(version(EventTime::default())).await.unwrap();
-    assert_eq!(site.read("out").len(), 2);
-    site.write("in", [("ann", 3, t + 110 * SECOND)]);
-    site.run(version(ordered)).await.unwrap();
+    env.write("in", [("ann", 1, t), ("ann", 2, t + 1), ("ann", 3, t + 100 * SECOND)]);
+    env.run(version(EventTime::default())).await.unwrap();
+    assert_eq!(env.read("out").len(), 2);
+    env.write("in", [("ann", 3, t + 110 * SECOND)]);
+    env.run(version(ordered)).await.unwrap();
     assert_eq!(
-        site.read("out"),
+        env.read("out"),
         [("shop 1@0".to_owned(), 1), ("shop 2@0".to_owned(), 1)]
     );
 }
@@ -43,7 +43,7 @@ async fn enabling_ordering_emits_no_final_result_twice() {
 /// The first record after ordering is enabled belongs to a window that `suppress` has released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn enabling_ordering_keeps_windows_closed() {
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
     let version = |event_time| {
         topology(|builder| {
             builder.event_time(event_time);
@@ -60,7 +60,7 @@ async fn enabling_ordering_keeps_windows_closed() {
         })
     };
     let ordered = EventTime::ordered().max_delay(millis(100));
-    site.write(
+    env.write(
         "in",
         [
             ("ann", 1, t),
@@ -69,10 +69,10 @@ async fn enabling_ordering_keeps_windows_closed() {
             ("ann", 3, t + 61 * SECOND),
         ],
     );
-    site.run(version(EventTime::default())).await.unwrap();
-    site.write("in", [("ann", 1, t + 59 * SECOND), ("ann", 3, t + 62 * SECOND)]);
-    site.run(version(ordered)).await.unwrap();
-    assert_eq!(site.values("out", "shop 1@0"), [3]);
+    env.run(version(EventTime::default())).await.unwrap();
+    env.write("in", [("ann", 1, t + 59 * SECOND), ("ann", 3, t + 62 * SECOND)]);
+    env.run(version(ordered)).await.unwrap();
+    assert_eq!(env.values("out", "shop 1@0"), [3]);
 }
 
 /// Counts per minute, and publishes final results either directly or through `suppress`.
@@ -95,16 +95,16 @@ fn finals(source: &str, suppresses: bool, event_time: EventTime, origin: i64) ->
     })
 }
 
-fn change_offsets(site: &Site, change: impl FnOnce(&mut Vec<OffsetToCommit>)) {
-    let mut offsets = site.cluster.committed_offsets("shop");
+fn change_offsets(env: &TestEnv, change: impl FnOnce(&mut Vec<OffsetToCommit>)) {
+    let mut offsets = env.cluster.committed_offsets("shop");
     change(&mut offsets);
-    commit_offsets(&site.cluster, "shop", &offsets);
+    commit_offsets(&env.cluster, "shop", &offsets);
 }
 
 /// Writes a late record for the window before `minute`, two records in `minute`, and a record that closes `minute`.
-fn write_minute(site: &Site, topic: &str, origin: i64, minute: i64) {
+fn write_minute(env: &TestEnv, topic: &str, origin: i64, minute: i64) {
     let times = [-SECOND, SECOND, 2 * SECOND, MINUTE].map(|time| origin + minute * MINUTE + time);
-    site.write(
+    env.write(
         topic,
         times
             .iter()
@@ -113,66 +113,66 @@ fn write_minute(site: &Site, topic: &str, origin: i64, minute: i64) {
     );
 }
 
-fn assert_each_result_once(site: &Site, minutes: i64, case: &str) {
-    let mut results = site.read("out");
+fn assert_each_result_once(env: &TestEnv, minutes: i64, case: &str) {
+    let mut results = env.read("out");
     results.retain(|(key, _)| key.starts_with("ann") && key != "ann@0");
     let expected: Vec<_> = (1..=minutes).map(|minute| (format!("ann@{minute}"), 2)).collect();
     assert_eq!(results, expected, "{case}");
 }
 
 /// Processes two minutes in two runs, and calls `change` after each run. Asserts that no final result is repeated.
-async fn assert_survives(change: impl Fn(&Site)) {
+async fn assert_survives(change: impl Fn(&TestEnv)) {
     for (suppresses, guarantee, moves) in [
         (false, ExactlyOnce, true),
         (false, AtLeastOnce, false),
         (true, ExactlyOnce, false),
         (true, AtLeastOnce, true),
     ] {
-        let (mut site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+        let (mut env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
         for minute in 1..=2 {
-            write_minute(&site, "in", t, minute);
-            let app = site.app().processing_guarantee(guarantee);
-            site.run_as(app, finals("in", suppresses, EventTime::default(), t))
+            write_minute(&env, "in", t, minute);
+            let app = env.app().processing_guarantee(guarantee);
+            env.run_as(app, finals("in", suppresses, EventTime::default(), t))
                 .await
                 .unwrap();
-            change(&site);
+            change(&env);
             if moves {
-                site.dir = tempdir().unwrap();
+                env.dir = tempdir().unwrap();
             }
         }
-        assert_each_result_once(&site, 2, &format!("{suppresses} {guarantee:?} {moves}"));
+        assert_each_result_once(&env, 2, &format!("{suppresses} {guarantee:?} {moves}"));
     }
 }
 
 #[tokio::test]
 async fn clearing_the_offset_metadata_repeats_no_final_result() {
-    assert_survives(|site| change_offsets(site, |all| all.iter_mut().for_each(|offset| offset.metadata.clear()))).await;
+    assert_survives(|env| change_offsets(env, |all| all.iter_mut().for_each(|offset| offset.metadata.clear()))).await;
 }
 
 /// On a mirrored cluster, the committed offsets and their metadata can be older than the changelogs.
 #[tokio::test]
 async fn offsets_that_are_behind_the_state_repeat_no_final_result() {
     for suppresses in [false, true] {
-        let (mut site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+        let (mut env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
         let version = || finals("in", suppresses, EventTime::default(), t);
-        write_minute(&site, "in", t, 1);
-        site.run(version()).await.unwrap();
-        let earlier = site.cluster.committed_offsets("shop");
-        write_minute(&site, "in", t, 2);
-        site.run(version()).await.unwrap();
-        change_offsets(&site, |offsets| *offsets = earlier);
-        site.dir = tempdir().unwrap();
-        write_minute(&site, "in", t, 3);
-        site.run(version()).await.unwrap();
-        assert_each_result_once(&site, 3, &format!("{suppresses}"));
+        write_minute(&env, "in", t, 1);
+        env.run(version()).await.unwrap();
+        let earlier = env.cluster.committed_offsets("shop");
+        write_minute(&env, "in", t, 2);
+        env.run(version()).await.unwrap();
+        change_offsets(&env, |offsets| *offsets = earlier);
+        env.dir = tempdir().unwrap();
+        write_minute(&env, "in", t, 3);
+        env.run(version()).await.unwrap();
+        assert_each_result_once(&env, 3, &format!("{suppresses}"));
     }
 }
 
 #[tokio::test]
 async fn another_source_topic_repeats_no_final_result() {
-    let (site, t) = (Site::new(&["in", "other", "out"], 1), ago(6 * HOUR));
+    let (env, t) = (TestEnv::new(&["in", "other", "out"], 1), ago(6 * HOUR));
     for (minute, source) in [(1, "in"), (2, "other"), (3, "in")] {
-        write_minute(&site, source, t, minute);
+        write_minute(&env, source, t, minute);
         let version = topology(|builder| {
             let windows = builder
                 .stream::<String, i64>(source)
@@ -181,32 +181,30 @@ async fn another_source_topic_repeats_no_final_result() {
             let store = Materialized::named("sales").retention(hours(1));
             publish(&windows.emit(EmitStrategy::OnWindowClose).count_with(store), t);
         });
-        site.run(version).await.unwrap();
+        env.run(version).await.unwrap();
     }
-    assert_each_result_once(&site, 3, "in, other, in");
+    assert_each_result_once(&env, 3, "in, other, in");
 }
 
 /// Ordered and unordered runs read different repartition topics. The offsets of the unused topic keep outdated clocks.
 #[tokio::test]
 async fn switching_ordering_on_and_off_repeats_no_final_result() {
     for suppresses in [false, true] {
-        let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+        let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
         let times = [EventTime::default(), EventTime::ordered().max_delay(millis(100))];
         for (minute, event_time) in (1..=4).zip(times.iter().cycle()) {
-            write_minute(&site, "in", t, minute);
-            let app = site.app().topology_changes(millstream::TopologyChanges::Always);
-            site.run_as(app, finals("in", suppresses, *event_time, t))
-                .await
-                .unwrap();
+            write_minute(&env, "in", t, minute);
+            let app = env.app().topology_changes(millstream::TopologyChanges::Always);
+            env.run_as(app, finals("in", suppresses, *event_time, t)).await.unwrap();
         }
-        assert_each_result_once(&site, 4, &format!("{suppresses}"));
+        assert_each_result_once(&env, 4, &format!("{suppresses}"));
     }
 }
 
 #[tokio::test]
 async fn held_records_count_as_lag_again_after_an_offset_reset() {
-    let site = Site::new(&["in"], 1);
-    site.write("in", [("ann", 1, 0), ("ben", 2, 0)]);
+    let env = TestEnv::new(&["in"], 1);
+    env.write("in", [("ann", 1, 0), ("ben", 2, 0)]);
     for _ in 0..2 {
         let hangs = topology(|builder| {
             let call = |_: Call<String, i64>| std::future::pending::<Result<(), BoxError>>();
@@ -214,29 +212,29 @@ async fn held_records_count_as_lag_again_after_an_offset_reset() {
                 .stream::<String, i64>("in")
                 .for_each_async(call, Async::named("call"));
         });
-        let app = site.start(site.app(), hangs).await;
+        let app = env.start(env.app(), hangs).await;
         let is_committed = |offset: &OffsetToCommit| offset.offset == 2 && !offset.metadata.is_empty();
-        site.until("the offset is committed", || {
-            site.cluster.committed_offsets("shop").iter().any(is_committed)
+        env.until("the offset is committed", || {
+            env.cluster.committed_offsets("shop").iter().any(is_committed)
         })
         .await;
         assert_eq!(app.lag().await.unwrap(), 2);
-        site.close(app).await.unwrap();
-        change_offsets(&site, |offsets| offsets[0].metadata.clear());
+        env.close(app).await.unwrap();
+        change_offsets(&env, |offsets| offsets[0].metadata.clear());
     }
 }
 
 #[tokio::test]
 async fn timers_fire_once_across_an_offset_reset() {
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
     for (key, amount, minute) in [("ann", 1, 0), ("ben", 2, 20), ("cat", 3, 40)] {
-        site.write("in", [(key, amount, t + minute * MINUTE)]);
-        site.run(topology(|builder| unconfirmed(&builder.stream("in")).to("out")))
+        env.write("in", [(key, amount, t + minute * MINUTE)]);
+        env.run(topology(|builder| unconfirmed(&builder.stream("in")).to("out")))
             .await
             .unwrap();
-        change_offsets(&site, |offsets| offsets[0].metadata.clear());
+        change_offsets(&env, |offsets| offsets[0].metadata.clear());
     }
-    assert_eq!(site.read("out"), [("ann".to_owned(), 1), ("ben".to_owned(), 2)]);
+    assert_eq!(env.read("out"), [("ann".to_owned(), 1), ("ben".to_owned(), 2)]);
 }
 
 /// Simulates a period on Kafka Streams. It writes no clocks to changelogs, and commits Millstream's outdated clocks
@@ -245,7 +243,7 @@ async fn timers_fire_once_across_an_offset_reset() {
 #[tokio::test]
 async fn outdated_clocks_committed_by_kafka_streams_reopen_no_window() {
     use base64::{Engine, engine::general_purpose::STANDARD};
-    let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+    let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
     let version = || {
         topology(|builder| {
             let windows = builder
@@ -256,18 +254,18 @@ async fn outdated_clocks_committed_by_kafka_streams_reopen_no_window() {
             publish(&counts, t);
         })
     };
-    write_minute(&site, "in", t, 1);
-    site.run(version()).await.unwrap();
+    write_minute(&env, "in", t, 1);
+    env.run(version()).await.unwrap();
     let earlier = STANDARD
-        .decode(&site.cluster.committed_offsets("shop")[0].metadata)
+        .decode(&env.cluster.committed_offsets("shop")[0].metadata)
         .unwrap();
-    write_minute(&site, "in", t, 2);
-    site.run(version()).await.unwrap();
-    change_offsets(&site, |offsets| {
+    write_minute(&env, "in", t, 2);
+    env.run(version()).await.unwrap();
+    change_offsets(&env, |offsets| {
         let current = STANDARD.decode(&offsets[0].metadata).unwrap();
         offsets[0].metadata = STANDARD.encode([&current[..9], &earlier[9..]].concat());
     });
-    site.write("in", [("ann", 1, t + 2 * MINUTE + 3 * SECOND)]);
-    site.run(version()).await.unwrap();
-    assert_eq!(site.values("out", "ann@2").last(), Some(&2));
+    env.write("in", [("ann", 1, t + 2 * MINUTE + 3 * SECOND)]);
+    env.run(version()).await.unwrap();
+    assert_eq!(env.values("out", "ann@2").last(), Some(&2));
 }

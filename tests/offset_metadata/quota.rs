@@ -15,7 +15,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::support::site::{Site, topology};
+use crate::support::site::{TestEnv, topology};
 
 /// Delivers Produce requests in order, at a fixed number of records per second.
 struct Quota {
@@ -86,8 +86,8 @@ impl Network for Quota {
 /// Each record takes at least `cost`, and the quota allows 1,000 records per second.
 async fn assert_keeps_committing(cost: Duration) {
     const RECORDS: i64 = 15_000;
-    let site = Site::new(&["in", "out"], 2);
-    site.write("in", (0..RECORDS).map(|n| (n.to_string(), n, n)));
+    let env = TestEnv::new(&["in", "out"], 2);
+    env.write("in", (0..RECORDS).map(|n| (n.to_string(), n, n)));
     let copy = topology(|builder| {
         let work = move |_: &String, _: &i64| {
             let start = Instant::now();
@@ -95,9 +95,9 @@ async fn assert_keeps_committing(cost: Duration) {
         };
         builder.stream::<String, i64>("in").peek(work).to("out");
     });
-    let app = site.app().transaction_timeout(seconds(2));
+    let app = env.app().transaction_timeout(seconds(2));
     let app = app
-        .start_on(site.cluster.through(Quota::start(1000.0)), copy)
+        .start_on(env.cluster.through(Quota::start(1000.0)), copy)
         .await
         .unwrap();
     let caught_up = app.until_caught_up(seconds(90)).await;
@@ -106,7 +106,7 @@ async fn assert_keeps_committing(cost: Duration) {
         caught_up.is_ok() && aborts * 20 < commits + aborts,
         "{commits} commits, {aborts} aborts: {caught_up:?}"
     );
-    let mut values: Vec<i64> = site.read("out").into_iter().map(|(_, n)| n).collect();
+    let mut values: Vec<i64> = env.read("out").into_iter().map(|(_, n)| n).collect();
     values.sort_unstable();
     assert_eq!(values, Vec::from_iter(0..RECORDS));
 }

@@ -10,22 +10,22 @@ use millstream::{
 
 use crate::support::{
     commit_offsets,
-    site::{HOUR, Site, ago, echo, publish, topology, unconfirmed},
+    site::{HOUR, TestEnv, ago, echo, publish, topology, unconfirmed},
 };
 
 /// Returns the committed offsets of a count over several topics, with a record in each.
 async fn offsets_of_a_count(topics: usize, partitions: i32) -> Vec<OffsetToCommit> {
     let names: Vec<String> = (0..topics).map(|n| format!("in-{n}")).collect();
-    let site = Site::new(&names.iter().map(String::as_str).collect::<Vec<_>>(), partitions);
-    names.iter().for_each(|name| site.write(name, [("ann", 1, ago(HOUR))]));
+    let env = TestEnv::new(&names.iter().map(String::as_str).collect::<Vec<_>>(), partitions);
+    names.iter().for_each(|name| env.write(name, [("ann", 1, ago(HOUR))]));
     let counts = topology(|builder| {
         let _counts = builder
             .stream::<String, i64>(Consumed::topics(names))
             .group_by_key()
             .count_with("counts");
     });
-    site.run(counts).await.unwrap();
-    site.cluster.committed_offsets("shop")
+    env.run(counts).await.unwrap();
+    env.cluster.committed_offsets("shop")
 }
 
 fn longest(offsets: &[OffsetToCommit]) -> usize {
@@ -94,9 +94,9 @@ async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
     ];
     let mut lengths = Vec::new();
     for (define, is_ordered) in cases.into_iter().flat_map(|define| [(define, false), (define, true)]) {
-        let site = Site::new(&["in", "other", "out"], 2);
+        let env = TestEnv::new(&["in", "other", "out"], 2);
         for topic in ["other", "in"] {
-            site.write(
+            env.write(
                 topic,
                 (0..100).map(|n| (format!("key {}", n % 7), n, ago(HOUR) + n * 1000)),
             );
@@ -107,17 +107,17 @@ async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
             }
             define(builder, &builder.stream("in"));
         });
-        site.run(topology).await.unwrap();
-        lengths.push(longest(&site.cluster.committed_offsets("shop")));
+        env.run(topology).await.unwrap();
+        lengths.push(longest(&env.cluster.committed_offsets("shop")));
     }
     assert!(lengths.iter().all(|length| *length <= 300), "{lengths:?}");
 }
 
 #[tokio::test]
 async fn an_existing_application_gets_compact_offsets_only_after_it_has_adopted_a_manifest() {
-    let site = Site::new(&["in", "out"], 1);
+    let env = TestEnv::new(&["in", "out"], 1);
     let run = async |stores: &[&str], is_ordered| {
-        site.write("in", [("ann", 1, ago(HOUR))]);
+        env.write("in", [("ann", 1, ago(HOUR))]);
         let topology = topology(|builder| {
             if is_ordered {
                 builder.event_time(EventTime::ordered());
@@ -126,12 +126,12 @@ async fn an_existing_application_gets_compact_offsets_only_after_it_has_adopted_
             let counts: Vec<_> = stores.iter().map(|store| input.count_with(*store)).collect();
             counts[0].to_stream().to("out");
         });
-        site.run(topology).await.unwrap();
+        env.run(topology).await.unwrap();
         STANDARD
-            .decode(&site.cluster.committed_offsets("shop")[0].metadata)
+            .decode(&env.cluster.committed_offsets("shop")[0].metadata)
             .unwrap()[0]
     };
-    let delete_manifest = || site.delete("shop-millstream-manifest");
+    let delete_manifest = || env.delete("shop-millstream-manifest");
     let (kafka_streams, compact) = (2, b'M');
     assert_eq!(run(&["a"], false).await, kafka_streams);
     delete_manifest();
@@ -141,34 +141,34 @@ async fn an_existing_application_gets_compact_offsets_only_after_it_has_adopted_
     delete_manifest();
     assert_eq!(run(&["a", "b"], true).await, compact);
     assert_eq!(run(&["a", "b"], false).await, kafka_streams);
-    assert_eq!(site.values("out", "ann"), [1, 2, 3, 4, 5, 6]);
+    assert_eq!(env.values("out", "ann"), [1, 2, 3, 4, 5, 6]);
 }
 
 #[tokio::test]
 async fn unknown_entries_are_committed_again() {
-    let site = Site::new(&["in", "out"], 1);
+    let env = TestEnv::new(&["in", "out"], 1);
     let copy = || topology(|builder| builder.stream::<String, i64>("in").to("out"));
-    site.write("in", [("ann", 1, 0)]);
-    site.run(copy()).await.unwrap();
-    let mut offsets = site.cluster.committed_offsets("shop");
+    env.write("in", [("ann", 1, 0)]);
+    env.run(copy()).await.unwrap();
+    let mut offsets = env.cluster.committed_offsets("shop");
     let entry = [&[2][..], &[0; 8], &[0, 0, 0, 1], &[0, 0, 0, 7], b"#future", &[7; 8]];
     offsets[0].metadata = STANDARD.encode(entry.concat());
-    commit_offsets(&site.cluster, "shop", &offsets);
-    site.write("in", [("ann", 2, 0)]);
-    site.run(copy()).await.unwrap();
-    let committed = &site.cluster.committed_offsets("shop")[0];
+    commit_offsets(&env.cluster, "shop", &offsets);
+    env.write("in", [("ann", 2, 0)]);
+    env.run(copy()).await.unwrap();
+    let committed = &env.cluster.committed_offsets("shop")[0];
     assert_eq!(committed.offset, 2);
     assert!(names(&committed.metadata).contains(&b"#future".to_vec()));
 }
 
 #[test]
 fn the_in_process_cluster_rejects_what_a_broker_would() {
-    let site = Site::new(&["in"], 1000);
-    let mut groups = site.cluster.group_admin("operator").unwrap().unwrap();
+    let env = TestEnv::new(&["in"], 1000);
+    let mut groups = env.cluster.group_admin("operator").unwrap().unwrap();
     let mut commit = |partitions: i32, bytes: usize| {
         let offset = |partition| OffsetToCommit::new(TopicPartition::new("in", partition), 0, "A".repeat(bytes));
         let offsets: Vec<_> = (0..partitions).map(offset).collect();
-        groups.commit("shop", &offsets, site.left()).map_err(|error| error.code)
+        groups.commit("shop", &offsets, env.left()).map_err(|error| error.code)
     };
     assert_eq!(commit(1, 4097), Err(codes::OFFSET_METADATA_TOO_LARGE));
     assert_eq!(commit(800, 1266), Err(codes::INVALID_COMMIT_OFFSET_SIZE));

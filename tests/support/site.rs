@@ -28,13 +28,13 @@ pub fn ago(ms: i64) -> i64 {
 
 /// A cluster and a state directory for successive versions of the application `shop`. All waits share `deadline`, which
 /// is 25 seconds after the call to `new` unless a test changes it.
-pub struct Site {
+pub struct TestEnv {
     pub cluster: MemoryCluster,
     pub dir: TempDir,
     pub deadline: Instant,
 }
 
-impl Site {
+impl TestEnv {
     pub fn new(topics: &[&str], partitions: i32) -> Self {
         let cluster = cluster_with_heartbeat(200, topics, partitions);
         Self {

@@ -10,46 +10,46 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn history_cannot_be_added_after_input_was_processed() {
-    let site = Site::new();
-    site.write("payments", site.payments(0..10));
-    close(site.run(site.app("a"), counting(None)).await).await;
-    let app = || site.app("a").history("payments", rows(site.payments(-10..0)));
-    let (topology, kind) = (counting(Some(site.cut_over)), ErrorKind::TopologyChanged);
-    site.fails(app(), topology.clone(), kind, "Remedy: use a new application ID")
+    let env = TestEnv::new();
+    env.write("payments", env.payments(0..10));
+    close(env.run(env.app("a"), counting(None)).await).await;
+    let app = || env.app("a").history("payments", rows(env.payments(-10..0)));
+    let (topology, kind) = (counting(Some(env.cut_over)), ErrorKind::TopologyChanged);
+    env.fails(app(), topology.clone(), kind, "Remedy: use a new application ID")
         .await;
-    assert!(!site.cluster.topics().contains(&HISTORY.to_owned()));
+    assert!(!env.cluster.topics().contains(&HISTORY.to_owned()));
     let forced = app().topology_changes(TopologyChanges::Always);
-    site.fails(forced, topology, kind, "has already processed input").await;
+    env.fails(forced, topology, kind, "has already processed input").await;
 
-    close(site.run(site.app("a"), counting(None)).await).await;
-    site.assert_counted(0..10);
+    close(env.run(env.app("a"), counting(None)).await).await;
+    env.assert_counted(0..10);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cut_over_cannot_change_but_can_be_removed_in_a_rolling_deployment() {
     for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
-        let site = Site::new();
-        let app = |instance| site.app(instance).group_protocol(protocol);
-        site.write("payments", site.payments(-10..10));
-        let old = app("a").history("payments", rows(site.payments(-100..0)));
-        let old = site.run(old, counting(Some(site.cut_over))).await;
-        let moved = counting(Some(site.cut_over - 5));
-        site.fails(app("b"), moved, ErrorKind::TopologyChanged, "Remedy: keep the value")
+        let env = TestEnv::new();
+        let app = |instance| env.app(instance).group_protocol(protocol);
+        env.write("payments", env.payments(-10..10));
+        let old = app("a").history("payments", rows(env.payments(-100..0)));
+        let old = env.run(old, counting(Some(env.cut_over))).await;
+        let moved = counting(Some(env.cut_over - 5));
+        env.fails(app("b"), moved, ErrorKind::TopologyChanged, "Remedy: keep the value")
             .await;
 
-        let new = site.run(app("b"), counting(None)).await;
+        let new = env.run(app("b"), counting(None)).await;
         close(old).await;
-        site.write("payments", site.payments(10..20));
+        env.write("payments", env.payments(10..20));
         new.until_caught_up(TIMEOUT).await.unwrap();
         // Roll back, then remove the history again.
         close(new).await;
-        close(site.run(app("a"), counting(Some(site.cut_over))).await).await;
-        delete_topic(&site.cluster, HISTORY);
-        delete_topic(&site.cluster, "fraud-millstream-positions");
-        site.write("payments", site.payments(20..30));
-        close(site.run(app("b"), counting(None)).await).await;
-        site.assert_counted(-100..30);
-        assert_eq!(site.values("alerts"), Vec::from_iter(0..30));
+        close(env.run(app("a"), counting(Some(env.cut_over))).await).await;
+        delete_topic(&env.cluster, HISTORY);
+        delete_topic(&env.cluster, "fraud-millstream-positions");
+        env.write("payments", env.payments(20..30));
+        close(env.run(app("b"), counting(None)).await).await;
+        env.assert_counted(-100..30);
+        assert_eq!(env.values("alerts"), Vec::from_iter(0..30));
     }
 }
 

@@ -17,105 +17,105 @@ const MANY: i64 = 12_500;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn instances_that_start_together_load_each_row_once() {
-    let site = Site::new();
-    site.write("payments", site.payments(-10..10));
+    let env = TestEnv::new();
+    env.write("payments", env.payments(-10..10));
     let start = |instance| {
-        let app = site.app(instance).repartition_purge_interval(hours(1));
+        let app = env.app(instance).repartition_purge_interval(hours(1));
         let app = match instance {
             "without files" => app,
-            _ => app.history("payments", rows(site.payments(-MANY..0))),
+            _ => app.history("payments", rows(env.payments(-MANY..0))),
         };
-        site.run(app, counting(Some(site.cut_over)))
+        env.run(app, counting(Some(env.cut_over)))
     };
     let apps = futures::future::join_all(["without files", "a", "b"].map(start)).await;
     assert_eq!(
-        records_in(&site.cluster, HISTORY, Isolation::ReadCommitted),
+        records_in(&env.cluster, HISTORY, Isolation::ReadCommitted),
         MANY as usize
     );
-    site.assert_counted(-MANY..10);
-    assert_eq!(site.values("alerts"), Vec::from_iter(0..10));
+    env.assert_counted(-MANY..10);
+    assert_eq!(env.values("alerts"), Vec::from_iter(0..10));
     futures::future::join_all(apps.into_iter().map(close)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_load_continues_only_with_the_same_rows_and_cut_over() {
-    let site = Site::new();
-    let (all, topology) = (site.payments(-MANY..0), counting(Some(site.cut_over)));
-    let with = |instance, input| site.app(instance).history("payments", input);
-    let broken = with("a", failing_after(site.payments(-MANY..-100)));
-    site.fails(broken, topology.clone(), ErrorKind::Configuration, "the file is gone")
+    let env = TestEnv::new();
+    let (all, topology) = (env.payments(-MANY..0), counting(Some(env.cut_over)));
+    let with = |instance, input| env.app(instance).history("payments", input);
+    let broken = with("a", failing_after(env.payments(-MANY..-100)));
+    env.fails(broken, topology.clone(), ErrorKind::Configuration, "the file is gone")
         .await;
-    let loaded = records_in(&site.cluster, HISTORY, Isolation::ReadCommitted);
-    assert!(loaded > 0 && site.read("counts").is_empty(), "{loaded}");
+    let loaded = records_in(&env.cluster, HISTORY, Isolation::ReadCommitted);
+    assert!(loaded > 0 && env.read("counts").is_empty(), "{loaded}");
 
     let mut changed = all.clone();
     changed[5].1 += 1;
     let (kind, differ) = (ErrorKind::Configuration, "differ from those that have been loaded");
-    let moved = counting(Some(site.cut_over + 1));
-    let impatient = site.app("d").startup_timeout(seconds(1));
+    let moved = counting(Some(env.cut_over + 1));
+    let impatient = env.app("d").startup_timeout(seconds(1));
     tokio::join!(
-        site.fails(with("a", rows(changed)), topology.clone(), kind, differ),
-        site.fails(with("b", rows(all[..50].to_vec())), topology.clone(), kind, differ),
-        site.fails(
+        env.fails(with("a", rows(changed)), topology.clone(), kind, differ),
+        env.fails(with("b", rows(all[..50].to_vec())), topology.clone(), kind, differ),
+        env.fails(
             with("c", rows(all.clone())),
             moved,
             ErrorKind::TopologyChanged,
             "cut-over of the topic"
         ),
-        site.fails(impatient, topology.clone(), kind, "has no input for it"),
+        env.fails(impatient, topology.clone(), kind, "has no input for it"),
     );
-    close(site.run(with("a", rows(all)), topology).await).await;
-    site.assert_counted(-MANY..0);
+    close(env.run(with("a", rows(all)), topology).await).await;
+    env.assert_counted(-MANY..0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsorted_history_is_sorted_and_ends_at_the_cut_over() {
-    let site = Site::new();
-    site.write("payments", site.payments(-10..10));
+    let env = TestEnv::new();
+    env.write("payments", env.payments(-10..10));
     let builder = ordered();
-    let payments = builder.stream(source("payments", Some(site.cut_over)));
+    let payments = builder.stream(source("payments", Some(env.cut_over)));
     payments.to(Produced::topic("alerts").with_history());
-    let reversed = MemoryInput::new(site.payments(-300..5).into_iter().rev()).row_order(RowOrder::Sort);
-    let app = site.app("a").history("payments", reversed);
-    close(site.run(app, builder.build().unwrap()).await).await;
-    assert!(site.read("alerts").values().all(|values| values.is_sorted()));
-    assert_eq!(site.values("alerts"), Vec::from_iter(-300..10));
+    let reversed = MemoryInput::new(env.payments(-300..5).into_iter().rev()).row_order(RowOrder::Sort);
+    let app = env.app("a").history("payments", reversed);
+    close(env.run(app, builder.build().unwrap()).await).await;
+    assert!(env.read("alerts").values().all(|values| values.is_sorted()));
+    assert_eq!(env.values("alerts"), Vec::from_iter(-300..10));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unreadable_rows_go_to_the_deserialization_handler() {
-    let site = Site::new();
-    let (topology, kind) = (counting(Some(site.cut_over)), ErrorKind::Processing);
+    let env = TestEnv::new();
+    let (topology, kind) = (counting(Some(env.cut_over)), ErrorKind::Processing);
     let with_bad_row = |app: KafkaStreamsBuilder| {
         let read = move |payment: Payment| match payment.1 {
             -31 => Err(InputError::BadRow(Error::new(kind, "line 1 is unreadable"))),
             _ => row(payment),
         };
-        app.history("payments", Rows(Box::new(site.payments(-31..0).into_iter().map(read))))
+        app.history("payments", Rows(Box::new(env.payments(-31..0).into_iter().map(read))))
     };
-    site.fails(
-        with_bad_row(site.app("a")),
+    env.fails(
+        with_bad_row(env.app("a")),
         topology.clone(),
         kind,
         "line 1 is unreadable",
     )
     .await;
-    let skipping = site.app("a").handlers(skip_unreadable(None));
-    close(site.run(with_bad_row(skipping), topology).await).await;
-    site.assert_counted(-30..0);
+    let skipping = env.app("a").handlers(skip_unreadable(None));
+    close(env.run(with_bad_row(skipping), topology).await).await;
+    env.assert_counted(-30..0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn history_input_that_panics_fails_the_start() {
-    let site = Site::new();
+    let env = TestEnv::new();
     let input = Rows(Box::new(std::iter::from_fn(|| panic!("a bug of the input"))));
-    let (app, topology) = (site.app("a").history("payments", input), counting(Some(site.cut_over)));
-    site.fails(app, topology, ErrorKind::Processing, "has panicked").await;
+    let (app, topology) = (env.app("a").history("payments", input), counting(Some(env.cut_over)));
+    env.fails(app, topology, ErrorKind::Processing, "has panicked").await;
 }
 
-fn delete_first(site: &Site, records: i64) {
+fn delete_first(env: &TestEnv, records: i64) {
     let partition = TopicPartition::new("payments", partition_of(b"card-0", PARTITIONS));
-    support::delete_records(&site.cluster, &[(partition, records)]);
+    support::delete_records(&env.cluster, &[(partition, records)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,33 +128,33 @@ async fn deleted_records_are_an_error_unless_they_precede_the_cut_over() {
         (0..50, 0, false),
         (0..50, 2, true),
     ] {
-        let site = Site::new();
-        let mut admin = site.cluster.admin("test").unwrap();
+        let env = TestEnv::new();
+        let mut admin = env.cluster.admin("test").unwrap();
         let retention_ms = if retention < 0 {
             -1
         } else {
             1_800_000 + retention * 3_600_000
         };
-        support::set_topic_config(&site.cluster, "payments", "retention.ms", &retention_ms.to_string());
-        site.write("payments", site.payments(-500 - CARDS..-500));
-        site.write("payments", site.payments(numbers));
+        support::set_topic_config(&env.cluster, "payments", "retention.ms", &retention_ms.to_string());
+        env.write("payments", env.payments(-500 - CARDS..-500));
+        env.write("payments", env.payments(numbers));
         let partitions = admin.partitions(&["payments".to_owned()], TIMEOUT).unwrap();
-        let kept = admin.offsets_since(&partitions, site.cut_over - 100, TIMEOUT).unwrap();
+        let kept = admin.offsets_since(&partitions, env.cut_over - 100, TIMEOUT).unwrap();
         let below: Vec<_> = partitions
             .into_iter()
             .zip(kept)
             .filter_map(|(p, at)| Some((p, at?)))
             .collect();
         admin.delete_records(&below, TIMEOUT).unwrap();
-        let app = site.app("a").history("payments", rows(site.payments(-600..0)));
-        let topology = counting(Some(site.cut_over));
+        let app = env.app("a").history("payments", rows(env.payments(-600..0)));
+        let topology = counting(Some(env.cut_over));
         if is_covered {
-            close(site.run(app, topology).await).await;
-            site.assert_counted(-600..50);
+            close(env.run(app, topology).await).await;
+            env.assert_counted(-600..50);
         } else {
-            site.fails(app, topology, ErrorKind::OffsetsLost, "may be from after the cut-over")
+            env.fails(app, topology, ErrorKind::OffsetsLost, "may be from after the cut-over")
                 .await;
-            assert!(!site.cluster.topics().contains(&HISTORY.to_owned()));
+            assert!(!env.cluster.topics().contains(&HISTORY.to_owned()));
         }
     }
 }
@@ -162,23 +162,23 @@ async fn deleted_records_are_an_error_unless_they_precede_the_cut_over() {
 #[tokio::test(flavor = "multi_thread")]
 async fn deletion_while_history_is_processed_is_checked_too() {
     for (live, is_covered) in [(-100..100, true), (0..100, false)] {
-        let site = Site::new();
-        site.write("payments", site.payments(live));
+        let env = TestEnv::new();
+        env.write("payments", env.payments(live));
         let (arrived, has_arrived) = std::sync::mpsc::channel();
         let (open, is_open) = std::sync::mpsc::channel::<()>();
         let is_open = std::sync::Mutex::new(is_open);
-        let topology = counting_with(Some(site.cut_over), move |_| {
+        let topology = counting_with(Some(env.cut_over), move |_| {
             arrived.send(()).ok();
             is_open.lock().unwrap().recv().ok();
         });
-        let app = site.app("a").history("payments", rows(site.payments(-200..0)));
-        let app = start_app(app, &site.cluster, topology).await;
+        let app = env.app("a").history("payments", rows(env.payments(-200..0)));
+        let app = start_app(app, &env.cluster, topology).await;
         until("history is being processed", || has_arrived.try_recv().is_ok()).await;
-        delete_first(&site, 2);
+        delete_first(&env, 2);
         drop(open);
         match app.until_caught_up(TIMEOUT).await {
             // The consumer may have fetched the records before they were deleted.
-            Ok(()) => site.assert_counted(-200..100),
+            Ok(()) => env.assert_counted(-200..100),
             Err(error) => {
                 let is_gap = error.to_string().contains("may be from after the cut-over");
                 assert!(is_gap && !is_covered, "{error}");
@@ -189,17 +189,17 @@ async fn deletion_while_history_is_processed_is_checked_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_partitioner_is_an_error_unless_the_rows_follow_it() {
-    let site = Site::new();
+    let env = TestEnv::new();
     let shifted = |key: &str| (partition_of(key.as_bytes(), PARTITIONS) + 1) % PARTITIONS;
-    let mut writer = RawWriter::new(&site.cluster, "payments");
-    for (key, value, time) in site.payments(0..30) {
+    let mut writer = RawWriter::new(&env.cluster, "payments");
+    for (key, value, time) in env.payments(0..30) {
         let value = value.to_be_bytes();
         writer.send(shifted(&key), Some(key.as_bytes()), Some(&value), Some(time));
     }
     writer.flush();
-    let app = site.app("a").history("payments", rows(site.payments(-30..0)));
-    let topology = counting(Some(site.cut_over));
-    site.fails(
+    let app = env.app("a").history("payments", rows(env.payments(-30..0)));
+    let topology = counting(Some(env.cut_over));
+    env.fails(
         app,
         topology.clone(),
         ErrorKind::IncorrectlyPartitioned,
@@ -207,31 +207,31 @@ async fn another_partitioner_is_an_error_unless_the_rows_follow_it() {
     )
     .await;
 
-    let placed = site.payments(-30..0).into_iter().map(move |payment| {
+    let placed = env.payments(-30..0).into_iter().map(move |payment| {
         let partition = shifted(&payment.0);
         row(payment).map(|mut row| {
             row.partition = Some(partition);
             row
         })
     });
-    let app = site.app("a").history("payments", Rows(Box::new(placed)));
-    close(site.run(app, topology).await).await;
-    site.assert_counted(-30..30);
+    let app = env.app("a").history("payments", Rows(Box::new(placed)));
+    close(env.run(app, topology).await).await;
+    env.assert_counted(-30..30);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn settings_that_cannot_work_are_errors() {
-    let site = Site::new();
-    let (kind, cut_over) = (ErrorKind::Configuration, Some(site.cut_over));
-    let app = || site.app("a").history("payments", rows(Vec::new()));
-    site.fails(app(), counting(None), kind, "no source of it has a cut-over")
+    let env = TestEnv::new();
+    let (kind, cut_over) = (ErrorKind::Configuration, Some(env.cut_over));
+    let app = || env.app("a").history("payments", rows(Vec::new()));
+    env.fails(app(), counting(None), kind, "no source of it has a cut-over")
         .await;
     let uncommitted = app().processing_guarantee(ProcessingGuarantee::AtLeastOnce);
-    site.fails(uncommitted, counting(cut_over), kind, "read_committed(true)")
+    env.fails(uncommitted, counting(cut_over), kind, "read_committed(true)")
         .await;
-    let (old, new) = (site.payments(-9..-8), site.payments(-5..-4));
-    let unsorted = site.app("a").history("payments", rows([new, old].concat()));
-    site.fails(
+    let (old, new) = (env.payments(-9..-8), env.payments(-5..-4));
+    let unsorted = env.app("a").history("payments", rows([new, old].concat()));
+    env.fails(
         unsorted,
         counting(cut_over),
         ErrorKind::Processing,
@@ -239,10 +239,10 @@ async fn settings_that_cannot_work_are_errors() {
     )
     .await;
     let twice = app().history("payments", rows(Vec::new()));
-    site.fails(twice, counting(cut_over), kind, "more than one history")
+    env.fails(twice, counting(cut_over), kind, "more than one history")
         .await;
-    site.fails(app(), counting(Some(site.cut_over * 1_000)), kind, "in the future")
+    env.fails(app(), counting(Some(env.cut_over * 1_000)), kind, "in the future")
         .await;
     // Nothing has been loaded, so the cut-over may still change.
-    close(site.run(app(), counting(cut_over)).await).await;
+    close(env.run(app(), counting(cut_over)).await).await;
 }

@@ -59,13 +59,13 @@ fn failing_after(payments: Vec<Payment>) -> Rows {
 }
 
 /// A cluster with the topics `payments`, `counts` and `alerts`, and a cut-over an hour ago.
-struct Site {
+struct TestEnv {
     cluster: MemoryCluster,
     cut_over: i64,
     dir: tempfile::TempDir,
 }
 
-impl Site {
+impl TestEnv {
     fn new() -> Self {
         support::logging();
         Self {

@@ -14,26 +14,26 @@ use super::{support::until, *};
 async fn topic_continues_the_history_without_gap_or_overlap() {
     for guarantee in [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce] {
         for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
-            let site = Site::new();
+            let env = TestEnv::new();
             let app = || {
-                let app = site.app("a").processing_guarantee(guarantee);
+                let app = env.app("a").processing_guarantee(guarantee);
                 app.read_committed(true).group_protocol(protocol)
             };
             // The history and the topic both have records on each side of the cut-over, and the topic is out of order.
             for numbers in [-50..-20, 0..30, -20..0, 30..60] {
-                site.write("payments", site.payments(numbers));
+                env.write("payments", env.payments(numbers));
             }
-            let first = app().history("payments", rows(site.payments(-500..40)));
-            let first = site.run(first, counting(Some(site.cut_over))).await;
+            let first = app().history("payments", rows(env.payments(-500..40)));
+            let first = env.run(first, counting(Some(env.cut_over))).await;
             assert!(first.handle().is_ready());
             assert_eq!((first.lag().await.unwrap(), first.metrics().records_dropped), (0, 0));
             close(first).await;
 
-            site.write("payments", site.payments(60..70));
+            env.write("payments", env.payments(60..70));
             let second = app().history("payments", failing_after(Vec::new()));
-            let second = site.run(second, counting(Some(site.cut_over))).await;
-            site.assert_counted(-500..70);
-            assert_eq!(site.values("alerts"), Vec::from_iter(0..70));
+            let second = env.run(second, counting(Some(env.cut_over))).await;
+            env.assert_counted(-500..70);
+            assert_eq!(env.values("alerts"), Vec::from_iter(0..70));
             close(second).await;
         }
     }
@@ -41,40 +41,40 @@ async fn topic_continues_the_history_without_gap_or_overlap() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quiet_application_becomes_ready_and_purges_its_history() {
-    let site = Site::new();
-    let app = site.app("a").history("payments", rows(site.payments(-2..0)));
-    let app = site.run(app, counting(Some(site.cut_over))).await;
+    let env = TestEnv::new();
+    let app = env.app("a").history("payments", rows(env.payments(-2..0)));
+    let app = env.run(app, counting(Some(env.cut_over))).await;
     assert!(app.handle().is_ready() && app.handle().is_serving());
-    site.assert_counted(-2..0);
+    env.assert_counted(-2..0);
     until("the history is purged", || {
-        let bounds = support::bounds(&site.cluster, HISTORY, Isolation::ReadUncommitted);
+        let bounds = support::bounds(&env.cluster, HISTORY, Isolation::ReadUncommitted);
         bounds.iter().all(|(first, end)| first == end)
     })
     .await;
 
     // The first of these records precedes the cut-over but is not in the history.
-    site.write("payments", site.payments(-3..-2));
-    site.write("payments", site.payments(0..1));
+    env.write("payments", env.payments(-3..-2));
+    env.write("payments", env.payments(0..1));
     app.until_caught_up(TIMEOUT).await.unwrap();
-    assert_eq!((site.values("alerts"), app.metrics().records_dropped), (vec![0], 1));
+    assert_eq!((env.values("alerts"), app.metrics().records_dropped), (vec![0], 1));
     close(app).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_instance_is_ready_and_history_cannot_be_removed_until_it_is_processed() {
-    let site = Site::new();
+    let env = TestEnv::new();
     let (is_open, has_arrived) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let (open, arrived) = (is_open.clone(), has_arrived.clone());
-    let topology = counting_with(Some(site.cut_over), move |n| {
+    let topology = counting_with(Some(env.cut_over), move |n| {
         if n > -900 && !open.load(SeqCst) {
             arrived.store(true, SeqCst);
             std::thread::sleep(millis(20));
         }
     });
-    let app = site.app("a").history("payments", rows(site.payments(-1_000..0)));
-    let app = start_app(app, &site.cluster, topology).await;
+    let app = env.app("a").history("payments", rows(env.payments(-1_000..0)));
+    let app = start_app(app, &env.cluster, topology).await;
     until("history is being processed", || has_arrived.load(SeqCst)).await;
-    until("some of it is committed", || !site.values("counts").is_empty()).await;
+    until("some of it is committed", || !env.values("counts").is_empty()).await;
     app.until_running(TIMEOUT).await.unwrap();
     assert!(app.handle().is_live() && !app.handle().is_ready() && !app.handle().is_serving());
     assert!(app.lag().await.unwrap() > 100);
@@ -82,40 +82,40 @@ async fn no_instance_is_ready_and_history_cannot_be_removed_until_it_is_processe
     assert_eq!(early.kind(), ErrorKind::Timeout);
 
     let text = "the warm start is not complete";
-    site.fails(site.app("b"), counting(None), ErrorKind::TopologyChanged, text)
+    env.fails(env.app("b"), counting(None), ErrorKind::TopologyChanged, text)
         .await;
     is_open.store(true, SeqCst);
     until("it is ready", || app.handle().is_ready()).await;
-    site.assert_counted(-1_000..0);
+    env.assert_counted(-1_000..0);
     close(app).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_windows_that_close_at_or_after_the_cut_over_are_written() {
-    let site = Site::new();
+    let env = TestEnv::new();
     let builder = ordered();
-    let payments = builder.stream(source("payments", Some(site.cut_over)));
+    let payments = builder.stream(source("payments", Some(env.cut_over)));
     let windows = payments.group_by(|_, _| "all".to_owned());
     let windows = windows.windowed_by(TimeWindows::of(millis(100)).grace(millis(150)));
     let sums = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
-    let cut_over = site.cut_over;
+    let cut_over = env.cut_over;
     sums.map(move |window, count| ((window.window.start - cut_over).to_string(), count.unwrap_or(0)))
         .to("alerts");
-    let app = site.app("a").history("payments", rows(site.payments(-500..0)));
-    let app = site.run(app, builder.build().unwrap()).await;
-    assert_eq!(site.read("alerts"), BTreeMap::new());
+    let app = env.app("a").history("payments", rows(env.payments(-500..0)));
+    let app = env.run(app, builder.build().unwrap()).await;
+    assert_eq!(env.read("alerts"), BTreeMap::new());
 
     // No record has arrived from the topic. The two windows that are still open contain only history.
     app.finish(TIMEOUT).await.unwrap();
     let expected = ["-200", "-100"].map(|start| (start.to_owned(), vec![100]));
-    assert_eq!(site.read("alerts"), BTreeMap::from(expected));
+    assert_eq!(env.read("alerts"), BTreeMap::from(expected));
     close(app).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stream_sees_a_table_as_it_was_and_the_table_survives_a_lost_disk() {
-    let site = Site::new();
-    site.cluster.create_topics(&["limits"], PARTITIONS).unwrap();
+    let env = TestEnv::new();
+    env.cluster.create_topics(&["limits"], PARTITIONS).unwrap();
 
     let topology = |cut_over| {
         let builder = optimized_builder();
@@ -128,28 +128,28 @@ async fn stream_sees_a_table_as_it_was_and_the_table_survives_a_lost_disk() {
         limits.to_stream().to("alerts");
         builder.build().unwrap()
     };
-    let at = |ms: i64| site.cut_over + ms;
+    let at = |ms: i64| env.cut_over + ms;
     let payments = |times: &[i64]| Vec::from_iter(times.iter().map(|ms| ("ann".to_owned(), at(*ms), at(900))));
     let limits = |all: &[(i64, i64)]| Vec::from_iter(all.iter().map(|(ms, n)| ("ann".to_owned(), *n, at(*ms))));
-    site.write("payments", payments(&[-10, 5, 20]));
-    site.write("limits", limits(&[(-20, 2), (10, 3)]));
-    site.write("limits", vec![("bob".to_owned(), 8, at(-1))]);
+    env.write("payments", payments(&[-10, 5, 20]));
+    env.write("limits", limits(&[(-20, 2), (10, 3)]));
+    env.write("limits", vec![("bob".to_owned(), 8, at(-1))]);
     let mut old_limits = limits(&[(-40, 1), (-20, 2)]);
     old_limits.push(("bob".to_owned(), 8, at(-1)));
     old_limits.insert(0, ("eve".to_owned(), 9, at(-50)));
-    let app = site.app("a").history("limits", rows(old_limits));
+    let app = env.app("a").history("limits", rows(old_limits));
     let app = app.history("payments", rows(payments(&[-30, -10, 5])));
-    close(site.run(app, topology(Some(site.cut_over))).await).await;
-    assert_eq!(site.read("counts")["ann"], [1, 2, 2, 3]);
-    assert_eq!(site.values("alerts"), [3]);
+    close(env.run(app, topology(Some(env.cut_over))).await).await;
+    assert_eq!(env.read("counts")["ann"], [1, 2, 2, 3]);
+    assert_eq!(env.values("alerts"), [3]);
 
-    site.write("payments", vec![("eve".to_owned(), at(30), at(900))]);
-    close(site.run(site.app("b"), topology(Some(site.cut_over))).await).await;
-    assert_eq!(site.read("counts")["eve"], [9]);
+    env.write("payments", vec![("eve".to_owned(), at(30), at(900))]);
+    close(env.run(env.app("b"), topology(Some(env.cut_over))).await).await;
+    assert_eq!(env.read("counts")["eve"], [9]);
 
     // Without history_before, the optimization would restore the table from its topic.
-    site.fails(
-        site.app("b"),
+    env.fails(
+        env.app("b"),
         topology(None),
         ErrorKind::TopologyChanged,
         "loses its changelog",
@@ -159,10 +159,10 @@ async fn stream_sees_a_table_as_it_was_and_the_table_survives_a_lost_disk() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_and_for_each_skip_history_unless_they_opt_in() {
-    let site = Site::new();
+    let env = TestEnv::new();
     let [skipping, taking, visited] = [(); 3].map(|()| Arc::new(Mutex::new(BTreeMap::new())));
     let builder = ordered();
-    let payments = builder.stream(source("payments", Some(site.cut_over)));
+    let payments = builder.stream(source("payments", Some(env.cut_over)));
     let options = [Async::named("skips"), Async::named("takes").with_history()];
     for (calls, options) in [skipping.clone(), taking.clone()].into_iter().zip(options) {
         let call = move |call: Call<String, i64>| {
@@ -173,9 +173,9 @@ async fn calls_and_for_each_skip_history_unless_they_opt_in() {
     }
     let seen = visited.clone();
     payments.for_each(move |_, n| _ = seen.lock().unwrap().insert(n.to_string(), *n));
-    site.write("payments", site.payments(0..20));
-    let app = site.app("a").history("payments", rows(site.payments(-20..0)));
-    close(site.run(app, builder.build().unwrap()).await).await;
+    env.write("payments", env.payments(0..20));
+    let app = env.app("a").history("payments", rows(env.payments(-20..0)));
+    close(env.run(app, builder.build().unwrap()).await).await;
 
     // The maps are keyed by call ID, so a collision between IDs from the history and from the topic would lose a value.
     for (calls, expected) in [(skipping, 0..20), (taking, -20..20), (visited, 0..20)] {
@@ -183,7 +183,7 @@ async fn calls_and_for_each_skip_history_unless_they_opt_in() {
         values.sort_unstable();
         assert_eq!(values, Vec::from_iter(expected));
     }
-    assert_eq!(site.values("alerts"), Vec::from_iter((0..20).flat_map(|n| [n, n])));
+    assert_eq!(env.values("alerts"), Vec::from_iter((0..20).flat_map(|n| [n, n])));
 }
 
 #[test]
