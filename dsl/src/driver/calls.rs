@@ -24,7 +24,7 @@ pub(super) struct Calls {
 
 impl Calls {
     /// Connects the async operators to a new executor. Returns `None` if the topology has none.
-    pub(super) fn of(graph: &TaskGraph, is_manual: bool) -> Option<Self> {
+    pub(super) fn for_graph(graph: &TaskGraph, is_manual: bool) -> Option<Self> {
         graph.has_async().then(|| {
             let thread = thread::current();
             let notify: Notify = Arc::new(move || thread.unpark());
@@ -45,7 +45,7 @@ impl Calls {
     }
 
     /// Forwards results and flushes caches, which can cause more calls, until no work remains.
-    pub(super) fn complete(&self, graph: &TaskGraph) -> Result<()> {
+    pub(super) fn run_until_idle(&self, graph: &TaskGraph) -> Result<()> {
         loop {
             self.run(graph)?;
             graph.flush_caches()?;

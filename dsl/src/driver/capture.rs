@@ -20,16 +20,16 @@ type Callback = Rc<RefCell<dyn FnMut(ProducedRef<'_>)>>;
 /// How the records of one topic are handled.
 #[derive(Clone)]
 pub(super) enum OutputHandling {
-    All,
-    Nothing,
-    Call(Callback),
+    Retain,
+    Discard,
+    Callback(Callback),
 }
 
 struct Topic {
     name: Rc<str>,
     handling: OutputHandling,
     /// The source that also reads the topic, if any.
-    feeds: Option<TopicSource>,
+    source: Option<TopicSource>,
     /// Positions in the log that no output handle has read.
     unread: VecDeque<usize>,
 }
@@ -39,7 +39,7 @@ struct Topics {
     all: Vec<Topic>,
     by_name: HashMap<Rc<str>, usize>,
     /// Resolves the sources of topics that are first seen when a record is sent.
-    feeds: Rc<TopicSources>,
+    sources: Rc<TopicSources>,
     default_handling: Option<OutputHandling>,
 }
 
@@ -51,8 +51,8 @@ impl Topics {
         let name: Rc<str> = name.into();
         self.all.push(Topic {
             name: name.clone(),
-            handling: self.default_handling.clone().unwrap_or(OutputHandling::All),
-            feeds: self.feeds.of(&name),
+            handling: self.default_handling.clone().unwrap_or(OutputHandling::Retain),
+            source: self.sources.source_of(&name),
             unread: VecDeque::new(),
         });
         self.by_name.insert(name, self.all.len() - 1);
@@ -96,28 +96,28 @@ impl Capture {
     }
 
     /// Registers the topics that are also input.
-    pub(super) fn connect(&self, feeds: Rc<TopicSources>) {
+    pub(super) fn connect(&self, sources: Rc<TopicSources>) {
         let mut topics = self.topics.borrow_mut();
         for topic in &mut topics.all {
-            topic.feeds = feeds.of(&topic.name);
+            topic.source = sources.source_of(&topic.name);
         }
-        topics.feeds = feeds;
+        topics.sources = sources;
     }
 
     /// Queues a copy of an output record as input, if the topology also reads its topic.
     fn loop_back(&self, topic: usize, record: &OutgoingRecord<'_>) {
         let topics = self.topics.borrow();
-        let Some(feed) = &topics.all[topic].feeds else { return };
+        let Some(input) = &topics.all[topic].source else { return };
         let mut looped_back = self.spare_record.take().unwrap_or_default();
         looped_back.set(&PipedRecord {
-            topic: feed.topic.as_ref(),
+            topic: input.topic.as_ref(),
             key: record.key,
             value: record.value,
             timestamp: record.timestamp,
             headers: record.headers,
         });
         looped_back.stamp = self.stamp.get().0;
-        self.looped_back.borrow_mut().push_back((feed.source, looped_back));
+        self.looped_back.borrow_mut().push_back((input.source, looped_back));
         // Remove the internal header, so that captured records match those of Kafka Streams.
         if !record.headers.is_empty() {
             record.headers.remove(crate::operators::FOREIGN_KEY_HEADER);
@@ -136,12 +136,12 @@ impl Capture {
         let mut topics = self.topics.borrow_mut();
         let slot = &mut topics.all[topic];
         match slot.handling.clone() {
-            OutputHandling::All => {
-                let at = self.log.borrow_mut().push(topic, key, value, timestamp, headers);
-                slot.unread.push_back(at);
+            OutputHandling::Retain => {
+                let position = self.log.borrow_mut().push(topic, key, value, timestamp, headers);
+                slot.unread.push_back(position);
             }
-            OutputHandling::Nothing => {}
-            OutputHandling::Call(callback) => {
+            OutputHandling::Discard => {}
+            OutputHandling::Callback(callback) => {
                 let name = slot.name.clone();
                 // The callback may access the driver, so nothing stays borrowed while it runs.
                 drop(topics);
@@ -159,17 +159,17 @@ impl Capture {
     }
 
     /// Keeps the records of a completed step.
-    pub(super) fn complete(&self) {
+    pub(super) fn commit_step(&self) {
         self.completed_len.set(self.log.borrow().len());
     }
 
     /// Discards the records of a failed step, as an aborted transaction would.
-    pub(super) fn abandon(&self) {
+    pub(super) fn abort_step(&self) {
         let kept_len = self.completed_len.get();
         self.log.borrow_mut().truncate(kept_len);
         self.looped_back.borrow_mut().clear();
         for topic in &mut self.topics.borrow_mut().all {
-            while topic.unread.back().is_some_and(|at| *at >= kept_len) {
+            while topic.unread.back().is_some_and(|position| *position >= kept_len) {
                 topic.unread.pop_back();
             }
         }
@@ -217,26 +217,26 @@ impl Capture {
         self.topics.borrow_mut().index(topic)
     }
 
-    pub(super) fn unread(&self, topic: usize) -> usize {
+    pub(super) fn unread_count(&self, topic: usize) -> usize {
         self.topics.borrow().all[topic].unread.len()
     }
 
     /// Passes the oldest unread record of a topic to `f`, and marks it as read.
     pub(super) fn read<T>(&self, topic: usize, f: impl FnOnce(ProducedRef<'_>) -> T) -> Option<T> {
-        let (at, name) = {
+        let (position, name) = {
             let mut topics = self.topics.borrow_mut();
             let slot = &mut topics.all[topic];
             (slot.unread.pop_front()?, slot.name.clone())
         };
-        Some(self.log.borrow().read(at, &name, f))
+        Some(self.log.borrow().read(position, &name, f))
     }
 
     /// Calls `f` with every retained record, in the order produced.
     pub(super) fn for_each(&self, mut f: impl FnMut(ProducedRef<'_>)) {
         let topics = self.topics.borrow();
         let log = self.log.borrow();
-        for at in 0..log.len() {
-            log.read(at, &topics.all[log.topic(at)].name, &mut f);
+        for position in 0..log.len() {
+            log.read(position, &topics.all[log.topic(position)].name, &mut f);
         }
     }
 

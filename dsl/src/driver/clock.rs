@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The lowest place (the low 64 bits of a stamp) of an input record. It is above the place of any due work.
-const FIRST_PLACE: u64 = 1 << 63;
+const MIN_TIE_BREAKER: u64 = 1 << 63;
 
 pub(super) struct DriverClock {
     /// The lane of each source, if it has one.
@@ -22,7 +22,7 @@ pub(super) struct DriverClock {
 
 impl DriverClock {
     /// Creates the clock, or returns `None` if no operator follows it.
-    pub(super) fn of(topology: &Topology, graph: &TaskGraph) -> Option<Self> {
+    pub(super) fn for_topology(topology: &Topology, graph: &TaskGraph) -> Option<Self> {
         let lanes = graph.sources().iter().map(|topic| topology.order_plan().lane_of(topic));
         graph.has_schedule(None).then(|| Self {
             lanes: lanes.collect(),
@@ -37,7 +37,7 @@ impl DriverClock {
 
     /// Returns the stamp of the last event.
     pub(super) fn stamp(&self) -> u128 {
-        u128::try_from(self.time.get()).map_or(0, |time| (time << 64) | u128::from(FIRST_PLACE | self.events.get()))
+        u128::try_from(self.time.get()).map_or(0, |time| (time << 64) | u128::from(MIN_TIE_BREAKER | self.events.get()))
     }
 
     /// Counts an event, and advances the clock to its time.

@@ -60,7 +60,7 @@ pub(super) struct Core {
     clock: Option<DriverClock>,
     pub(super) capture: Rc<Capture>,
     inputs: RefCell<Inputs>,
-    feeds: Rc<TopicSources>,
+    topic_sources: Rc<TopicSources>,
     stores: Vec<StoreSpec>,
     pub(super) topology: Topology,
     /// Whether any topic may receive records, because of a dynamic sink or a dead-letter topic.
@@ -100,7 +100,7 @@ impl Core {
         let specs: Vec<StoreSpec> = topology.all_stores().map(|store| store.spec.clone()).collect();
         let changelogs = topology.all_stores().map(|store| store.changelog.as_ref());
         let changelogs: Vec<Option<String>> = changelogs.map(|topic| Some(topic?.full_name(id))).collect();
-        let sinks = topology.subtopologies().iter().flat_map(|part| &part.sinks);
+        let sinks = topology.subtopologies().iter().flat_map(|s| &s.sinks);
         let sinks: Vec<String> = sinks.map(|topic| topic.full_name(id)).collect();
 
         let dead_letters = settings.handlers.dead_letter_topic.is_some() || !topology.dead_letter_topics().is_empty();
@@ -123,15 +123,15 @@ impl Core {
             wall_clock_ms: settings.wall_clock_ms,
         })?;
         graph.set_emit_interval_ms(settings.emit_interval_ms);
-        let feeds = Rc::new(TopicSources::new(graph.sources(), id)?);
-        capture.connect(feeds.clone());
-        capture.complete();
-        let clock = DriverClock::of(topology, &graph);
+        let topic_sources = Rc::new(TopicSources::new(graph.sources(), id)?);
+        capture.connect(topic_sources.clone());
+        capture.commit_step();
+        let clock = DriverClock::for_topology(topology, &graph);
         Ok(Self {
             // As in an application, ordering replaces `max_task_idle`.
             max_task_idle_ms: if clock.is_some() { 0 } else { settings.max_task_idle_ms },
             clock,
-            calls: Calls::of(&graph, settings.manual_calls),
+            calls: Calls::for_graph(&graph, settings.manual_calls),
             capture,
             inputs: RefCell::new(Inputs {
                 sources: graph.sources().iter().map(|_| SourceQueue::default()).collect(),
@@ -141,7 +141,7 @@ impl Core {
             graph,
             allows_any_output: topology.has_dynamic_sinks() || dead_letters,
             stores: specs,
-            feeds,
+            topic_sources,
             wall_clock_ms: Cell::new(settings.wall_clock_ms),
             records_since_commit: Cell::new(0),
             topology: topology.clone(),
@@ -151,15 +151,16 @@ impl Core {
         })
     }
 
-    pub(super) fn feed(&self, topic: &str) -> Result<TopicSource> {
-        self.feeds.of(topic).ok_or_else(|| DriverError::UnknownInputTopic {
+    pub(super) fn input_source(&self, topic: &str) -> Result<TopicSource> {
+        let found = self.topic_sources.source_of(topic);
+        found.ok_or_else(|| DriverError::UnknownInputTopic {
             topic: topic.to_owned(),
-            known: sorted_list(self.feeds.names()),
+            known: sorted_list(self.topic_sources.names()),
         })
     }
 
     /// Returns the index of a topic in the capture.
-    pub(super) fn output(&self, topic: &str) -> Result<usize> {
+    pub(super) fn output_index(&self, topic: &str) -> Result<usize> {
         if self.allows_any_output || self.capture.has_topic(topic) {
             return Ok(self.capture.topic_index(topic));
         }
@@ -170,7 +171,7 @@ impl Core {
     }
 
     /// Returns the specification of a store.
-    pub(super) fn store(&self, name: &str) -> Result<&StoreSpec> {
+    pub(super) fn store_spec(&self, name: &str) -> Result<&StoreSpec> {
         let found = self.stores.iter().find(|s| &*s.name == name);
         found.ok_or_else(|| DriverError::UnknownStore {
             store: name.to_owned(),
@@ -193,7 +194,8 @@ impl Core {
     /// Processes an input record and all records that result from it.
     pub(super) fn pipe(&self, source: SourceIndex, record: PipedRecord<'_>) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
-        self.pipe_inner(source, record).inspect_err(|_| self.capture.abandon())
+        self.pipe_inner(source, record)
+            .inspect_err(|_| self.capture.abort_step())
     }
 
     /// Returns whether a record can bypass the queues, because all are empty and none is awaited.
@@ -209,11 +211,11 @@ impl Core {
             queued.set(&record);
             self.enqueue(source, queued)?;
         }
-        self.follow_clock()
+        self.run_ready_work()
     }
 
     /// Processes the queued records and the work that is due, each with all its downstream effects.
-    fn follow_clock(&self) -> Result<()> {
+    fn run_ready_work(&self) -> Result<()> {
         self.process_ready_records()?;
         let Some(clock) = &self.clock else { return Ok(()) };
         while self.graph.run_due(None, clock.stamp(), &mut || true)? {
@@ -231,7 +233,7 @@ impl Core {
         {
             if stamp.is_none() {
                 clock.advance(timestamp);
-                self.follow_clock()?;
+                self.run_ready_work()?;
             }
             let stamp = stamp.unwrap_or(clock.stamp());
             while self.graph.run_due(Some(lane), stamp, &mut || true)? {
@@ -268,8 +270,8 @@ impl Core {
             calls.advance(std::time::Duration::from_millis(by_ms.unsigned_abs()));
         }
         let result = self.graph.advance_wall_clock(now).map_err(DriverError::from);
-        let result = result.and_then(|_| self.commit()).and_then(|()| self.follow_clock());
-        result.inspect_err(|_| self.capture.abandon())
+        let result = result.and_then(|_| self.commit()).and_then(|()| self.run_ready_work());
+        result.inspect_err(|_| self.capture.abort_step())
     }
 
     /// Returns the stream time that `close_when_idle` gives at the current wall-clock time.
@@ -283,29 +285,30 @@ impl Core {
     pub(super) fn advance_time(&self, time: Option<i64>) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
         let times = vec![time.unwrap_or(-1); self.graph.sources().len()];
-        let finished = if time.is_some() { 0 } else { u32::MAX };
+        let finished_stages = if time.is_some() { 0 } else { u32::MAX };
         self.is_draining.set(true);
         if let Some((clock, time)) = self.clock.as_ref().zip(time) {
             clock.advance(time);
         }
-        let result = self.follow_clock().and_then(|()| {
+        let result = self.run_ready_work().and_then(|()| {
             // Each async operator needs one extra pass. A pass can close windows upstream of the operator. Time
             // advances downstream of it only in the next pass, after the operator has forwarded those results.
-            let passes = |stages| std::iter::repeat_n(stages, self.graph.holders.len() + 1);
+            let passes = |stages| std::iter::repeat_n(stages, self.graph.async_operators.len() + 1);
             (1..=self.graph.stages()).flat_map(passes).try_for_each(|stages| {
-                self.graph.advance_stages(stages, &times, finished, &mut || true)?;
+                self.graph
+                    .advance_stages(stages, &times, finished_stages, &mut || true)?;
                 self.commit()?;
-                self.follow_clock()
+                self.run_ready_work()
             })
         });
         self.is_draining.set(false);
-        result.inspect_err(|_| self.capture.abandon())
+        result.inspect_err(|_| self.capture.abort_step())
     }
 
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
         // Global tables have no queue, so their updates apply before any later record.
         if self.graph.is_global(source) {
-            return self.process_unqueued(source, PipedRecord::of(&record), None);
+            return self.process_unqueued(source, PipedRecord::from_queued(&record), None);
         }
         {
             let mut inputs = self.inputs.borrow_mut();
@@ -417,11 +420,11 @@ impl Core {
 
     fn commit(&self) -> Result<()> {
         match &self.calls {
-            Some(calls) => calls.complete(&self.graph)?,
+            Some(calls) => calls.run_until_idle(&self.graph)?,
             None => self.graph.flush_caches()?,
         }
         self.graph.take_commit_request();
-        self.capture.complete();
+        self.capture.commit_step();
         let records = self.records_since_commit.get() + 1;
         if records >= RECORDS_PER_STATE_COMMIT {
             self.graph.state().commit(&[])?;
@@ -435,13 +438,13 @@ impl Core {
     /// Queues the records produced to topics that are also read, in production order.
     fn loop_back(&self) -> Result<()> {
         while self.needs_no_queue()
-            && let Some((feed, record)) = self.capture.take_sole_looped_back()
+            && let Some((source, record)) = self.capture.take_sole_looped_back()
         {
-            self.process_unqueued(feed, PipedRecord::of(&record), Some(record.stamp))?;
+            self.process_unqueued(source, PipedRecord::from_queued(&record), Some(record.stamp))?;
             self.capture.recycle(record);
         }
-        while let Some((feed, record)) = self.capture.take_next_looped_back() {
-            self.enqueue(feed, *record)?;
+        while let Some((source, record)) = self.capture.take_next_looped_back() {
+            self.enqueue(source, *record)?;
         }
         Ok(())
     }
@@ -449,13 +452,13 @@ impl Core {
     pub(super) fn close(&self) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
         self.graph.close()?;
-        self.capture.complete();
+        self.capture.commit_step();
         Ok(())
     }
 }
 
 fn with_raw<T>(record: &QueuedRecord, f: impl FnOnce(RawRecord<'_>) -> T) -> T {
-    PipedRecord::of(record).with_raw(record.offset, f)
+    PipedRecord::from_queued(record).with_raw(record.offset, f)
 }
 
 fn sorted_list(mut names: Vec<&str>) -> String {

@@ -24,7 +24,7 @@ pub(super) struct TopicSources {
 
 impl TopicSources {
     pub(super) fn new(sources: &[TopicRef], application_id: &str) -> Result<Self> {
-        let mut feeds = Self::default();
+        let mut topic_sources = Self::default();
         for (index, topic) in (0u32..).map(SourceIndex).zip(sources) {
             let name = topic.full_name(application_id);
             if topic.is_pattern() {
@@ -33,14 +33,14 @@ impl TopicSources {
                     pattern: name.clone(),
                     source: e.into(),
                 })?;
-                feeds.patterns.push((anchored_regex, index));
+                topic_sources.patterns.push((anchored_regex, index));
             }
-            feeds.by_name.insert(name, index);
+            topic_sources.by_name.insert(name, index);
         }
-        Ok(feeds)
+        Ok(topic_sources)
     }
 
-    pub(super) fn of(&self, topic: &str) -> Option<TopicSource> {
+    pub(super) fn source_of(&self, topic: &str) -> Option<TopicSource> {
         if let Some(source) = self.by_name.get(topic) {
             let (source, topic) = (*source, None);
             return Some(TopicSource { source, topic });

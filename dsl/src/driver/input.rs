@@ -39,7 +39,7 @@ use crate::window::whole_millis;
 pub struct TestInput<K, V> {
     core: Rc<Core>,
     topic: Rc<str>,
-    feed: TopicSource,
+    input_source: TopicSource,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     /// The timestamp of the next record that has none. If `None`, the driver's wall clock is used.
@@ -51,11 +51,11 @@ pub struct TestInput<K, V> {
 
 impl<K, V> TestInput<K, V> {
     pub(super) fn new(core: Rc<Core>, topic: &str, key: SharedSerde<K>, value: SharedSerde<V>) -> Result<Self> {
-        let feed = core.feed(topic)?;
+        let input_source = core.input_source(topic)?;
         Ok(Self {
             core,
             topic: topic.into(),
-            feed,
+            input_source,
             key,
             value,
             clock_ms: Cell::new(None),
@@ -196,18 +196,19 @@ impl<K, V> TestInput<K, V> {
         // returns `DriverError::Busy` and does not panic.
         let (mut key_bytes, mut value_bytes) = self.buffers.take();
         let failed = |part, error| DriverError::serialize(&self.topic, part, error);
-        let at = SerdeContext::key(&self.topic, headers);
-        let has_key = serde::write_at(&*self.key, key, &at, &mut key_bytes).map_err(|e| failed("key", e))?;
-        let at = SerdeContext::value(&self.topic, headers);
-        let has_value = serde::write_at(&*self.value, value, &at, &mut value_bytes).map_err(|e| failed("value", e))?;
+        let context = SerdeContext::key(&self.topic, headers);
+        let has_key = serde::write_at(&*self.key, key, &context, &mut key_bytes).map_err(|e| failed("key", e))?;
+        let context = SerdeContext::value(&self.topic, headers);
+        let has_value =
+            serde::write_at(&*self.value, value, &context, &mut value_bytes).map_err(|e| failed("value", e))?;
         let record = PipedRecord {
-            topic: self.feed.topic.as_ref(),
+            topic: self.input_source.topic.as_ref(),
             key: has_key.then_some(key_bytes.as_slice()),
             value: has_value.then_some(value_bytes.as_slice()),
             timestamp,
             headers,
         };
-        let result = self.core.pipe(self.feed.source, record);
+        let result = self.core.pipe(self.input_source.source, record);
         self.buffers.replace((key_bytes, value_bytes));
         result
     }

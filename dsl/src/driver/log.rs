@@ -66,12 +66,12 @@ impl RecordLog {
         self.entries.len() - 1
     }
 
-    pub(super) fn topic(&self, at: usize) -> usize {
-        self.entries[at].topic
+    pub(super) fn topic(&self, position: usize) -> usize {
+        self.entries[position].topic
     }
 
-    pub(super) fn read<T>(&self, at: usize, topic: &str, f: impl FnOnce(ProducedRef<'_>) -> T) -> T {
-        let entry = &self.entries[at];
+    pub(super) fn read<T>(&self, position: usize, topic: &str, f: impl FnOnce(ProducedRef<'_>) -> T) -> T {
+        let entry = &self.entries[position];
         let part = |span: Option<Range<usize>>| span.map(|span| &self.bytes[span]);
         f(ProducedRef {
             topic,

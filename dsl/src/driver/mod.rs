@@ -220,7 +220,7 @@ impl TopologyTestDriver {
         key: impl IntoSerde<K>,
         value: impl IntoSerde<V>,
     ) -> Result<KeyValueView<K, V>> {
-        self.core.store(name)?;
+        self.core.store_spec(name)?;
         let store = self
             .state()?
             .key_value(name)
@@ -255,7 +255,7 @@ impl TopologyTestDriver {
         key: impl IntoSerde<K>,
         value: impl IntoSerde<V>,
     ) -> Result<WindowView<K, V>> {
-        let StoreKind::Window { window_size_ms, .. } = self.core.store(name)?.kind else {
+        let StoreKind::Window { window_size_ms, .. } = self.core.store_spec(name)?.kind else {
             return Err(wrong_type(name, "window"));
         };
         let store = self.state()?.window(name).ok_or_else(|| wrong_type(name, "window"))?;
@@ -290,7 +290,7 @@ impl TopologyTestDriver {
         key: impl IntoSerde<K>,
         value: impl IntoSerde<V>,
     ) -> Result<SessionView<K, V>> {
-        self.core.store(name)?;
+        self.core.store_spec(name)?;
         let store = self.state()?.session(name).ok_or_else(|| wrong_type(name, "session"))?;
         Ok(SessionView {
             codec: codec(name, key, value),
@@ -321,7 +321,7 @@ impl TopologyTestDriver {
         key: impl IntoSerde<K>,
         value: impl IntoSerde<V>,
     ) -> Result<VersionedView<K, V>> {
-        self.core.store(name)?;
+        self.core.store_spec(name)?;
         let store = self
             .state()?
             .versioned(name)
@@ -349,7 +349,7 @@ impl TopologyTestDriver {
     /// # Errors
     /// Fails if the store is unknown.
     pub fn store_spec(&self, name: &str) -> Result<&StoreSpec> {
-        self.core.store(name)
+        self.core.store_spec(name)
     }
 
     /// Pipes a record at the current wall-clock time, using each type's [`DefaultSerde`]. For other serdes, use
@@ -439,11 +439,11 @@ impl TopologyTestDriver {
         timestamp_ms: i64,
         headers: &Headers,
     ) -> Result<()> {
-        let feed = self.core.feed(topic)?;
+        let input = self.core.input_source(topic)?;
         self.core.pipe(
-            feed.source,
+            input.source,
             PipedRecord {
-                topic: feed.topic.as_ref(),
+                topic: input.topic.as_ref(),
                 key,
                 value,
                 timestamp: timestamp_ms,
@@ -639,7 +639,7 @@ impl TopologyTestDriver {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn discard_outputs(&self) {
-        self.core.capture.set_handling_of_all(&OutputHandling::Nothing);
+        self.core.capture.set_handling_of_all(&OutputHandling::Discard);
     }
 
     /// Passes each new record for `topic` to `f` instead of retaining it. `f` must not use the driver.
@@ -663,7 +663,7 @@ impl TopologyTestDriver {
     pub fn on_output(&self, topic: &str, f: impl FnMut(ProducedRef<'_>) + 'static) {
         self.core
             .capture
-            .set_handling(topic, OutputHandling::Call(Rc::new(std::cell::RefCell::new(f))));
+            .set_handling(topic, OutputHandling::Callback(Rc::new(std::cell::RefCell::new(f))));
     }
 
     /// Returns the number of records that operators dropped, such as late records and those with null keys.

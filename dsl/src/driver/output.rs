@@ -11,10 +11,10 @@ use super::{
 use crate::serde::{self, Serde, SerdeContext, SerdeError, SharedSerde};
 
 /// Deserializes the key or the value of an output record.
-pub(super) fn read_part<T>(serde: &dyn Serde<T>, bytes: Option<&[u8]>, at: &SerdeContext<'_>) -> Result<T> {
-    let failed = |error| DriverError::deserialize(at.topic, if at.is_key { "key" } else { "value" }, error);
+pub(super) fn read_part<T>(serde: &dyn Serde<T>, bytes: Option<&[u8]>, context: &SerdeContext<'_>) -> Result<T> {
+    let failed = |error| DriverError::deserialize(context.topic, if context.is_key { "key" } else { "value" }, error);
     let mut read = None;
-    serde::read_at(serde, bytes, at, &mut read).map_err(failed)?;
+    serde::read_at(serde, bytes, context, &mut read).map_err(failed)?;
     read.ok_or_else(|| failed(SerdeError::new("the serde returned no value")))
 }
 
@@ -63,7 +63,7 @@ pub struct TestOutput<K, V> {
 
 impl<K, V> TestOutput<K, V> {
     pub(super) fn new(core: Rc<Core>, topic: &str, key: SharedSerde<K>, value: SharedSerde<V>) -> Result<Self> {
-        let topic = core.output(topic)?;
+        let topic = core.output_index(topic)?;
         Ok(Self {
             core,
             topic,
@@ -111,7 +111,7 @@ impl<K, V> TestOutput<K, V> {
     /// ```
     #[doc(alias = "getQueueSize")]
     pub fn len(&self) -> usize {
-        self.core.capture.unread(self.topic)
+        self.core.capture.unread_count(self.topic)
     }
 
     /// Returns the next record with its timestamp and headers, or `None` if all have been read.

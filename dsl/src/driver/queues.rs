@@ -19,7 +19,7 @@ pub(super) struct PipedRecord<'a> {
 }
 
 impl<'a> PipedRecord<'a> {
-    pub(super) fn of(record: &'a QueuedRecord) -> Self {
+    pub(super) fn from_queued(record: &'a QueuedRecord) -> Self {
         Self {
             topic: record.topic.as_ref(),
             key: record.key.as_deref(),

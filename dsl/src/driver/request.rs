@@ -35,12 +35,12 @@ impl TopologyTestDriver {
             if header(CORRELATION_ID).as_deref() != Some(id.as_bytes()) {
                 return;
             }
-            let at = SerdeContext::value(record.topic, headers);
+            let context = SerdeContext::value(record.topic, headers);
             let error = header(ERROR).map(|reason| String::from_utf8_lossy(&reason).into_owned());
             reply = Some(match error {
                 Some(reason) if headers.last(NO_RESULT).is_some() => Err(DriverError::NoResult(reason)),
                 Some(reason) => Err(DriverError::Rejected(reason)),
-                None => read_part(&*R::default_serde(), record.value, &at),
+                None => read_part(&*R::default_serde(), record.value, &context),
             });
         });
         reply.unwrap_or(Err(DriverError::NoReply))

@@ -33,9 +33,9 @@ pub struct TaskContext {
     pub(crate) deadlines: super::deadlines::Deadlines,
     pub(crate) warnings: super::warnings::Warnings,
     /// Set while a table is restored from its source topic: the latest timestamp that processing accepted.
-    pub(crate) restores_until: Cell<Option<i64>>,
+    pub(crate) restore_time_limit: Cell<Option<i64>>,
     /// In a warm start, output before this time is skipped. `None` once the task has passed the time. See `history.rs`.
-    pub(super) output_from: Cell<Option<i64>>,
+    pub(super) output_cut_over: Cell<Option<i64>>,
     pub(crate) effects: Effects,
     /// Used by request and reply (`topology/requests.rs`). True if the current request has been replied to, or has
     /// reached a node that can lead to a reply later. If it stays false, an operator has dropped the request.
@@ -45,7 +45,7 @@ pub struct TaskContext {
     commit_requested: Cell<bool>,
     /// Whether the record updates a global table. It then does not advance stream time and, by default, its processing
     /// errors bypass the handler.
-    pub(super) in_global: Cell<bool>,
+    pub(super) is_global_update: Cell<bool>,
     /// Whether stores keep the key bytes of input records, instead of serializing the keys again. See
     /// `topology::input_partitioning`.
     pub(crate) keeps_input_keys: bool,
@@ -80,14 +80,14 @@ impl TaskContext {
             dropped: DropCounters::default(),
             deadlines: super::deadlines::Deadlines::default(),
             warnings: super::warnings::Warnings::default(),
-            restores_until: Cell::new(None),
-            output_from: Cell::new(None),
+            restore_time_limit: Cell::new(None),
+            output_cut_over: Cell::new(None),
             effects: Effects::default(),
             request_continues: Cell::new(false),
             poll: super::poll::PollState::default(),
             defers_deletions: Cell::new(false),
             commit_requested: Cell::new(false),
-            in_global: Cell::new(false),
+            is_global_update: Cell::new(false),
             headers_may_change: Cell::new(false),
             no_headers: Headers::new(),
             shared: super::shared::SharedObjects::default(),
@@ -162,16 +162,16 @@ impl TaskContext {
         self.dropped.read()
     }
     pub(crate) fn advance_stream_time(&self, timestamp: i64) {
-        if timestamp > self.stream_time.get() && !self.in_global.get() {
+        if timestamp > self.stream_time.get() && !self.is_global_update.get() {
             self.stream_time.set(timestamp);
         }
     }
     pub(super) fn rewind_stream_time(&self, timestamp: i64) {
         self.stream_time.set(timestamp);
     }
-    /// Clears `in_global`. In the test driver, the previous record may have belonged to a global table.
-    pub(super) fn leave_global(&self) {
-        self.in_global.set(false);
+    /// Clears `is_global_update`. In the test driver, the previous record may have belonged to a global table.
+    pub(super) fn end_global_update(&self) {
+        self.is_global_update.set(false);
     }
     pub(crate) fn set_wall_clock(&self, now_ms: i64) {
         self.wall_clock_ms.set(now_ms);

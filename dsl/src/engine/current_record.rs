@@ -102,19 +102,19 @@ impl CurrentRecord {
 }
 
 /// The context of a store update. It borrows the current record, which is copied only if the store keeps the context.
-struct Update<'a> {
+struct BorrowedContext<'a> {
     record: &'a CurrentRecord,
     timestamp: i64,
     headers: &'a Headers,
 }
 
-impl Update<'_> {
+impl BorrowedContext<'_> {
     fn has_only_position(&self) -> bool {
         self.headers.is_empty() && self.record.source.borrow().is_none()
     }
 }
 
-impl UpdateContext for Update<'_> {
+impl UpdateContext for BorrowedContext<'_> {
     fn timestamp(&self) -> i64 {
         self.timestamp
     }
@@ -173,7 +173,7 @@ impl TaskContext {
     pub fn update_context<'a>(&'a self, timestamp: i64, headers: &'a Headers) -> impl UpdateContext + 'a {
         // Every store update calls this method or `current_context`, so both note that the record had a side effect.
         self.effects.record_effect();
-        Update {
+        BorrowedContext {
             record: &self.record,
             timestamp,
             headers,
@@ -202,7 +202,7 @@ impl TaskContext {
 
     #[inline]
     pub(crate) fn enter_record(&self, topic: &Rc<str>, raw: &RawRecord<'_>, global: bool) {
-        self.in_global.set(global);
+        self.is_global_update.set(global);
         {
             let mut current = self.record.topic.borrow_mut();
             if !Rc::ptr_eq(&current, topic) {

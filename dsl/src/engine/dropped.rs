@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_reason_has_a_counter_of_its_own() {
+    fn drops_are_counted_separately_by_reason() {
         let counters = DropCounters::default();
         for (times, reason) in (1..).zip(DropReason::ALL) {
             (0..times).for_each(|_| counters.count(reason));

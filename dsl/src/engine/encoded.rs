@@ -54,7 +54,7 @@ impl EncodedJson {
     }
 
     #[inline]
-    pub(crate) fn of<T: 'static>(&self, value: &T) -> Option<Ref<'_, Vec<u8>>> {
+    pub(crate) fn json_of<T: 'static>(&self, value: &T) -> Option<Ref<'_, Vec<u8>>> {
         self.identity.get().filter(|known| *known == identity(value))?;
         Some(self.bytes.borrow())
     }

@@ -89,7 +89,7 @@ impl TaskContext {
     pub fn processing_failed(&self, mut error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
         error.handler_state = HandlerState::Handled;
         let handlers = self.handlers();
-        if self.in_global.get() && !handlers.processing_of_global_tables && self.source_handler().is_none() {
+        if self.is_global_update.get() && !handlers.processing_of_global_tables && self.source_handler().is_none() {
             return Err(error);
         }
         self.call_handler(DropReason::Processing, error, timestamp, headers, |context, error| {
@@ -127,7 +127,7 @@ impl TaskContext {
     /// Returns the handler that the source of the current record has set.
     fn source_handler(&self) -> Option<&dyn ErrorHandler> {
         let topic = self.topic().unwrap_or_default();
-        self.errors.by_source.of(&topic)?.handler.as_deref()
+        self.errors.by_source.for_topic(&topic)?.handler.as_deref()
     }
 
     /// Calls the source's own handler or else `default_handler`, sends the dead letter and applies the response.
@@ -173,18 +173,18 @@ impl TaskContext {
     fn send_dead_letter(&self, context: &ErrorContext<'_>, error: &ProcessError) -> ProcessResult {
         let topic_of_source = context
             .topic
-            .and_then(|topic| self.errors.by_source.of(topic)?.dead_letter_topic.as_ref());
+            .and_then(|topic| self.errors.by_source.for_topic(topic)?.dead_letter_topic.as_ref());
         let Some(topic) = topic_of_source.or(self.errors.handlers.dead_letter_topic.as_ref()) else {
             return Ok(());
         };
         let headers = context.headers.clone();
-        let text = |name: &str, value: &str| headers.add(name, Some(value.as_bytes()));
-        text("__streams.errors.exception", &format!("{:?}", error.kind));
-        text("__streams.errors.message", &error.message);
-        text("__streams.errors.stacktrace", &with_causes(error));
+        let add_header = |name: &str, value: &str| headers.add(name, Some(value.as_bytes()));
+        add_header("__streams.errors.exception", &format!("{:?}", error.kind));
+        add_header("__streams.errors.message", &error.message);
+        add_header("__streams.errors.stacktrace", &with_causes(error));
         headers.add("__streams.errors.topic", context.topic.map(str::as_bytes));
-        text("__streams.errors.partition", &context.partition.to_string());
-        text("__streams.errors.offset", &context.offset.to_string());
+        add_header("__streams.errors.partition", &context.partition.to_string());
+        add_header("__streams.errors.offset", &context.offset.to_string());
         let letter = DeadLetter {
             topic: topic.clone(),
             node: error.node.clone(),

@@ -69,7 +69,7 @@ impl TaskGraph {
     /// Finds the expired results of a task that was just opened. With unchanged settings there are none, because a
     /// window is emitted before the write that expires it.
     pub fn expired_results(&self) -> Vec<ExpiredResults> {
-        let of_node = |node: &TimedNode| {
+        let expired_results_of = |node: &TimedNode| {
             let emitted = node.operator.emitted().filter(|emitted| emitted.is_restored.get())?;
             let (next, store, (observed, _)) = (emitted.next.get(), node.store(), node.operator.stored_time());
             let (window, session) = (self.state().window(store), self.state().session(store));
@@ -91,7 +91,7 @@ impl TaskGraph {
                 until,
             })
         };
-        self.timed.iter().filter_map(of_node).collect()
+        self.timed.iter().filter_map(expired_results_of).collect()
     }
 
     /// Whether `results` have all been emitted, so that the configured retention is sufficient again.

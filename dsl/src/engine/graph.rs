@@ -40,7 +40,7 @@ pub struct TaskGraph {
     pub(crate) _deadlines: super::deadlines::DeadlinesGuard,
     pub(crate) hooks: Hooks,
     pub(crate) backfill: super::backfill::Backfill,
-    pub(crate) holders: Vec<super::poll::AsyncOperatorNode>,
+    pub(crate) async_operators: Vec<super::poll::AsyncOperatorNode>,
     pub(crate) last_source: Cell<Option<SourceIndex>>,
     pub(crate) timed: Vec<super::time::TimedNode>,
     pub(crate) headers: RefCell<Headers>,

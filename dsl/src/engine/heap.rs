@@ -26,21 +26,21 @@ impl<T> TimeHeap<T> {
         self.entries.iter().map(|(time, entry)| (*time, entry))
     }
     fn is_earlier(&self, one: usize, two: usize) -> bool {
-        let time = |at: usize| self.entries.get(at).map(|(time, _)| *time);
+        let time = |index: usize| self.entries.get(index).map(|(time, _)| *time);
         time(one).is_some_and(|one| time(two).is_some_and(|two| one < two))
     }
 
     /// Inserts an entry, which sifts up while it is strictly earlier than its parent.
     pub(crate) fn push(&mut self, time: i64, entry: T) {
         self.entries.push((time, entry));
-        let mut at = self.entries.len() - 1;
-        while at > 0 {
-            let parent = (at - 1) / 2;
-            if !self.is_earlier(at, parent) {
+        let mut index = self.entries.len() - 1;
+        while index > 0 {
+            let parent = (index - 1) / 2;
+            if !self.is_earlier(index, parent) {
                 break;
             }
-            self.entries.swap(at, parent);
-            at = parent;
+            self.entries.swap(index, parent);
+            index = parent;
         }
     }
 
@@ -51,15 +51,15 @@ impl<T> TimeHeap<T> {
             return None;
         }
         let top = self.entries.swap_remove(0);
-        let mut at = 0;
+        let mut index = 0;
         loop {
-            let (left, right) = (2 * at + 1, 2 * at + 2);
+            let (left, right) = (2 * index + 1, 2 * index + 2);
             let child = if self.is_earlier(right, left) { right } else { left };
-            if !self.is_earlier(child, at) {
+            if !self.is_earlier(child, index) {
                 break;
             }
-            self.entries.swap(at, child);
-            at = child;
+            self.entries.swap(index, child);
+            index = child;
         }
         Some(top)
     }

@@ -31,7 +31,7 @@ impl Around for SkipHistory {
             true => record.timestamp < cut_over,
             false => cx.collector().stamp(false).0 >> 64 < u128::from(cut_over.unsigned_abs()),
         };
-        match cx.output_from.get().is_some_and(is_before) {
+        match cx.output_cut_over.get().is_some_and(is_before) {
             true => Ok(()),
             false => process(),
         }
@@ -43,7 +43,7 @@ struct AfterHistory {
     inner: Rc<dyn SourcePort>,
     cut_over: i64,
     /// Records from this offset on were written after the history was loaded.
-    end: i64,
+    end_offset: i64,
     late_warning_throttle: RefCell<Throttle>,
 }
 
@@ -56,7 +56,7 @@ impl SourceWrapper for AfterHistory {
         if !(0..self.cut_over).contains(&timestamp) || is_injected("OverlapProcessedTwice") {
             return self.inner.process(cx, raw, timestamp, headers);
         }
-        if raw.offset < self.end {
+        if raw.offset < self.end_offset {
             return Ok(());
         }
         cx.count_dropped_as(DropReason::Late);
@@ -78,16 +78,16 @@ impl SourceWrapper for AfterHistory {
 impl TaskGraph {
     /// Makes `SkipHistory` drop the records whose stamp is before `cut_over`. `None` disables the filter.
     pub fn skip_output_before(&self, cut_over: Option<i64>) {
-        self.context.output_from.set(cut_over);
+        self.context.output_cut_over.set(cut_over);
     }
 
-    /// Makes a source skip records from before the cut-over. From the offset `end` on, such records count as late.
-    pub fn skip_input_before(&mut self, source: SourceIndex, cut_over: i64, end: i64) {
+    /// Makes a source skip records from before the cut-over. From the offset `end_offset` on, such records count as late.
+    pub fn skip_input_before(&mut self, source: SourceIndex, cut_over: i64, end_offset: i64) {
         if let Some(entry) = self.entries.get_mut(source.0 as usize) {
             entry.port = Rc::new(WrappedSource(AfterHistory {
                 inner: entry.port.clone(),
                 cut_over,
-                end,
+                end_offset,
                 late_warning_throttle: RefCell::default(),
             }));
         }

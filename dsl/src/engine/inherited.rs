@@ -10,7 +10,7 @@ use super::{
     murmur2, partition_of_hash,
 };
 
-fn id(store: &str, partition: i32) -> String {
+fn partition_mark_id(store: &str, partition: i32) -> String {
     format!("{store}/{partition}")
 }
 
@@ -20,7 +20,7 @@ impl TaskGraph {
     pub fn inherited_positions(store: &str, partitions: i32, positions: &[(i32, i64)]) -> Vec<(String, i64)> {
         let marks = positions
             .iter()
-            .map(|(n, position)| (Mark::InheritedPosition.name(&id(store, *n)), *position));
+            .map(|(n, position)| (Mark::InheritedPosition.name(&partition_mark_id(store, *n)), *position));
         marks
             .chain([(Mark::InheritedPosition.name(store), partitions.into())])
             .collect()
@@ -29,16 +29,16 @@ impl TaskGraph {
 
 impl Marks {
     /// Returns the emit position of each old partition. The result is empty if the store has inherited none.
-    fn inherited(&self, store: &str) -> Vec<Option<i64>> {
+    fn inherited_emit_positions(&self, store: &str) -> Vec<Option<i64>> {
         let partitions = self.get(Mark::InheritedPosition, store).unwrap_or(0) as i32;
         (0..partitions)
-            .map(|n| self.get(Mark::InheritedPosition, &id(store, n)))
+            .map(|n| self.get(Mark::InheritedPosition, &partition_mark_id(store, n)))
             .collect()
     }
 
     /// Returns a predicate for whether an old task has emitted the row with a given key and position.
     pub(crate) fn emitted_before_move(&self, store: &str) -> Option<impl Fn(&[u8], i64) -> bool + use<>> {
-        let positions = Some(self.inherited(store)).filter(|positions| !positions.is_empty())?;
+        let positions = Some(self.inherited_emit_positions(store)).filter(|positions| !positions.is_empty())?;
         Some(move |key: &[u8], position: i64| {
             Some(position) < positions[partition_of_hash(murmur2(key), positions.len() as i32) as usize]
         })
@@ -46,9 +46,10 @@ impl Marks {
 
     /// Removes the marks of a store once the task has reached all positions.
     pub(crate) fn drop_reached_inherited(&self, store: &str, reached: i64) {
-        let positions = self.inherited(store);
+        let positions = self.inherited_emit_positions(store);
         if !positions.is_empty() && positions.iter().all(|position| *position <= Some(reached)) {
-            (0..positions.len() as i32).for_each(|n| self.remove(Mark::InheritedPosition, &id(store, n)));
+            (0..positions.len() as i32)
+                .for_each(|n| self.remove(Mark::InheritedPosition, &partition_mark_id(store, n)));
             self.remove(Mark::InheritedPosition, store);
         }
     }

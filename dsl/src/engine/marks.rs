@@ -113,14 +113,14 @@ impl TaskGraph {
     pub fn are_migrated<'a>(tasks: impl Iterator<Item = &'a [(String, i64)]>) -> bool {
         let mut backfill_marks_of_tasks = BTreeSet::new();
         for entries in tasks {
-            let of = |mark: Mark| entries.iter().filter(move |(name, _)| name.starts_with(mark.prefix()));
-            if of(Mark::BackfillProgress).any(|(_, progress)| *progress != super::backfill::DONE)
-                || of(Mark::MergedFor).any(|(_, n)| *n == 0)
-                || of(Mark::InheritedPosition).next().is_some()
+            let marks_of = |mark: Mark| entries.iter().filter(move |(name, _)| name.starts_with(mark.prefix()));
+            if marks_of(Mark::BackfillProgress).any(|(_, progress)| *progress != super::backfill::DONE)
+                || marks_of(Mark::MergedFor).any(|(_, n)| *n == 0)
+                || marks_of(Mark::InheritedPosition).next().is_some()
             {
                 return false;
             }
-            backfill_marks_of_tasks.insert(BTreeSet::from_iter(of(Mark::BackfillProgress)));
+            backfill_marks_of_tasks.insert(BTreeSet::from_iter(marks_of(Mark::BackfillProgress)));
         }
         backfill_marks_of_tasks.iter().filter(|marks| !marks.is_empty()).count() <= 1
     }

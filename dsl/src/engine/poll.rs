@@ -91,19 +91,19 @@ impl TaskContext {
 
 #[doc(hidden)]
 impl TaskGraph {
-    fn holders(&self) -> impl Iterator<Item = &Rc<dyn AsyncOperator>> {
-        self.holders.iter().map(|node| &node.operator)
+    fn async_operators(&self) -> impl Iterator<Item = &Rc<dyn AsyncOperator>> {
+        self.async_operators.iter().map(|node| &node.operator)
     }
 
     pub fn has_async(&self) -> bool {
-        !self.holders.is_empty()
+        !self.async_operators.is_empty()
     }
 
     /// Connects the async operators to their executor. `notify` is called when a result arrives. Set `is_bounded` if
     /// the caller respects [`is_full`](Self::is_full).
     pub fn connect_calls(&self, runtime: &CallRuntime, notify: &Notify, is_bounded: bool) {
-        self.holders()
-            .for_each(|holder| holder.connect(&self.context, runtime, notify.clone(), is_bounded));
+        self.async_operators()
+            .for_each(|operator| operator.connect(&self.context, runtime, notify.clone(), is_bounded));
     }
 
     /// Whether the task must take no input until results have been forwarded.
@@ -112,18 +112,18 @@ impl TaskGraph {
     }
 
     pub fn held_records(&self) -> usize {
-        self.holders().map(|holder| holder.held()).sum()
+        self.async_operators().map(|operator| operator.held()).sum()
     }
 
     /// Returns the lowest stamp of a held record. Its result will carry that stamp, so the task must not tell
     /// downstream tasks that only higher stamps will follow.
     pub fn held_stamp(&self) -> Option<(u128, usize)> {
-        self.holders().filter_map(|holder| holder.oldest_stamp()).min()
+        self.async_operators().filter_map(|op| op.oldest_stamp()).min()
     }
 
     /// Returns the lowest timestamp held by the async operators that precede the timed operator `timed`, or `i64::MAX`.
     pub fn held_time(&self, timed: usize) -> i64 {
-        let before = self.holders.iter().filter(|node| node.timed_before <= timed);
+        let before = self.async_operators.iter().filter(|node| node.timed_before <= timed);
         before
             .filter_map(|node| node.operator.lowest_timestamp())
             .min()
@@ -132,33 +132,33 @@ impl TaskGraph {
 
     /// Whether an async operator that comes after the first `timed` timed operators is full.
     pub(super) fn is_full_after(&self, timed: usize) -> bool {
-        self.holders
+        self.async_operators
             .iter()
             .any(|node| node.timed_before >= timed && node.operator.is_full())
     }
 
     fn can_release(&self, index: usize) -> bool {
-        let node = &self.holders[index];
+        let node = &self.async_operators[index];
         let mut timed = self.timed.iter().skip(node.timed_before);
-        let is_blocked = self.holders().skip(index + 1).any(|later| later.is_full())
+        let is_blocked = self.async_operators().skip(index + 1).any(|later| later.is_full())
             || (self.is_emitting() && timed.any(|later| later.awaits_time_hook() && !later.operator.follows_sources()));
         !is_blocked && node.operator.has_result()
     }
 
     /// Whether [`poll`](Self::poll) has work for which there will be no notification.
     pub fn wants_poll(&self) -> bool {
-        self.holders()
+        self.async_operators()
             .enumerate()
-            .any(|(index, holder)| holder.has_calls_to_start() || self.can_release(index))
+            .any(|(index, operator)| operator.has_calls_to_start() || self.can_release(index))
     }
 
     /// Starts calls and forwards results while `has_time` returns true. Returns whether there is something to commit.
     pub fn poll(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
         let cx = &*self.context;
         let interrupted_stamp = self.is_emitting().then(|| cx.collector().stamp(false));
-        cx.leave_global();
+        cx.end_global_update();
         cx.poll.is_polling.set(true);
-        let worked = self.release_results(has_time);
+        let needs_commit = self.release_results(has_time);
         cx.poll.is_polling.set(false);
         // Forwarding the results has changed the collector's stamp. If a timed operator was interrupted while it
         // emitted results, restore the previous stamp, because that operator will resume with it. Otherwise set the
@@ -166,40 +166,43 @@ impl TaskGraph {
         if let Some(stamp) = interrupted_stamp.or_else(|| self.held_stamp().filter(|_| !self.is_emitting())) {
             cx.collector().set_stamp(stamp);
         }
-        worked
+        needs_commit
     }
 
     fn release_results(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
-        let mut worked = false;
-        for (index, holder) in self.holders().enumerate() {
-            holder.exchange()?;
+        let mut needs_commit = false;
+        for (index, operator) in self.async_operators().enumerate() {
+            operator.exchange()?;
             while self.can_release(index) {
                 // The caches upstream of a table join are flushed whenever the source changes. Each async operator
                 // counts as a separate source for this, with an index that no real source has.
                 self.flush_on_source_change(SourceIndex(u32::MAX - index as u32))?;
-                let (origin, stamp) = (InputOrigin::Results(index), holder.oldest_stamp().unwrap_or_default().0);
-                let downstream_has_room = || !self.holders().skip(index + 1).any(|later| later.is_full());
+                let (origin, stamp) = (
+                    InputOrigin::Results(index),
+                    operator.oldest_stamp().unwrap_or_default().0,
+                );
+                let downstream_has_room = || !self.async_operators().skip(index + 1).any(|later| later.is_full());
                 if !self.run_earliest_due_work(origin, stamp, &mut || has_time() && downstream_has_room())? {
                     self.announce_next_stamp(origin, stamp);
-                    holder.release(&self.context)?;
+                    operator.release(&self.context)?;
                     self.punctuate_delayed()?;
                 }
-                worked = true;
+                needs_commit = true;
                 if !has_time() {
                     break;
                 }
             }
-            if let Some(gate) = &self.holders[index].gate
+            if let Some(gate) = &self.async_operators[index].gate
                 && !self.is_emitting()
                 && self
-                    .holders()
+                    .async_operators()
                     .take(index + 1)
-                    .all(|holder| holder.oldest_stamp().is_none())
+                    .all(|operator| operator.oldest_stamp().is_none())
             {
-                worked |= gate.catch_up(&self.context)?;
+                needs_commit |= gate.catch_up(&self.context)?;
             }
         }
-        Ok(self.punctuate_delayed()? || worked)
+        Ok(self.punctuate_delayed()? || needs_commit)
     }
 
     /// Runs the stream-time punctuations of the operators downstream of async operators. Their stream time is that of
@@ -207,8 +210,8 @@ impl TaskGraph {
     pub(super) fn punctuate_delayed(&self) -> Result<bool, Box<ProcessError>> {
         let cx = &*self.context;
         let now = self
-            .holders()
-            .filter_map(|holder| holder.stream_time())
+            .async_operators()
+            .filter_map(|operator| operator.stream_time())
             .fold(cx.stream_time(), i64::min);
         cx.at_stream_time(now, || cx.poll.punctuations.run(cx, now, &mut || true))
     }

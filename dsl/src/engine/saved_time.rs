@@ -20,7 +20,7 @@ pub struct SavedClock {
 }
 
 impl TimedNode {
-    fn saved(&self) -> SavedClock {
+    fn snapshot(&self) -> SavedClock {
         let (clock, emitted) = (self.operator.clock(), self.operator.emitted());
         let unfinished = self
             .scheduled
@@ -29,7 +29,7 @@ impl TimedNode {
         SavedClock {
             newest: clock.newest.get(),
             now: clock.now(),
-            stamp: unfinished.map(|scheduled| scheduled.current.get()),
+            stamp: unfinished.map(|scheduled| scheduled.current_stamp.get()),
             next: emitted.map_or(0, |emitted| emitted.next.get()),
             rows: emitted.map_or(0, |emitted| emitted.rows.get()),
         }
@@ -40,7 +40,7 @@ impl TimedNode {
         clock.newest.update(|known| known.max(saved.newest));
         clock.advance(saved.now);
         if let Some((scheduled, stamp)) = self.scheduled.as_ref().zip(saved.stamp) {
-            scheduled.current.set(stamp);
+            scheduled.current_stamp.set(stamp);
         }
         if let Some(emitted) = self.operator.emitted() {
             let has_moved = emitted.next.replace(saved.next) != saved.next;
@@ -54,13 +54,13 @@ impl TaskGraph {
     /// Returns each clock with its ID, which is the name of its store, a slash and a suffix.
     #[doc(hidden)]
     pub fn saved_clocks(&self) -> impl Iterator<Item = (&str, SavedClock)> {
-        self.timed.iter().map(|node| (&*node.id, node.saved()))
+        self.timed.iter().map(|node| (&*node.id, node.snapshot()))
     }
 
     /// Returns the stream time if it has advanced without a record.
     #[doc(hidden)]
     pub fn advanced_stream_time(&self) -> Option<i64> {
-        self.context.time.advanced.get()
+        self.context.time.advanced_stream_time.get()
     }
 
     /// Sets the clocks after a restart. The stream time and the processor metadata must have been restored.
@@ -110,7 +110,7 @@ impl TaskGraph {
             .time
             .interrupted
             .set(self.timed.iter().any(TimedNode::awaits_time_hook));
-        self.context.time.advanced.set(advanced);
+        self.context.time.advanced_stream_time.set(advanced);
         self.set_stream_time(advanced.unwrap_or(-1));
     }
 
@@ -140,7 +140,7 @@ impl TaskGraph {
     /// results to emit. The second is the lowest stage that has an open window, or `u32::MAX` if all are closed.
     #[doc(hidden)]
     pub fn pending_results(&self) -> Option<(bool, u32)> {
-        let stage = |node: &TimedNode| match node.operator.clock().now() < node.end()
+        let stage = |node: &TimedNode| match node.operator.clock().now() < node.closes_at()
             || (node.scheduled.is_some() && node.is_due())
         {
             true => node.stage,
@@ -169,12 +169,12 @@ impl TaskGraph {
             .map_err(|e| cx.store_failed(&"task".into(), e))?;
         if cx.stream_time() > limit {
             cx.rewind_stream_time(to);
-            cx.time.advanced.set(None);
+            cx.time.advanced_stream_time.set(None);
         }
         for node in &self.timed {
             let clock = node.operator.clock();
             if let Some(scheduled) = &node.scheduled {
-                scheduled.current.set(0);
+                scheduled.current_stamp.set(0);
             }
             let lag_ms = if node.scheduled.is_some() { node.lag_ms } else { 0 };
             if clock.now().saturating_add(lag_ms).max(clock.newest.get()) <= limit {

@@ -26,14 +26,14 @@ fn time_of(stamp: u128) -> i64 {
 pub(crate) struct Scheduled {
     /// An index into the lanes of the order plan.
     lane: usize,
-    place: u64,
+    tie_breaker: u64,
     /// The indices of the async operators upstream. Due work waits for the records that they hold.
     upstream_async_operators: Vec<usize>,
     /// The async operator that feeds this operator, unless a repartition topic separates them.
     released_by: Option<usize>,
     /// The stamp of the operator's last input. If that input created work whose due time has already passed, the work
     /// gets this stamp.
-    pub(super) current: Cell<u128>,
+    pub(super) current_stamp: Cell<u128>,
 }
 
 impl Scheduled {
@@ -47,10 +47,10 @@ impl Scheduled {
         let operator = u64::from(u16::try_from(rank + 1).unwrap_or(u16::MAX));
         Self {
             lane,
-            place: (operator << PARTITION_BITS) | u64::from(partition.unsigned_abs()),
+            tie_breaker: (operator << PARTITION_BITS) | u64::from(partition.unsigned_abs()),
             upstream_async_operators,
             released_by,
-            current: Cell::new(0),
+            current_stamp: Cell::new(0),
         }
     }
 }
@@ -64,21 +64,21 @@ impl TimedNode {
     fn due_stamp(&self, scheduled: &Scheduled) -> u128 {
         match self.due_time() {
             i64::MAX => u128::MAX,
-            time => ((u128::from(time.max(0).unsigned_abs()) << 64) | u128::from(scheduled.place))
-                .max(scheduled.current.get()),
+            time => ((u128::from(time.max(0).unsigned_abs()) << 64) | u128::from(scheduled.tie_breaker))
+                .max(scheduled.current_stamp.get()),
         }
     }
 
     /// Returns the time that the operator's clock shows once all due work up to `stamp` has run. If the place of
     /// `stamp` is lower than the operator's place, the operator's work of that millisecond has not run yet.
     fn time_at(&self, scheduled: &Scheduled, stamp: u128) -> i64 {
-        let precedes_operator_place = (stamp as u64) < scheduled.place;
-        (time_of(stamp) - i64::from(precedes_operator_place)).saturating_sub(self.lag_ms)
+        let precedes_operator = (stamp as u64) < scheduled.tie_breaker;
+        (time_of(stamp) - i64::from(precedes_operator)).saturating_sub(self.lag_ms)
     }
 
     fn enter(&self, scheduled: &Scheduled, stamp: u128) {
-        scheduled.current.set(stamp);
-        self.operator.clock().shared.set(time_of(stamp));
+        scheduled.current_stamp.set(stamp);
+        self.operator.clock().ordered_input_time.set(time_of(stamp));
     }
 }
 
@@ -99,7 +99,7 @@ impl TaskGraph {
             .filter_map(|node| Some((node, node.scheduled.as_ref()?)));
         all.filter(move |(_, scheduled)| match origin {
             InputOrigin::Lane(lane) => lane.is_none_or(|lane| lane == scheduled.lane),
-            InputOrigin::Results(holder) => scheduled.released_by == Some(holder),
+            InputOrigin::Results(index) => scheduled.released_by == Some(index),
         })
     }
 
@@ -117,11 +117,11 @@ impl TaskGraph {
             let held = scheduled
                 .upstream_async_operators
                 .iter()
-                .filter_map(|n| self.holders[*n].operator.oldest_stamp());
+                .filter_map(|n| self.async_operators[*n].operator.oldest_stamp());
             let held = held.filter(|_| !is_injected("DueWorkOvertakesCalls"));
             let until = held
                 .fold(limit, |until, (stamp, _)| until.min(stamp))
-                .max(scheduled.current.get());
+                .max(scheduled.current_stamp.get());
             let until = first.map_or(until, |(stamp, ..)| until.min(stamp));
             let time = node.time_at(scheduled, until);
             node.operator.assume_no_input_before(&self.context, time)?;
@@ -146,12 +146,12 @@ impl TaskGraph {
             return Ok(false);
         };
         let same_lane = self.scheduled(InputOrigin::Lane(Some(scheduled.lane)));
-        for (peer, place) in same_lane.filter(|(_, peer)| peer.released_by == scheduled.released_by) {
-            peer.enter(place, stamp.max(place.current.get()));
+        for (peer, peer_schedule) in same_lane.filter(|(_, peer)| peer.released_by == scheduled.released_by) {
+            peer.enter(peer_schedule, stamp.max(peer_schedule.current_stamp.get()));
         }
         let cx = &*self.context;
         node.operator.clock().advance(node.time_at(scheduled, stamp));
-        cx.leave_global();
+        cx.end_global_update();
         cx.follow_stamp(time_of(stamp));
         if !is_injected("DueWorkKeepsLastStamp") {
             cx.collector().set_stamp((stamp, scheduled.lane));

@@ -39,7 +39,7 @@ impl ErrorsByTopic {
         }
     }
 
-    pub(super) fn of(&self, topic: &str) -> Option<&SourceErrors> {
+    pub(super) fn for_topic(&self, topic: &str) -> Option<&SourceErrors> {
         if let Some((_, errors)) = self.names.iter().find(|(name, _)| name == topic) {
             return Some(errors);
         }

@@ -24,7 +24,7 @@ pub(crate) struct Clock {
     /// The highest timestamp of a record.
     pub(super) newest: Cell<i64>,
     /// The time that the operator's input has reached in an ordered topology. Only the schedule sets it.
-    pub(super) shared: Cell<i64>,
+    pub(super) ordered_input_time: Cell<i64>,
     /// How far `now` stays behind the operator's records in an ordered topology.
     lag_ms: Cell<i64>,
     is_scheduled: Cell<bool>,
@@ -38,7 +38,7 @@ impl Default for Clock {
         Self {
             now: Cell::new(-1),
             newest: Cell::new(-1),
-            shared: Cell::new(-1),
+            ordered_input_time: Cell::new(-1),
             lag_ms: Cell::new(0),
             is_scheduled: Cell::new(false),
             feeds_timed_operator: Cell::new(false),
@@ -78,7 +78,7 @@ impl Clock {
     pub(crate) fn observe(&self, timestamp: i64) {
         if timestamp > self.newest.get() {
             self.newest.set(timestamp);
-            if timestamp > self.shared.get() {
+            if timestamp > self.ordered_input_time.get() {
                 self.advance(timestamp.saturating_sub(self.lag_ms.get()));
             }
         }
@@ -234,7 +234,7 @@ pub(crate) struct TimedNode {
 
 impl TimedNode {
     /// Returns the time at which all of the operator's windows have closed.
-    pub(super) fn end(&self) -> i64 {
+    pub(super) fn closes_at(&self) -> i64 {
         match self.operator.clock().newest.get() {
             ..0 => -1,
             newest => newest.saturating_add(self.span_ms),
@@ -270,7 +270,7 @@ pub(crate) struct TaskTime {
     /// Whether an emission was interrupted. The task takes no input until it is complete.
     pub(crate) interrupted: Cell<bool>,
     /// The stream time, if the time hook has set it.
-    pub(super) advanced: Cell<Option<i64>>,
+    pub(super) advanced_stream_time: Cell<Option<i64>>,
 }
 
 impl TaskContext {
@@ -291,16 +291,16 @@ impl TaskGraph {
     /// Emits due results in topology order while `has_time` returns true. Returns whether there is something to commit.
     ///
     /// `times` has the time that each source has reached without records, and may be empty. Operators of the first
-    /// `finished` stages close all their windows. If the call [was interrupted](Self::is_emitting), repeat it before
+    /// `finished_stages` stages close all their windows. If the call [was interrupted](Self::is_emitting), repeat it before
     /// the next record.
     #[doc(hidden)]
     pub fn advance_time(
         &self,
         times: &[i64],
-        finished: u32,
+        finished_stages: u32,
         has_time: &mut dyn FnMut() -> bool,
     ) -> Result<bool, Box<ProcessError>> {
-        self.advance_stages(u32::MAX, times, finished, has_time)
+        self.advance_stages(u32::MAX, times, finished_stages, has_time)
     }
 
     /// Like [`advance_time`](Self::advance_time), for the operators of the first `stages` stages.
@@ -308,45 +308,49 @@ impl TaskGraph {
         &self,
         stages: u32,
         times: &[i64],
-        finished: u32,
+        finished_stages: u32,
         has_time: HasTime<'_>,
     ) -> Result<bool, Box<ProcessError>> {
         let cx = &*self.context;
         cx.time.interrupted.set(false);
-        cx.leave_global();
-        let later = times.iter().copied().min().filter(|time| *time > cx.stream_time());
-        if let Some(time) = later {
+        cx.end_global_update();
+        let new_stream_time = times.iter().copied().min().filter(|time| *time > cx.stream_time());
+        if let Some(time) = new_stream_time {
             cx.advance_stream_time(time);
-            cx.time.advanced.set(Some(time));
+            cx.time.advanced_stream_time.set(Some(time));
         }
-        let mut worked = self.advance_deadlines(stages, times, has_time)?;
+        let mut needs_commit = self.advance_deadlines(stages, times, has_time)?;
         let mut is_blocked = self.is_emitting();
         // If timers or TTL expiries are still due, stop here. The exception is a full async operator, which accepts no
         // more records. It may be waiting for downstream operators to emit their results, so they must run below.
         if is_blocked && !self.is_full() {
-            return Ok(worked);
+            return Ok(needs_commit);
         }
-        if later.is_some() && !is_blocked {
+        if new_stream_time.is_some() && !is_blocked {
             // Punctuate first, because a punctuation may forward records for windows that are about to close.
-            worked |= cx.punctuate_stream_time()? | self.punctuate_delayed()?;
+            needs_commit |= cx.punctuate_stream_time()? | self.punctuate_delayed()?;
         }
 
         for (index, node) in self.timed.iter().enumerate().filter(|(_, node)| node.stage < stages) {
-            let (clock, finishes) = (node.operator.clock(), node.stage < finished);
+            let (clock, finishes) = (node.operator.clock(), node.stage < finished_stages);
             if node.scheduled.is_some() && !finishes {
                 continue;
             }
-            let reached = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
-            let reached = reached.filter(|_| node.scheduled.is_none() && node.follows_idle_time);
-            let time = reached.unwrap_or(-1).saturating_sub(node.lag_ms);
+            let input_time = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
+            let input_time = input_time.filter(|_| node.scheduled.is_none() && node.follows_idle_time);
+            let time = input_time.unwrap_or(-1).saturating_sub(node.lag_ms);
             if (time > clock.now() || finishes) && !is_blocked {
                 for cache in self.hooks.caches.iter().take(node.caches) {
                     cache.drain()?;
                 }
                 let held = self.held_time(index);
                 let time = time.min(held.saturating_sub(node.lag_ms));
-                let end = if finishes && held == i64::MAX { node.end() } else { -1 };
-                worked |= end > clock.now();
+                let end = if finishes && held == i64::MAX {
+                    node.closes_at()
+                } else {
+                    -1
+                };
+                needs_commit |= end > clock.now();
                 clock.advance(time.max(end));
             }
             if self.is_full_after(if node.operator.follows_sources() { 0 } else { index + 1 }) && node.is_due() {
@@ -356,7 +360,7 @@ impl TaskGraph {
                 cx.time.interrupted.set(true);
             } else if node.is_due() {
                 let after_result = &mut || {
-                    worked = true;
+                    needs_commit = true;
                     has_time() && !self.is_full_after(index + 1)
                 };
                 cx.in_punctuation(|| node.operator.emit_due(cx, after_result))?;
@@ -366,7 +370,7 @@ impl TaskGraph {
                 }
             }
         }
-        Ok(worked)
+        Ok(needs_commit)
     }
 
     /// Disables the emit interval if held results go to a repartition topic or to another timed operator. Otherwise
@@ -402,8 +406,8 @@ impl TaskGraph {
     /// Returns the input time up to which the operators upstream of a sink have emitted their held results.
     #[doc(hidden)]
     pub fn emitted_until(&self, sink: SinkIndex) -> i64 {
-        let holders = self.timed.iter().filter(|node| node.sinks.contains(&(sink.0 as usize)));
-        let times = holders.map(|node| if node.is_due() { i64::MIN } else { node.input_time() });
+        let upstream = self.timed.iter().filter(|node| node.sinks.contains(&(sink.0 as usize)));
+        let times = upstream.map(|node| if node.is_due() { i64::MIN } else { node.input_time() });
         times.min().unwrap_or(i64::MAX)
     }
 }

@@ -112,7 +112,7 @@ impl TaskContext {
     #[cold]
     pub(crate) fn drop_record(&self, operator: &Arc<str>, reason: DropReason) {
         self.count_dropped_as(reason);
-        if drop_advice(reason).is_none() || self.restores_until.get().is_some() {
+        if drop_advice(reason).is_none() || self.restore_time_limit.get().is_some() {
             return;
         }
         let mut drops = self.warnings.drops.borrow_mut();
@@ -162,7 +162,7 @@ impl TaskContext {
     /// suspect. `timestamp` comes from the extractor, and `kafka_timestamp` is the timestamp of the Kafka record.
     #[cold]
     pub(crate) fn note_jump(&self, source: &str, timestamp: i64, kafka_timestamp: i64) {
-        if self.in_global.get() {
+        if self.is_global_update.get() {
             return;
         }
         let (from, now, hint) = (self.stream_time(), self.real_time_ms(), unit_hint(timestamp));
@@ -179,19 +179,19 @@ impl TaskContext {
         if is_suspect || from >= 0 {
             self.warnings.last_jump.replace(Some((timestamp, self.position())));
         }
-        if !is_suspect || !self.warnings.reports_jumps.get() || self.restores_until.get().is_some() {
+        if !is_suspect || !self.warnings.reports_jumps.get() || self.restore_time_limit.get().is_some() {
             return;
         }
         let due = self.warnings.jumps.borrow_mut().add(now);
         if let Some(count) = due {
             let (task, input) = (self.task_id(), self.position());
-            let place =
+            let location =
                 format!("task {task}, operator {source}, {input} from {from} to {timestamp} at wall-clock time {now}");
             let message = format!(
                 "stream time jumped, so older records may be dropped as late{hint}; if the timestamp is wrong, correct \
                  the producer or the extractor; if it is in the future, set Consumed::max_ahead and recover with rewind_stream_time"
             );
-            repeats::warn_times(count, &message, place);
+            repeats::warn_times(count, &message, location);
         }
     }
 

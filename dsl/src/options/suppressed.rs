@@ -69,7 +69,7 @@ impl BufferConfig<Strict> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn unbounded() -> Self {
-        Self::of(WhenFull::ShutDown)
+        Self::without_limits(WhenFull::ShutDown)
     }
 }
 impl BufferConfig<Eager> {
@@ -92,7 +92,7 @@ impl BufferConfig<Eager> {
     /// ```
     #[doc(alias = "maxRecords")]
     pub fn max_records(records: u64) -> Self {
-        Self::of(WhenFull::Emit).with_max_records(records)
+        Self::without_limits(WhenFull::Emit).with_max_records(records)
     }
     /// Buffers at most `bytes` of keys, values and record metadata. Beyond that, the oldest updates are emitted early.
     ///
@@ -113,11 +113,11 @@ impl BufferConfig<Eager> {
     /// ```
     #[doc(alias = "maxBytes")]
     pub fn max_bytes(bytes: u64) -> Self {
-        Self::of(WhenFull::Emit).with_max_bytes(bytes)
+        Self::without_limits(WhenFull::Emit).with_max_bytes(bytes)
     }
 }
 impl<F> BufferConfig<F> {
-    fn of(when_full: WhenFull) -> Self {
+    fn without_limits(when_full: WhenFull) -> Self {
         Self {
             bounds: Bounds {
                 max_records: u64::MAX,

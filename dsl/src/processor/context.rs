@@ -264,7 +264,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// # Errors
     /// Fails if a child fails or the timestamp is negative. Propagate the error with `?`.
     pub fn forward(&self, record: Record<'_, K, V>) -> Result<(), ForwardError> {
-        self.check(&record)?;
+        self.check_timestamp(&record)?;
         let children = &self.node.children;
         let result = match children.as_slice() {
             [(_, child)] => deliver(self.cx, child, record),
@@ -294,7 +294,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Fails if the child fails, the timestamp is negative, or there is no such child
     /// ([`UnknownChild`](crate::engine::ProcessErrorKind::UnknownChild)). Propagate the error with `?`.
     pub fn forward_to(&self, child: &str, record: Record<'_, K, V>) -> Result<(), ForwardError> {
-        self.check(&record)?;
+        self.check_timestamp(&record)?;
         match self.node.children.iter().find(|(name, _)| **name == *child) {
             Some((_, port)) => deliver(self.cx, port, record).map_err(ForwardError::new),
             None => {
@@ -303,7 +303,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
             }
         }
     }
-    fn check(&self, record: &Record<'_, K, V>) -> Result<(), ForwardError> {
+    fn check_timestamp(&self, record: &Record<'_, K, V>) -> Result<(), ForwardError> {
         if record.timestamp >= 0 {
             return Ok(());
         }
@@ -352,8 +352,8 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     pub fn schedule(&self, interval: Duration, kind: PunctuationType) -> Result<Schedule, ForwardError> {
         let interval_ms = whole_millis(interval);
         if interval_ms < 1 {
-            let what = "the punctuation interval must be at least a millisecond";
-            return Err(self.node.error(ProcessErrorKind::InvalidArgument, what));
+            let message = "the punctuation interval must be at least a millisecond";
+            return Err(self.node.error(ProcessErrorKind::InvalidArgument, message));
         }
         let id = self.node.next_schedule.get();
         self.node.next_schedule.set(id + 1);

@@ -261,7 +261,7 @@ impl<K, V> ProcessorConnections<K, V> {
 
 struct RunningProcessor<K, V, K2, V2, P> {
     processor: RefCell<P>,
-    connected: ProcessorConnections<K2, V2>,
+    connections: ProcessorConnections<K2, V2>,
     /// Whether any store of the processor needs the record's headers.
     keeps_headers: bool,
     types: PhantomData<fn(K, V)>,
@@ -280,10 +280,10 @@ where
     P: Processor<K, V, K2, V2> + 'static,
 {
     let make = factory(move |scope: &mut NodeScope<'_>| -> Result<AnyPort, Box<ProcessError>> {
-        let mut connected = ProcessorConnections::<K2, V2>::new(scope)?;
+        let mut connections = ProcessorConnections::<K2, V2>::new(scope)?;
         let timers = Timers::<K>::open(scope)?;
-        connected.timers = timers.clone().map(|timers| -> Rc<dyn Any> { timers });
-        let node = RunningProcessor::<K, V, K2, V2, P>::start(supplier(), connected, scope);
+        connections.timers = timers.clone().map(|timers| -> Rc<dyn Any> { timers });
+        let node = RunningProcessor::<K, V, K2, V2, P>::start(supplier(), connections, scope);
         // Event-time timers and wall-clock timers become due separately, but share one timer store.
         for (timeline, timers) in timelines(scope).iter().zip(timers.into_iter().cycle()) {
             let node = node.clone();
@@ -305,7 +305,7 @@ where
     P: Processor<K, V, K2, V2>,
 {
     /// Wraps the processor, and registers its init, close and flush callbacks with the task.
-    fn start(processor: P, connected: ProcessorConnections<K2, V2>, scope: &mut NodeScope<'_>) -> Rc<Self>
+    fn start(processor: P, connections: ProcessorConnections<K2, V2>, scope: &mut NodeScope<'_>) -> Rc<Self>
     where
         K: 'static,
         V: 'static,
@@ -314,18 +314,18 @@ where
         scope.context().set_headers_may_change();
         let this = Rc::new(Self {
             processor: RefCell::new(processor),
-            keeps_headers: connected.keeps_headers(),
-            connected,
+            keeps_headers: connections.keeps_headers(),
+            connections,
             types: PhantomData,
         });
         let weak: Weak<Self> = Rc::downgrade(&this);
-        *this.connected.this.borrow_mut() = weak;
+        *this.connections.this.borrow_mut() = weak;
         let node = this.clone();
         scope.on_init(move |cx| node.run(cx, |p, ctx| p.init(ctx)).map_err(|e| e.error));
         let node = this.clone();
         scope.on_close(move |cx| node.run(cx, |p, _| p.close()).map_err(|e| e.error));
         let node = this.clone();
-        scope.on_flush(move |cx| node.connected.flush(cx));
+        scope.on_flush(move |cx| node.connections.flush(cx));
         this
     }
 
@@ -334,7 +334,7 @@ where
         cx: &TaskContext,
         f: impl FnOnce(&mut P, &ProcessorContext<'_, K2, V2>) -> Result<(), BoxError>,
     ) -> Result<(), ForwardError> {
-        let node = &self.connected;
+        let node = &self.connections;
         let ctx = ProcessorContext { cx, node };
         node.run(&self.processor, cx, |p| f(p, &ctx))
     }

@@ -113,8 +113,8 @@ impl<K: 'static> Timers<K> {
     }
 
     /// Fails if [`write`](Self::write) would reject the name or the time.
-    pub(crate) fn check(&self, name: &str, at: Option<At>) -> ProcessResult {
-        let problem = match (at, self.firing.get()) {
+    pub(crate) fn check(&self, name: &str, due_time: Option<At>) -> ProcessResult {
+        let problem = match (due_time, self.firing.get()) {
             _ if name.contains('\0') => "the name of a timer must not contain a NUL character".to_owned(),
             (Some(At::StreamTime(ms @ ..0) | At::WallClock(ms @ ..0)), _) => {
                 format!("a timer cannot be set to {ms}, which is before the epoch")
@@ -128,9 +128,9 @@ impl<K: 'static> Timers<K> {
     }
 
     /// Sets a timer, or cancels it with `None`.
-    pub(crate) fn write(&self, cx: &TaskContext, key: &K, name: &str, mut at: Option<At>) -> ProcessResult {
-        self.check(name, at)?;
-        if let (Some(At::WallClock(ms)), Some(_)) = (&mut at, self.firing.get()) {
+    pub(crate) fn write(&self, cx: &TaskContext, key: &K, name: &str, mut due_time: Option<At>) -> ProcessResult {
+        self.check(name, due_time)?;
+        if let (Some(At::WallClock(ms)), Some(_)) = (&mut due_time, self.firing.get()) {
             // A wall-clock timer that is set from `on_timer` is moved into the future. Otherwise a timer that sets
             // itself again would fire once for each missed interval, or could fire endlessly.
             *ms = (*ms).max(cx.wall_clock_ms().saturating_add(1));
@@ -141,7 +141,7 @@ impl<K: 'static> Timers<K> {
             Ok(false) => return Err(self.failed(|store| StoreFailure::NullKey { store })),
             Err(error) => return Err(self.failed(|store| StoreFailure::Serialize { store, error })),
         }
-        self.replace(cx, row_key, at, cx.current_time().max(0)).map(drop)
+        self.replace(cx, row_key, due_time, cx.current_time().max(0)).map(drop)
     }
 
     /// Writes or deletes the row of a timer, and returns its previous due time.
@@ -149,13 +149,13 @@ impl<K: 'static> Timers<K> {
         &self,
         cx: &TaskContext,
         row_key: &[u8],
-        at: Option<At>,
+        due_time: Option<At>,
         timestamp: i64,
     ) -> Result<Option<At>, Box<ProcessError>> {
         let failed = |error| self.failed(|store| StoreFailure::State { store, error });
         let old = self.rows.time_of(row_key).map_err(failed)?.map(At::from_stored);
-        if old != at {
-            let due = at.map(|at| at.to_stored().to_be_bytes());
+        if old != due_time {
+            let due = due_time.map(|due_time| due_time.to_stored().to_be_bytes());
             let context = cx.update_context(timestamp, cx.no_headers());
             self.rows
                 .put(row_key, due.as_ref().map(|due| &due[..]), -1, &context)

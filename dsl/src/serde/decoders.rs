@@ -19,12 +19,14 @@ pub(crate) fn check_round_trip<T: PartialEq + Debug>(serde: &impl Serde<T>, byte
     let mut written = Vec::new();
     serde
         .serialize(&value, &mut written)
-        .expect("what was read can be written");
-    let again = serde.deserialize(&written).expect("what was written can be read");
+        .expect("a deserialized value must serialize");
+    let decoded_again = serde.deserialize(&written).expect("serialized bytes must deserialize");
     // Compare the serialized bytes instead of the values, because NaN is not equal to itself.
     let mut written_again = Vec::new();
-    serde.serialize(&again, &mut written_again).expect("again");
-    assert!(written == written_again, "{value:?} became {again:?}");
+    serde
+        .serialize(&decoded_again, &mut written_again)
+        .expect("must serialize");
+    assert!(written == written_again, "{value:?} became {decoded_again:?}");
 }
 
 #[test]

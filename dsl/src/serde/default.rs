@@ -45,9 +45,9 @@ pub trait DefaultSerde: Sized + 'static {
 
     /// Passes the serdes of the type and of its `Option` to the callback.
     #[doc(hidden)]
-    fn tell(tell: &mut dyn FnMut(TypeId, Box<dyn Any>)) {
-        tell(TypeId::of::<Self>(), Box::new(Self::default_serde()));
-        tell(TypeId::of::<Option<Self>>(), Box::new(Option::<Self>::default_serde()));
+    fn tell(register: &mut dyn FnMut(TypeId, Box<dyn Any>)) {
+        register(TypeId::of::<Self>(), Box::new(Self::default_serde()));
+        register(TypeId::of::<Option<Self>>(), Box::new(Option::<Self>::default_serde()));
     }
 }
 
@@ -67,7 +67,7 @@ macro_rules! defaults {
     };
 }
 defaults! {
-    scalar:
+    find_scalar_serde:
     bool => ScalarSerde,
     char => ScalarSerde,
     i8 => ScalarSerde,
@@ -81,7 +81,7 @@ defaults! {
     usize => ScalarSerde,
 }
 defaults! {
-    standard:
+    find_standard_serde:
     String => StringSerde,
     i64 => I64Serde,
     i32 => I32Serde,
@@ -96,8 +96,8 @@ impl<T: DefaultSerde> DefaultSerde for Option<T> {
     fn default_serde() -> SharedSerde<Self> {
         Arc::new(OptionSerde::new(T::default_serde()))
     }
-    fn tell(tell: &mut dyn FnMut(TypeId, Box<dyn Any>)) {
-        T::tell(tell);
+    fn tell(register: &mut dyn FnMut(TypeId, Box<dyn Any>)) {
+        T::tell(register);
     }
 }
 
@@ -105,10 +105,10 @@ impl<T: DefaultSerde> DefaultSerde for Option<T> {
 /// callers that have no `T: DefaultSerde` bound, for example for the result type of `map`.
 pub(crate) fn default_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
     let wanted = TypeId::of::<T>();
-    downcast_serde(standard(wanted).or_else(|| find_registered_serde(wanted)))
+    downcast_serde(find_standard_serde(wanted).or_else(|| find_registered_serde(wanted)))
 }
 
 /// Like [`default_serde_of`], for the primitive types that use `ScalarSerde`, such as `bool` and `u64`.
 pub(crate) fn scalar_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
-    downcast_serde(scalar(TypeId::of::<T>()))
+    downcast_serde(find_scalar_serde(TypeId::of::<T>()))
 }

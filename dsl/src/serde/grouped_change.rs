@@ -145,12 +145,12 @@ mod tests {
             assert_eq!(serde().deserialize(&bytes).ok().as_ref(), Some(&value));
             let mut last = change(Some("some value"), Some("before"));
             assert!(serde().deserialize_into(&bytes, &mut last).is_ok());
-            assert_eq!(last, value, "nothing is left of the one before");
+            assert_eq!(last, value, "the previous value must be overwritten");
         }
     }
 
     #[test]
-    fn a_long_new_value_has_a_length_of_several_bytes() {
+    fn value_with_multi_byte_length_prefix_round_trips() {
         let value = change(Some(&"x".repeat(70_000)), Some("old"));
         let mut out = Vec::new();
         assert!(serde().serialize(&value, &mut out).is_ok());
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_with_is_latest_are_read() {
+    fn encodings_with_is_latest_flag_are_deserialized() {
         assert_eq!(serde().deserialize(b"o\x01\x03").ok(), Some(change(None, Some("o"))));
         assert_eq!(serde().deserialize(b"n\x00\x04").ok(), Some(change(Some("n"), None)));
         assert_eq!(
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_an_error() {
+    fn malformed_bytes_are_rejected() {
         for bytes in [
             &b""[..],
             b"\x03",

@@ -5,7 +5,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     Serde, SerdeContext, SerdeError, json_error,
-    strict::{FINITE, KEY, Strict},
+    strict::{KEY_RULES, REJECT_NON_FINITE, Strict},
 };
 
 /// A JSON serde, created by [`json`].
@@ -43,16 +43,17 @@ pub fn json<T: Serialize + DeserializeOwned>() -> JsonSerde<T> {
 
 impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        serde_json::to_writer(out, &Strict::<_, FINITE>(value)).map_err(|error| json_error::serialize_error(&error))
+        serde_json::to_writer(out, &Strict::<_, REJECT_NON_FINITE>(value))
+            .map_err(|error| json_error::serialize_error(&error))
     }
     fn is_json(&self) -> bool {
         true
     }
     fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        serde_json::to_writer(out, &Strict::<_, KEY>(key)).map_err(|error| json_error::serialize_error(&error))
+        serde_json::to_writer(out, &Strict::<_, KEY_RULES>(key)).map_err(|error| json_error::serialize_error(&error))
     }
-    fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        if at.is_key {
+    fn serialize_at(&self, value: &T, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        if context.is_key {
             self.serialize_key(value, out)
         } else {
             self.serialize(value, out)

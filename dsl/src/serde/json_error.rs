@@ -6,11 +6,11 @@ use serde_path_to_error::Segment;
 
 use super::{
     SerdeError,
-    strict::{NOT_FINITE, NOT_ORDERED},
+    strict::{NOT_FINITE_ERROR, NOT_ORDERED_ERROR},
 };
 
 /// The serde messages of the form `<prefix><found>, expected <type>`. The `<found>` part may quote the payload. Each
-/// entry is (prefix, replacement for the found part). An empty replacement stands for the matching entry of `KINDS`.
+/// entry is (prefix, replacement for the found part). An empty replacement stands for the matching entry of `VALUE_KINDS`.
 const MISMATCH_PREFIXES: [(&str, &str); 5] = [
     ("invalid type: ", ""),
     ("invalid value: ", "another value, "),
@@ -19,7 +19,7 @@ const MISMATCH_PREFIXES: [(&str, &str); 5] = [
     ("unknown field ", "an unknown field, "),
 ];
 /// The words that serde puts before a quoted value, such as `string` in `invalid type: string "abc"`.
-const KINDS: [&str; 9] = [
+const VALUE_KINDS: [&str; 9] = [
     "string",
     "integer",
     "boolean",
@@ -38,7 +38,7 @@ const UNKNOWN_KEY: &str = "\u{1}";
 #[cold]
 pub(super) fn serialize_error(error: &serde_json::Error) -> SerdeError {
     let text = error.to_string();
-    if [NOT_FINITE, NOT_ORDERED].contains(&text.as_str()) {
+    if [NOT_FINITE_ERROR, NOT_ORDERED_ERROR].contains(&text.as_str()) {
         return SerdeError::new(text);
     }
     SerdeError::new(match error.classify() {
@@ -53,32 +53,32 @@ pub(super) fn deserialize_error<T: DeserializeOwned>(text: &[u8], error: &serde_
     if text.is_empty() {
         return SerdeError::new("empty, where JSON is expected");
     }
-    let place = format!("line {} column {}", error.line(), error.column());
+    let location = format!("line {} column {}", error.line(), error.column());
     SerdeError::new(match error.classify() {
-        Category::Syntax | Category::Io => format!("no JSON, {place}"),
-        Category::Eof => format!("JSON that ends too early, {place}"),
+        Category::Syntax | Category::Io => format!("no JSON, {location}"),
+        Category::Eof => format!("JSON that ends too early, {location}"),
         Category::Data => {
             let field = failing_field_path::<T>(text)
                 .map(|name| format!(" in `{name}`"))
                 .unwrap_or_default();
             let message = error.to_string();
-            let mismatch = mismatch(message.rsplit_once(" at line ").map_or(&message, |(text, _)| text))
+            let mismatch = describe_mismatch(message.rsplit_once(" at line ").map_or(&message, |(text, _)| text))
                 .map(|what| format!(": {what}"))
                 .unwrap_or_default();
-            format!("JSON does not match the type{field}{mismatch}, {place}")
+            format!("JSON does not match the type{field}{mismatch}, {location}")
         }
     })
 }
 
 /// Removes the payload from a serde message: `invalid type: string "abc", expected i64` becomes `string, expected i64`.
 /// Returns `None` for a message of an unknown form, because such a message may contain payload anywhere.
-pub(super) fn mismatch(text: &str) -> Option<String> {
+pub(super) fn describe_mismatch(text: &str) -> Option<String> {
     if FIELD_NAME_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) {
         return Some(text.to_owned());
     }
     let (prefix, what) = MISMATCH_PREFIXES.iter().find(|(prefix, _)| text.starts_with(prefix))?;
     let (found, expected) = text.strip_prefix(prefix)?.rsplit_once(", expected ")?;
-    let kind = KINDS.iter().find(|kind| found.starts_with(*kind));
+    let kind = VALUE_KINDS.iter().find(|kind| found.starts_with(*kind));
     let what = match kind {
         Some(kind) if what.is_empty() => format!("{kind}, "),
         _ => (*what).to_owned(),
@@ -118,15 +118,15 @@ fn failing_field_path<T: DeserializeOwned>(text: &[u8]) -> Option<String> {
 /// struct field, deserialization now succeeds or reports a missing field. If it was a map entry, it fails as before.
 fn is_field<T: DeserializeOwned>(text: &[u8], parents: &[&Segment], key: &str) -> Option<bool> {
     let mut whole: Value = serde_json::from_slice(text).ok()?;
-    let mut place = &mut whole;
+    let mut node = &mut whole;
     for parent in parents {
-        place = match parent {
-            Segment::Seq { index } => place.get_mut(*index)?,
-            Segment::Map { key } => place.get_mut(key)?,
+        node = match parent {
+            Segment::Seq { index } => node.get_mut(*index)?,
+            Segment::Map { key } => node.get_mut(key)?,
             Segment::Enum { .. } | Segment::Unknown => return None,
         };
     }
-    let object = place.as_object_mut()?;
+    let object = node.as_object_mut()?;
     let value = object.remove(key)?;
     // Remove the other entries, so that none of them fails first.
     object.clear();

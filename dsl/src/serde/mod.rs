@@ -261,9 +261,9 @@ pub trait Serde<T>: Send + Sync {
     ///     fn deserialize(&self, bytes: &[u8]) -> Result<i64, SerdeError> {
     ///         I64Serde.deserialize(bytes)
     ///     }
-    ///     fn serialize_at(&self, n: &i64, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-    ///         let part = if at.is_key { "key" } else { "value" };
-    ///         at.headers.add("subject", Some(format!("{}-{part}", at.topic).as_bytes()));
+    ///     fn serialize_at(&self, n: &i64, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+    ///         let part = if context.is_key { "key" } else { "value" };
+    ///         context.headers.add("subject", Some(format!("{}-{part}", context.topic).as_bytes()));
     ///         self.serialize(n, out)
     ///     }
     /// }
@@ -275,8 +275,8 @@ pub trait Serde<T>: Send + Sync {
     /// assert_eq!(record.headers[0].value.as_deref(), Some(&b"out-value"[..]));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        let _ = at;
+    fn serialize_at(&self, value: &T, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        let _ = context;
         self.serialize(value, out)
     }
 
@@ -295,8 +295,8 @@ pub trait Serde<T>: Send + Sync {
     ///     fn deserialize(&self, bytes: &[u8]) -> Result<i64, SerdeError> {
     ///         I64Serde.deserialize(bytes)
     ///     }
-    ///     fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, n: &mut Option<i64>) -> Result<(), SerdeError> {
-    ///         *n = Some(match (at.headers.last("version"), bytes) {
+    ///     fn deserialize_at(&self, bytes: &[u8], context: &SerdeContext<'_>, n: &mut Option<i64>) -> Result<(), SerdeError> {
+    ///         *n = Some(match (context.headers.last("version"), bytes) {
     ///             (None, [byte]) => i64::from(*byte),
     ///             _ => self.deserialize(bytes)?,
     ///         });
@@ -311,8 +311,13 @@ pub trait Serde<T>: Send + Sync {
     /// assert_eq!(driver.output("out", StringSerde, I64Serde)?.read_values()?, [7, 8]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<T>) -> Result<(), SerdeError> {
-        let _ = at;
+    fn deserialize_at(
+        &self,
+        bytes: &[u8],
+        context: &SerdeContext<'_>,
+        value: &mut Option<T>,
+    ) -> Result<(), SerdeError> {
+        let _ = context;
         read_into_option(self, bytes, value)
     }
 
@@ -385,11 +390,16 @@ impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
     fn reads_keys_of(&self, topic: &str) {
         (**self).reads_keys_of(topic);
     }
-    fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        (**self).serialize_at(value, at, out)
+    fn serialize_at(&self, value: &T, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        (**self).serialize_at(value, context, out)
     }
-    fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<T>) -> Result<(), SerdeError> {
-        (**self).deserialize_at(bytes, at, value)
+    fn deserialize_at(
+        &self,
+        bytes: &[u8],
+        context: &SerdeContext<'_>,
+        value: &mut Option<T>,
+    ) -> Result<(), SerdeError> {
+        (**self).deserialize_at(bytes, context, value)
     }
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         (**self).serialize(value, out)
@@ -530,11 +540,11 @@ pub(crate) fn write_key<T>(serde: &dyn Serde<T>, key: &T, out: &mut Vec<u8>) -> 
 pub(crate) fn read_at<T>(
     serde: &dyn Serde<T>,
     bytes: Option<&[u8]>,
-    at: &SerdeContext<'_>,
+    context: &SerdeContext<'_>,
     value: &mut Option<T>,
 ) -> Result<(), SerdeError> {
     match bytes {
-        Some(bytes) => serde.deserialize_at(bytes, at, value),
+        Some(bytes) => serde.deserialize_at(bytes, context, value),
         None => read_into(serde, None, value),
     }
 }
@@ -543,13 +553,13 @@ pub(crate) fn read_at<T>(
 pub(crate) fn write_at<T>(
     serde: &dyn Serde<T>,
     value: &T,
-    at: &SerdeContext<'_>,
+    context: &SerdeContext<'_>,
     out: &mut Vec<u8>,
 ) -> Result<bool, SerdeError> {
     out.clear();
     if serde.is_null(value) {
         return Ok(false);
     }
-    serde.serialize_at(value, at, out)?;
+    serde.serialize_at(value, context, out)?;
     Ok(true)
 }

@@ -9,8 +9,8 @@ use serde::{
 
 use super::{
     Serde, SerdeContext, SerdeError, json,
-    json_error::mismatch,
-    strict::{KEY, Strict},
+    json_error::describe_mismatch,
+    strict::{KEY_RULES, Strict},
 };
 
 /// The nesting limit, which is the same as for JSON. Deeper input could overflow the stack.
@@ -51,7 +51,7 @@ fn deserialize_error(error: &Error) -> SerdeError {
     SerdeError::new(match error {
         Error::InvalidMarkerRead(_) | Error::InvalidDataRead(_) => "MessagePack that ends too early".to_owned(),
         Error::DepthLimitExceeded => format!("MessagePack with {MAX_DEPTH} or more levels"),
-        Error::Syntax(text) if let Some(what) = mismatch(text) => {
+        Error::Syntax(text) if let Some(what) = describe_mismatch(text) => {
             format!("MessagePack does not match the type: {what}")
         }
         _ => "MessagePack does not match the type".to_owned(),
@@ -65,11 +65,11 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for MessagePack<T> {
 
     fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         let problem = "MessagePack cannot represent the key; check for NaN, infinity or a flattened `HashMap`";
-        write(&Strict::<_, KEY>(key), out, problem)
+        write(&Strict::<_, KEY_RULES>(key), out, problem)
     }
 
-    fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        match at.is_key {
+    fn serialize_at(&self, value: &T, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        match context.is_key {
             true => self.serialize_key(value, out),
             false => self.serialize(value, out),
         }
@@ -128,7 +128,7 @@ mod tests {
     const BYTES: &[u8] = b"\x82\xa2id\xcd\x01\x00\xa5score\xcb\x3f\xe0\0\0\0\0\0\0";
 
     #[test]
-    fn a_struct_is_a_map_with_the_names_of_its_fields() {
+    fn struct_is_encoded_as_map_keyed_by_field_name() {
         let (serde, payment, mut bytes) = (msgpack(), Payment { id: 256, score: 0.5 }, Vec::new());
         serde.serialize(&payment, &mut bytes).unwrap();
         assert_eq!(bytes, BYTES);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_input_is_an_error_without_the_payload() {
+    fn malformed_input_is_rejected_without_quoting_the_payload() {
         assert!((0..BYTES.len()).all(|end| msgpack::<Payment>().deserialize(&BYTES[..end]).is_err()));
         assert!((0..=255).all(|next| msgpack::<i64>().deserialize(&[b'4', next]).is_err()));
         assert!(msgpack::<Rule>().deserialize(&b"\x81\xa3Not".repeat(100_000)).is_err());

@@ -49,18 +49,18 @@ impl<T> Serde<Option<T>> for OptionSerde<T> {
             None => self.deserialize(bytes).map(|read| *value = read),
         }
     }
-    fn serialize_at(&self, value: &Option<T>, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+    fn serialize_at(&self, value: &Option<T>, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         value
             .as_ref()
-            .map_or(Ok(()), |value| self.0.serialize_at(value, at, out))
+            .map_or(Ok(()), |value| self.0.serialize_at(value, context, out))
     }
     fn deserialize_at(
         &self,
         bytes: &[u8],
-        at: &SerdeContext<'_>,
+        context: &SerdeContext<'_>,
         value: &mut Option<Option<T>>,
     ) -> Result<(), SerdeError> {
-        self.0.deserialize_at(bytes, at, value.get_or_insert(None))
+        self.0.deserialize_at(bytes, context, value.get_or_insert(None))
     }
     fn is_null(&self, value: &Option<T>) -> bool {
         value.as_ref().is_none_or(|value| self.0.is_null(value))

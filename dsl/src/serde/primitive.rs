@@ -56,7 +56,7 @@ impl Serde<String> for StringSerde {
         Ok(())
     }
     fn deserialize(&self, bytes: &[u8]) -> Result<String, SerdeError> {
-        text(bytes).map(str::to_owned)
+        decode_utf8(bytes).map(str::to_owned)
     }
     fn deserialize_into(&self, bytes: &[u8], value: &mut String) -> Result<(), SerdeError> {
         value.clear();
@@ -70,7 +70,7 @@ impl Serde<String> for StringSerde {
             value.push_str(rest.as_str());
             return Ok(());
         }
-        value.push_str(text(bytes)?);
+        value.push_str(decode_utf8(bytes)?);
         Ok(())
     }
     fn to_json(&self, value: &String) -> Option<String> {
@@ -80,7 +80,7 @@ impl Serde<String> for StringSerde {
 
 /// Checks for ASCII first: most text is ASCII, and that check takes a fifth of the time of UTF-8 validation.
 #[inline]
-fn text(bytes: &[u8]) -> Result<&str, SerdeError> {
+fn decode_utf8(bytes: &[u8]) -> Result<&str, SerdeError> {
     if let Ok(text) = bytes.as_ascii_str() {
         return Ok(text.as_str());
     }
@@ -144,14 +144,14 @@ mod tests {
             let mut bytes: Vec<u8> = (b'a'..=b'z').cycle().take(length).collect();
             assert!(StringSerde.deserialize_into(&bytes, &mut text).is_ok());
             assert_eq!(text.as_bytes(), bytes);
-            for at in (0..length.saturating_sub(1)).step_by(7) {
+            for offset in (0..length.saturating_sub(1)).step_by(7) {
                 let plain = bytes.clone();
-                bytes.splice(at..at + 2, "é".bytes());
+                bytes.splice(offset..offset + 2, "é".bytes());
                 assert!(StringSerde.deserialize_into(&bytes, &mut text).is_ok());
                 assert_eq!(text.as_bytes(), bytes);
-                bytes[at] = 0xff;
+                bytes[offset] = 0xff;
                 let error = StringSerde.deserialize_into(&bytes, &mut text).unwrap_err();
-                assert_eq!(error.to_string(), format!("not UTF-8 at byte {at}"));
+                assert_eq!(error.to_string(), format!("not UTF-8 at byte {offset}"));
                 bytes = plain;
             }
         }

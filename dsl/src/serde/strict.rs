@@ -7,20 +7,21 @@ use std::any::type_name;
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
 /// Rejects NaN and infinity.
-pub(super) const FINITE: u8 = 1;
+pub(super) const REJECT_NON_FINITE: u8 = 1;
 /// Sorts hash maps and hash sets.
-const SORTED: u8 = 2;
+const SORT_HASHED: u8 = 2;
 /// Rejects flattened maps that are out of order. Their entries arrive one by one, so they cannot be sorted.
-const ORDERED: u8 = 4;
-pub(super) const KEY: u8 = FINITE | SORTED | ORDERED;
+const REJECT_UNORDERED: u8 = 4;
+pub(super) const KEY_RULES: u8 = REJECT_NON_FINITE | SORT_HASHED | REJECT_UNORDERED;
 
-pub(super) const NOT_FINITE: &str = "JSON cannot represent NaN or infinity; replace the number, for example by `None`";
-pub(super) const NOT_ORDERED: &str = "a key has a flattened map without a fixed order; use a `BTreeMap`";
+pub(super) const NOT_FINITE_ERROR: &str =
+    "JSON cannot represent NaN or infinity; replace the number, for example by `None`";
+pub(super) const NOT_ORDERED_ERROR: &str = "a key has a flattened map without a fixed order; use a `BTreeMap`";
 
 /// Wraps a value so that each `HashMap` and `HashSet` in it is serialized in a fixed order.
 #[doc(hidden)]
 pub fn sorted<T: Serialize>(value: T) -> impl Serialize {
-    Strict::<T, SORTED>(value)
+    Strict::<T, SORT_HASHED>(value)
 }
 
 /// Applies the bit flags `RULES` to `T`. `T` is a value, a serializer, or a compound serializer such as `SerializeSeq`.
@@ -28,8 +29,8 @@ pub(super) struct Strict<T, const RULES: u8>(pub(super) T);
 
 impl<T: Serialize, const R: u8> Serialize for Strict<T, R> {
     #[inline]
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(Strict::<S, R>(to))
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.serialize(Strict::<S, R>(serializer))
     }
 }
 
@@ -40,15 +41,15 @@ fn is_hash_collection<I>() -> bool {
 }
 
 fn sort_key<T: Serialize>(value: &T) -> Option<Vec<u8>> {
-    serde_json::to_vec(&Strict::<_, SORTED>(value)).ok()
+    serde_json::to_vec(&Strict::<_, SORT_HASHED>(value)).ok()
 }
 
 macro_rules! scalars {
     ($($method:ident($($argument:ident: $type:ty),*) $(if $finite:expr)?;)*) => {$(
         #[inline]
         fn $method(self, $($argument: $type),*) -> Result<S::Ok, S::Error> {
-            $(if R & FINITE != 0 && !$finite {
-                return Err(S::Error::custom(NOT_FINITE));
+            $(if R & REJECT_NON_FINITE != 0 && !$finite {
+                return Err(S::Error::custom(NOT_FINITE_ERROR));
             })?
             self.0.$method($($argument),*)
         }
@@ -127,7 +128,7 @@ impl<S: Serializer, const R: u8> Serializer for Strict<S, R> {
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<S::Ok, S::Error> {
         let items = items.into_iter().map(Strict::<_, R>);
-        if R & SORTED == 0 || !is_hash_collection::<I>() {
+        if R & SORT_HASHED == 0 || !is_hash_collection::<I>() {
             return self.0.collect_seq(items);
         }
         let mut items: Vec<_> = items.collect();
@@ -140,7 +141,7 @@ impl<S: Serializer, const R: u8> Serializer for Strict<S, R> {
         entries: I,
     ) -> Result<S::Ok, S::Error> {
         let entries = entries.into_iter().map(|(key, value)| (key, Strict::<_, R>(value)));
-        if R & SORTED == 0 || !is_hash_collection::<I>() {
+        if R & SORT_HASHED == 0 || !is_hash_collection::<I>() {
             return self.0.collect_map(entries);
         }
         let mut entries: Vec<_> = entries.collect();
@@ -197,13 +198,13 @@ impl<S: ser::SerializeMap, const R: u8> ser::SerializeMap for Entries<S, R> {
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), S::Error> {
         // Fail if this key sorts before the previous key. `replace` returns the previous key and stores this key.
         // Only the keys of a flattened map are checked. They arrive as `&String`, whereas field names arrive as `str`.
-        if R & ORDERED != 0
+        if R & REJECT_UNORDERED != 0
             && self.is_flattened
             && type_name::<T>() == type_name::<&String>()
             && let Ok(serde_json::Value::String(key)) = serde_json::to_value(key)
             && self.previous_key.replace(key) > self.previous_key
         {
-            return Err(S::Error::custom(NOT_ORDERED));
+            return Err(S::Error::custom(NOT_ORDERED_ERROR));
         }
         self.map.serialize_key(key)
     }

@@ -71,7 +71,7 @@ mod tests {
         assert_eq!(render_as_json(&BytesSerde, &vec![0xff, 0x01]), "\"0xff01\"");
         assert_eq!(render_as_json(&BytesSerde, &b"{\"a\":1}".to_vec()), "{\"a\":1}");
         assert_eq!(render_as_json(&F64Serde, &f64::NAN), "\"NaN\"");
-        assert_eq!(json_of(&I64Serde, b"abc"), "\"abc\"", "not what the serde expects");
+        assert_eq!(json_of(&I64Serde, b"abc"), "\"abc\"", "invalid bytes render as text");
     }
 
     #[test]

@@ -48,18 +48,23 @@ impl<K> Serde<Windowed<K>> for TimeWindowedSerde<K> {
         out.extend_from_slice(&value.window.start.to_be_bytes());
         Ok(())
     }
-    fn serialize_at(&self, value: &Windowed<K>, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.inner.serialize_at(&value.key, at, out)?;
+    fn serialize_at(
+        &self,
+        value: &Windowed<K>,
+        context: &SerdeContext<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SerdeError> {
+        self.inner.serialize_at(&value.key, context, out)?;
         out.extend_from_slice(&value.window.start.to_be_bytes());
         Ok(())
     }
     fn deserialize_at(
         &self,
         bytes: &[u8],
-        at: &SerdeContext<'_>,
+        context: &SerdeContext<'_>,
         value: &mut Option<Windowed<K>>,
     ) -> Result<(), SerdeError> {
-        read_windowed(&self.inner, split_window(bytes, self.size_ms)?, at, value)
+        read_windowed(&self.inner, split_window(bytes, self.size_ms)?, context, value)
     }
     fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         Some(split_time(bytes).ok()?.0)
@@ -116,8 +121,13 @@ impl<K> Serde<Windowed<K>> for SessionWindowedSerde<K> {
         out.extend_from_slice(&value.window.start.to_be_bytes());
         Ok(())
     }
-    fn serialize_at(&self, value: &Windowed<K>, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.inner.serialize_at(&value.key, at, out)?;
+    fn serialize_at(
+        &self,
+        value: &Windowed<K>,
+        context: &SerdeContext<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SerdeError> {
+        self.inner.serialize_at(&value.key, context, out)?;
         out.extend_from_slice(&value.window.end.to_be_bytes());
         out.extend_from_slice(&value.window.start.to_be_bytes());
         Ok(())
@@ -125,10 +135,10 @@ impl<K> Serde<Windowed<K>> for SessionWindowedSerde<K> {
     fn deserialize_at(
         &self,
         bytes: &[u8],
-        at: &SerdeContext<'_>,
+        context: &SerdeContext<'_>,
         value: &mut Option<Windowed<K>>,
     ) -> Result<(), SerdeError> {
-        read_windowed(&self.inner, split_session(bytes)?, at, value)
+        read_windowed(&self.inner, split_session(bytes)?, context, value)
     }
     fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         Some(split_session(bytes).ok()?.0)
@@ -142,11 +152,11 @@ impl<K> Serde<Windowed<K>> for SessionWindowedSerde<K> {
 fn read_windowed<K>(
     serde: &SharedSerde<K>,
     (bytes, window): (&[u8], Window),
-    at: &SerdeContext<'_>,
+    context: &SerdeContext<'_>,
     value: &mut Option<Windowed<K>>,
 ) -> Result<(), SerdeError> {
     let mut key = value.take().map(|last| last.key);
-    serde.deserialize_at(bytes, at, &mut key)?;
+    serde.deserialize_at(bytes, context, &mut key)?;
     *value = key.map(|key| Windowed { key, window });
     Ok(())
 }

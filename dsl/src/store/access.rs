@@ -244,7 +244,7 @@ impl StoreAccess {
         (0..expired).for_each(|_| self.context.drop_record(&self.name, DropReason::Late));
         Ok(())
     }
-    pub(crate) fn typed<K: 'static, V: 'static, S>(
+    pub(crate) fn to_typed_store<K: 'static, V: 'static, S>(
         &self,
         raw: Option<Rc<S>>,
         kind: &str,
@@ -278,12 +278,12 @@ impl<K, V, S> TypedStore<K, V, S> {
     pub(crate) fn context(&self) -> RecordContext {
         self.context.current_context()
     }
-    pub(crate) fn time(&self) -> i64 {
+    pub(crate) fn record_time(&self) -> i64 {
         self.context.current_time()
     }
     /// Returns `accepted`. If it is false, the store rejected a write as expired, and this counts a dropped late record
     /// in the metrics, as Kafka Streams does.
-    pub(crate) fn count_late(&self, accepted: bool) -> bool {
+    pub(crate) fn count_late_if_rejected(&self, accepted: bool) -> bool {
         if !accepted {
             self.context.drop_record(&self.name, DropReason::Late);
         }
@@ -297,7 +297,7 @@ impl<K, V, S> TypedStore<K, V, S> {
         let store = self.name.clone();
         Err(StoreFailure::NegativeTime { store, time })
     }
-    pub(crate) fn failed(&self, error: StateError) -> StoreFailure {
+    pub(crate) fn state_failure(&self, error: StateError) -> StoreFailure {
         StoreFailure::State {
             store: self.name.clone(),
             error,
@@ -326,7 +326,7 @@ impl<K, V, S> TypedStore<K, V, S> {
                 store: self.name.clone(),
             });
         }
-        f(&buffer).map_err(|e| self.failed(e))
+        f(&buffer).map_err(|e| self.state_failure(e))
     }
     /// Serializes a key and value, and passes the bytes to `f`. Any `headers` are encoded before the value bytes.
     pub(crate) fn with_row<T>(
@@ -352,7 +352,7 @@ impl<K, V, S> TypedStore<K, V, S> {
     pub(crate) fn value(&self, bytes: &[u8]) -> Result<V, StoreFailure> {
         read(&*self.serdes.value, Some(bytes)).map_err(|e| self.deserialization_failed::<V>(e))
     }
-    pub(crate) fn bytes(&self, key: Option<&K>) -> Result<Option<Vec<u8>>, StoreFailure> {
+    pub(crate) fn key_bytes(&self, key: Option<&K>) -> Result<Option<Vec<u8>>, StoreFailure> {
         key.map(|key| self.with_key(key, |bytes| Ok(bytes.to_vec())))
             .transpose()
     }

@@ -63,7 +63,7 @@ pub struct Store<K, V> {
     topic_config: Vec<(String, String)>,
     key: Option<SharedSerde<K>>,
     value: Option<SharedSerde<V>>,
-    pub(super) collection: Option<super::collection::Resolve>,
+    pub(super) collection: Option<super::collection::ResolveCollection>,
 }
 
 /// Returns the segment interval of a versioned store, as Kafka Streams chooses it.
@@ -95,7 +95,7 @@ pub(crate) fn check_segments(builder: &mut Builder, store: &Arc<str>, kind: &Sto
 }
 
 impl<K: 'static, V: 'static> Store<K, V> {
-    fn of(name: impl Into<Arc<str>>, kind: StoreKind) -> Self {
+    fn with_kind(name: impl Into<Arc<str>>, kind: StoreKind) -> Self {
         Self {
             spec: persistent_spec(name.into(), kind),
             ttl: None,
@@ -140,7 +140,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     #[doc(alias = "persistentKeyValueStore")]
     #[doc(alias = "keyValueStoreBuilder")]
     pub fn key_value(name: impl Into<Arc<str>>) -> Self {
-        Self::of(name, StoreKind::KeyValue { timestamped: false })
+        Self::with_kind(name, StoreKind::KeyValue { timestamped: false })
     }
     /// Defines a key-value store with timestamps. Its handle is
     /// [`TimestampedKeyValueStore`](super::TimestampedKeyValueStore).
@@ -160,7 +160,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ```
     #[doc(alias = "timestampedKeyValueStoreBuilder")]
     pub fn timestamped_key_value(name: impl Into<Arc<str>>) -> Self {
-        Self::of(name, StoreKind::KeyValue { timestamped: true })
+        Self::with_kind(name, StoreKind::KeyValue { timestamped: true })
     }
     /// Defines an in-memory key-value store with at most `max_entries` per task. The least recently used entry is
     /// evicted and deleted from the changelog, but stays readable while in the record cache
@@ -182,7 +182,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// ```
     #[doc(alias = "lruMap")]
     pub fn lru(name: impl Into<Arc<str>>, max_entries: usize) -> Self {
-        Self::of(
+        Self::with_kind(
             name,
             StoreKind::Lru {
                 max_entries,
@@ -219,7 +219,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
         let retention_ms = whole_millis(retention);
         let segment_interval_ms = (retention_ms / 2).max(60_000);
         let window_size_ms = whole_millis(window_size);
-        Self::of(
+        Self::with_kind(
             name,
             StoreKind::Window {
                 timestamped: false,
@@ -365,7 +365,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     #[doc(alias = "sessionStoreBuilder")]
     pub fn session(name: impl Into<Arc<str>>, retention: Duration) -> Self {
         let retention_ms = whole_millis(retention);
-        Self::of(
+        Self::with_kind(
             name,
             StoreKind::Session {
                 retention_ms,
@@ -395,7 +395,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     #[doc(alias = "versionedKeyValueStoreBuilder")]
     pub fn versioned(name: impl Into<Arc<str>>, history: Duration) -> Self {
         let history_retention_ms = whole_millis(history);
-        Self::of(
+        Self::with_kind(
             name,
             StoreKind::Versioned {
                 history_retention_ms,

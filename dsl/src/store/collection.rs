@@ -29,7 +29,7 @@ const MAX_QUERY_BYTES: usize = 16 << 20;
 type AnySerdes = Arc<dyn Any + Send + Sync>;
 
 /// Finds the serdes of a collection store, and completes its definition.
-pub(super) type Resolve = Box<dyn FnOnce(&mut Builder, StoreBuilder) -> StoreBuilder + Send + Sync>;
+pub(super) type ResolveCollection = Box<dyn FnOnce(&mut Builder, StoreBuilder) -> StoreBuilder + Send + Sync>;
 
 /// The serdes of a collection store. The store definition holds this type where other stores hold [`StoreSerdes`]. A
 /// key-value handle requires `StoreSerdes`, so it cannot open a collection store by mistake.
@@ -119,7 +119,7 @@ impl<K: 'static, V: 'static> Elements<K, V> {
         let collection = collection.ok_or_else(|| format!("it is not a {kind} store"))?;
         let mut elements = access.clone();
         elements.serdes = Some(collection.element.clone());
-        let rows = elements.typed(access.context.state().key_value(&access.name), kind)?;
+        let rows = elements.to_typed_store(access.context.state().key_value(&access.name), kind)?;
         let ttl = access.context.expiry(&access.name);
         Ok((Self { rows, ttl }, collection))
     }
@@ -131,7 +131,7 @@ impl<K, V> Elements<K, V> {
     }
 
     pub(super) fn wrap_state_error<T>(&self, result: millstream_state::Result<T>) -> Result<T, StoreFailure> {
-        result.map_err(|error| self.rows.failed(error))
+        result.map_err(|error| self.rows.state_failure(error))
     }
 
     pub(super) fn decode(&self, row: &[u8]) -> Result<V, StoreFailure> {
@@ -161,7 +161,7 @@ impl<K, V> Elements<K, V> {
         if let Some(ttl) = &self.ttl
             && self.wrap_state_error(ttl.rejects(row, time))?
         {
-            self.rows.count_late(false);
+            self.rows.count_late_if_rejected(false);
             return Ok(());
         }
         self.wrap_state_error(self.rows.raw.put(row, Some(&field), time, &self.rows.context()))

@@ -121,7 +121,7 @@ struct Rows<K, V>(TypedStore<K, V, Raw>, Option<Rc<Expiry>>);
 impl<K: 'static, V: 'static> Rows<K, V> {
     fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
         access.check(contents)?;
-        let rows = access.typed(access.context.state().key_value(&access.name), "key-value")?;
+        let rows = access.to_typed_store(access.context.state().key_value(&access.name), "key-value")?;
         Ok(Self(rows, access.context.expiry(&access.name)))
     }
 }
@@ -149,7 +149,7 @@ impl<K, V> Rows<K, V> {
                 && value.is_some()
                 && ttl.rejects(key, timestamp)?
             {
-                self.0.count_late(false);
+                self.0.count_late_if_rejected(false);
                 return Ok(());
             }
             self.0.raw.put(key, value, timestamp, &context)
@@ -159,7 +159,7 @@ impl<K, V> Rows<K, V> {
     /// older than the existing row's timestamp, so that an out-of-order record cannot make the row expire earlier.
     fn default_timestamp(&self, key: &K) -> Result<i64, StoreFailure> {
         let Some(ttl) = &self.1 else {
-            return Ok(self.0.time());
+            return Ok(self.0.record_time());
         };
         let stored = self.0.with_key(key, |key| self.0.raw.time_of(key))?;
         let time = ttl.row_time(&self.0.context).max(stored.unwrap_or(-1));
@@ -188,7 +188,7 @@ impl<K, V> Rows<K, V> {
         make_result: fn(V, i64, Headers) -> T,
     ) -> impl Iterator<Item = Result<(K, T), StoreFailure>> + use<'_, K, V, T> {
         rows.map(move |row| {
-            let row = row.map_err(|e| self.0.failed(e))?;
+            let row = row.map_err(|e| self.0.state_failure(e))?;
             let value = make_result(self.0.value(&row.value)?, row.timestamp, row.headers);
             Ok((self.0.key(&row.key)?, value))
         })
@@ -200,11 +200,11 @@ impl<K, V> Rows<K, V> {
         reverse: bool,
         make_result: fn(V, i64, Headers) -> T,
     ) -> Result<impl Iterator<Item = Result<(K, T), StoreFailure>> + use<'_, K, V, T>, StoreFailure> {
-        let (lo, hi) = (self.0.bytes(lo)?, self.0.bytes(hi)?);
+        let (lo, hi) = (self.0.key_bytes(lo)?, self.0.key_bytes(hi)?);
         Ok(self.deserialize_rows(self.0.raw.range(lo.as_deref(), hi.as_deref(), reverse), make_result))
     }
     fn approximate_count(&self) -> Result<u64, StoreFailure> {
-        self.0.raw.approximate_count().map_err(|e| self.0.failed(e))
+        self.0.raw.approximate_count().map_err(|e| self.0.state_failure(e))
     }
 }
 

@@ -89,7 +89,7 @@ impl<K: 'static, V: 'static> Sessions<K, V> {
     fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
         access.check(contents)?;
         access
-            .typed(access.context.state().session(&access.name), "session")
+            .to_typed_store(access.context.state().session(&access.name), "session")
             .map(Self)
     }
 }
@@ -118,7 +118,7 @@ impl<K, V> Sessions<K, V> {
         let accepted = self.0.with_row(key, value, headers, |key, value| {
             self.0.raw.put(key, session.start, session.end, value, &context)
         })?;
-        Ok(self.0.count_late(accepted))
+        Ok(self.0.count_late_if_rejected(accepted))
     }
     fn get<T>(&self, key: &K, session: Window, make_result: fn(V, Headers) -> T) -> Result<Option<T>, StoreFailure> {
         let found = self.0.read(key, |key, out| {
@@ -137,7 +137,7 @@ impl<K, V> Sessions<K, V> {
             Ok(self.0.raw.find(Some(key), Some(key), earliest_end, latest_start, false))
         })?;
         Ok(rows.map(move |row| {
-            let row = row.map_err(|e| self.0.failed(e))?;
+            let row = row.map_err(|e| self.0.state_failure(e))?;
             Ok((session_of(&row), make_result(self.0.value(&row.value)?, row.headers)))
         }))
     }
@@ -148,13 +148,13 @@ impl<K, V> Sessions<K, V> {
         reverse: bool,
         make_result: fn(V, Headers) -> T,
     ) -> Result<impl Iterator<Item = Result<(K, Window, T), StoreFailure>> + use<'_, K, V, T>, StoreFailure> {
-        let (lo, hi) = (self.0.bytes(keys.0)?, self.0.bytes(keys.1)?);
+        let (lo, hi) = (self.0.key_bytes(keys.0)?, self.0.key_bytes(keys.1)?);
         let rows = self
             .0
             .raw
             .find(lo.as_deref(), hi.as_deref(), earliest_end, latest_start, reverse);
         Ok(rows.map(move |row| {
-            let row = row.map_err(|e| self.0.failed(e))?;
+            let row = row.map_err(|e| self.0.state_failure(e))?;
             let value = make_result(self.0.value(&row.value)?, row.headers.clone());
             Ok((self.0.key(&row.key)?, session_of(&row), value))
         }))

@@ -40,7 +40,7 @@ pub struct VersionedRecord<V> {
 impl<K: 'static, V: 'static> Handle for VersionedKeyValueStore<K, V> {
     fn open(access: &StoreAccess) -> Result<Self, String> {
         access
-            .typed(access.context.state().versioned(&access.name), "versioned")
+            .to_typed_store(access.context.state().versioned(&access.name), "versioned")
             .map(Self)
     }
 }
@@ -70,7 +70,7 @@ impl<K, V> VersionedKeyValueStore<K, V> {
         let end = self.0.with_row(key, value, None, |key, value| {
             self.0.raw.put(key, value, timestamp, &context)
         })?;
-        self.0.count_late(end != i64::MIN);
+        self.0.count_late_if_rejected(end != i64::MIN);
         Ok(end)
     }
     /// Deletes the key as of `timestamp` and returns the version that was valid then. Returns `None` and does nothing

@@ -140,7 +140,7 @@ impl<K: 'static, V: 'static> Windows<K, V> {
     fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
         access.check(contents)?;
         access
-            .typed(access.context.state().window(&access.name), "window")
+            .to_typed_store(access.context.state().window(&access.name), "window")
             .map(Self)
     }
 }
@@ -169,7 +169,7 @@ impl<K, V> Windows<K, V> {
         let accepted = self.0.with_row(key, value, headers, |key, value| {
             self.0.raw.put(key, value, start, timestamp, &context)
         })?;
-        Ok(self.0.count_late(accepted))
+        Ok(self.0.count_late_if_rejected(accepted))
     }
     fn get<T>(&self, key: &K, start: i64, make_result: fn(V, i64, Headers) -> T) -> Result<Option<T>, StoreFailure> {
         let found = self
@@ -191,7 +191,7 @@ impl<K, V> Windows<K, V> {
             .0
             .with_key(key, |key| Ok(self.0.raw.fetch(key, from, to, reverse)))?;
         Ok(rows.map(move |row| {
-            let row = row.map_err(|e| self.0.failed(e))?;
+            let row = row.map_err(|e| self.0.state_failure(e))?;
             Ok((row.start, self.value(row, make_result)?))
         }))
     }
@@ -202,7 +202,7 @@ impl<K, V> Windows<K, V> {
         reverse: bool,
         make_result: fn(V, i64, Headers) -> T,
     ) -> Result<impl Iterator<Item = Result<(K, i64, T), StoreFailure>> + use<'_, K, V, T>, StoreFailure> {
-        let (lo, hi) = (self.0.bytes(keys.0)?, self.0.bytes(keys.1)?);
+        let (lo, hi) = (self.0.key_bytes(keys.0)?, self.0.key_bytes(keys.1)?);
         let rows = self.0.raw.fetch_range(lo.as_deref(), hi.as_deref(), from, to, reverse);
         Ok(self.deserialize_rows(rows, make_result))
     }
@@ -212,7 +212,7 @@ impl<K, V> Windows<K, V> {
         make_result: fn(V, i64, Headers) -> T,
     ) -> impl Iterator<Item = Result<(K, i64, T), StoreFailure>> + use<'_, K, V, T> {
         rows.map(move |row| {
-            let row = row.map_err(|e| self.0.failed(e))?;
+            let row = row.map_err(|e| self.0.state_failure(e))?;
             Ok((self.0.key(&row.key)?, row.start, self.value(row, make_result)?))
         })
     }
@@ -238,7 +238,7 @@ impl<K, V> WindowStore<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn put(&self, key: &K, value: Option<&V>, start: i64) -> Result<bool, StoreFailure> {
-        self.0.put(key, value, start, self.0.0.time(), None)
+        self.0.put(key, value, start, self.0.0.record_time(), None)
     }
     /// Returns a key's value in the window that begins at `start`. If the store retains duplicates, use
     /// [`fetch`](Self::fetch) instead. As in Kafka Streams, `get` then finds only the last value that was written to a
@@ -420,7 +420,7 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn delete(&self, key: &K, start: i64) -> Result<bool, StoreFailure> {
-        self.0.put(key, None, start, self.0.0.time(), None)
+        self.0.put(key, None, start, self.0.0.record_time(), None)
     }
     /// Returns the row of a key in the window that begins at `start`: value and timestamp, and headers where the store
     /// keeps them.

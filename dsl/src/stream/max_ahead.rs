@@ -87,7 +87,7 @@ impl SourceWrapper for MaxAheadSource {
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
         let wall_clock_limit = cx.real_time_ms().max(0).saturating_add(self.limit_ms);
-        let mut latest = cx.restores_until.get().unwrap_or(wall_clock_limit);
+        let mut latest = cx.restore_time_limit.get().unwrap_or(wall_clock_limit);
         if self.is_custom && raw.timestamp >= 0 {
             latest = latest.min(raw.timestamp.saturating_add(self.limit_ms));
         }
@@ -98,7 +98,7 @@ impl SourceWrapper for MaxAheadSource {
         if timestamp >= -1 {
             return self.inner.process(cx, raw, timestamp, headers);
         }
-        if cx.restores_until.get().is_some() {
+        if cx.restore_time_limit.get().is_some() {
             // A table is being restored from its source topic. The handler saw this record when it was first processed.
             return Ok(());
         }

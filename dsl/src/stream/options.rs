@@ -90,7 +90,7 @@ pub struct Consumed<K, V> {
 }
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
-    fn of(topics: SourceTopics) -> Self {
+    fn from_topics(topics: SourceTopics) -> Self {
         Self {
             topics,
             key: None,
@@ -117,7 +117,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn topic(name: impl Into<Arc<str>>) -> Self {
-        Self::of(SourceTopics::Names(vec![name.into()]))
+        Self::from_topics(SourceTopics::Names(vec![name.into()]))
     }
     /// Reads several topics as one stream. There is no order between records of different topics.
     ///
@@ -133,7 +133,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn topics<S: Into<Arc<str>>>(names: impl IntoIterator<Item = S>) -> Self {
-        Self::of(SourceTopics::Names(names.into_iter().map(Into::into).collect()))
+        Self::from_topics(SourceTopics::Names(names.into_iter().map(Into::into).collect()))
     }
     /// Reads every topic whose full name matches a regular expression, including topics created later. Requires the
     /// classic group protocol.
@@ -151,7 +151,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn pattern(pattern: impl Into<Arc<str>>) -> Self {
-        Self::of(SourceTopics::Pattern(pattern.into()))
+        Self::from_topics(SourceTopics::Pattern(pattern.into()))
     }
     /// Sets the timestamp extractor, which defines event time for windows and joins. Default: the record timestamp,
     /// which must not be negative. Global stores and unversioned global tables ignore the extractor.

@@ -182,23 +182,23 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
         let key = match record.key_bytes {
             Some(bytes) if self.options.reuse_key_bytes => Some(bytes),
             _ => {
-                let at = SerdeContext::key(topic, &headers);
-                match self.write(cx, &self.options.key, record.key, &at, &mut key_buffer) {
+                let context = SerdeContext::key(topic, &headers);
+                match self.write(cx, &self.options.key, record.key, &context, &mut key_buffer) {
                     Ok(true) => Some(key_buffer.as_slice()),
                     Ok(false) => None,
                     Err(error) => return self.serialization_failed(cx, "key", error, &record),
                 }
             }
         };
-        let at = SerdeContext::value(topic, &headers);
+        let context = SerdeContext::value(topic, &headers);
         let serde = &self.options.value;
         let encoded = cx
             .encoded
-            .of(record.value)
+            .json_of(record.value)
             .filter(|_| serde.is_json() && !serde.is_null(record.value));
         let value = match &encoded {
             Some(bytes) => Some(bytes.as_slice()),
-            None => match self.write(cx, serde, record.value, &at, &mut value_buffer) {
+            None => match self.write(cx, serde, record.value, &context, &mut value_buffer) {
                 Ok(has_bytes) => has_bytes.then_some(value_buffer.as_slice()),
                 Err(error) => return self.serialization_failed(cx, "value", error, &record),
             },
@@ -207,8 +207,8 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
         let key = (key, input_key.as_deref().or(key));
         match (&dynamic_topic, self.index) {
             (Some(topic), _) if topic.is_empty() => {
-                let what = "the topic that was chosen for the record has no name";
-                let error = ProcessError::new(ProcessErrorKind::InvalidArgument, &self.name, what);
+                let message = "the topic that was chosen for the record has no name";
+                let error = ProcessError::new(ProcessErrorKind::InvalidArgument, &self.name, message);
                 Err(error.in_sink())
             }
             (Some(topic), _) => self.send(cx, SinkTopic::Dynamic(topic), topic, key, value, &record),
@@ -229,8 +229,8 @@ impl<K, V> Sink<K, V> {
         let (bytes, topic, serde) = (cx.source_key()?, cx.topic()?, &*self.options.key);
         let is_unchanged = || {
             let (mut input, mut before, mut now) = (None, Vec::new(), Vec::new());
-            let at = SerdeContext::key(&topic, record.headers);
-            read_at(serde, Some(&bytes), &at, &mut input).ok()?;
+            let context = SerdeContext::key(&topic, record.headers);
+            read_at(serde, Some(&bytes), &context, &mut input).ok()?;
             write_key(serde, input.as_ref()?, &mut before).ok()?;
             write_key(serde, record.key, &mut now).ok()?;
             Some(before == now)
@@ -244,10 +244,10 @@ impl<K, V> Sink<K, V> {
         cx: &TaskContext,
         serde: &SharedSerde<T>,
         value: &T,
-        at: &SerdeContext<'_>,
+        context: &SerdeContext<'_>,
         buffer: &mut Vec<u8>,
     ) -> Result<bool, Box<ProcessError>> {
-        cx.call(&self.name, || write_at(&**serde, value, at, buffer))?
+        cx.call(&self.name, || write_at(&**serde, value, context, buffer))?
             .map_err(|error| ProcessError::caused(ProcessErrorKind::Serialization, &self.name, error))
     }
     #[cold]

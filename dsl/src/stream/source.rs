@@ -132,10 +132,10 @@ impl<K, V> Source<K, V> {
             error.message = format!("{what}: {}", error.message);
             error
         };
-        let at = SerdeContext::key(topic, headers);
-        read_at(&*self.key, raw.key, &at, &mut pair.key).map_err(|e| fail("key", e))?;
-        let at = SerdeContext::value(topic, headers);
-        read_at(&*self.value, raw.value, &at, &mut pair.value).map_err(|e| fail("value", e))
+        let context = SerdeContext::key(topic, headers);
+        read_at(&*self.key, raw.key, &context, &mut pair.key).map_err(|e| fail("key", e))?;
+        let context = SerdeContext::value(topic, headers);
+        read_at(&*self.value, raw.value, &context, &mut pair.value).map_err(|e| fail("value", e))
     }
 }
 
@@ -199,9 +199,9 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
         }
         let (headers, mut key, mut bytes) = (Headers::new(), None, Vec::new());
         raw.headers.read_into(&headers);
-        let at = SerdeContext::key(raw.topic.unwrap_or_default(), &headers);
+        let context = SerdeContext::key(raw.topic.unwrap_or_default(), &headers);
         let reencode = || {
-            read_at(&*self.key, raw.key, &at, &mut key).ok()?;
+            read_at(&*self.key, raw.key, &context, &mut key).ok()?;
             write_key(&*self.key, key.as_ref()?, &mut bytes).ok()
         };
         cx.call(&self.name, reencode).ok()??.then_some(bytes)

@@ -19,12 +19,12 @@ type CallbackResult = Result<(), BoxError>;
 type RunResult = Result<Runner, Box<dyn Error>>;
 type WithStore<S> = dyn Fn(&S) -> CallbackResult + Send + Sync;
 
-struct UsesStore<S> {
+struct StoreProcessor<S> {
     name: Arc<str>,
     store: Option<S>,
     f: Arc<WithStore<S>>,
 }
-impl<S: Handle> FixedKeyProcessor<String, i64, i64> for UsesStore<S> {
+impl<S: Handle> FixedKeyProcessor<String, i64, i64> for StoreProcessor<S> {
     fn init(&mut self, ctx: &FixedKeyContext<'_, '_, String, i64>) -> CallbackResult {
         self.store = Some(ctx.store(&self.name)?);
         Ok(())
@@ -44,14 +44,14 @@ pub fn with_store<S: Handle + 'static, K: 'static, V: 'static>(
     f: impl Fn(&S) -> CallbackResult + Send + Sync + 'static,
 ) -> Result<(), Box<dyn Error>> {
     let (name, f): (_, Arc<WithStore<S>>) = (store.name().clone(), Arc::new(f));
-    let uses = move || UsesStore {
+    let supplier = move || StoreProcessor {
         name: name.clone(),
         store: None,
         f: f.clone(),
     };
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, i64>("in");
-    stream.process_values_with(uses, Processing::new().with_store(store));
+    stream.process_values_with(supplier, Processing::new().with_store(store));
     let runner = Runner::new(&builder.build()?)?;
     Ok(runner.pipe_at("in", "a".to_owned(), 1i64, 1_000)?)
 }

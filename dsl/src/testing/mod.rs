@@ -134,19 +134,19 @@ impl Runner {
             wall_clock_ms: 0,
         };
         let graph = topology.build_all(environment)?;
-        let full = |topic: &TopicRef| topic.full_name("app");
-        *capture.sinks.borrow_mut() = graph.sinks().iter().map(full).collect();
+        let full_name = |topic: &TopicRef| topic.full_name("app");
+        *capture.sinks.borrow_mut() = graph.sinks().iter().map(full_name).collect();
         let sources = graph
             .sources()
             .iter()
             .enumerate()
-            .map(|(i, t)| (full(t), SourceIndex(i as u32)))
+            .map(|(i, t)| (full_name(t), SourceIndex(i as u32)))
             .collect();
         let repartition_topics = graph
             .sources()
             .iter()
             .filter(|t| matches!(t, TopicRef::Internal(_)))
-            .map(full)
+            .map(full_name)
             .collect();
         Ok(Self {
             graph,

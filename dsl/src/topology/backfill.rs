@@ -13,7 +13,7 @@ use std::{
 
 use super::{
     Topology, TopologyData,
-    node::{Node, ancestors, internal_sink, users},
+    node::{Node, ancestors, internal_sink, store_users},
 };
 use crate::engine::{
     ProcessError, ProcessErrorKind, TaskGraph,
@@ -21,8 +21,8 @@ use crate::engine::{
     marks::Mark,
 };
 
-const REBUILD: &str = "rebuild the state with `millstream reset` or a new application ID";
-const ACCEPT: &str = "to start without those rows, deploy once with topology_changes(TopologyChanges::Always)";
+const REBUILD_HINT: &str = "rebuild the state with `millstream reset` or a new application ID";
+const ACCEPT_HINT: &str = "to start without those rows, deploy once with topology_changes(TopologyChanges::Always)";
 
 type Failure = Box<ProcessError>;
 
@@ -82,7 +82,7 @@ pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usiz
 
 impl Planner<'_> {
     /// Returns the committed back-fill progress of an operator, or `None` if the operator is new.
-    fn mark(&self, id: &str, is_new: bool) -> Option<i64> {
+    fn committed_progress_of(&self, id: &str, is_new: bool) -> Option<i64> {
         let progress = self.committed_progress.get(&Mark::BackfillProgress.name(id)).copied();
         progress.or((self.committed_progress.is_empty() && !is_new).then_some(DONE))
     }
@@ -111,21 +111,21 @@ impl Planner<'_> {
         let table = self.name(cause);
         let reason = match self.parts[cause].role {
             TableRole::Holding { .. } => {
-                format!("{table} is holding updates back; add the operator before `suppress`, or {REBUILD}")
+                format!("{table} is holding updates back; add the operator before `suppress`, or {REBUILD_HINT}")
             }
             _ => format!(
                 "the earlier version kept no store for {table}; if the table is read from a topic, give it one with \
-                `table_with`, which is restored from there, or else {REBUILD}"
+                `table_with`, which is restored from there, or else {REBUILD_HINT}"
             ),
         };
-        self.add_error(index, &format!("{reason}; {ACCEPT}"));
+        self.add_error(index, &format!("{reason}; {ACCEPT_HINT}"));
     }
 
     /// Records that table `index` lacks rows that table `cause` has lost. A join that looks those rows up is an error.
     fn record_missing_rows(&mut self, index: usize, cause: usize) {
         self.missing_rows.insert(index, cause);
         let Some(rows) = &self.parts[index].rows else { return };
-        if let Some(reader) = users(&self.data.nodes, &rows.store).find(|n| *n > index) {
+        if let Some(reader) = store_users(&self.data.nodes, &rows.store).find(|n| *n > index) {
             self.add_missing_rows_error(reader, cause);
         }
     }
@@ -136,7 +136,7 @@ impl Planner<'_> {
         let has_all_rows = self.parts[index].rows.as_ref().is_some_and(|rows| {
             self.graph.context.marks.set(Mark::BackfillProgress, &rows.store, DONE);
             let mut stores = self.data.stores.iter().filter(|store| store.spec.name == rows.store);
-            self.mark(&rows.store, false).is_some()
+            self.committed_progress_of(&rows.store, false).is_some()
                 || self.replayed.contains(&rows.store)
                 || stores.any(|store| store.source_changelog.is_some())
         });
@@ -149,13 +149,13 @@ impl Planner<'_> {
     }
 
     /// Returns the paths to a node from the tables that have rows. Sets `missing_cause` if a table is missing rows.
-    fn paths(&self, index: usize, missing_cause: &mut Option<usize>) -> Result<Vec<Path>, Failure> {
+    fn paths_from_tables(&self, index: usize, missing_cause: &mut Option<usize>) -> Result<Vec<Path>, Failure> {
         let (mut paths, mut stores) = (Vec::new(), BTreeSet::new());
         for parent in self.data.nodes[index].parents.iter().copied() {
             *missing_cause = missing_cause.or(self.missing_rows.get(&parent).copied());
             match (&self.parts[parent].role, &self.parts[parent].rows) {
                 (TableRole::Final, _) | (TableRole::Source, None) => {}
-                (_, None) => paths.extend(self.paths(parent, missing_cause)?),
+                (_, None) => paths.extend(self.paths_from_tables(parent, missing_cause)?),
                 // The parts of a cogroup share their store.
                 (_, Some(rows)) if !stores.insert(&rows.store) => {}
                 (_, Some(rows)) => {
@@ -185,15 +185,15 @@ impl Planner<'_> {
         }
     }
 
-    fn job(&mut self, index: usize, ids: &[String]) -> Result<Option<BackfillJob>, Failure> {
+    fn plan_job(&mut self, index: usize, ids: &[String]) -> Result<Option<BackfillJob>, Failure> {
         let role = &self.parts[index].role;
         let is_new = matches!(role, TableRole::Consumer { id, is_new: true } if !self.has_rows_in(id));
-        let marks = BTreeSet::from_iter(ids.iter().map(|id| self.mark(id, is_new)));
-        let Some(mark) = marks.first().copied().filter(|mark| *mark != Some(DONE)) else {
+        let marks = BTreeSet::from_iter(ids.iter().map(|id| self.committed_progress_of(id, is_new)));
+        let Some(progress) = marks.first().copied().filter(|progress| *progress != Some(DONE)) else {
             return Ok(None);
         };
         let mut missing_cause = None;
-        let paths = self.paths(index, &mut missing_cause)?;
+        let paths = self.paths_from_tables(index, &mut missing_cause)?;
         match missing_cause {
             Some(cause) if *role == TableRole::Derived => self.record_missing_rows(index, cause),
             Some(cause) => self.add_missing_rows_error(index, cause),
@@ -204,7 +204,10 @@ impl Planner<'_> {
         }
         if marks.len() > 1 {
             let reason = "it shares its repartition topic with an existing aggregation, which would count them twice";
-            self.add_error(index, &format!("{reason}; give it a `group_by` of its own; {ACCEPT}"));
+            self.add_error(
+                index,
+                &format!("{reason}; give it a `group_by` of its own; {ACCEPT_HINT}"),
+            );
             return Ok(None);
         }
         if *role == TableRole::Other && !self.is_exactly_once {
@@ -217,12 +220,12 @@ impl Planner<'_> {
         // The progress is twice the number of rows sent, plus 1 if the operator forwards its results. A filter or map
         // that only gained a store has forwarded these rows before, so it starts at 0 unless it follows a new operator.
         let follows_new = paths.iter().flatten().any(|n| self.planned_nodes.get(n) == Some(&true));
-        let mark = mark.unwrap_or(i64::from(*role != TableRole::Derived || follows_new));
-        self.planned_nodes.insert(index, mark % 2 == 1);
+        let progress = progress.unwrap_or(i64::from(*role != TableRole::Derived || follows_new));
+        self.planned_nodes.insert(index, progress % 2 == 1);
         Ok(Some(BackfillJob {
             ids: ids.to_vec(),
-            progress: mark,
-            routes: paths.iter().map(|path| self.route(path, mark % 2 == 1)).collect(),
+            progress,
+            routes: paths.iter().map(|path| self.route(path, progress % 2 == 1)).collect(),
             scanned_rows: 0,
             cursor: None,
         }))
@@ -274,9 +277,10 @@ impl Topology {
             let Some(ids) = planner.targets.get(&index).cloned() else {
                 continue;
             };
-            let job = planner.job(index, &ids)?;
-            let mark = job.as_ref().map_or(DONE, |job| job.progress);
-            ids.iter().for_each(|id| marks.set(Mark::BackfillProgress, id, mark));
+            let job = planner.plan_job(index, &ids)?;
+            let progress = job.as_ref().map_or(DONE, |job| job.progress);
+            ids.iter()
+                .for_each(|id| marks.set(Mark::BackfillProgress, id, progress));
             graph.backfill.jobs.borrow_mut().extend(job);
         }
         // A task with tables needs at least one mark, or an operator that is added later would count as back-filled.

@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter,
-    holding::holding,
+    holding::async_settings,
     node::{ancestors, descendants},
     optimize,
 };
@@ -93,7 +93,7 @@ fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
     // With `EventTime::ordered()`, the topic must be written in order. An async operator upstream can break that order.
     let upstream_nodes = ancestors(nodes, index);
     let merges = upstream_nodes.iter().any(|n| nodes[*n].parents.len() > 1);
-    let mut async_operators = upstream_nodes.iter().filter_map(|n| holding(&nodes[*n]));
+    let mut async_operators = upstream_nodes.iter().filter_map(|n| async_settings(&nodes[*n]));
     let reorders = async_operators.any(|call| !call.allows_reordering && (merges || !call.keeps_order));
     downstream_nodes.iter().all(can_move) && !(draft.event_time.ordered && reorders)
 }

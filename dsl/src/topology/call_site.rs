@@ -22,15 +22,15 @@ impl CallSite {
         Self(self.0.or(other.and_then(|other| other.0)))
     }
 
-    pub(crate) fn report(self, kind: ViolationKind, name: &Arc<str>, message: String) -> Violation {
+    pub(crate) fn to_violation(self, kind: ViolationKind, name: &Arc<str>, message: String) -> Violation {
         Violation {
             kind,
             name: name.clone(),
-            message: self.locate(message),
+            message: self.append_location(message),
         }
     }
 
-    pub(super) fn locate(self, text: String) -> String {
+    pub(super) fn append_location(self, text: String) -> String {
         match self.0 {
             Some(location) => format!("{text} (at {location})"),
             None => text,

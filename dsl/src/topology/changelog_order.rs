@@ -10,8 +10,8 @@ use millstream_state::StoreKind;
 
 use super::{
     Topology,
-    holding::holding,
-    node::{owner, reachable, users},
+    holding::async_settings,
+    node::{reachable, store_owner, store_users},
 };
 use crate::engine::mutants::is_injected;
 
@@ -21,7 +21,7 @@ impl Topology {
     #[doc(hidden)]
     pub fn changelog_rank(&self, store: &Arc<str>) -> Option<usize> {
         let (nodes, store_builder) = (&self.inner.nodes, self.store_named(store)?);
-        let mut users = users(nodes, store);
+        let mut users = store_users(nodes, store);
         let writer = users.next()?;
         let has_effects =
             users.next().is_some() || !nodes[writer].children.is_empty() || nodes[writer].stores.len() > 1;
@@ -49,18 +49,20 @@ impl Topology {
             nodes[n]
                 .stores
                 .iter()
-                .filter(move |store| owner(nodes, store) == Some(n))
+                .filter(move |store| store_owner(nodes, store) == Some(n))
         };
         let next = |n: usize| {
             stores_written_by(n)
-                .flat_map(|store| users(nodes, store))
+                .flat_map(|store| store_users(nodes, store))
                 .chain(nodes[n].children.clone())
                 .collect()
         };
         let mut affected = Vec::new();
-        for n in reachable(owner(nodes, store)?, next) {
+        for n in reachable(store_owner(nodes, store)?, next) {
             for other in stores_written_by(n).filter_map(|name| self.store_named(name)) {
-                if other.timer_keys.is_some() || other.spec.kind == StoreKind::Suppress || holding(&nodes[n]).is_some()
+                if other.timer_keys.is_some()
+                    || other.spec.kind == StoreKind::Suppress
+                    || async_settings(&nodes[n]).is_some()
                 {
                     return None;
                 }

@@ -10,9 +10,9 @@ use super::{
     Subtopology, TopicRef, TopologyWriter,
     deadlines::deadline_stores,
     holding::reachable_from,
-    node::{Node, Role, users},
+    node::{Node, Role, store_users},
     ordering::OrderPlan,
-    time_flow::{Flow, Flows, parts, timing},
+    time_flow::{Flow, Flows, operator_parts, timing},
 };
 
 /// How time reaches one operator.
@@ -34,8 +34,8 @@ pub(super) fn is_window_suppression(node: &Node) -> bool {
 }
 
 /// Returns the nodes that produce results when time passes.
-pub(super) fn with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
-    let (nodes, flows) = (&writer.nodes, Flows::of(&writer.nodes));
+pub(super) fn nodes_with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
+    let (nodes, flows) = (&writer.nodes, Flows::compute(&writer.nodes));
     let mut found = BTreeSet::new();
     for (index, node) in nodes.iter().enumerate() {
         found.extend(timing(node).filter(|timing| timing.holds).map(|_| index));
@@ -53,7 +53,7 @@ pub(super) fn with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
 }
 
 fn lanes(nodes: &[Node], flows: &[Flow], order: &OrderPlan, index: usize) -> BTreeSet<usize> {
-    let sources = parts(nodes, index).flat_map(|part| &flows[part].sources);
+    let sources = operator_parts(nodes, index).flat_map(|part| &flows[part].sources);
     let topics = sources.flat_map(|source| nodes[*source].source_topics());
     topics.filter_map(|topic| order.lane_of(&topic)).collect()
 }
@@ -66,7 +66,7 @@ fn detached_from_clock(
     has_one_lane: impl Fn(usize) -> bool,
 ) -> BTreeSet<usize> {
     let nodes = &writer.nodes;
-    let is_written = |topic: &TopicRef| subtopologies.iter().any(|part| part.sinks.contains(topic));
+    let is_written = |topic: &TopicRef| subtopologies.iter().any(|s| s.sinks.contains(topic));
     let is_own_output = |topic: &TopicRef| matches!(topic, TopicRef::External(_)) && is_written(topic);
     let mut all = BTreeSet::new();
     for (index, node) in nodes.iter().enumerate() {
@@ -97,22 +97,22 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
     if !writer.event_time.ordered {
         return ClockPlan::new();
     }
-    let (flows, due_work_nodes) = (Flows::of(&writer.nodes), with_due_work(writer));
+    let (flows, due_work_nodes) = (Flows::compute(&writer.nodes), nodes_with_due_work(writer));
     let lanes: Vec<_> = (0..flows.len())
         .map(|n| lanes(&writer.nodes, &flows, order, n))
         .collect();
     let detached_from_clock = detached_from_clock(writer, subtopologies, &due_work_nodes, |n| lanes[n].len() == 1);
     let nodes = &writer.nodes;
     let clock = |index: usize| {
-        let lag_ms = parts(nodes, index).map(|part| flows[part].lag_ms).max()?;
+        let lag_ms = operator_parts(nodes, index).map(|part| flows[part].lag_ms).max()?;
         // `suppress` waits for the window end. Sliding and session windows include their end, so it waits 1 ms more.
         let inclusive_end = i64::from(is_window_suppression(&nodes[index]) && flows[index].has_inclusive_end);
-        let has_due_work = parts(nodes, index).any(|part| due_work_nodes.contains(&part));
+        let has_due_work = operator_parts(nodes, index).any(|part| due_work_nodes.contains(&part));
         let clock = NodeClock {
             lag_ms: lag_ms.saturating_add(inclusive_end),
             lane: lanes[index].first().copied().filter(|_| has_due_work),
         };
-        parts(nodes, index)
+        operator_parts(nodes, index)
             .all(|part| !detached_from_clock.contains(&part))
             .then_some((index, clock))
     };
@@ -127,9 +127,9 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
 ///
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
 pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
-    for store in subtopologies.iter_mut().flat_map(|part| &mut part.stores) {
+    for store in subtopologies.iter_mut().flat_map(|subtopology| &mut subtopology.stores) {
         // The first user writes the store. The others are readers, or the other side of a join.
-        let extra_retention_ms = users(nodes, &store.spec.name)
+        let extra_retention_ms = store_users(nodes, &store.spec.name)
             .enumerate()
             .filter(|(position, n)| *position == 0 || timing(&nodes[*n]).is_some())
             .map(|(_, n)| {

@@ -7,9 +7,9 @@ use millstream_state::StoreKind;
 
 use super::{
     StoreBuilder, Topology, TopologyData, TopologyWriter,
-    holding::holding,
+    holding::async_settings,
     manifest::{Kind, Settings},
-    node::{Node, NodeKind, ancestors, descendants, owner, reachable, users},
+    node::{Node, NodeKind, ancestors, descendants, reachable, store_owner, store_users},
 };
 use crate::{
     engine::{
@@ -111,12 +111,12 @@ pub(super) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) ->
     let timed = || stores.iter().filter(|store| store.has_deadlines());
     let inputs = |n: usize| -> Vec<usize> {
         let own = timed().filter(|store| nodes[n].uses(store));
-        own.flat_map(|store| users(nodes, &store.spec.name))
+        own.flat_map(|store| store_users(nodes, &store.spec.name))
             .chain(nodes[n].parents.clone())
             .collect()
     };
     let timed_store = |store: &'a StoreBuilder| {
-        let owner = owner(nodes, &store.spec.name)?;
+        let owner = store_owner(nodes, &store.spec.name)?;
         let upstream_nodes = reachable(owner, inputs).into_iter();
         Some(DeadlineStore {
             store,
@@ -134,7 +134,7 @@ pub(super) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) ->
 }
 
 fn holds_records(node: &Node) -> bool {
-    holding(node).is_some() || super::time_flow::timing(node).is_some_and(|timing| timing.holds)
+    async_settings(node).is_some() || super::time_flow::timing(node).is_some_and(|timing| timing.holds)
 }
 
 /// Registers the stores of a task before its operators are created.
@@ -149,10 +149,10 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
             continue;
         };
         let upstream = timed_store.ancestors.iter().map(|n| &nodes[*n]);
-        let holders: Vec<&Node> = upstream.filter(|node| holds_records(node)).collect();
-        let is_delayed = !holders.is_empty();
+        let delaying_nodes: Vec<&Node> = upstream.filter(|node| holds_records(node)).collect();
+        let is_delayed = !delaying_nodes.is_empty();
         let drivers = if is_delayed {
-            users(nodes, &store.spec.name).collect()
+            store_users(nodes, &store.spec.name).collect()
         } else {
             timed_store.sources.clone()
         };
@@ -161,10 +161,13 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
         // A *gate* handles due deadlines before it lets a record pass. It is not needed for event-time deadlines that
         // an ordered topology schedules itself.
         let has_gates = !follows_clock || ttl.is_some_and(|ttl| ttl.by_wall_clock);
-        let waits_only_for_calls = has_gates && is_delayed && holders.iter().all(|node| holding(node).is_some());
-        let released_by = holders.last().filter(|node| has_gates && holding(node).is_some());
+        let waits_only_for_calls =
+            has_gates && is_delayed && delaying_nodes.iter().all(|node| async_settings(node).is_some());
+        let released_by = delaying_nodes
+            .last()
+            .filter(|node| has_gates && async_settings(node).is_some());
         let names =
-            |of: &[usize], is_used: bool| of.iter().filter(|_| is_used).map(|n| nodes[*n].name.clone()).collect();
+            |ids: &[usize], is_used: bool| ids.iter().filter(|_| is_used).map(|n| nodes[*n].name.clone()).collect();
         for by_wall_clock in ttl.map_or(vec![false, true], |ttl| vec![ttl.by_wall_clock]) {
             cx.deadlines.add(Expiry {
                 rows: rows.clone(),
@@ -177,7 +180,7 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
                 fallback_sources: names(&timed_store.sources, waits_only_for_calls),
                 is_delayed,
                 released_by: released_by.map(|node| node.name.clone()),
-                run: ExpiryState::default(),
+                state: ExpiryState::default(),
             });
         }
     }
@@ -195,12 +198,12 @@ impl DeadlineStore<'_> {
             // Deadlines do not fire while a later async operator is full. If the sources advance the store's clock, it
             // waits for every async operator. All such stores then pause together, and so stay in time order.
             for expiry in own.iter().filter(|expiry| n > self.owner || !expiry.is_delayed) {
-                expiry.run.holders.borrow_mut().extend(hooks.holder.clone());
+                expiry.state.async_operators.borrow_mut().extend(hooks.holder.clone());
             }
             let is_upstream = self.ancestors.contains(&n);
             for cache in hooks.caches.iter().filter(|cache| cache.feeds_join || is_upstream) {
                 own.iter()
-                    .for_each(|expiry| expiry.run.caches.borrow_mut().push(cache.clone()));
+                    .for_each(|expiry| expiry.state.caches.borrow_mut().push(cache.clone()));
             }
         }
         own.into_iter().next()

@@ -62,21 +62,21 @@ impl JavaNodeOrder<'_> {
             for &parent in &nodes[node].parents {
                 self.insert(node, parent, |links| &mut links.parents);
                 self.insert(parent, node, |links| &mut links.children);
-                self.grow(parent, self.sizes[node]);
+                self.increase_size(parent, self.sizes[node]);
             }
         }
     }
 
-    fn insert(&mut self, at: usize, new: usize, set: fn(&mut Links) -> &mut JavaTree) {
-        let mut tree = std::mem::take(set(&mut self.links[at]));
+    fn insert(&mut self, node: usize, new: usize, set: fn(&mut Links) -> &mut JavaTree) {
+        let mut tree = std::mem::take(set(&mut self.links[node]));
         tree.insert(new, |a, b| self.compare(a, b));
-        *set(&mut self.links[at]) = tree;
+        *set(&mut self.links[node]) = tree;
     }
 
-    fn grow(&mut self, node: usize, by: u64) {
+    fn increase_size(&mut self, node: usize, by: u64) {
         self.sizes[node] = self.sizes[node].saturating_add(by);
         for parent in self.links[node].parents.in_order() {
-            self.grow(parent, by);
+            self.increase_size(parent, by);
         }
     }
 

@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Returns the ID, the global flag and the nodes of each sub-topology, in ID order.
-fn parts(data: &TopologyData) -> Vec<(u32, bool, &[usize])> {
+fn sorted_subtopologies(data: &TopologyData) -> Vec<(u32, bool, &[usize])> {
     let tasks = data.subtopologies.iter().map(|s| (s.id, false, s.nodes.as_slice()));
     let globals = data.globals.iter().map(|(id, nodes)| (*id, true, nodes.as_slice()));
     let mut parts: Vec<_> = tasks.chain(globals).collect();
@@ -22,7 +22,7 @@ fn names(data: &TopologyData, indices: &[usize]) -> Vec<Arc<str>> {
 }
 
 pub(super) fn json(data: &TopologyData) -> String {
-    let parts = parts(data).into_iter().map(|(id, global, nodes)| {
+    let parts = sorted_subtopologies(data).into_iter().map(|(id, global, nodes)| {
         let nodes: Vec<_> = nodes.iter().map(|n| json_node(data, &data.nodes[*n])).collect();
         json!({"id": id, "global": global, "nodes": nodes})
     });
@@ -68,7 +68,7 @@ fn json_strings(names: &[Arc<str>]) -> Json {
 pub(super) fn mermaid(data: &TopologyData) -> String {
     let mut drawing = Drawing::default();
     drawing.out.push_str("flowchart TD\n");
-    for (id, global, nodes) in parts(data) {
+    for (id, global, nodes) in sorted_subtopologies(data) {
         let title = if global { " (global)" } else { "" };
         let _ = writeln!(drawing.out, "  subgraph s{id}[\"Sub-topology {id}{title}\"]");
         for index in nodes {

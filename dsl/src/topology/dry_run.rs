@@ -30,7 +30,7 @@ impl Topology {
         replayed: &[Arc<str>],
         is_exactly_once: bool,
     ) -> Option<ProcessError> {
-        let graph = self.empty_task(subtopology)?;
+        let graph = self.build_empty_task(subtopology)?;
         tasks.iter().find_map(|task| {
             graph.restore_marks(&task.entries, &task.source_times);
             let obstacles = self.plan_backfill_with(&graph, replayed, Some(&task.filled), is_exactly_once);
@@ -38,7 +38,7 @@ impl Topology {
         })
     }
 
-    pub(super) fn empty_task(&self, subtopology: &Subtopology) -> Option<TaskGraph> {
+    pub(super) fn build_empty_task(&self, subtopology: &Subtopology) -> Option<TaskGraph> {
         let stores = subtopology.stores.iter().chain(self.global_stores());
         let specs = Vec::from_iter(stores.map(|store| store.spec.clone()));
         let task_id: Arc<str> = format!("{}_0", subtopology.id).into();

@@ -21,7 +21,7 @@ impl Topology {
     /// Returns the topic of each versioned global table, and its lead time: the delay until a new version takes effect.
     #[doc(hidden)]
     pub fn versioned_global_topics(&self) -> Vec<(Arc<str>, Duration)> {
-        let stores = self.inner.global_stores_built.iter();
+        let stores = self.inner.global_store_builders.iter();
         let tables = stores.filter_map(|store| store.source_changelog.clone().zip(store.lead_ms));
         tables
             .map(|(topic, ms)| (topic, Duration::from_millis(ms.unsigned_abs())))

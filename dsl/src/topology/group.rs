@@ -4,7 +4,7 @@ use std::sync::Arc;
 use super::{
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter, describe, fingerprint,
     java_hash::java_set_order,
-    node::{Node, NodeKind, reachable, users},
+    node::{Node, NodeKind, reachable, store_users},
     writer::Copartition,
 };
 
@@ -46,7 +46,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             source_serdes: writer.source_serdes,
             stores: writer.stores,
             warnings: writer.warnings,
-            global_stores_built: writer.global_stores,
+            global_store_builders: writer.global_stores,
             subtopologies,
             globals,
             description,
@@ -62,7 +62,7 @@ fn components(nodes: &[Node]) -> Vec<Vec<usize>> {
     let neighbours = |n: usize| -> Vec<usize> {
         let node = &nodes[n];
         let by_edge = node.parents.iter().chain(&node.children).copied();
-        let by_store = node.stores.iter().flat_map(|store| users(nodes, store));
+        let by_store = node.stores.iter().flat_map(|store| store_users(nodes, store));
         by_edge.chain(by_store).collect()
     };
     let mut groups: Vec<Vec<usize>> = Vec::new();
@@ -177,16 +177,16 @@ pub(super) fn java_copartition_groups(rules: &[Vec<TopicRef>], application_id: &
     remaining_groups.into_iter().map(named).collect()
 }
 
-/// Returns the topics of the named source nodes that pass `wanted`.
+/// Returns the topics of the named source nodes that pass `predicate`.
 fn topics<'a>(
     names: &'a [Arc<str>],
     writer: &'a TopologyWriter,
-    wanted: impl Fn(usize) -> bool + 'a,
+    predicate: impl Fn(usize) -> bool + 'a,
 ) -> impl Iterator<Item = TopicRef> + 'a {
     names
         .iter()
         .filter_map(|name| writer.by_name.get(name).copied())
-        .filter(move |index| wanted(*index))
+        .filter(move |index| predicate(*index))
         .flat_map(|index| writer.nodes[index].source_topics())
 }
 

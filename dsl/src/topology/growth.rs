@@ -8,8 +8,8 @@ use super::{
     deadlines::deadline_stores,
     keys::{AnySerde, AsStored, Content, KeyCodec},
     manifest::Kind,
-    node::{Role, descendants, owner, users},
-    time_flow::{parts, timing},
+    node::{Role, descendants, store_owner, store_users},
+    time_flow::{operator_parts, timing},
 };
 use crate::{
     engine::{murmur2, partition_of_hash},
@@ -29,23 +29,23 @@ impl Growth {
     /// Returns the old partitions whose keys can move to the new `partition`. For example, when 4 partitions grow to
     /// 6, the keys of partition 5 come from the old partitions 1 and 3.
     pub fn predecessors(self, partition: i32) -> impl Iterator<Item = i32> {
-        let step = self.step();
+        let step = self.gcd();
         (partition % step..self.old).step_by(step as usize)
     }
 
     /// Returns the new partitions to which the keys of an old one can go.
     pub fn successors(self, partition: i32) -> impl Iterator<Item = i32> {
-        let step = self.step();
+        let step = self.gcd();
         (partition % step..self.new).step_by(step as usize)
     }
 
     /// Whether a new partition has several predecessors.
     pub fn merges(self) -> bool {
-        self.step() < self.old
+        self.gcd() < self.old
     }
 
     /// Returns the GCD of the partition counts. The old and new partition of a hash differ by a multiple of it.
-    fn step(self) -> i32 {
+    fn gcd(self) -> i32 {
         let (mut a, mut b) = (self.old, self.new);
         while self.rehashes && a > 0 {
             (a, b) = (b % a, a);
@@ -184,7 +184,7 @@ impl Topology {
         let store = self.store_named(name);
         // Skip indexes, which tasks rebuild, and the stores of async operators, which must be empty before a move.
         let store = store.filter(|store| !matches!(store.settings.kind(), Kind::Index | Kind::HeldRecords));
-        let Some((store, owner)) = store.zip(owner(nodes, name)) else {
+        let Some((store, owner)) = store.zip(store_owner(nodes, name)) else {
             return Ok(None);
         };
         let router = self.router(owner, application_id, growths);
@@ -192,19 +192,19 @@ impl Topology {
         if store.define().changelog.is_none() {
             return Ok(None);
         }
-        let of_node = |name: &str| {
+        let router_of_node = |name: &str| {
             let node = nodes.iter().position(|node| *node.name == *name);
             self.router(node.unwrap_or(owner), application_id, growths)
         };
         let is_shared = matches!(&store.keys, Some(keys) if matches!(keys.content, Content::SeenIds));
-        let mut timings = users(nodes, name).filter_map(|n| timing(&nodes[n]));
+        let mut timings = store_users(nodes, name).filter_map(|n| timing(&nodes[n]));
         Ok(Some(StoreMove {
             spec: store.spec.clone(),
             growth: router.growth,
             is_shared,
             has_emit_position: timings.any(|timing| timing.is_window && timing.holds),
             rows: match (&store.mover, store.keys.clone()) {
-                (Some(open), _) => open(router, &of_node)?,
+                (Some(open), _) => open(router, &router_of_node)?,
                 _ if is_shared => by_key(|_, _| Ok(Destination::Successors)),
                 (None, Some(keys)) => by_key(move |from, key| router.route(&*keys.codec, from, key)),
                 (None, None) => return Err(Obstacle("its keys are unknown", "rebuild the state from the input")),
@@ -229,7 +229,7 @@ impl Topology {
 
     fn check_movable(&self, store: &StoreBuilder, router: &Router, accepts_loss: bool) -> Result<(), Obstacle> {
         let (nodes, growth, spec) = (&self.inner.nodes, router.growth, &store.spec);
-        let mut upstream = users(nodes, &spec.name).flat_map(|n| self.with_ancestors(n));
+        let mut upstream = store_users(nodes, &spec.name).flat_map(|n| self.with_ancestors(n));
         let may_hash_other_bytes = match &store.keys {
             Some(keys) => {
                 matches!(keys.content, Content::Custom) || (router.route.is_none() && !keys.codec.is_unique())
@@ -261,18 +261,18 @@ impl Topology {
     }
 
     /// Returns the topics whose records reach an operator with a store in a sub-topology.
-    pub fn stateful_inputs(&self, part: &Subtopology) -> Vec<TopicRef> {
+    pub fn stateful_inputs(&self, subtopology: &Subtopology) -> Vec<TopicRef> {
         let nodes = &self.inner.nodes;
         let stores = self.inner.stores.iter();
         let stores = stores.filter(|store| store.settings.kind() != Kind::HeldRecords);
-        let operators = stores.flat_map(|store| users(nodes, &store.spec.name));
+        let operators = stores.flat_map(|store| store_users(nodes, &store.spec.name));
         let upstream = operators
-            .filter(|n| part.nodes.contains(n))
+            .filter(|n| subtopology.nodes.contains(n))
             .flat_map(|n| self.with_ancestors(n));
         upstream.flat_map(|n| nodes[n].source_topics()).collect()
     }
 
-    pub fn coupled_clocks(&self, part: &Subtopology) -> Vec<CoupledClock> {
+    pub fn coupled_clocks(&self, subtopology: &Subtopology) -> Vec<CoupledClock> {
         let (nodes, stores) = (&self.inner.nodes, &self.inner.stores);
         let (deadline_stores, mut clocks) = (deadline_stores(nodes, stores), Vec::new());
         let stores_of = |n: usize| stores.iter().filter(move |store| nodes[n].uses(store));
@@ -286,7 +286,7 @@ impl Topology {
             let is_windowed = matches!(store.spec.kind, StoreKind::Window { .. } | StoreKind::Session { .. });
             is_windowed || store.has_deadlines() || history_ms(store).is_some()
         };
-        for n in part.nodes.iter().copied() {
+        for n in subtopology.nodes.iter().copied() {
             let mut downstream = descendants(nodes, n).into_iter();
             let feeds_clock = downstream.any(|n| timing(&nodes[n]).is_some() || stores_of(n).any(expires));
             let mut add = |store: &Arc<str>, suffix: String, tolerance_ms: Option<i64>| {
@@ -301,7 +301,7 @@ impl Topology {
             if let Some(own) = timing(&nodes[n]).filter(|timing| timing.holds) {
                 // In a stream-table join, the table version for a buffered record must stay within history retention.
                 let history_ms = stores_of(n).filter_map(history_ms).min();
-                let earlier_parts = parts(nodes, n).filter(|other| *other < n).count();
+                let earlier_parts = operator_parts(nodes, n).filter(|other| *other < n).count();
                 let tolerance_ms = history_ms.map(|ms| ms.saturating_sub(own.span_ms.unwrap_or(0)).max(0));
                 add(&own.store, earlier_parts.to_string(), tolerance_ms);
             }

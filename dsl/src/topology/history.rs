@@ -7,11 +7,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     Builder, SinkTarget, TopicRef, Topology, TopologyWriter,
-    holding::{holding, reachable_from},
+    holding::{async_settings, reachable_from},
     node::{Node, NodeKind, descendants},
 };
 
-const BEFORE_VERSIONS: &str =
+const DROPPED_HISTORY_WARNING: &str =
     "drops the history from before the first version of its table; use left_join_global to keep those records";
 
 /// The warm-start plan of a topology, which is empty if no source has history. Not a stable interface.
@@ -87,7 +87,7 @@ impl Topology {
 
 /// Whether a node has a store other than the one in which an async operator holds records.
 fn has_state(node: &Node) -> bool {
-    node.stores.len() > usize::from(holding(node).is_some())
+    node.stores.len() > usize::from(async_settings(node).is_some())
 }
 
 pub(super) fn plan(writer: &mut TopologyWriter) {
@@ -96,7 +96,7 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
     let sources: Vec<usize> = (0..nodes.len()).filter(has_history).collect();
     let has_effect = |node: &Node| match &node.kind {
         NodeKind::Sink { target, .. } => !matches!(target, SinkTarget::Internal(_)),
-        _ => holding(node).is_some() || history.side_effect_processors.contains(&node.name),
+        _ => async_settings(node).is_some() || history.side_effect_processors.contains(&node.name),
     };
     let mut skipping: BTreeSet<usize> = sources
         .iter()
@@ -106,7 +106,7 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
         .iter()
         .filter(|n| history.versioned_joins.contains(&nodes[**n].name));
     let mut warnings: Vec<String> = joins
-        .map(|n| format!("{} {BEFORE_VERSIONS}", writer.name_with_location(*n)))
+        .map(|n| format!("{} {DROPPED_HISTORY_WARNING}", writer.name_with_location(*n)))
         .collect();
     skipping.retain(|n| has_effect(&nodes[*n]) && !history.opted_in.contains(&nodes[*n].name));
     warnings.extend(skipping.iter().filter_map(|n| missed_history_warning(writer, *n)));

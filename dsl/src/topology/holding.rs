@@ -5,18 +5,18 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     TopicRef, Topology, TopologyWriter,
-    node::{Node, descendants, internal_sink, owner, reachable, users},
+    node::{Node, descendants, internal_sink, reachable, store_owner, store_users},
     time_flow::timing,
 };
 use crate::engine::{Holding, TaskContext, deadlines::Gate, factory::Hooks, poll::AsyncOperatorNode, time::TimedNode};
 
 /// Returns the ordering settings of an async operator, or `None` if the node is not an async operator.
-pub(super) fn holding(node: &Node) -> Option<Holding> {
+pub(super) fn async_settings(node: &Node) -> Option<Holding> {
     node.processor()?.holding()
 }
 
-fn holders(nodes: &[Node]) -> impl Iterator<Item = (usize, Holding)> {
-    (0..nodes.len()).filter_map(move |n| Some((n, holding(&nodes[n])?)))
+fn async_operators(nodes: &[Node]) -> impl Iterator<Item = (usize, Holding)> {
+    (0..nodes.len()).filter_map(move |n| Some((n, async_settings(&nodes[n])?)))
 }
 
 /// Returns the nodes downstream, also through repartition topics.
@@ -28,17 +28,17 @@ pub(super) fn reachable_from(nodes: &[Node], index: usize) -> BTreeSet<usize> {
     })
 }
 
-/// Whether records reach `target`, or another part of the same join or cogroup, without passing through `holder`.
-fn is_bypassed(nodes: &[Node], holder: usize, target: usize) -> bool {
+/// Whether records reach `target`, or another part of the same join or cogroup, without passing through `async_node`.
+fn is_bypassed(nodes: &[Node], async_node: usize, target: usize) -> bool {
     let store = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
     let mut parts =
         (0..nodes.len()).filter(|n| *n == target || (store(target).is_some() && store(*n) == store(target)));
-    parts.any(|part| has_other_path(nodes, holder, part))
+    parts.any(|part| has_other_path(nodes, async_node, part))
 }
 
-/// Whether a source reaches `target` without passing `holder`.
-fn has_other_path(nodes: &[Node], holder: usize, target: usize) -> bool {
-    let parents = |n: usize| match n == holder {
+/// Whether a source reaches `target` without passing `async_node`.
+fn has_other_path(nodes: &[Node], async_node: usize, target: usize) -> bool {
+    let parents = |n: usize| match n == async_node {
         true => Vec::new(),
         false => nodes[n].parents.clone(),
     };
@@ -46,7 +46,7 @@ fn has_other_path(nodes: &[Node], holder: usize, target: usize) -> bool {
 }
 
 pub(super) fn delayed_nodes(nodes: &[Node]) -> BTreeSet<Arc<str>> {
-    holders(nodes)
+    async_operators(nodes)
         .flat_map(|(index, _)| descendants(nodes, index))
         .map(|n| nodes[n].name.clone())
         .collect()
@@ -71,12 +71,12 @@ pub(super) fn async_operator_nodes(
 
 impl TopologyWriter {
     pub(super) fn check_async_operators(&mut self) {
-        let checked_operators: Vec<_> = holders(&self.nodes)
-            .filter(|(_, holding)| !holding.allows_reordering)
+        let checked_operators: Vec<_> = async_operators(&self.nodes)
+            .filter(|(_, settings)| !settings.allows_reordering)
             .collect();
-        for (index, holding) in checked_operators {
+        for (index, settings) in checked_operators {
             let name = self.nodes[index].name.clone();
-            if let Some(problem) = self.reordering_error(index, holding) {
+            if let Some(problem) = self.reordering_error(index, settings) {
                 self.violation(
                     &name,
                     format!("{problem}, or accept that with Async::allow_reordering()"),
@@ -93,9 +93,9 @@ impl TopologyWriter {
         timing(node).is_some() || self.has_deadlines(node) || (self.event_time.ordered && internal_sink(node).is_some())
     }
 
-    fn reordering_error(&self, index: usize, holding: Holding) -> Option<String> {
+    fn reordering_error(&self, index: usize, settings: Holding) -> Option<String> {
         let nodes = &self.nodes;
-        if !holding.keeps_order
+        if !settings.keeps_order
             && let Some(target) = reachable_from(nodes, index).into_iter().find(|n| self.needs_order(*n))
         {
             return Some(format!(
@@ -116,7 +116,7 @@ impl TopologyWriter {
     fn latency_warning(&self, index: usize) -> Option<String> {
         let (nodes, name, downstream_nodes) = (&self.nodes, &self.nodes[index].name, descendants(&self.nodes, index));
         let is_shared =
-            |store: &&Arc<str>| owner(nodes, store).is_some_and(|writer| !downstream_nodes.contains(&writer));
+            |store: &&Arc<str>| store_owner(nodes, store).is_some_and(|writer| !downstream_nodes.contains(&writer));
         if let Some(store) = downstream_nodes.iter().flat_map(|n| &nodes[*n].stores).find(is_shared) {
             return Some(format!(
                 "the store {store} is read downstream of {name} and changes while records wait for their calls; join first and \
@@ -124,7 +124,7 @@ impl TopologyWriter {
             ));
         }
         let bypasses = |user: &usize| has_other_path(nodes, index, *user);
-        let is_raced = |store: &&Arc<str>| users(nodes, store).any(|n| bypasses(&n));
+        let is_raced = |store: &&Arc<str>| store_users(nodes, store).any(|n| bypasses(&n));
         if let Some(store) = downstream_nodes.iter().flat_map(|n| &nodes[*n].stores).find(is_raced) {
             return Some(format!(
                 "the store {store} is used both by results of {name} and by records that do not wait for the call, so \
@@ -153,6 +153,6 @@ impl Topology {
     /// Whether the topology has an async operator.
     #[doc(hidden)]
     pub fn has_async(&self) -> bool {
-        holders(&self.inner.nodes).next().is_some()
+        async_operators(&self.inner.nodes).next().is_some()
     }
 }

@@ -20,8 +20,8 @@ impl TopologyWriter {
 impl Topology {
     /// Returns the inputs of a sub-topology that earlier releases partitioned by input bytes.
     #[doc(hidden)]
-    pub fn inputs_with_source_keys<'a>(&self, part: &'a Subtopology) -> Vec<&'a TopicRef> {
-        let inputs = part.sources.iter();
+    pub fn inputs_with_source_keys<'a>(&self, subtopology: &'a Subtopology) -> Vec<&'a TopicRef> {
+        let inputs = subtopology.sources.iter();
         inputs
             .filter(|input| self.key_preserving_sink(input).is_some())
             .collect()
@@ -41,20 +41,20 @@ impl Topology {
     fn sink_sees_source_record(&self, sink: usize) -> bool {
         let nodes = &self.inner.nodes;
         self.with_ancestors(sink).into_iter().all(|index| {
-            let writes = |store: &Arc<str>| node::users(nodes, store).next() == Some(index);
+            let writes = |store: &Arc<str>| node::store_users(nodes, store).next() == Some(index);
             let mut topics = nodes[index].source_topics().into_iter();
             !nodes[index].stores.iter().any(writes) && !topics.any(|topic| matches!(topic, TopicRef::Internal(_)))
         })
     }
 
-    /// Returns the sub-topologies whose stores and topics must keep the input bytes, so that these reach the inputs of `part`.
+    /// Returns the sub-topologies whose stores and topics must keep the input bytes, so that these reach the inputs of `subtopology`.
     #[doc(hidden)]
-    pub fn input_key_holders(&self, part: &Subtopology) -> Vec<&Subtopology> {
+    pub fn input_key_holders(&self, subtopology: &Subtopology) -> Vec<&Subtopology> {
         let is_indirect = |input: &&TopicRef| {
             self.key_preserving_sink(input)
                 .is_some_and(|sink| !self.sink_sees_source_record(sink))
         };
-        let mut topics: Vec<&TopicRef> = part.sources.iter().filter(is_indirect).collect();
+        let mut topics: Vec<&TopicRef> = subtopology.sources.iter().filter(is_indirect).collect();
         let mut holders: Vec<&Subtopology> = Vec::new();
         while let Some(topic) = topics.pop() {
             for writer in self.subtopologies().iter().filter(|s| s.sinks.contains(topic)) {
@@ -70,11 +70,15 @@ impl Topology {
     /// Partitions the [inputs](Self::inputs_with_source_keys) of a sub-topology by input bytes. The partition of a row
     /// can then no longer be computed from its stored key.
     #[doc(hidden)]
-    pub fn partition_by_input(&mut self, part: &Subtopology) {
+    pub fn partition_by_input(&mut self, subtopology: &Subtopology) {
         let topology = self.clone();
-        let holders = topology.input_key_holders(part);
+        let holders = topology.input_key_holders(subtopology);
         let upstream = holders.iter().flat_map(|holder| &holder.sources);
-        for input in topology.inputs_with_source_keys(part).into_iter().chain(upstream) {
+        for input in topology
+            .inputs_with_source_keys(subtopology)
+            .into_iter()
+            .chain(upstream)
+        {
             if let TopicRef::Internal(topic) = input {
                 self.by_input_key.push(topic.name.clone());
             }
@@ -84,8 +88,9 @@ impl Topology {
 
     /// Returns whether the stores of a node's sub-topology hold keys in the encoding of the input.
     pub(super) fn keeps_input_keys(&self, node: usize) -> bool {
-        let mut parts = self.subtopologies().iter();
-        parts.any(|part| self.input_key_holders.contains(&part.id) && part.nodes.contains(&node))
+        let mut subtopologies = self.subtopologies().iter();
+        subtopologies
+            .any(|subtopology| self.input_key_holders.contains(&subtopology.id) && subtopology.nodes.contains(&node))
     }
 
     /// Returns whether a repartition topic is partitioned by input bytes.

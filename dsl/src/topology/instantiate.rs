@@ -17,7 +17,7 @@ use crate::engine::{
 
 use super::{
     Topology, TopologyData,
-    node::{Node, NodeKind, users},
+    node::{Node, NodeKind, store_users},
 };
 
 pub(super) fn assemble_task(
@@ -96,7 +96,10 @@ pub(super) fn assemble(
             context: &context,
             children: children.collect(),
             stores: &node.stores,
-            owns_stores: node.stores.iter().all(|store| users(&data.nodes, store).count() == 1),
+            owns_stores: node
+                .stores
+                .iter()
+                .all(|store| store_users(&data.nodes, store).count() == 1),
             is_backfilling,
             sink: sink.and_then(|n| u32::try_from(n).ok()).map(SinkIndex),
             sink_topic: topic.map(|topic| topic.full_name(&application_id).into()),
@@ -122,7 +125,7 @@ pub(super) fn assemble(
     }
 
     let timed = super::time_flow::timed_nodes(data, &context, &hooks, &source_topics, &sink_topics);
-    let holders = super::holding::async_operator_nodes(&data.nodes, &context, &hooks, &timed);
+    let async_operators = super::holding::async_operator_nodes(&data.nodes, &context, &hooks, &timed);
     let parts = hooks.iter_mut().map(|hooks| std::mem::take(&mut hooks.table)).collect();
     let entries = source_topics
         .iter()
@@ -140,7 +143,7 @@ pub(super) fn assemble(
             parts,
             ..Backfill::default()
         },
-        holders,
+        async_operators,
         timed,
         headers: RefCell::new(Headers::new()),
     })
@@ -217,7 +220,7 @@ fn combine_hooks(per_node: Vec<Hooks>) -> Hooks {
 /// Returns the stores that a node may use: its connected `stores` and all global stores.
 fn reachable_stores<'a>(data: &'a TopologyData, stores: &[Arc<str>]) -> Vec<ReachableStore<'a>> {
     let connected = data.stores.iter().filter(|s| stores.contains(&s.spec.name));
-    let all = connected.chain(&data.global_stores_built);
+    let all = connected.chain(&data.global_store_builders);
     all.map(|store| ReachableStore {
         spec: &store.spec,
         serdes: store.serdes.as_ref(),

@@ -170,11 +170,12 @@ impl Builder {
     /// Returns the violations so far, including missing serdes. `#[track_caller]` does not work through closures,
     /// so a violation that was recorded in a closure is reported at the source line of its operator.
     pub(crate) fn all_violations(&self, writer: &TopologyWriter) -> Vec<Violation> {
-        let all = self.violations.iter().cloned().chain(self.serdes.missing());
+        let all = self.violations.iter().cloned().chain(self.serdes.resolve_deferred());
         let located = all.map(|(Violation { kind, name, message }, site)| {
             let node = self.nodes.iter().rfind(|node| node.name == name);
             let site = site.or(node.map(|node| node.site));
-            site.or(writer.sites.get(&name).copied()).report(kind, &name, message)
+            site.or(writer.sites.get(&name).copied())
+                .to_violation(kind, &name, message)
         });
         located.collect()
     }

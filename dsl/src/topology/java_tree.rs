@@ -24,15 +24,15 @@ struct TreeNode {
 impl JavaTree {
     /// Inserts an item unless the search path contains an equal one.
     pub(super) fn insert(&mut self, item: usize, compare: impl Fn(usize, usize) -> Ordering) {
-        let (mut parent, mut right, mut at) = (None, false, self.root);
-        while let Some(node) = self.node(at).copied() {
-            parent = at;
+        let (mut parent, mut right, mut index) = (None, false, self.root);
+        while let Some(node) = self.node(index).copied() {
+            parent = index;
             match compare(item, node.item) {
                 Ordering::Less => right = false,
                 Ordering::Greater => right = true,
                 Ordering::Equal => return,
             }
-            at = self.child(at, right);
+            index = self.child(index, right);
         }
         let new = Some(self.nodes.len());
         self.nodes.push(TreeNode {
@@ -49,72 +49,72 @@ impl JavaTree {
     }
 
     pub(super) fn in_order(&self) -> Vec<usize> {
-        let (mut out, mut stack, mut at) = (Vec::new(), Vec::new(), self.root);
+        let (mut out, mut stack, mut index) = (Vec::new(), Vec::new(), self.root);
         loop {
-            while at.is_some() {
-                stack.push(at);
-                at = self.child(at, false);
+            while index.is_some() {
+                stack.push(index);
+                index = self.child(index, false);
             }
             let Some(top) = stack.pop() else { return out };
             out.extend(self.node(top).map(|n| n.item));
-            at = self.child(top, true);
+            index = self.child(top, true);
         }
     }
 
-    fn node(&self, at: Option<usize>) -> Option<&TreeNode> {
-        self.nodes.get(at?)
+    fn node(&self, index: Option<usize>) -> Option<&TreeNode> {
+        self.nodes.get(index?)
     }
 
-    fn node_mut(&mut self, at: Option<usize>) -> Option<&mut TreeNode> {
-        self.nodes.get_mut(at?)
+    fn node_mut(&mut self, index: Option<usize>) -> Option<&mut TreeNode> {
+        self.nodes.get_mut(index?)
     }
 
-    fn parent(&self, at: Option<usize>) -> Option<usize> {
-        self.node(at)?.parent
+    fn parent(&self, index: Option<usize>) -> Option<usize> {
+        self.node(index)?.parent
     }
 
-    fn child(&self, at: Option<usize>, right: bool) -> Option<usize> {
-        self.node(at)?.children[usize::from(right)]
+    fn child(&self, index: Option<usize>, right: bool) -> Option<usize> {
+        self.node(index)?.children[usize::from(right)]
     }
 
-    fn red(&self, at: Option<usize>) -> bool {
-        self.node(at).is_some_and(|n| n.red)
+    fn is_red(&self, index: Option<usize>) -> bool {
+        self.node(index).is_some_and(|n| n.red)
     }
 
-    fn set_red(&mut self, at: Option<usize>, red: bool) {
-        if let Some(node) = self.node_mut(at) {
+    fn set_red(&mut self, index: Option<usize>, red: bool) {
+        if let Some(node) = self.node_mut(index) {
             node.red = red;
         }
     }
 
-    fn set_child(&mut self, at: Option<usize>, right: bool, child: Option<usize>) {
-        if let Some(node) = self.node_mut(at) {
+    fn set_child(&mut self, index: Option<usize>, right: bool, child: Option<usize>) {
+        if let Some(node) = self.node_mut(index) {
             node.children[usize::from(right)] = child;
         }
     }
 
-    fn set_parent(&mut self, at: Option<usize>, parent: Option<usize>) {
-        if let Some(node) = self.node_mut(at) {
+    fn set_parent(&mut self, index: Option<usize>, parent: Option<usize>) {
+        if let Some(node) = self.node_mut(index) {
             node.parent = parent;
         }
     }
 
-    fn balance(&mut self, mut at: Option<usize>) {
-        while at.is_some() && at != self.root && self.red(self.parent(at)) {
-            let grandparent = self.parent(self.parent(at));
-            let parent_is_right = self.child(grandparent, true) == self.parent(at);
+    fn balance(&mut self, mut index: Option<usize>) {
+        while index.is_some() && index != self.root && self.is_red(self.parent(index)) {
+            let grandparent = self.parent(self.parent(index));
+            let parent_is_right = self.child(grandparent, true) == self.parent(index);
             let uncle = self.child(grandparent, !parent_is_right);
-            if self.red(uncle) {
-                self.set_red(self.parent(at), false);
+            if self.is_red(uncle) {
+                self.set_red(self.parent(index), false);
                 self.set_red(uncle, false);
                 self.set_red(grandparent, true);
-                at = grandparent;
+                index = grandparent;
             } else {
-                if self.child(self.parent(at), !parent_is_right) == at {
-                    at = self.parent(at);
-                    self.rotate(at, parent_is_right);
+                if self.child(self.parent(index), !parent_is_right) == index {
+                    index = self.parent(index);
+                    self.rotate(index, parent_is_right);
                 }
-                let parent = self.parent(at);
+                let parent = self.parent(index);
                 let grandparent = self.parent(parent);
                 self.set_red(parent, false);
                 self.set_red(grandparent, true);
@@ -124,21 +124,21 @@ impl JavaTree {
         self.set_red(self.root, false);
     }
 
-    fn rotate(&mut self, at: Option<usize>, to_right: bool) {
-        let new_parent = self.child(at, !to_right);
+    fn rotate(&mut self, index: Option<usize>, to_right: bool) {
+        let new_parent = self.child(index, !to_right);
         let moved = self.child(new_parent, to_right);
-        let parent = self.parent(at);
-        self.set_child(at, !to_right, moved);
-        self.set_parent(moved, at);
+        let parent = self.parent(index);
+        self.set_child(index, !to_right, moved);
+        self.set_parent(moved, index);
         self.set_parent(new_parent, parent);
         if parent.is_none() {
             self.root = new_parent;
         } else {
-            let was_right = self.child(parent, true) == at;
+            let was_right = self.child(parent, true) == index;
             self.set_child(parent, was_right, new_parent);
         }
-        self.set_child(new_parent, to_right, at);
-        self.set_parent(at, new_parent);
+        self.set_child(new_parent, to_right, index);
+        self.set_parent(index, new_parent);
     }
 }
 

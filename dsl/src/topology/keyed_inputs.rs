@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use super::{
     InternalTopic, TopicRef, Topology, TopologyWriter,
-    node::{ancestors, owner},
-    time_flow::parts,
+    node::{ancestors, store_owner},
+    time_flow::operator_parts,
 };
 
 /// An operator that is correct only if equal keys of its topics are in the same partition.
@@ -33,10 +33,12 @@ impl Topology {
 pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
     let (nodes, mut found) = (&writer.nodes, Vec::<KeyedInputs>::new());
     for store in writer.stores.iter().filter(|store| !store.repeats_output) {
-        let Some(index) = owner(nodes, &store.spec.name) else {
+        let Some(index) = store_owner(nodes, &store.spec.name) else {
             continue;
         };
-        let upstream: BTreeSet<usize> = parts(nodes, index).flat_map(|part| ancestors(nodes, part)).collect();
+        let upstream: BTreeSet<usize> = operator_parts(nodes, index)
+            .flat_map(|part| ancestors(nodes, part))
+            .collect();
         let topics: Vec<_> = upstream.into_iter().flat_map(|n| nodes[n].source_topics()).collect();
         let is_required = writer.keyed_operators.contains(&nodes[index].name);
         let is_known = |known: &KeyedInputs| known.topics == topics && (known.is_required || !is_required);

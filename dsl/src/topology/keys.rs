@@ -11,7 +11,7 @@ use millstream_state::StoreSpec;
 
 use super::{
     StoreBuilder, Topology,
-    node::{Node, depth_first_upstream, users},
+    node::{Node, depth_first_upstream, store_users},
     routes::{KeyRoute, Route},
 };
 use crate::serde::{SerdeError, SharedSerde, write, write_key};
@@ -169,7 +169,7 @@ impl Topology {
     #[doc(hidden)]
     pub fn store_keys(&self, spec: &StoreSpec, application_id: &str) -> Option<StoreKeys> {
         let keys = self.key_format(&spec.name)?;
-        if users(&self.inner.nodes, &spec.name).any(|node| self.keeps_input_keys(node)) {
+        if store_users(&self.inner.nodes, &spec.name).any(|node| self.keeps_input_keys(node)) {
             return None;
         }
         let upstream = self.upstream_of(&spec.name);
@@ -209,7 +209,7 @@ impl Topology {
     /// Returns the first node that uses a store, which in the DSL is the one that writes it, and all its ancestors.
     pub(super) fn upstream_of(&self, store: &Arc<str>) -> Vec<&Node> {
         let nodes = &self.inner.nodes;
-        let writer = users(nodes, store).take(1);
+        let writer = store_users(nodes, store).take(1);
         writer.flat_map(|n| self.with_ancestors(n)).map(|n| &nodes[n]).collect()
     }
 

@@ -121,7 +121,7 @@ pub(crate) struct TopologyData {
     pub(crate) keyed_inputs: Vec<KeyedInputs>,
     pub(crate) global_stores: Vec<StoreDefinition>,
     pub(crate) stores: Vec<StoreBuilder>,
-    pub(crate) global_stores_built: Vec<StoreBuilder>,
+    pub(crate) global_store_builders: Vec<StoreBuilder>,
     pub(crate) warnings: Vec<String>,
     pub(crate) description: String,
     pub(crate) fingerprint: u64,

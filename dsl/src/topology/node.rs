@@ -80,13 +80,13 @@ pub(crate) struct Node {
 }
 
 /// Returns the nodes that use a store, in topology order. The first one writes it.
-pub(crate) fn users<'a>(nodes: &'a [Node], store: &'a str) -> impl Iterator<Item = usize> + 'a {
+pub(crate) fn store_users<'a>(nodes: &'a [Node], store: &'a str) -> impl Iterator<Item = usize> + 'a {
     (0..nodes.len()).filter(move |n| nodes[*n].stores.iter().any(|name| **name == *store))
 }
 
 /// Returns the first user of a store, which is the one that writes it.
-pub(super) fn owner(nodes: &[Node], store: &str) -> Option<usize> {
-    users(nodes, store).next()
+pub(super) fn store_owner(nodes: &[Node], store: &str) -> Option<usize> {
+    store_users(nodes, store).next()
 }
 
 /// Returns the nodes downstream of a node in its task.

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use super::{Builder, GraphId, TopologyWriter, graph_node::Role, node::reachable};
 
 pub(super) fn optimize(builder: &mut Builder, writer: &mut TopologyWriter) {
-    let wanted = builder.config.optimizations;
-    if wanted.merge_repartition_topics {
+    let enabled = builder.config.optimizations;
+    if enabled.merge_repartition_topics {
         merge_repartition_topics(builder, writer);
     }
-    if wanted.single_store_self_join {
+    if enabled.single_store_self_join {
         find_self_joins(builder, writer);
     }
     find_kept_null_keys(builder, writer);
@@ -41,7 +41,7 @@ fn merge_repartition_topics(builder: &mut Builder, writer: &mut TopologyWriter) 
         let id = GraphId(builder.nodes.len());
         builder.nodes.push(merged);
         for old in group.repartitions {
-            replace(builder, group.key_changer, old, id);
+            replace_repartition(builder, group.key_changer, old, id);
             let old_name = builder.nodes[old.0].name.clone();
             writer.replaced_sources.insert(old_name, name.clone());
         }
@@ -51,10 +51,10 @@ fn merge_repartition_topics(builder: &mut Builder, writer: &mut TopologyWriter) 
 
 /// Replaces the repartition node `old` by `new`: `key_changer -> a -> old -> b` becomes `new -> a -> b`. The caller
 /// then links `key_changer` to `new`.
-fn replace(builder: &mut Builder, key_changer: GraphId, old: GraphId, new: GraphId) {
+fn replace_repartition(builder: &mut Builder, key_changer: GraphId, old: GraphId, new: GraphId) {
     // If no child of `key_changer` leads to `old`, the path has already been moved, because it shares a prefix with the
     // path of another repartition topic.
-    if let Some(child) = find(builder, old, &|id| parents(builder, id).contains(&key_changer)) {
+    if let Some(child) = find_upstream(builder, old, &|id| parents(builder, id).contains(&key_changer)) {
         builder.link(new, child);
         builder.unlink(key_changer, child);
     }
@@ -103,8 +103,9 @@ fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
             let all_downstream = group
                 .repartitions
                 .iter()
-                .all(|id| find(builder, *id, &|n| parents(builder, n).contains(&merge)).is_some());
-            let is_upstream = find(builder, merge, &|n| parents(builder, n).contains(&group.key_changer)).is_some();
+                .all(|id| find_upstream(builder, *id, &|n| parents(builder, n).contains(&merge)).is_some());
+            let is_upstream =
+                find_upstream(builder, merge, &|n| parents(builder, n).contains(&group.key_changer)).is_some();
             if all_downstream && is_upstream {
                 repartitions.extend(&group.repartitions);
                 merged_key_changers.insert(group.key_changer);
@@ -127,22 +128,22 @@ fn key_changer_of(builder: &Builder, repartition: GraphId) -> Option<GraphId> {
         let node = builder.nodes.get(id.0);
         node.is_some_and(|n| n.key_changing || (with_values && n.value_changing))
     };
-    let nearest = find(builder, repartition, &|id| changes_records(id, true))?;
-    find(builder, repartition, &|id| changes_records(id, false)).filter(|key_changer| *key_changer == nearest)
+    let nearest = find_upstream(builder, repartition, &|id| changes_records(id, true))?;
+    find_upstream(builder, repartition, &|id| changes_records(id, false)).filter(|key_changer| *key_changer == nearest)
 }
 
-/// Searches `start` and its ancestors for a `wanted` node, as Kafka Streams does. If no direct parent matches, only the
+/// Searches `start` and its ancestors for a `predicate` node, as Kafka Streams does. If no direct parent matches, only the
 /// result of searching the last parent is returned.
-fn find(builder: &Builder, start: GraphId, wanted: &dyn Fn(GraphId) -> bool) -> Option<GraphId> {
-    if wanted(start) {
+fn find_upstream(builder: &Builder, start: GraphId, predicate: &dyn Fn(GraphId) -> bool) -> Option<GraphId> {
+    if predicate(start) {
         return Some(start);
     }
     let mut found = None;
     for parent in parents(builder, start) {
-        if wanted(*parent) {
+        if predicate(*parent) {
             return Some(*parent);
         }
-        found = find(builder, *parent, wanted);
+        found = find_upstream(builder, *parent, predicate);
     }
     found
 }

@@ -11,13 +11,13 @@ use std::{
 
 use super::{
     SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
-    holding::holding,
-    node::{Node, NodeKind, Role, descendants, internal_sink, is_internal, owner, reachable},
+    holding::async_settings,
+    node::{Node, NodeKind, Role, descendants, internal_sink, is_internal, reachable, store_owner},
     time_flow::timing,
 };
 
 /// Ordered topics have another record format, so an instance without ordering must never read them.
-const PREFIX: &str = "ordered-";
+const ORDERED_TOPIC_PREFIX: &str = "ordered-";
 
 /// What the runtime needs to order a topology. Empty without ordering. Not a stable interface.
 #[doc(hidden)]
@@ -57,7 +57,7 @@ impl OrderPlan {
             .sources
             .iter()
             .filter(|t| is_internal(t))
-            .filter_map(|t| t.name().strip_prefix(PREFIX));
+            .filter_map(|t| t.name().strip_prefix(ORDERED_TOPIC_PREFIX));
         names.map(|name| format!("{application_id}-{name}")).collect()
     }
 
@@ -97,7 +97,7 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
             | NodeKind::Sink {
                 target: SinkTarget::Internal(topic),
                 ..
-            } => topic.name = format!("{PREFIX}{}", topic.name).into(),
+            } => topic.name = format!("{ORDERED_TOPIC_PREFIX}{}", topic.name).into(),
             NodeKind::Source {
                 topics: SourceTopics::Pattern(_),
                 ..
@@ -119,7 +119,7 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
 fn disable_caches(writer: &mut TopologyWriter) {
     let (nodes, history) = (&writer.nodes, &writer.history);
     for store in &mut writer.stores {
-        let Some(owner) = owner(nodes, &store.spec.name) else {
+        let Some(owner) = store_owner(nodes, &store.spec.name) else {
             continue;
         };
         let downstream = descendants(nodes, owner);
@@ -168,7 +168,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
     if !writer.event_time.ordered {
         return plan;
     }
-    let sources = sources(writer, subtopologies);
+    let sources = sources_to_order(writer, subtopologies);
     let labels = lane_labels(&sources, &mut writer.warnings);
     let mut lane_of = BTreeMap::new();
     for (source, label) in sources.iter().zip(&labels) {
@@ -217,8 +217,8 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
 }
 
 /// Returns the source nodes, omitting those of sub-topologies that have nothing to order.
-fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source> {
-    let (nodes, due_work_nodes) = (&writer.nodes, super::clocks::with_due_work(writer));
+fn sources_to_order(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source> {
+    let (nodes, due_work_nodes) = (&writer.nodes, super::clocks::nodes_with_due_work(writer));
     let needs_ordering = |s: &&Subtopology| {
         s.sources.len() > 1
             || s.sources.iter().chain(&s.sinks).any(is_internal)
@@ -229,7 +229,7 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
         let mut timed = writer.stores.iter().filter(|store| store.has_deadlines());
         due_work_nodes.contains(n)
             || timed.any(|store| nodes[*n].uses(store))
-            || holding(&nodes[*n]).is_some()
+            || async_settings(&nodes[*n]).is_some()
             || matches!(nodes[*n].role, Role::Processor(_) | Role::Requests)
     };
     let source = |(index, node): (usize, &Node)| {
@@ -262,11 +262,11 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
 /// two lanes of a sub-topology are merged unless that creates a cycle. Sources that share a store are merged first,
 /// because results depend on the order of their records.
 fn lane_labels(sources: &[Source], warnings: &mut Vec<String>) -> Vec<usize> {
-    let all = || (0..sources.len()).flat_map(|b| (0..sources.len()).map(move |a| (a, b)));
-    let feeds: Vec<_> = all()
+    let index_pairs = || (0..sources.len()).flat_map(|b| (0..sources.len()).map(move |a| (a, b)));
+    let feeds: Vec<_> = index_pairs()
         .filter(|(a, b)| sources[*b].topics.iter().any(|t| sources[*a].sinks.contains(t)))
         .collect();
-    let mut pairs: Vec<_> = all()
+    let mut pairs: Vec<_> = index_pairs()
         .filter(|(a, b)| a < b && sources[*a].subtopology == sources[*b].subtopology)
         .collect();
     pairs.sort_by_key(|(a, b)| sources[*a].shared_store(&sources[*b]).is_none());

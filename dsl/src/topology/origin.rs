@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use super::{
     TopicRef, Topology,
-    node::{depth_first_upstream, users},
+    node::{depth_first_upstream, store_users},
 };
 use crate::serde::RowText;
 
@@ -44,9 +44,9 @@ impl Topology {
         if data.global_stores.iter().any(|global| *global.spec.name == *store) {
             return Some(StoreOrigin::Global);
         }
-        let has_it = |stores: &[super::StoreDefinition]| stores.iter().any(|known| *known.spec.name == *store);
-        let subtopology = data.subtopologies.iter().find(|s| has_it(&s.stores))?;
-        let users = users(&data.nodes, store).filter(|node| subtopology.nodes.contains(node));
+        let contains_store = |stores: &[super::StoreDefinition]| stores.iter().any(|known| *known.spec.name == *store);
+        let subtopology = data.subtopologies.iter().find(|s| contains_store(&s.stores))?;
+        let users = store_users(&data.nodes, store).filter(|node| subtopology.nodes.contains(node));
         let upstream = depth_first_upstream(&data.nodes, users.collect());
         Some(StoreOrigin::Tasks {
             subtopology: subtopology.id,

@@ -3,10 +3,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     StoreBuilder, Topology, TopologyWriter,
-    holding::{holding, reachable_from},
+    holding::{async_settings, reachable_from},
     manifest::Kind,
-    node::{Node, Role, internal_sink, owner},
-    time_flow::{parts, timing},
+    node::{Node, Role, internal_sink, store_owner},
+    time_flow::{operator_parts, timing},
 };
 use crate::engine::{Around, ProcessResult, TaskContext, TopicRef, WrappedRecord};
 
@@ -41,7 +41,7 @@ impl Around for RequestExit {
 /// Whether a request can continue later, or in another task, after this node. A custom processor counts, because it may
 /// keep a record and its headers, and forward them later.
 fn is_exit(node: &Node) -> bool {
-    internal_sink(node).is_some() || holding(node).is_some() || matches!(node.role, Role::Processor(_))
+    internal_sink(node).is_some() || async_settings(node).is_some() || matches!(node.role, Role::Processor(_))
 }
 
 impl Topology {
@@ -89,7 +89,7 @@ impl TopologyWriter {
     pub(crate) fn replies_at_once(&self, source: &RequestSource) -> bool {
         let path = self.path(&source.admit, &source.respond);
         let mut nodes = path.iter().map(|n| &self.nodes[*n]);
-        nodes.all(|node| internal_sink(node).is_none() && holding(node).is_none())
+        nodes.all(|node| internal_sink(node).is_none() && async_settings(node).is_none())
     }
 
     pub(super) fn check_requests(&mut self) {
@@ -126,8 +126,8 @@ impl TopologyWriter {
             );
         }
         let is_own = |store: &&mut StoreBuilder| {
-            let owner = owner(nodes, &store.spec.name);
-            parts(nodes, index).any(|part| owner == Some(part))
+            let owner = store_owner(nodes, &store.spec.name);
+            operator_parts(nodes, index).any(|part| owner == Some(part))
         };
         for store in self.stores.iter_mut().filter(is_own) {
             match store.settings.kind() {

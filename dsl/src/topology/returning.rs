@@ -69,7 +69,7 @@ impl Topology {
     /// Returns the IDs of the selected operators among those that can be back-filled.
     fn backfill_target_ids(&self, is_selected: impl Fn(&TableRole, &str) -> bool) -> Vec<String> {
         let mut selected = Vec::new();
-        for graph in self.subtopologies().iter().filter_map(|part| self.empty_task(part)) {
+        for graph in self.subtopologies().iter().filter_map(|s| self.build_empty_task(s)) {
             let parts = &graph.backfill.parts;
             for (node, ids) in targets(&self.inner, parts) {
                 selected.extend(ids.into_iter().filter(|id| is_selected(&parts[node].role, id)));

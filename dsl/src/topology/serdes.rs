@@ -30,7 +30,7 @@ struct MissingSerde {
     type_name: &'static str,
     site: CallSite,
     /// Retries the lookup, and returns whether it succeeded.
-    find: Box<dyn Fn(&Serdes) -> bool>,
+    try_resolve: Box<dyn Fn(&Serdes) -> bool>,
 }
 
 impl Serdes {
@@ -41,14 +41,14 @@ impl Serdes {
     }
 
     pub(super) fn register_default_serde<T: DefaultSerde>(&mut self) {
-        T::tell(&mut |of, serde| {
-            self.type_defaults.entry(of).or_insert(serde);
+        T::tell(&mut |type_id, serde| {
+            self.type_defaults.entry(type_id).or_insert(serde);
         });
     }
 
     pub(super) fn get<T: 'static>(&self) -> Option<SharedSerde<T>> {
-        find(&self.chosen_serdes)
-            .or_else(|| find(&self.type_defaults))
+        lookup(&self.chosen_serdes)
+            .or_else(|| lookup(&self.type_defaults))
             .or_else(default_serde_of::<T>)
     }
 
@@ -57,7 +57,7 @@ impl Serdes {
     /// override that choice and change the format of its data.
     pub(super) fn get_at_build<T: 'static>(&self) -> Option<SharedSerde<T>> {
         self.get()
-            .or_else(|| find(&self.nullable))
+            .or_else(|| lookup(&self.nullable))
             .or_else(scalar_serde_of::<T>)
     }
 
@@ -69,14 +69,14 @@ impl Serdes {
             return known;
         }
         let deferred = Arc::new(DeferredSerde(OnceLock::new()));
-        let found = deferred.clone();
+        let placeholder = deferred.clone();
         self.deferred_serdes.push(MissingSerde {
             name: name.clone(),
             type_name: type_name::<T>(),
             site: CallSite::caller(),
-            find: Box::new(move |serdes: &Serdes| match serdes.get_at_build::<T>() {
+            try_resolve: Box::new(move |serdes: &Serdes| match serdes.get_at_build::<T>() {
                 Some(serde) => {
-                    found.0.get_or_init(|| serde);
+                    placeholder.0.get_or_init(|| serde);
                     true
                 }
                 None => false,
@@ -86,8 +86,8 @@ impl Serdes {
     }
 
     /// Resolves the placeholders from `get_or_defer`. Returns a violation for each type that still has no serde.
-    pub(super) fn missing(&self) -> impl Iterator<Item = (Violation, CallSite)> {
-        let missing = self.deferred_serdes.iter().filter(|deferred| !(deferred.find)(self));
+    pub(super) fn resolve_deferred(&self) -> impl Iterator<Item = (Violation, CallSite)> {
+        let missing = self.deferred_serdes.iter().filter(|serde| !(serde.try_resolve)(self));
         missing.map(|deferred| {
             let violation = Violation {
                 kind: ViolationKind::Topology,
@@ -99,7 +99,7 @@ impl Serdes {
     }
 }
 
-fn find<T: 'static>(serdes: &HashMap<TypeId, Box<dyn Any>>) -> Option<SharedSerde<T>> {
+fn lookup<T: 'static>(serdes: &HashMap<TypeId, Box<dyn Any>>) -> Option<SharedSerde<T>> {
     serdes.get(&TypeId::of::<T>())?.downcast_ref().cloned()
 }
 
@@ -136,51 +136,56 @@ fn without_modules(type_name: &str) -> String {
 /// A placeholder for a serde that is resolved when the topology is built.
 struct DeferredSerde<T>(OnceLock<SharedSerde<T>>);
 impl<T: 'static> DeferredSerde<T> {
-    fn found(&self) -> Result<&SharedSerde<T>, SerdeError> {
-        let none = || SerdeError::new(format!("no serde for `{}`", type_name::<T>()));
-        self.0.get().ok_or_else(none)
+    fn resolved(&self) -> Result<&SharedSerde<T>, SerdeError> {
+        let missing_error = || SerdeError::new(format!("no serde for `{}`", type_name::<T>()));
+        self.0.get().ok_or_else(missing_error)
     }
 }
 impl<T: 'static> Serde<T> for DeferredSerde<T> {
     fn has_unique_encoding(&self) -> bool {
-        self.found().is_ok_and(|serde| serde.has_unique_encoding())
+        self.resolved().is_ok_and(|serde| serde.has_unique_encoding())
     }
     fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.found()?.serialize_key(key, out)
+        self.resolved()?.serialize_key(key, out)
     }
     fn reads_keys_of(&self, topic: &str) {
-        if let Ok(serde) = self.found() {
+        if let Ok(serde) = self.resolved() {
             serde.reads_keys_of(topic);
         }
     }
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.found()?.serialize(value, out)
+        self.resolved()?.serialize(value, out)
     }
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
-        self.found()?.deserialize(bytes)
+        self.resolved()?.deserialize(bytes)
     }
     fn deserialize_into(&self, bytes: &[u8], value: &mut T) -> Result<(), SerdeError> {
-        self.found()?.deserialize_into(bytes, value)
+        self.resolved()?.deserialize_into(bytes, value)
     }
-    fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.found()?.serialize_at(value, at, out)
+    fn serialize_at(&self, value: &T, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.resolved()?.serialize_at(value, context, out)
     }
-    fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<T>) -> Result<(), SerdeError> {
-        self.found()?.deserialize_at(bytes, at, value)
+    fn deserialize_at(
+        &self,
+        bytes: &[u8],
+        context: &SerdeContext<'_>,
+        value: &mut Option<T>,
+    ) -> Result<(), SerdeError> {
+        self.resolved()?.deserialize_at(bytes, context, value)
     }
     fn parse_text(&self, text: &str) -> Result<T, SerdeError> {
-        self.found()?.parse_text(text)
+        self.resolved()?.parse_text(text)
     }
     fn to_json(&self, value: &T) -> Option<String> {
-        self.found().ok()?.to_json(value)
+        self.resolved().ok()?.to_json(value)
     }
     fn is_null(&self, value: &T) -> bool {
-        self.found().is_ok_and(|serde| serde.is_null(value))
+        self.resolved().is_ok_and(|serde| serde.is_null(value))
     }
     fn null(&self) -> Option<T> {
-        self.found().ok()?.null()
+        self.resolved().ok()?.null()
     }
     fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
-        self.found().ok()?.partition_bytes(bytes)
+        self.resolved().ok()?.partition_bytes(bytes)
     }
 }

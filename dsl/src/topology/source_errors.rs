@@ -15,7 +15,7 @@ fn own_errors(node: &Node) -> Option<&SourceErrors> {
 }
 
 /// Returns the source whose records reach a node, if there is only one. Repartition topics are not sources.
-fn origin(nodes: &[Node], index: usize) -> Option<&Node> {
+fn sole_source(nodes: &[Node], index: usize) -> Option<&Node> {
     let upstream = reachable(index, |n| parents(nodes, n)).into_iter().chain([index]);
     let mut origins = BTreeSet::from_iter(upstream.filter(|n| parents(nodes, *n).is_empty()));
     origins.pop_first().filter(|_| origins.is_empty()).map(|n| &nodes[n])
@@ -29,7 +29,7 @@ pub(super) fn by_topic(nodes: &[Node], members: &[usize], application_id: &str) 
     }
     for index in members {
         for topic in nodes[*index].source_topics() {
-            let errors = origin(nodes, *index).and_then(own_errors);
+            let errors = sole_source(nodes, *index).and_then(own_errors);
             found.add(&topic, application_id, errors.cloned().unwrap_or_default());
         }
     }
@@ -42,11 +42,11 @@ impl Topology {
     pub fn dead_letter_topics(&self) -> Vec<(Arc<str>, Arc<str>)> {
         let mut found = Vec::new();
         for node in &self.inner.nodes {
-            if let Some(letters) = own_errors(node).and_then(|errors| errors.dead_letter_topic.as_ref()) {
+            if let Some(dead_letters) = own_errors(node).and_then(|errors| errors.dead_letter_topic.as_ref()) {
                 found.extend(
                     node.source_topics()
                         .iter()
-                        .map(|topic| (letters.clone(), topic.name().clone())),
+                        .map(|topic| (dead_letters.clone(), topic.name().clone())),
                 );
             }
         }

@@ -50,7 +50,7 @@ impl TaskGraph {
     #[doc(hidden)]
     pub fn restore_until(&self, committed_time: i64) {
         let latest = if committed_time < 0 { i64::MAX } else { committed_time };
-        self.context.restores_until.set(Some(latest));
+        self.context.restore_time_limit.set(Some(latest));
     }
 
     /// Sets the clock that operators see for a replayed record, without running punctuations.

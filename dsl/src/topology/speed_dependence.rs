@@ -5,7 +5,7 @@ use millstream_state::StoreKind;
 
 use super::{
     TopicRef, TopologyWriter,
-    node::{Node, ancestors, internal_sink, is_internal, owner, reachable},
+    node::{Node, ancestors, internal_sink, is_internal, reachable, store_owner},
     time_flow::timing,
 };
 
@@ -51,7 +51,7 @@ impl TopologyWriter {
         let shared = nodes[index].parents.iter().find_map(|side| {
             let upstream = ancestors(nodes, *side);
             let mut read = nodes[*side].stores.iter();
-            read.find(|store| owner(nodes, store).is_some_and(|writer| upstream.contains(&writer)))
+            read.find(|store| store_owner(nodes, store).is_some_and(|writer| upstream.contains(&writer)))
         });
         if let Some(store) = shared {
             self.warnings.push(format!(
@@ -81,7 +81,8 @@ impl TopologyWriter {
         let affected = reachable(source, |from| {
             let topic = internal_sink(&nodes[from]);
             let reads_topic = |n: usize| topic.is_some() && internal_source(&nodes[n]) == topic;
-            let reads_store = |n: usize| n != from && nodes[n].stores.iter().any(|s| owner(nodes, s) == Some(from));
+            let reads_store =
+                |n: usize| n != from && nodes[n].stores.iter().any(|s| store_owner(nodes, s) == Some(from));
             let readers = (0..nodes.len()).filter(|n| reads_topic(*n) || reads_store(*n));
             readers.chain(nodes[from].children.clone()).collect()
         });
@@ -108,7 +109,7 @@ impl TopologyWriter {
         stores.any(|store| match store.spec.kind {
             // A suppression buffer only delays the updates of a table.
             StoreKind::Suppress => false,
-            _ if owner(&self.nodes, &store.spec.name) != Some(index) => has_clock || observes_order,
+            _ if store_owner(&self.nodes, &store.spec.name) != Some(index) => has_clock || observes_order,
             StoreKind::Window { .. } | StoreKind::Session { .. } => has_clock || observes_order,
             _ => has_clock || store.timer_keys.is_some() || store.ttl.is_some_and(|ttl| !ttl.by_wall_clock),
         })

@@ -83,7 +83,7 @@ impl StoreBuilder {
         Self::new(settings, persistent_spec(name, kind))
     }
     /// Returns whether both are the same definition added twice, rather than two definitions with one name.
-    pub(crate) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_definition(&self, other: &Self) -> bool {
         match (&self.serdes, &other.serdes) {
             (Some(a), Some(b)) => Arc::ptr_eq(a, b),
             _ => self.spec.kind == other.spec.kind,
@@ -164,7 +164,7 @@ impl Topology {
 
     /// Returns the store of this name, which may be a global store.
     pub(crate) fn any_store_named(&self, name: &str) -> Option<&StoreBuilder> {
-        let mut stores = self.inner.stores.iter().chain(&self.inner.global_stores_built);
+        let mut stores = self.inner.stores.iter().chain(&self.inner.global_store_builders);
         stores.find(|store| *store.spec.name == *name)
     }
 }

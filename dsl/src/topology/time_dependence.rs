@@ -5,7 +5,7 @@ use millstream_state::{StoreIndex, StoreKind};
 
 use super::{
     Subtopology, TopicRef, Topology, TopologyData,
-    node::{Node, NodeKind, Role, descendants, is_internal, owner, reachable},
+    node::{Node, NodeKind, Role, descendants, is_internal, reachable, store_owner},
     time_flow::timing,
 };
 
@@ -34,9 +34,9 @@ impl Topology {
         // With `EventTime::ordered()`, each task merges its inputs by time itself, so results need no interleaving.
         // Sub-topologies that read a single external topic are still interleaved, to keep downstream buffers small.
         let is_ordered = self.event_time().ordering_slack().is_some();
-        let parts = self.subtopologies().iter();
-        let parts = parts.filter(|part| !is_ordered || matches!(part.sources[..], [TopicRef::External(_)]));
-        parts.filter_map(|part| graph.plan(part, is_ordered)).collect()
+        let subtopologies = self.subtopologies().iter();
+        let subtopologies = subtopologies.filter(|s| !is_ordered || matches!(s.sources[..], [TopicRef::External(_)]));
+        subtopologies.filter_map(|s| graph.plan(s, is_ordered)).collect()
     }
 }
 
@@ -61,7 +61,7 @@ impl TopologyData {
         !node.stores.is_empty() && node.role != Role::Requests && (observes_order || self.expires_rows(node))
     }
 
-    fn reader(&self, topic: &TopicRef) -> Option<usize> {
+    fn source_node_of(&self, topic: &TopicRef) -> Option<usize> {
         let same = |other: &TopicRef| other.name() == topic.name() && is_internal(other) == is_internal(topic);
         self.nodes.iter().position(
             |node| matches!(&node.kind, NodeKind::Source { topics, global: false, .. } if topics.refs().iter().any(same)),
@@ -79,8 +79,8 @@ impl<'a> Reachability<'a> {
     fn new(data: &'a TopologyData) -> Self {
         let mut edges: Vec<Vec<usize>> = data.nodes.iter().map(|node| node.children.clone()).collect();
         for (index, node) in data.nodes.iter().enumerate() {
-            edges[index].extend(node.sink_topic().and_then(|topic| data.reader(&topic)));
-            for writer in node.stores.iter().filter_map(|store| owner(&data.nodes, store)) {
+            edges[index].extend(node.sink_topic().and_then(|topic| data.source_node_of(&topic)));
+            for writer in node.stores.iter().filter_map(|store| store_owner(&data.nodes, store)) {
                 edges[writer].push(index);
             }
         }
@@ -97,29 +97,29 @@ impl<'a> Reachability<'a> {
         self.affected[from].contains(&to)
     }
 
-    fn affects_any(&self, from: usize, test: fn(&TopologyData, &Node) -> bool) -> bool {
+    fn affects_any(&self, from: usize, predicate: fn(&TopologyData, &Node) -> bool) -> bool {
         self.affected[from]
             .iter()
-            .any(|node| test(self.data, &self.data.nodes[*node]))
+            .any(|node| predicate(self.data, &self.data.nodes[*node]))
     }
 
-    fn is_sink_upstream_of(&self, node: usize, test: fn(&TopologyData, &Node) -> bool) -> bool {
-        self.data.nodes[node].is_sink() && self.affects_any(node, test)
+    fn is_sink_upstream_of(&self, node: usize, predicate: fn(&TopologyData, &Node) -> bool) -> bool {
+        self.data.nodes[node].is_sink() && self.affects_any(node, predicate)
     }
 
-    fn plan(&self, part: &Subtopology, is_ordered: bool) -> Option<InterleavingPlan> {
-        let nodes: Vec<usize> = part
+    fn plan(&self, subtopology: &Subtopology, is_ordered: bool) -> Option<InterleavingPlan> {
+        let nodes: Vec<usize> = subtopology
             .sources
             .iter()
-            .map(|topic| self.data.reader(topic))
+            .map(|topic| self.data.source_node_of(topic))
             .collect::<Option<_>>()?;
-        let across_tasks = (is_ordered && part.sinks.iter().any(is_internal))
-            || part
+        let across_tasks = (is_ordered && subtopology.sinks.iter().any(is_internal))
+            || subtopology
                 .nodes
                 .iter()
                 .any(|node| self.is_sink_upstream_of(*node, TopologyData::depends_on_time));
-        let waits = |source: usize, other: usize| {
-            if source == other || !is_internal(&part.sources[other]) {
+        let must_wait = |source: usize, other: usize| {
+            if source == other || !is_internal(&subtopology.sources[other]) {
                 return across_tasks;
             }
             // A task must not wait for a topic that it feeds. Each record would then need a round trip through Kafka.
@@ -129,39 +129,43 @@ impl<'a> Reachability<'a> {
             !is_own_output && self.affects_any(nodes[other], TopologyData::depends_on_time)
         };
         let waits_for: Vec<Vec<usize>> = (0..nodes.len())
-            .map(|source| (0..nodes.len()).filter(|other| waits(source, *other)).collect())
+            .map(|source| (0..nodes.len()).filter(|other| must_wait(source, *other)).collect())
             .collect();
         waits_for
             .iter()
             .any(|others| !others.is_empty())
             .then(|| InterleavingPlan {
-                subtopology: part.id,
+                subtopology: subtopology.id,
                 across_tasks,
                 waits_for,
                 upstream: nodes.iter().map(|node| self.upstream(*node)).collect(),
-                caches: if is_ordered { Vec::new() } else { self.caches(part) },
+                caches: if is_ordered {
+                    Vec::new()
+                } else {
+                    self.caches(subtopology)
+                },
             })
     }
 
     fn upstream(&self, node: usize) -> Vec<(u32, usize)> {
         let mut found = Vec::new();
-        for part in &self.data.subtopologies {
-            for (source, topic) in part.sources.iter().enumerate() {
-                let reader = self.data.reader(topic);
+        for subtopology in &self.data.subtopologies {
+            for (source, topic) in subtopology.sources.iter().enumerate() {
+                let reader = self.data.source_node_of(topic);
                 if reader.is_some_and(|reader| self.affects(reader, node) && !self.affects(node, reader)) {
-                    found.push((part.id, source));
+                    found.push((subtopology.id, source));
                 }
             }
         }
         found
     }
 
-    fn caches(&self, part: &Subtopology) -> Vec<(StoreIndex, bool)> {
-        let cached = (0..).zip(&part.stores).filter(|(_, store)| store.spec.caching);
+    fn caches(&self, subtopology: &Subtopology) -> Vec<(StoreIndex, bool)> {
+        let cached = (0..).zip(&subtopology.stores).filter(|(_, store)| store.spec.caching);
         let delaying_caches = cached.filter_map(|(index, store)| {
-            let forwarded = descendants(&self.data.nodes, owner(&self.data.nodes, &store.spec.name)?);
-            let feeds = |test: fn(&TopologyData, &Node) -> bool| {
-                forwarded.iter().any(|node| self.is_sink_upstream_of(*node, test))
+            let forwarded = descendants(&self.data.nodes, store_owner(&self.data.nodes, &store.spec.name)?);
+            let feeds = |predicate: fn(&TopologyData, &Node) -> bool| {
+                forwarded.iter().any(|node| self.is_sink_upstream_of(*node, predicate))
             };
             feeds(TopologyData::depends_on_time).then(|| (StoreIndex(index), feeds(TopologyData::expires_rows)))
         });

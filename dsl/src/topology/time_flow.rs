@@ -27,7 +27,7 @@ pub(super) struct Flow {
     /// Source nodes of this sub-topology.
     pub(super) sources: BTreeSet<usize>,
     /// Nodes of this sub-topology that hold records back.
-    holders: BTreeSet<usize>,
+    delaying_nodes: BTreeSet<usize>,
     /// Source nodes, of any sub-topology, whose topics the application writes itself.
     self_written_sources: BTreeSet<usize>,
 }
@@ -43,7 +43,7 @@ pub(super) fn timing(node: &Node) -> Option<&Timing> {
 }
 
 /// Returns the nodes that share a clock with this one, including itself: the sides of a join or the parts of a cogroup.
-pub(super) fn parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
+pub(super) fn operator_parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize> {
     let (own, store) = (&nodes[index], |node| timing(node).map(|timing| &timing.store));
     let is_part = move |other: &Node| match store(own) {
         Some(clock) => timing(other).is_some_and(|timing| timing.store == *clock),
@@ -68,7 +68,7 @@ fn topics(node: &Node) -> Vec<TopicRef> {
 }
 
 impl<'a> Flows<'a> {
-    pub(super) fn of(nodes: &'a [Node]) -> Vec<Flow> {
+    pub(super) fn compute(nodes: &'a [Node]) -> Vec<Flow> {
         let mut flows = Self {
             nodes,
             known: vec![None; nodes.len()],
@@ -114,7 +114,7 @@ impl<'a> Flows<'a> {
                 flow.self_written_sources.insert(index);
             } else {
                 flow.sources.extend(from.sources);
-                flow.holders.extend(from.holders);
+                flow.delaying_nodes.extend(from.delaying_nodes);
             }
         }
         flow.sources.extend(is_source.then_some(index));
@@ -135,7 +135,7 @@ impl<'a> Flows<'a> {
             }
             if timing.holds {
                 flow.lag_ms = flow.lag_ms.saturating_add(span_ms);
-                flow.holders.insert(index);
+                flow.delaying_nodes.insert(index);
             }
         }
         flow
@@ -154,7 +154,7 @@ pub(super) fn timed_nodes(
     if deadline_stores.is_empty() && hooks.iter().all(|hooks| hooks.timed.is_none()) {
         return Vec::new();
     }
-    let (nodes, flows) = (&data.nodes, Flows::of(&data.nodes));
+    let (nodes, flows) = (&data.nodes, Flows::compute(&data.nodes));
     let topic_indices = |endpoint_nodes: &mut dyn Iterator<Item = usize>, task_topics: &[TopicRef]| -> Vec<usize> {
         let found = endpoint_nodes.flat_map(|n| topics(&nodes[n]));
         found
@@ -167,7 +167,8 @@ pub(super) fn timed_nodes(
             .iter()
             .filter_map(timing)
             .filter(|t| t.store == own.store);
-        let mut fed_sinks = (0..nodes.len()).filter(|n| nodes[*n].is_sink() && flows[*n].holders.contains(&index));
+        let mut fed_sinks =
+            (0..nodes.len()).filter(|n| nodes[*n].is_sink() && flows[*n].delaying_nodes.contains(&index));
         operator
             .clock()
             .feeds_timed_operator
@@ -240,10 +241,10 @@ fn schedule(
     (index, part): (usize, usize),
 ) -> Option<Scheduled> {
     let (nodes, lane) = (&data.nodes, data.clocks.get(&index)?.lane?);
-    let is_own = |n: &usize| parts(nodes, index).any(|part| part == *n);
-    let holders = || (0..hooks.len()).filter(|n| hooks[*n].holder.is_some()).enumerate();
-    let calls = holders().filter(|(_, holder)| reachable_from(nodes, *holder).iter().any(is_own));
-    let in_task = holders().filter(|(_, holder)| descendants(nodes, *holder).iter().any(is_own));
+    let is_own = |n: &usize| operator_parts(nodes, index).any(|part| part == *n);
+    let async_operators = || (0..hooks.len()).filter(|n| hooks[*n].holder.is_some()).enumerate();
+    let calls = async_operators().filter(|(_, node)| reachable_from(nodes, *node).iter().any(is_own));
+    let in_task = async_operators().filter(|(_, node)| descendants(nodes, *node).iter().any(is_own));
     Some(Scheduled::new(
         lane,
         (2 * index + part, cx.task_partition()),
@@ -265,7 +266,7 @@ impl TopologyWriter {
         let timed = self
             .nodes
             .iter()
-            .zip(Flows::of(&self.nodes))
+            .zip(Flows::compute(&self.nodes))
             .filter(|(node, _)| timing(node).is_some() || self.has_deadlines(node));
         let rejected: Vec<_> = timed
             .filter_map(|(node, flow)| {

@@ -75,7 +75,7 @@ impl TopologyWriter {
     #[track_caller]
     fn record_violation(&mut self, kind: ViolationKind, name: &Arc<str>, message: String) {
         let site = CallSite::caller().or(self.site).or(self.sites.get(name).copied());
-        self.violations.push(site.report(kind, name, message));
+        self.violations.push(site.to_violation(kind, name, message));
     }
     #[track_caller]
     fn record_site(&mut self, name: &Arc<str>) {
@@ -93,7 +93,7 @@ impl TopologyWriter {
         let mut names = [&node.name].into_iter().chain(node.stores.iter().filter(is_own));
         let name = names.find(|name| !has_generated_index(name)).unwrap_or(&node.name);
         let site = self.sites.get(&node.name).copied().unwrap_or_default();
-        site.locate(name.to_string())
+        site.append_location(name.to_string())
     }
     /// Adds a source node.
     #[track_caller]
@@ -192,7 +192,7 @@ impl TopologyWriter {
         let name = store.spec.name.clone();
         let known = self.all_stores().find(|s| s.spec.name == name);
         match known {
-            Some(known) if !known.is(&store) => {
+            Some(known) if !known.is_same_definition(&store) => {
                 self.violation(&name, "there is already another store of this name");
             }
             Some(_) => {}

@@ -249,7 +249,7 @@ mod tests {
     use crate::window::millis;
 
     #[test]
-    fn the_other_side_sees_the_window_mirrored() {
+    fn reversed_window_swaps_before_and_after() {
         let windows = JoinWindows::of(millis(10)).after(millis(3)).grace(millis(2));
         assert_eq!((windows.reversed().before_ms, windows.reversed().after_ms), (3, 10));
         assert_eq!(windows.retention_ms(), 15);

@@ -27,7 +27,7 @@ impl ProcessError {
 pub(crate) struct Gate(Vec<usize>);
 
 impl Gate {
-    fn of(cx: &TaskContext, node: &Arc<str>) -> Option<Self> {
+    fn for_node(cx: &TaskContext, node: &Arc<str>) -> Option<Self> {
         Self::select(cx, |expiry| expiry.clock_drivers.contains(node))
     }
 
@@ -65,7 +65,7 @@ impl Gate {
     #[inline(always)]
     pub(crate) fn open(&self, cx: &TaskContext, timestamp: i64) -> Result<bool, Box<ProcessError>> {
         if self.observe(cx, timestamp) {
-            Self::fire(cx)
+            Self::fire_due_rows(cx)
         } else {
             Ok(true)
         }
@@ -77,14 +77,14 @@ impl Gate {
         let mut is_due = false;
         for expiry in self.0.iter().filter_map(|n| cx.deadlines.all.borrow().get(*n).cloned()) {
             // An update in a record cache has not reached the async operator yet, so the clock must not overtake it.
-            let is_drained = expiry.run.caches.borrow().iter().all(|cache| cache.updates() == 0);
-            if let Some(time) = expiry.run.source_time.get().filter(|_| is_drained) {
+            let is_drained = expiry.state.caches.borrow().iter().all(|cache| cache.updates() == 0);
+            if let Some(time) = expiry.state.source_time.get().filter(|_| is_drained) {
                 expiry.clock.observe(time);
                 is_due |= expiry.is_due();
             }
         }
         if is_due {
-            Self::fire(cx)?;
+            Self::fire_due_rows(cx)?;
         }
         Ok(is_due)
     }
@@ -92,14 +92,14 @@ impl Gate {
     fn note_source_time(&self, cx: &TaskContext, timestamp: i64) {
         let all = cx.deadlines.all.borrow();
         for expiry in self.0.iter().filter_map(|n| all.get(*n)) {
-            expiry.run.source_time.update(|time| time.max(Some(timestamp)));
+            expiry.state.source_time.update(|time| time.max(Some(timestamp)));
         }
     }
 
     /// Handles due rows. If the caller retries deferred records, the work is limited by `MAX_INLINE_ROWS` and by time.
     /// Returns `false` if the record must be deferred, because due work remains.
     #[inline(never)]
-    fn fire(cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
+    fn fire_due_rows(cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
         let (may_defer, mut has_time, mut steps) = (cx.deadlines.may_defer.get(), cx.inline_budget(), 0);
         cx.fire(Scope::EventTime, &mut || {
             steps += u32::from(may_defer);
@@ -170,7 +170,7 @@ impl NodeScope<'_> {
     pub(crate) fn source_children<K: 'static, V: 'static>(&self) -> Result<Children<K, V>, Box<ProcessError>> {
         let children = self.children()?;
         let stores_after_async = Gate::select(self.context, |expiry| expiry.fallback_sources.contains(self.name));
-        Ok(match (Gate::of(self.context, self.name), stores_after_async) {
+        Ok(match (Gate::for_node(self.context, self.name), stores_after_async) {
             (None, None) => children,
             (gate, stores_after_async) => Children::One(Rc::new(SourceGate {
                 source: self.name.clone(),
@@ -185,7 +185,7 @@ impl NodeScope<'_> {
 impl AnyPort {
     /// Adds a gate before an operator whose own records advance its timers or TTL.
     pub(crate) fn gated(self, cx: &TaskContext, node: &Arc<str>) -> Self {
-        match Gate::of(cx, node) {
+        match Gate::for_node(cx, node) {
             Some(gate) => self.wrapped(node, Rc::new(gate)),
             None => self,
         }

@@ -45,7 +45,7 @@ pub(crate) struct Expiry {
     /// The nearest upstream operator that delays records, if it is an async operator. Its results pass a gate, like
     /// source records. The gate can therefore make a result wait until the time hook has handled the due rows.
     pub(crate) released_by: Option<Arc<str>>,
-    pub(crate) run: ExpiryState,
+    pub(crate) state: ExpiryState,
 }
 
 /// The mutable part of an [`Expiry`].
@@ -54,7 +54,7 @@ pub(crate) struct ExpiryState {
     /// The record caches to flush before due rows are handled: all upstream of the store or of a table join.
     pub(crate) caches: RefCell<Vec<TableCache>>,
     /// While one of these async operators is full, the store's due rows are not handled.
-    pub(crate) holders: RefCell<Vec<Rc<dyn AsyncOperator>>>,
+    pub(crate) async_operators: RefCell<Vec<Rc<dyn AsyncOperator>>>,
     handler: RefCell<Option<Handler>>,
     /// The due time of the row that the task is handling, in any store. Shared with [`Deadlines`].
     firing_at: Rc<Cell<Option<i64>>>,
@@ -68,14 +68,14 @@ impl Expiry {
     /// Calls `f` for a due row instead of deleting it. `f` receives the key and the event time, and must delete the row
     /// or give it a later time.
     pub(crate) fn on_due(&self, f: impl Fn(&TaskContext, &[u8], i64) -> ProcessResult + 'static) {
-        self.run.handler.replace(Some(Box::new(f)));
+        self.state.handler.replace(Some(Box::new(f)));
     }
 
     /// Whether event time has passed the TTL of a row with this timestamp.
     #[inline]
     pub(crate) fn is_expired(&self, timestamp: i64) -> bool {
         let due = timestamp.saturating_add(self.due_after_ms);
-        due <= self.clock.now() && !self.by_wall_clock && self.run.firing_at.get().is_none_or(|now| due <= now)
+        due <= self.clock.now() && !self.by_wall_clock && self.state.firing_at.get().is_none_or(|now| due <= now)
     }
 
     /// Whether a write would create a row that has expired already.
@@ -99,23 +99,23 @@ impl Expiry {
 
     /// Returns a lower bound for the next due time.
     #[inline]
-    fn next(&self) -> Option<i64> {
+    fn due_time(&self) -> Option<i64> {
         let earliest = self.rows.earliest_time(self.is_wall_clock_timer());
         Some(earliest.saturating_add(self.due_after_ms)).filter(|due| *due < i64::MAX)
     }
 
     fn is_blocked(&self) -> bool {
-        self.run.holders.borrow().iter().any(|holder| holder.is_full())
+        self.state.async_operators.borrow().iter().any(|op| op.is_full())
     }
 
     fn flush_caches(&self) -> ProcessResult {
-        self.run.caches.borrow().iter().try_for_each(TableCache::drain)
+        self.state.caches.borrow().iter().try_for_each(TableCache::drain)
     }
 
     /// Handles the row of the earliest entry in the store's time index. If that entry is outdated, only corrects it.
-    fn step(&self, cx: &TaskContext, due: i64) -> ProcessResult {
+    fn handle_earliest_row(&self, cx: &TaskContext, due: i64) -> ProcessResult {
         let to_store_error = |error| cx.store_failed(&self.node, error);
-        let mut key = self.run.key.take();
+        let mut key = self.state.key.take();
         if self
             .rows
             .earliest_row(self.is_wall_clock_timer(), &mut key)
@@ -134,18 +134,18 @@ impl Expiry {
                 &cx.deadlines.expired_rows
             };
             count.set(count.get() + 1);
-            self.run.is_handling_row.set(true);
-            let result = match &*self.run.handler.borrow() {
+            self.state.is_handling_row.set(true);
+            let result = match &*self.state.handler.borrow() {
                 Some(handler) => handler(cx, &key, time),
                 None => self
                     .rows
                     .put(&key, None, time, &cx.update_context(time, cx.no_headers()))
                     .map_err(to_store_error),
             };
-            self.run.is_handling_row.set(false);
+            self.state.is_handling_row.set(false);
             result?;
         }
-        self.run.key.set(key);
+        self.state.key.set(key);
         Ok(())
     }
 }
@@ -161,7 +161,7 @@ impl TimedOperator for Expiry {
     }
     #[inline]
     fn is_due(&self) -> bool {
-        !self.by_wall_clock && self.next().is_some_and(|due| due <= self.clock.now())
+        !self.by_wall_clock && self.due_time().is_some_and(|due| due <= self.clock.now())
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         if !self.clock.is_scheduled() {
@@ -169,27 +169,27 @@ impl TimedOperator for Expiry {
         }
         // The clock of another store of this operator may be further ahead. Setting `firing_at` makes `is_expired`
         // check the rows of that store against this clock too.
-        let outer = self.run.firing_at.replace(Some(self.clock.now()));
+        let outer = self.state.firing_at.replace(Some(self.clock.now()));
         let result = cx.effects.without_tracking(|| {
-            while let Some(due) = self.next().filter(|due| *due <= self.clock.now()) {
-                self.step(cx, due)?;
+            while let Some(due) = self.due_time().filter(|due| *due <= self.clock.now()) {
+                self.handle_earliest_row(cx, due)?;
                 if !has_time() {
                     break;
                 }
             }
             Ok(())
         });
-        self.run.firing_at.set(outer);
+        self.state.firing_at.set(outer);
         result
     }
     fn next_due(&self) -> i64 {
-        self.next().filter(|_| !self.by_wall_clock).unwrap_or(i64::MAX)
+        self.due_time().filter(|_| !self.by_wall_clock).unwrap_or(i64::MAX)
     }
     fn follows_sources(&self) -> bool {
         !self.is_delayed && !self.clock.is_scheduled()
     }
     fn resume(&self, source_time: i64) {
-        self.run
+        self.state
             .source_time
             .set(Some(source_time).filter(|_| !self.fallback_sources.is_empty()));
     }
@@ -215,7 +215,7 @@ pub(crate) struct Deadlines {
 
 impl Deadlines {
     pub(crate) fn add(&self, mut expiry: Expiry) {
-        expiry.run.firing_at = self.firing_at.clone();
+        expiry.state.firing_at = self.firing_at.clone();
         self.all.borrow_mut().push(Rc::new(expiry));
     }
 
@@ -231,9 +231,9 @@ impl Deadlines {
     /// Disables all timers and TTLs.
     pub(crate) fn clear(&self) {
         for expiry in self.all.take() {
-            expiry.run.handler.take();
-            expiry.run.caches.take();
-            expiry.run.holders.take();
+            expiry.state.handler.take();
+            expiry.state.caches.take();
+            expiry.state.async_operators.take();
         }
     }
 
@@ -242,7 +242,7 @@ impl Deadlines {
         let running = all
             .iter()
             .filter(|expiry| expiry.by_wall_clock && !self.wall_clock_suspended.get() && !expiry.is_blocked());
-        running.filter_map(|expiry| expiry.next()).min()
+        running.filter_map(|expiry| expiry.due_time()).min()
     }
 }
 
@@ -282,13 +282,13 @@ impl TaskContext {
                 (Scope::WallClock, true) => self.wall_clock_ms(),
                 (Scope::EventTime, false) => expiry.clock.now(),
                 (Scope::Nested(store_indices), false)
-                    if store_indices.contains(&n) && !expiry.run.is_handling_row.get() =>
+                    if store_indices.contains(&n) && !expiry.state.is_handling_row.get() =>
                 {
                     expiry.clock.now()
                 }
                 _ => return None,
             };
-            Some((expiry.next().filter(|due| *due <= now)?, n))
+            Some((expiry.due_time().filter(|due| *due <= now)?, n))
         };
         all.iter().enumerate().filter_map(due).min()
     }
@@ -331,7 +331,7 @@ impl TaskContext {
                 continue;
             }
             let Some((due, store)) = first else { return Ok(()) };
-            all[store].step(self, due)?;
+            all[store].handle_earliest_row(self, due)?;
             if !is_nested && (!has_time() || self.time.interrupted.get()) {
                 return all[store].flush_caches();
             }
@@ -339,8 +339,8 @@ impl TaskContext {
     }
 
     pub(super) fn fire_by_wall_clock(&self, has_time: HasTime<'_>) -> Result<bool, Box<ProcessError>> {
-        let waits = self.deadlines.wall_clock_suspended.get() || self.time.interrupted.get();
-        if waits || !self.fire(Scope::WallClock, has_time)? {
+        let is_suspended = self.deadlines.wall_clock_suspended.get() || self.time.interrupted.get();
+        if is_suspended || !self.fire(Scope::WallClock, has_time)? {
             return Ok(false);
         }
         // The wall-clock timers may have set event-time timers in the past.
@@ -360,8 +360,8 @@ impl TaskGraph {
     ) -> Result<bool, Box<ProcessError>> {
         let nodes = self.timed.iter().filter(|node| node.stage < stages);
         for node in nodes.filter(|node| node.operator.follows_sources()) {
-            let reached = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
-            let time = reached.unwrap_or(-1).saturating_sub(node.lag_ms);
+            let input_time = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
+            let time = input_time.unwrap_or(-1).saturating_sub(node.lag_ms);
             node.operator.clock().advance(time);
         }
         self.context.fire(Scope::EventTime, has_time)
@@ -395,8 +395,8 @@ impl TaskGraph {
     #[doc(hidden)]
     pub fn resume_wall_clock_timers(&self) {
         let mut awaited_sequences = self.context.deadlines.awaited_sequences.borrow_mut();
-        for (n, holder) in self.holders.iter().enumerate() {
-            let held = holder.operator.sequences();
+        for (n, node) in self.async_operators.iter().enumerate() {
+            let held = node.operator.sequences();
             if awaited_sequences.len() == n {
                 awaited_sequences.push(held.end);
             }

@@ -92,14 +92,14 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
         add(name, NamedStore { name, store }.removal_changes(&added_stores));
     }
     for (name, store) in &new.stores {
-        let own = NamedStore { name, store };
+        let named_store = NamedStore { name, store };
         match (old.stores.get(name), old.retired.get(name)) {
-            (Some(before), _) => add(name, own.changes_since(before, new.ordered)),
+            (Some(before), _) => add(name, named_store.changes_since(before, new.ordered)),
             (None, Some(retired)) if store.changelog.is_some() => {
-                add(name, vec![own.readded_store_change()]);
-                add(name, own.changes_since(&retired.store, new.ordered));
+                add(name, vec![named_store.readded_store_change()]);
+                add(name, named_store.changes_since(&retired.store, new.ordered));
             }
-            (None, _) => add(name, vec![own.addition_change(old)]),
+            (None, _) => add(name, vec![named_store.addition_change(old)]),
         }
     }
     for topic in old.repartition_topics.difference(&new.repartition_topics) {
@@ -130,22 +130,24 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
     }
     // A changed grace period also shifts downstream clocks. If that has been reported above, do not report it again.
     if old.ordered && new.ordered && changes.iter().all(|change| change.verdict != in_flight_verdict()) {
-        changes.extend(changed_hold(old, new));
+        changes.extend(upstream_hold_change(old, new));
     }
     changes
 }
 
 /// Finds an operator whose clock shifts because another one was added, removed or changed upstream.
-fn changed_hold(old: &Manifest, new: &Manifest) -> Option<Change> {
+fn upstream_hold_change(old: &Manifest, new: &Manifest) -> Option<Change> {
     new.stores.iter().find_map(|(name, store)| {
-        let (was, is, own) = (
+        let (old_ms, new_ms, own) = (
             old.stores.get(name)?.hold_ms?,
             store.hold_ms?,
             NamedStore { name, store },
         );
-        (was != is).then(|| Change {
+        (old_ms != new_ms).then(|| Change {
             name: name.clone(),
-            what: format!("the time for which upstream operators hold the input of {own} was {was} ms and is {is} ms"),
+            what: format!(
+                "the time for which upstream operators hold the input of {own} was {old_ms} ms and is {new_ms} ms"
+            ),
             verdict: in_flight_verdict(),
         })
     })
@@ -172,8 +174,8 @@ fn history_change(topic: &str, old: &Manifest, new: &Manifest) -> Option<(String
                 "use a new application ID, or rebuild the state with `millstream reset`",
             ),
         ),
-        (Some(was), Some(is)) if was != is => (
-            format!("the cut-over of the topic {topic} was {was} and is {is}"),
+        (Some(old_ms), Some(new_ms)) if old_ms != new_ms => (
+            format!("the cut-over of the topic {topic} was {old_ms} and is {new_ms}"),
             rejected(
                 Risk::LoadedHistory,
                 "the records in between would be lost or counted twice",
@@ -315,12 +317,12 @@ impl NamedStore<'_> {
         let sentence = |setting: &str, old: &str, new: &str| format!("the {setting} of {self} was {old} and is {new}");
         let mut found = Vec::new();
         match (&before.settings, &self.store.settings) {
-            (Some(old), Some(new)) if !old.kind.is_like(new.kind) => {
+            (Some(old), Some(new)) if !old.kind.has_compatible_rows(new.kind) => {
                 let what = sentence("operator", old.kind.name(), new.kind.name());
                 return vec![(what, self.conflict_verdict(before))];
             }
             (Some(old), Some(new)) => {
-                for (setting, was, is) in differences(old, new) {
+                for (setting, old_text, new_text) in differences(old, new) {
                     let (name, effect) = setting.rule();
                     let mut verdicts = match setting {
                         Setting::Grace | Setting::Delay => {
@@ -335,7 +337,11 @@ impl NamedStore<'_> {
                             Effect::Conflict => self.conflict_verdict(before),
                         });
                     }
-                    found.extend(verdicts.into_iter().map(|verdict| (sentence(name, was, is), verdict)));
+                    found.extend(
+                        verdicts
+                            .into_iter()
+                            .map(|verdict| (sentence(name, old_text, new_text), verdict)),
+                    );
                     // Report only the first conflict. The remedy would be the same, and a new size of tumbling windows
                     // is also a new advance.
                     if matches!(effect, Effect::Conflict) {
@@ -403,8 +409,8 @@ impl NamedStore<'_> {
 fn differences<'a>(old: &'a Settings, new: &'a Settings) -> Vec<(Setting, &'a str, &'a str)> {
     let all: BTreeSet<Setting> = old.values.keys().chain(new.values.keys()).copied().collect();
     let values = |setting| {
-        let [was, is] = [old, new].map(|settings| settings.get(setting).unwrap_or("not set"));
-        (was != is).then_some((setting, was, is))
+        let [old_text, new_text] = [old, new].map(|settings| settings.get(setting).unwrap_or("not set"));
+        (old_text != new_text).then_some((setting, old_text, new_text))
     };
     let mut found: Vec<_> = all.into_iter().filter_map(values).collect();
     // A different type of store or window has different settings altogether, so report only the type.

@@ -12,8 +12,8 @@ use crate::topology::{
     clocks::is_window_suppression,
     deadlines::deadline_stores,
     holding::reachable_from,
-    node::{Node, Role, ancestors, descendants, is_internal, owner, parents, reachable, users},
-    time_flow::{Flow, Flows, parts, timing},
+    node::{Node, Role, ancestors, descendants, is_internal, parents, reachable, store_owner, store_users},
+    time_flow::{Flow, Flows, operator_parts, timing},
 };
 
 impl Topology {
@@ -30,7 +30,7 @@ impl Topology {
     #[doc(hidden)]
     pub fn manifest_of(&self, application_id: &str) -> Manifest {
         let (data, mut manifest) = (&*self.inner, Manifest::default());
-        let times = TimeFlows::of(data);
+        let time_flows = TimeFlows::new(data);
         for subtopology in &data.subtopologies {
             let internal = subtopology.sources.iter().filter(|topic| is_internal(topic));
             manifest
@@ -38,9 +38,9 @@ impl Topology {
                 .extend(full_topic_names(internal, application_id));
             for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
                 if let Some(owner) =
-                    owner(&data.nodes, &store.spec.name).filter(|owner| subtopology.nodes.contains(owner))
+                    store_owner(&data.nodes, &store.spec.name).filter(|owner| subtopology.nodes.contains(owner))
                 {
-                    let entry = entry(data, &times, (subtopology, owner), store, application_id);
+                    let entry = store_entry(data, &time_flows, (subtopology, owner), store, application_id);
                     manifest.stores.insert(store.spec.name.to_string(), entry);
                 }
             }
@@ -58,19 +58,22 @@ fn full_topic_names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, applicat
     topics.into_iter().map(name).collect::<Option<_>>().unwrap_or_default()
 }
 
-fn entry(
+fn store_entry(
     data: &TopologyData,
-    times: &TimeFlows,
+    time_flows: &TimeFlows,
     (part, index): (&Subtopology, usize),
     store: &StoreBuilder,
     id: &str,
 ) -> Store {
     let nodes = &data.nodes;
     let upstream_nodes_via = |step: &dyn Fn(usize) -> Vec<usize>| -> BTreeSet<usize> {
-        parts(nodes, index).flat_map(|part| reachable(part, step)).collect()
+        operator_parts(nodes, index)
+            .flat_map(|part| reachable(part, step))
+            .collect()
     };
-    let topics =
-        |of: &BTreeSet<usize>| -> Vec<TopicRef> { of.iter().flat_map(|n| nodes[*n].source_topics()).collect() };
+    let topics = |indices: &BTreeSet<usize>| -> Vec<TopicRef> {
+        indices.iter().flat_map(|n| nodes[*n].source_topics()).collect()
+    };
     let in_task = upstream_nodes_via(&|n| nodes[n].parents.clone());
     let (inputs, upstream) = (topics(&in_task), topics(&upstream_nodes_via(&|n| parents(nodes, n))));
     let through_tables = upstream_nodes_via(&|n| match nodes[n].role {
@@ -79,7 +82,7 @@ fn entry(
     });
     let is_parent = |other: &&StoreBuilder| {
         other.settings.kind == Kind::Table
-            && owner(nodes, &other.spec.name).is_some_and(|n| n != index && through_tables.contains(&n))
+            && store_owner(nodes, &other.spec.name).is_some_and(|n| n != index && through_tables.contains(&n))
     };
     let converted = through_tables
         .difference(&in_task)
@@ -93,7 +96,7 @@ fn entry(
         }
     });
     Store {
-        settings: Some(settings(store)),
+        settings: Some(store_settings(store)),
         changelog,
         on_disk: store.spec.is_on_disk(),
         partitioner: if !inputs.iter().all(is_internal) {
@@ -110,9 +113,9 @@ fn entry(
             .map(|table| table.spec.name.to_string())
             .collect(),
         converted_inputs: full_topic_names(&converted, id),
-        delays_other_tasks: times.delays_other_tasks(nodes, part, index),
-        delays_own_task: times.delays_own_task(nodes, index, store),
-        hold_ms: times.hold_ms(nodes, index, &in_task),
+        delays_other_tasks: time_flows.delays_other_tasks(nodes, part, index),
+        delays_own_task: time_flows.delays_own_task(nodes, index, store),
+        hold_ms: time_flows.hold_ms(nodes, index, &in_task),
     }
 }
 
@@ -123,12 +126,12 @@ struct TimeFlows {
 }
 
 impl TimeFlows {
-    fn of(data: &TopologyData) -> Self {
+    fn new(data: &TopologyData) -> Self {
         let mut has_clock: Vec<_> = data.nodes.iter().map(|node| timing(node).is_some()).collect();
         for timed_store in deadline_stores(&data.nodes, &data.stores) {
             has_clock[timed_store.owner] = true;
         }
-        let flows = Flows::of(&data.nodes);
+        let flows = Flows::compute(&data.nodes);
         Self { flows, has_clock }
     }
 
@@ -145,22 +148,22 @@ impl TimeFlows {
         let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && self.flows[*n].windows.contains(&index);
         let holds = |n: &usize| timing(&nodes[*n]).is_some_and(|timing| timing.holds);
         // In a stream join, one node writes the store, and the node that reads it delays the results. Check both nodes.
-        let own = users(nodes, &store.spec.name).filter(|n| *n == index || store.settings.kind != Kind::Table);
-        let holders = downstream_of(index).filter(suppresses).chain(own.filter(holds));
-        holders.flat_map(downstream_of).any(|n| self.has_clock[n])
+        let own = store_users(nodes, &store.spec.name).filter(|n| *n == index || store.settings.kind != Kind::Table);
+        let delaying_nodes = downstream_of(index).filter(suppresses).chain(own.filter(holds));
+        delaying_nodes.flat_map(downstream_of).any(|n| self.has_clock[n])
     }
 
-    fn delays_other_tasks(&self, nodes: &[Node], part: &Subtopology, index: usize) -> bool {
+    fn delays_other_tasks(&self, nodes: &[Node], subtopology: &Subtopology, index: usize) -> bool {
         let (own, others): (Vec<_>, Vec<_>) = reachable_from(nodes, index)
             .into_iter()
-            .partition(|n| part.nodes.contains(n));
+            .partition(|n| subtopology.nodes.contains(n));
         let holds = |n: usize| timing(&nodes[n]).is_some_and(|timing| timing.holds);
-        own.into_iter().chain(parts(nodes, index)).any(holds) && others.into_iter().any(|n| self.has_clock[n])
+        own.into_iter().chain(operator_parts(nodes, index)).any(holds) && others.into_iter().any(|n| self.has_clock[n])
     }
 }
 
 /// Adds the settings of the store to those of its operator.
-fn settings(store: &StoreBuilder) -> Settings {
+fn store_settings(store: &StoreBuilder) -> Settings {
     let (store_type, retention_ms) = match store.spec.kind {
         _ if store.assembler.is_some() => ("composite", None),
         StoreKind::KeyValue { .. } | StoreKind::Lru { .. } => ("key-value", None),

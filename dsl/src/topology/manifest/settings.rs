@@ -48,7 +48,7 @@ impl Kind {
     }
 
     /// Whether the operators can read each other's rows.
-    pub(super) fn is_like(self, other: Self) -> bool {
+    pub(super) fn has_compatible_rows(self, other: Self) -> bool {
         let is_plain = |kind| matches!(kind, Self::Table | Self::Processor);
         self == other || (is_plain(self) && is_plain(other))
     }
@@ -124,15 +124,16 @@ impl Setting {
             Self::Delay => ("delay", Effect::None),
             Self::Retention => ("retention", Effect::None),
             Self::Ttl => ("TTL", Effect::None),
-            Self::Features => ("feature list", Migration(INCOMPLETE)),
-            Self::Tiles => ("tiling", Migration(INCOMPLETE)),
+            Self::Features => ("feature list", Migration(INCOMPLETE_FEATURES)),
+            Self::Tiles => ("tiling", Migration(INCOMPLETE_FEATURES)),
             Self::ScoreType => ("score type", Conflict),
             Self::N => ("n", Migration("the lists are ranked again")),
         }
     }
 }
 
-const INCOMPLETE: &str = "unused rows are deleted, and features that lack history are incomplete for one horizon";
+const INCOMPLETE_FEATURES: &str =
+    "unused rows are deleted, and features that lack history are incomplete for one horizon";
 
 /// The [`Setting::Emit`] of an operator that holds results until their window closes.
 pub(crate) const ON_WINDOW_CLOSE: &str = "on window close";
