@@ -185,7 +185,6 @@ impl Capture {
         if queue.len() == 1 { queue.pop_front() } else { None }
     }
 
-    /// Recycles a looped-back record after it has been processed.
     pub(super) fn recycle(&self, record: Box<QueuedRecord>) {
         self.spare_record.set(Some(record));
     }
@@ -231,7 +230,6 @@ impl Capture {
         Some(self.log.borrow().read(position, &name, f))
     }
 
-    /// Calls `f` with every retained record, in the order produced.
     pub(super) fn for_each(&self, mut f: impl FnMut(ProducedRef<'_>)) {
         let topics = self.topics.borrow();
         let log = self.log.borrow();
@@ -240,7 +238,6 @@ impl Capture {
         }
     }
 
-    /// Discards every retained record.
     pub(super) fn clear(&self) {
         self.log.borrow_mut().truncate(0);
         self.completed_len.set(0);

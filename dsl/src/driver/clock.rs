@@ -1,6 +1,6 @@
 //! The clock of an ordered topology in the driver, which stamps input records in the order in which they are piped.
 //!
-//! A *stamp* is a position in the time order: a time, and a *place* that breaks ties. A *lane* is a group of inputs
+//! A *stamp* is a position in the time order: a time and a *tie-breaker*. A *lane* is a group of inputs
 //! that are processed in stamp order. *Due work* is work that time triggers, such as closing a window. An *event* is a
 //! piped record or an explicit advance of stream time. `engine/schedule.rs` has the layout of a stamp.
 use std::cell::Cell;
@@ -10,7 +10,7 @@ use crate::{
     topology::Topology,
 };
 
-/// The lowest place (the low 64 bits of a stamp) of an input record. It is above the place of any due work.
+/// The lowest tie-breaker (the low 64 bits of a stamp) of an input record. It is above that of any due work.
 const MIN_TIE_BREAKER: u64 = 1 << 63;
 
 pub(super) struct DriverClock {

@@ -31,10 +31,8 @@ const RECORDS_PER_STATE_COMMIT: u32 = 1 << 16;
 /// The timestamp of a head record that has been skipped and is only a placeholder.
 const SKIPPED_TIMESTAMP: i64 = -1;
 
-/// The ID of the driver's only task.
 const TASK_ID: &str = "0_0";
 
-/// The settings collected by the builder.
 pub(super) struct Settings {
     pub(super) application_id: String,
     pub(super) cache_bytes: usize,
@@ -170,7 +168,6 @@ impl Core {
         })
     }
 
-    /// Returns the specification of a store.
     pub(super) fn store_spec(&self, name: &str) -> Result<&StoreSpec> {
         let found = self.stores.iter().find(|s| &*s.name == name);
         found.ok_or_else(|| DriverError::UnknownStore {
@@ -261,7 +258,6 @@ impl Core {
         self.after_step()
     }
 
-    /// Advances the wall clock.
     pub(super) fn advance_wall_clock(&self, by_ms: i64) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
         let now = self.wall_clock_ms.get().saturating_add(by_ms);
@@ -361,7 +357,6 @@ impl Core {
         }
     }
 
-    /// Processes records until none is ready.
     fn process_ready_records(&self) -> Result<()> {
         self.loop_back()?;
         while self.may_process_head() {

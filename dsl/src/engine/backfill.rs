@@ -98,7 +98,6 @@ pub(crate) struct Route {
     pub(crate) switches: Vec<(Rc<BackfillSwitch>, SwitchPosition)>,
 }
 
-/// The back-fill of one operator.
 pub(crate) struct BackfillJob {
     pub(crate) ids: Vec<String>,
     /// Two values in one number. `progress / 2` is the number of rows sent so far. `progress % 2` is 1 if the new

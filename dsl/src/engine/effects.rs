@@ -15,10 +15,8 @@ use super::{Collector, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessRe
 /// The header that tells `millstream dead-letters replay` whether a replay is safe.
 const REPLAY_HEADER: &str = "millstream.replay";
 
-/// A dead letter that has not been written yet.
 pub(super) struct DeadLetter {
     pub(super) topic: Arc<str>,
-    /// The operator that failed.
     pub(super) node: Arc<str>,
     pub(super) source: Option<Rc<SourceRecord>>,
     /// False if the input record is unknown. For example, `source` has only the key of a timer or a final window.

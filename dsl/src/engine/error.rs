@@ -110,7 +110,6 @@ impl ProcessError {
         self.handler_state = HandlerState::InSink;
         self
     }
-    /// Creates an error from a caught panic.
     pub(crate) fn panicked(node: &Arc<str>, payload: &(dyn Any + Send)) -> Box<Self> {
         let text = payload
             .downcast_ref::<&str>()

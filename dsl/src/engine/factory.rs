@@ -27,14 +27,12 @@ pub struct AnyPort {
     pub(crate) feeds_join: bool,
 }
 impl AnyPort {
-    /// Marks the operator as a side of a join of two tables.
     pub(crate) fn into_table_join_side(self) -> Self {
         Self {
             feeds_join: true,
             ..self
         }
     }
-    /// Returns the edge with its operator wrapped in `around`.
     pub(crate) fn wrapped(self, name: &Arc<str>, around: Rc<dyn Around>) -> Self {
         let (takes_late_records, feeds_join) = (self.takes_late_records, self.feeds_join);
         Self {
@@ -96,7 +94,6 @@ where
     }
 }
 
-/// Wraps a closure as a shared factory.
 pub(crate) fn factory(
     f: impl Fn(&mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> + Send + Sync + 'static,
 ) -> Arc<dyn NodeFactory> {
@@ -134,7 +131,6 @@ pub fn table_port<K: 'static, V: 'static>(receiver: impl TableReceiver<K, V> + '
     }
 }
 
-/// A child with its name.
 type Named<P> = (Arc<str>, P);
 pub(crate) type Hook = Box<dyn Fn(&TaskContext) -> ProcessResult>;
 

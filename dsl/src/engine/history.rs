@@ -81,7 +81,7 @@ impl TaskGraph {
         self.context.output_cut_over.set(cut_over);
     }
 
-    /// Makes a source skip records from before the cut-over. From the offset `end_offset` on, such records count as late.
+    /// Makes a source skip records from before the cut-over. From `end_offset` on, such records count as late.
     pub fn skip_input_before(&mut self, source: SourceIndex, cut_over: i64, end_offset: i64) {
         if let Some(entry) = self.entries.get_mut(source.0 as usize) {
             entry.port = Rc::new(WrappedSource(AfterHistory {

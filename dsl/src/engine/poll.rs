@@ -1,6 +1,6 @@
 //! Forwards the results of async operators between input records, and keeps clocks from overtaking those results.
 //!
-//! An async operator (a *holder*) *holds* each record until its call has completed, and then *releases* the result
+//! An async operator *holds* each record until its call has completed, and then *releases* the result
 //! downstream. It is *full* when it has reached its limit of held records. A *timed* operator has a clock, for example
 //! a window; see `time.rs`. An operator waits only for operators that come later in topology order. The last operator
 //! therefore never waits, and there is no deadlock.

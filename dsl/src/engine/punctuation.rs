@@ -47,7 +47,6 @@ impl TaskContext {
     pub(super) fn has_wrappers(&self) -> bool {
         !self.punctuations.wrappers.borrow().is_empty()
     }
-    /// Registers a wrapper for the operator `node`.
     pub(crate) fn wrap(&self, node: &Arc<str>, around: Rc<dyn Around>) {
         self.punctuations.wrappers.borrow_mut().insert(node.clone(), around);
     }

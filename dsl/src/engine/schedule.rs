@@ -1,12 +1,12 @@
 //! Decides when timers fire and windows emit their final results in a topology with ordered repartition.
 //!
 //! Such a topology gives each record a *stamp*, which is its position in the time order. The upper 64 bits of a stamp
-//! are a time. The lower 64 bits are a *place*, which breaks ties. A *lane* is a group of inputs whose records a task
+//! are a time. The lower 64 bits are a *tie-breaker*. A *lane* is a group of inputs whose records a task
 //! processes in stamp order.
 //!
 //! *Due work* is anything that time triggers, such as a timer. It also has a stamp, and is treated as one more input of
-//! a lane. Due work has a lower place than any source record, so it precedes the records of the same time. The stamp of
-//! due work depends only on the operator and its rows, so it is the same after a restart.
+//! a lane. Due work has a lower tie-breaker than any source record, so it precedes the records of the same time. The
+//! stamp of due work depends only on the operator and its rows, so it is the same after a restart.
 use std::cell::Cell;
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
     time::{HasTime, TimedNode},
 };
 
-/// The place of due work is, from the highest bit: 10 zero bits, 16 bits for the operator, 38 bits for the partition.
+/// The tie-breaker of due work is, from the highest bit: 10 zero bits, 16 for the operator and 38 for the partition.
 const PARTITION_BITS: u32 = 38;
 
 fn time_of(stamp: u128) -> i64 {
@@ -69,8 +69,8 @@ impl TimedNode {
         }
     }
 
-    /// Returns the time that the operator's clock shows once all due work up to `stamp` has run. If the place of
-    /// `stamp` is lower than the operator's place, the operator's work of that millisecond has not run yet.
+    /// Returns the time that the operator's clock shows once all due work up to `stamp` has run. If the tie-breaker of
+    /// `stamp` is lower than the operator's, the operator's work of that millisecond has not run yet.
     fn time_at(&self, scheduled: &Scheduled, stamp: u128) -> i64 {
         let precedes_operator = (stamp as u64) < scheduled.tie_breaker;
         (time_of(stamp) - i64::from(precedes_operator)).saturating_sub(self.lag_ms)

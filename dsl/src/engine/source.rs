@@ -38,7 +38,6 @@ pub(crate) trait SourceWrapper {
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
 }
 
-/// Adapts a [`SourceWrapper`] to the `SourcePort` trait.
 pub(crate) struct WrappedSource<W>(pub(crate) W);
 
 impl<W: SourceWrapper> SourcePort for WrappedSource<W> {

@@ -153,7 +153,6 @@ pub struct Timing {
     pub(crate) span_ms: Option<i64>,
     /// Whether results are held for up to `span_ms` and keep their old timestamps.
     pub(crate) holds: bool,
-    /// Whether the operator is a windowed aggregation.
     pub(crate) is_window: bool,
     /// Whether a window includes records at exactly its end time.
     pub(crate) has_inclusive_end: bool,
@@ -207,7 +206,7 @@ impl NodeScope<'_> {
     }
 }
 
-/// A timed operator with its place in the topology.
+/// A timed operator with its position in the topology.
 pub(crate) struct TimedNode {
     pub(crate) operator: Rc<dyn TimedOperator>,
     /// The scheduling state, if the operator follows the clock of an ordered topology.
@@ -291,8 +290,8 @@ impl TaskGraph {
     /// Emits due results in topology order while `has_time` returns true. Returns whether there is something to commit.
     ///
     /// `times` has the time that each source has reached without records, and may be empty. Operators of the first
-    /// `finished_stages` stages close all their windows. If the call [was interrupted](Self::is_emitting), repeat it before
-    /// the next record.
+    /// `finished_stages` stages close all their windows. If the call [was interrupted](Self::is_emitting), repeat it
+    /// before the next record.
     #[doc(hidden)]
     pub fn advance_time(
         &self,

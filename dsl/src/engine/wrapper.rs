@@ -72,7 +72,6 @@ pub struct WrappedPunctuation {
     pub kind: PunctuationType,
 }
 
-/// Wraps a punctuator in its operator's interceptor.
 pub(super) fn around_punctuator(
     name: Arc<str>,
     around: Rc<dyn Around>,
@@ -107,7 +106,6 @@ where
     }
 }
 
-/// An operator and its interceptor.
 pub(super) struct Wrapped<P> {
     pub(super) name: Arc<str>,
     pub(super) around: Rc<dyn Around>,

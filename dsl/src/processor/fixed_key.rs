@@ -567,7 +567,6 @@ pub trait FixedKeyProcessor<K, V, VOut> {
     }
 }
 
-/// Adapts a fixed-key processor to `Processor`.
 pub(crate) struct FixedKey<P>(pub(crate) P);
 impl<K: 'static, V, VOut: 'static, P: FixedKeyProcessor<K, V, VOut>> Processor<K, V, K, VOut> for FixedKey<P> {
     fn init(&mut self, ctx: &ProcessorContext<'_, K, VOut>) -> Result<(), BoxError> {

@@ -182,7 +182,6 @@ pub trait Processor<K, V, KOut, VOut> {
     }
 }
 
-/// The target of a punctuation.
 pub(crate) trait Punctuate {
     fn punctuate(&self, cx: &TaskContext, punctuation: Punctuation) -> ProcessResult;
 }
@@ -267,7 +266,6 @@ struct RunningProcessor<K, V, K2, V2, P> {
     types: PhantomData<fn(K, V)>,
 }
 
-/// The operator that runs a custom processor.
 struct ProcessorNode<K, V, K2, V2, P>(Rc<RunningProcessor<K, V, K2, V2, P>>);
 
 /// Returns the factory of a node that runs a processor created by `supplier`.

@@ -55,7 +55,6 @@ impl<'a, K> Timer<'a, K> {
     }
 }
 
-/// The timer store of one processor.
 pub(crate) struct Timers<K> {
     node: Arc<str>,
     rows: Rc<KeyValueStore>,

@@ -10,7 +10,7 @@ use super::{
 };
 
 /// The serde messages of the form `<prefix><found>, expected <type>`. The `<found>` part may quote the payload. Each
-/// entry is (prefix, replacement for the found part). An empty replacement stands for the matching entry of `VALUE_KINDS`.
+/// entry is (prefix, replacement for the found part). An empty replacement means the matching `VALUE_KINDS` entry.
 const MISMATCH_PREFIXES: [(&str, &str); 5] = [
     ("invalid type: ", ""),
     ("invalid value: ", "another value, "),

@@ -295,8 +295,8 @@ pub trait Serde<T>: Send + Sync {
     ///     fn deserialize(&self, bytes: &[u8]) -> Result<i64, SerdeError> {
     ///         I64Serde.deserialize(bytes)
     ///     }
-    ///     fn deserialize_at(&self, bytes: &[u8], context: &SerdeContext<'_>, n: &mut Option<i64>) -> Result<(), SerdeError> {
-    ///         *n = Some(match (context.headers.last("version"), bytes) {
+    ///     fn deserialize_at(&self, bytes: &[u8], cx: &SerdeContext<'_>, n: &mut Option<i64>) -> Result<(), SerdeError> {
+    ///         *n = Some(match (cx.headers.last("version"), bytes) {
     ///             (None, [byte]) => i64::from(*byte),
     ///             _ => self.deserialize(bytes)?,
     ///         });

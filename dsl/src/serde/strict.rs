@@ -6,9 +6,7 @@ use std::any::type_name;
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
-/// Rejects NaN and infinity.
 pub(super) const REJECT_NON_FINITE: u8 = 1;
-/// Sorts hash maps and hash sets.
 const SORT_HASHED: u8 = 2;
 /// Rejects flattened maps that are out of order. Their entries arrive one by one, so they cannot be sorted.
 const REJECT_UNORDERED: u8 = 4;

@@ -32,7 +32,6 @@ pub struct KStream<K, V> {
     pub(crate) builder: BuilderRef,
     /// The node whose output this is.
     pub(crate) node: GraphId,
-    /// Name of that node.
     pub(crate) name: Arc<str>,
     /// The key serde inherited from upstream, which produced `Record::key_bytes`. `None` if the key may have changed.
     pub(crate) key_serde: Option<SharedSerde<K>>,

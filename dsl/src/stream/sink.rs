@@ -96,11 +96,8 @@ pub(crate) fn topic_of_pair<K: 'static, V: 'static>(
     Arc::new(move |record: &Outgoing<'_, K, V>| Ok(topic(record.key, record.value)))
 }
 
-/// The settings of a sink.
 pub(crate) struct SinkOptions<K, V> {
-    /// Serde of the key.
     pub(crate) key: SharedSerde<K>,
-    /// Serde of the value.
     pub(crate) value: SharedSerde<V>,
     /// Whether `Record::key_bytes` was serialized by this key serde.
     pub(crate) reuse_key_bytes: bool,
@@ -108,7 +105,6 @@ pub(crate) struct SinkOptions<K, V> {
     pub(crate) topic: Arc<str>,
     /// Chooses the topic of each record. `None` if the topic is fixed.
     pub(crate) topic_fn: Option<TopicFn<K, V>>,
-    /// Chooses partitions.
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
 }
 struct Sink<K, V> {
@@ -124,7 +120,6 @@ struct Sink<K, V> {
     value_buffer: RefCell<Vec<u8>>,
 }
 
-/// Returns the factory of a sink with these options.
 pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -> Arc<dyn NodeFactory> {
     Arc::new(options)
 }

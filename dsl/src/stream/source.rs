@@ -23,7 +23,6 @@ struct Source<K, V> {
     value: SharedSerde<V>,
     extractor: TimestampExtractor<K, V>,
     children: Children<K, V>,
-    /// Whether downstream operators may reuse the key bytes.
     forwards_key_bytes: bool,
     /// The last record's key and value, kept to reuse their allocations.
     spare_record: Cell<Option<Box<DecodedRecord<K, V>>>>,
@@ -251,7 +250,6 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
     }
 }
 
-/// Returns the factory of a source that decodes with these serdes.
 pub(crate) fn source_factory<K: 'static, V: 'static>(
     key: SharedSerde<K>,
     value: SharedSerde<V>,

@@ -49,7 +49,6 @@ impl StoreBuilder {
         self.ttl.is_some() || self.timer_keys.is_some()
     }
 
-    /// Whether the store has timers or an event-time TTL.
     pub(super) fn has_event_time_deadlines(&self) -> bool {
         self.has_deadlines() && self.ttl.is_none_or(|ttl| !ttl.by_wall_clock)
     }

@@ -21,15 +21,11 @@ pub(crate) enum Role {
     StreamJoin { other_windowed: GraphId },
 }
 
-/// A node of the logical graph.
 pub(crate) struct GraphNode {
     /// The name of the topology node whose output the children receive.
     pub(crate) name: Arc<str>,
-    /// Whether it may change the key.
     pub(crate) key_changing: bool,
-    /// Whether it may change the value.
     pub(crate) value_changing: bool,
-    /// Whether it merges streams.
     pub(crate) merge: bool,
     /// Whether the node is a join that emits results for null keys. Upstream repartition topics must keep such records.
     pub(crate) joins_null_keys: bool,
@@ -71,7 +67,6 @@ impl GraphNode {
 /// The optimizer's view of a repartition topic.
 pub(crate) type RepartitionRole = Rc<dyn MergeRepartition>;
 
-/// Merges several repartition topics into one.
 pub(crate) trait MergeRepartition: std::any::Any {
     /// Returns whether the topic was created implicitly for an operator, rather than by `repartition`.
     fn can_be_merged(&self) -> bool;

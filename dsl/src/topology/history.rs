@@ -28,7 +28,6 @@ pub struct HistoryPlan {
     pub(crate) side_effect_processors: BTreeSet<Arc<str>>,
     /// The inner joins with a versioned global table.
     pub(crate) versioned_joins: BTreeSet<Arc<str>>,
-    /// The operators that skip history.
     pub(super) skipping: BTreeSet<Arc<str>>,
 }
 

@@ -1,6 +1,4 @@
 //! Finds the operators downstream of async operators, and rejects topologies whose results would depend on call latency.
-//!
-//! An async operator is called a *holder* here, because it holds each record until its call has completed.
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{

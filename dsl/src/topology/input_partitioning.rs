@@ -47,7 +47,7 @@ impl Topology {
         })
     }
 
-    /// Returns the sub-topologies whose stores and topics must keep the input bytes, so that these reach the inputs of `subtopology`.
+    /// Returns the sub-topologies whose stores and topics must keep the input bytes, so that they reach `subtopology`.
     #[doc(hidden)]
     pub fn input_key_holders(&self, subtopology: &Subtopology) -> Vec<&Subtopology> {
         let is_indirect = |input: &&TopicRef| {

@@ -134,7 +134,6 @@ impl Builder {
             node.parents.push(parent);
         }
     }
-    /// Removes an edge.
     pub(crate) fn unlink(&mut self, parent: GraphId, child: GraphId) {
         if let Some(node) = self.nodes.get_mut(parent.0) {
             node.children.retain(|c| *c != child);

@@ -38,7 +38,6 @@ pub(super) fn java_capacity(entries: usize) -> u32 {
     capacity
 }
 
-/// Returns the bucket of a string in a Java `HashMap`.
 pub(super) fn java_bucket(name: &str, capacity: u32) -> u32 {
     bucket(java_hash(name), capacity)
 }
@@ -47,7 +46,6 @@ fn bucket(hash: u32, capacity: u32) -> u32 {
     (hash ^ (hash >> 16)) & (capacity - 1)
 }
 
-/// Computes Java's `String.hashCode()`.
 fn java_hash(name: &str) -> u32 {
     name.encode_utf16()
         .fold(0u32, |h, unit| h.wrapping_mul(31).wrapping_add(u32::from(unit)))

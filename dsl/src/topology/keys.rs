@@ -23,7 +23,6 @@ pub(crate) type Merge = Arc<dyn Fn(&[u8], &[u8]) -> Result<Vec<u8>, SerdeError> 
 /// A marker used in place of a [`Route`] if the topic has the keys in their stored encoding.
 pub(super) struct AsStored;
 
-/// Re-encodes the keys of a store.
 pub(crate) trait KeyCodec: Send + Sync {
     fn is_unique(&self) -> bool;
     fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError>;

@@ -132,7 +132,7 @@ fn key_changer_of(builder: &Builder, repartition: GraphId) -> Option<GraphId> {
     find_upstream(builder, repartition, &|id| changes_records(id, false)).filter(|key_changer| *key_changer == nearest)
 }
 
-/// Searches `start` and its ancestors for a `predicate` node, as Kafka Streams does. If no direct parent matches, only the
+/// Searches `start` and its ancestors for a matching node, as Kafka Streams does. If no direct parent matches, only the
 /// result of searching the last parent is returned.
 fn find_upstream(builder: &Builder, start: GraphId, predicate: &dyn Fn(GraphId) -> bool) -> Option<GraphId> {
     if predicate(start) {

@@ -13,7 +13,6 @@ use crate::serde::{
 /// The known serdes by type, and those still unresolved.
 #[derive(Default)]
 pub(super) struct Serdes {
-    /// The serdes that the user has chosen for this topology.
     chosen_serdes: HashMap<TypeId, Box<dyn Any>>,
     /// The serdes of the types that were passed to a function with a `DefaultSerde` bound. A generic function without
     /// that bound cannot test whether its type implements the trait, so it looks the type up here.
@@ -23,9 +22,7 @@ pub(super) struct Serdes {
     deferred_serdes: Vec<MissingSerde>,
 }
 
-/// A serde that was not known where it was needed.
 struct MissingSerde {
-    /// The operator that needs it.
     name: Arc<str>,
     type_name: &'static str,
     site: CallSite,

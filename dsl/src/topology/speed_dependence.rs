@@ -9,7 +9,6 @@ use super::{
     time_flow::timing,
 };
 
-/// Returns the internal topic that a node reads.
 fn internal_source(node: &Node) -> Option<TopicRef> {
     node.source_topics().pop().filter(is_internal)
 }

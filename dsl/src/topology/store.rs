@@ -56,7 +56,6 @@ pub(crate) struct StoreBuilder {
 }
 
 impl StoreBuilder {
-    /// Creates a store with the default changelog settings.
     pub(crate) fn new(settings: Settings, spec: StoreSpec) -> Self {
         Self {
             spec,
@@ -78,7 +77,6 @@ impl StoreBuilder {
             timer_keys: None,
         }
     }
-    /// Creates a store with a [`persistent_spec`].
     pub(crate) fn persistent(name: Arc<str>, kind: StoreKind, settings: Settings) -> Self {
         Self::new(settings, persistent_spec(name, kind))
     }

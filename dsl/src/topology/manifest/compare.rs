@@ -405,7 +405,6 @@ impl NamedStore<'_> {
     }
 }
 
-/// Returns each setting that differs, with its old and new value.
 fn differences<'a>(old: &'a Settings, new: &'a Settings) -> Vec<(Setting, &'a str, &'a str)> {
     let all: BTreeSet<Setting> = old.values.keys().chain(new.values.keys()).copied().collect();
     let values = |setting| {

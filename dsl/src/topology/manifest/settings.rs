@@ -47,7 +47,6 @@ impl Kind {
         }
     }
 
-    /// Whether the operators can read each other's rows.
     pub(super) fn has_compatible_rows(self, other: Self) -> bool {
         let is_plain = |kind| matches!(kind, Self::Table | Self::Processor);
         self == other || (is_plain(self) && is_plain(other))
@@ -95,7 +94,6 @@ pub(crate) enum Setting {
     ScoreType,
 }
 
-/// The effect of changing a setting.
 pub(super) enum Effect {
     None,
     /// The operator adapts its rows, as described.
