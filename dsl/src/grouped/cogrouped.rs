@@ -279,7 +279,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
 
     /// Aggregates all streams per key and window.
     #[track_caller]
-    pub(super) fn aggregate_in(
+    pub(super) fn add_windowed(
         &self,
         initial: impl Fn() -> A + Send + Sync + 'static,
         materialized: &Materialized<K, A>,
@@ -308,7 +308,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let name = materialized.operator.name();
         let (node, name) = self.add(name, store_and_grace, make, merge_factory::<Windowed<K>, A>());
         let sources = Arc::new(BTreeSet::from([name.clone()]));
-        table.table(&self.builder, (node, name), sources)
+        table.into_table(&self.builder, (node, name), sources)
     }
 
     /// Adds an aggregation operator for each stream, and a node that merges their updates. Returns the ID and the name

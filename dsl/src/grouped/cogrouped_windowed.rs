@@ -84,7 +84,7 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
         materialized: impl Into<Materialized<K, A>>,
     ) -> KTable<Windowed<K>, A> {
         let window_kind = WindowKind::Time(self.window_kind.clone());
-        self.cogrouped.aggregate_in(initial, &materialized.into(), window_kind)
+        self.cogrouped.add_windowed(initial, &materialized.into(), window_kind)
     }
 }
 
@@ -166,6 +166,6 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
         materialized: impl Into<Materialized<K, A>>,
     ) -> KTable<Windowed<K>, A> {
         let window_kind = WindowKind::Session(self.windows, merger(merge));
-        self.cogrouped.aggregate_in(initial, &materialized.into(), window_kind)
+        self.cogrouped.add_windowed(initial, &materialized.into(), window_kind)
     }
 }

@@ -371,7 +371,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
         materialized: Materialized<K, A>,
     ) -> KTable<Windowed<K>, A> {
         let window_kind = (WindowKind::Session(self.windows, merge), self.strategy);
-        self.grouped.aggregate_in(window_kind, aggregation, &materialized)
+        self.grouped.add_windowed(window_kind, aggregation, &materialized)
     }
 }
 

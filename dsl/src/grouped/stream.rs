@@ -479,13 +479,13 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let view = StoredView::new(&plan);
         let (null_check, send_old) = (self.null_check(), view.send_old.clone());
         let make = move || stream_aggregate(fold.clone(), null_check.clone(), plan.clone(), send_old.get());
-        let (parent, node) = self.attach(&name, (store, Box::new(make)), None);
+        let (parent, node) = self.add_node(&name, (store, Box::new(make)), None);
         view.into_table(&self.stream.builder, (node, name), parent.sources, materialized.name)
     }
 
     /// Adds a windowed aggregation and returns its table.
     #[track_caller]
-    pub(super) fn aggregate_in<A: 'static>(
+    pub(super) fn add_windowed<A: 'static>(
         &self,
         window_kind: (WindowKind<K, A>, EmitStrategy),
         Aggregation { fold, prefix, value }: Aggregation<K, V, A>,
@@ -505,16 +505,16 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let store_and_factory = table.operator(move |window_kind, plan, emission| {
             window_kind.operator(null_check.clone(), fold.clone(), plan, emission)
         });
-        let (parent, node) = self.attach(&name, store_and_factory, Some(table.grace_ms()));
+        let (parent, node) = self.add_node(&name, store_and_factory, Some(table.grace_ms()));
         if let Some(late) = self.late.take() {
             connect_late(&mut self.stream.builder.borrow_mut(), node, late, &parent.sources);
         }
-        table.table(&self.stream.builder, (node, name), parent.sources.clone())
+        table.into_table(&self.stream.builder, (node, name), parent.sources.clone())
     }
 
     /// Adds the node of an aggregation, after a repartition topic if the key may have changed.
     #[track_caller]
-    fn attach(
+    fn add_node(
         &self,
         name: &Arc<str>,
         store_and_factory: StoreAndFactory,

@@ -206,13 +206,13 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         let step = |by: i64| -> FoldFunction<K, V, i64> {
             Arc::new(move |_, _, old| Ok(Some(old.unwrap_or(0).wrapping_add(by))))
         };
-        let long: SharedSerde<i64> = Arc::new(I64Serde);
+        let count_serde: SharedSerde<i64> = Arc::new(I64Serde);
         let fold = TableFold {
             add: step(1),
             subtract: step(-1),
             first: None,
         };
-        self.add(fold, materialized.into(), AGGREGATE, Some(&long))
+        self.add(fold, materialized.into(), AGGREGATE, Some(&count_serde))
     }
     /// Combines the values of each group, starting from the first value.
     ///
@@ -305,11 +305,11 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         subtractor: impl Fn(V, &V) -> Result<Option<V>, E> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, V>>,
     ) -> KTable<K, V> {
-        let missing = || -> BoxError { "a reduction has no first value".into() };
+        let no_first_value = || -> BoxError { "a reduction has no first value".into() };
         let add: FoldFunction<K, V, V> =
-            Arc::new(move |_, v, old| adder(old.ok_or_else(missing)?, v).map_err(Into::into));
+            Arc::new(move |_, v, old| adder(old.ok_or_else(no_first_value)?, v).map_err(Into::into));
         let subtract: FoldFunction<K, V, V> =
-            Arc::new(move |_, v, old| subtractor(old.ok_or_else(missing)?, v).map_err(Into::into));
+            Arc::new(move |_, v, old| subtractor(old.ok_or_else(no_first_value)?, v).map_err(Into::into));
         let fold = TableFold {
             add,
             subtract,

@@ -192,7 +192,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
     }
 
     /// Returns the result table of the operators.
-    pub(super) fn table(
+    pub(super) fn into_table(
         self,
         builder: &BuilderRef,
         (node, name): (GraphId, Arc<str>),

@@ -361,7 +361,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
         materialized: Materialized<K, A>,
     ) -> KTable<Windowed<K>, A> {
         let window_kind = (WindowKind::Time(self.window_kind.clone()), self.strategy);
-        self.grouped.aggregate_in(window_kind, aggregation, &materialized)
+        self.grouped.add_windowed(window_kind, aggregation, &materialized)
     }
 }
 

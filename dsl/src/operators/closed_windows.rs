@@ -40,7 +40,7 @@ pub(crate) trait ClosedRows {
 
 /// A windowed aggregation. It delegates all time-dependent work to its [`ClosedWindows`].
 pub(crate) trait WindowOperator {
-    fn closed(&self) -> &ClosedWindows;
+    fn closed_windows(&self) -> &ClosedWindows;
     fn rows(&self) -> &dyn ClosedRows;
     /// See [`TimedOperator::stored_time`].
     fn stored_time_bounds(&self) -> (i64, i64);
@@ -48,23 +48,23 @@ pub(crate) trait WindowOperator {
 
 impl<W: WindowOperator> TimedOperator for W {
     fn clock(&self) -> &Clock {
-        &self.closed().clock
+        &self.closed_windows().clock
     }
     fn stored_time(&self) -> (i64, i64) {
         self.stored_time_bounds()
     }
     fn grace(&self) -> Option<&Grace> {
-        Some(&self.closed().grace)
+        Some(&self.closed_windows().grace)
     }
     fn is_due(&self) -> bool {
-        self.closed().is_due()
+        self.closed_windows().is_due()
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        let closed = self.closed();
+        let closed = self.closed_windows();
         closed.emit_until(cx, self.rows(), closed.last_closed_time(), cx.no_headers(), has_time)
     }
     fn next_due(&self) -> i64 {
-        let closed = self.closed();
+        let closed = self.closed_windows();
         match closed.emitted.next.get() {
             next if closed.emits_on_close && next <= closed.clock.newest() => {
                 next.saturating_add(closed.span_ms.max(1))
@@ -74,7 +74,7 @@ impl<W: WindowOperator> TimedOperator for W {
     }
     /// Closes the windows up to `time` before fetching them, so that no fetched row can change before it is emitted.
     fn assume_no_input_before(&self, cx: &TaskContext, time: i64) -> ProcessResult {
-        let closed = self.closed();
+        let closed = self.closed_windows();
         closed.clock.advance(time);
         if self.next_due() <= closed.clock.now() && closed.fetched.borrow().is_empty() {
             let fetched = closed.fetch(cx, self.rows(), closed.last_closed_time())?;
@@ -84,11 +84,11 @@ impl<W: WindowOperator> TimedOperator for W {
         Ok(())
     }
     fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        let closed = self.closed();
+        let closed = self.closed_windows();
         closed.emit_until(cx, self.rows(), closed.emitted.next.get(), cx.no_headers(), has_time)
     }
     fn emitted(&self) -> Option<&EmitPosition> {
-        Some(&self.closed().emitted)
+        Some(&self.closed_windows().emitted)
     }
 }
 

@@ -20,7 +20,7 @@ use super::{Processing, repartition::added_repartition};
 type IdExtractor<K, V, I> = Arc<dyn Fn(&K, &V) -> I + Send + Sync>;
 
 struct DeduplicationRule<K, V, I> {
-    by: IdExtractor<K, V, I>,
+    extract_id: IdExtractor<K, V, I>,
     id: SharedSerde<I>,
     within: Duration,
 }
@@ -51,7 +51,7 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
             .forwarded_ids
             .as_ref()
             .ok_or("the processor has not been started")?;
-        let (id, time) = ((self.rule.by)(record.key(), record.value()), record.timestamp());
+        let (id, time) = ((self.rule.extract_id)(record.key(), record.value()), record.timestamp());
         if self.rule.id.is_null(&id) {
             return Ok(ctx.forward(record)?);
         }
@@ -190,17 +190,17 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .borrow_mut()
             .name_or(named.into().name(), "KSTREAM-DEDUPLICATE-");
         let rule = Arc::new(DeduplicationRule {
-            by: Arc::new(by),
+            extract_id: Arc::new(by),
             id: I::default_serde(),
             within,
         });
         let store = rule.store(format!("{name}-store"));
         let factory = rule.stage(store.name(), None);
         // The output stream keeps `repartition_required`, so later operators keep their repartition topics.
-        let once = self.add_processor(name, self.same(), factory, Processing::new().with_store(store));
+        let deduplicated = self.add_processor(name, self.same(), factory, Processing::new().with_store(store));
         if self.repartition_required {
-            rule.offer_repartition(&once);
+            rule.offer_repartition(&deduplicated);
         }
-        once
+        deduplicated
     }
 }

@@ -59,7 +59,7 @@ impl<K, V, A> Clone for Fold<K, V, A> {
 
 impl<K, V, A> Fold<K, V, A> {
     /// Returns the initial result, or `None` for a reduction.
-    pub(crate) fn first(&self, cx: &TaskContext, node: &Arc<str>) -> Result<Option<A>, Box<ProcessError>> {
+    pub(crate) fn initial_value(&self, cx: &TaskContext, node: &Arc<str>) -> Result<Option<A>, Box<ProcessError>> {
         let initial = self.initial.as_ref().map(|initial| cx.call(node, || initial()));
         initial.transpose()
     }
@@ -74,7 +74,7 @@ impl<K, V, A> Fold<K, V, A> {
         if cx.time.has_event_time_settings.get() {
             return Ok(None);
         }
-        Ok(self.first(cx, node)?.filter(|initial| !serde.is_null(initial)))
+        Ok(self.initial_value(cx, node)?.filter(|initial| !serde.is_null(initial)))
     }
 }
 

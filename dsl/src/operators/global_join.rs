@@ -293,7 +293,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         selector: Selector<K, V, KT>,
         joiner: Joiner<K, V, VT, VR>,
         named: &Named,
-        left: bool,
+        is_left_join: bool,
     ) -> KStream<K, VR> {
         // Kafka Streams uses this prefix for inner joins too.
         let name = self.next_name(named, "KSTREAM-LEFTJOIN-");
@@ -301,7 +301,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let value = self.value_serde.clone().or_else(|| builder.default_serde::<V>());
         let (getter, key) = (table.getter.clone(), table.key_serde.clone());
         let (store, is_versioned) = (table.store.clone(), table.is_versioned);
-        if is_versioned && !left {
+        if is_versioned && !is_left_join {
             builder.history.versioned_joins.insert(name.clone());
         }
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -312,7 +312,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 scope.context().versions.are_used.update(|used| used || is_versioned);
                 Ok(port(RowJoin {
                     node: node.clone(),
-                    left,
+                    is_left_join,
                     value: value.clone(),
                     lookup: SelectedKey {
                         node,
@@ -328,7 +328,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             writer.add_processor(name, parents, Arc::new(ReadsGlobal(store.clone(), factory)));
         };
         let mut node = GraphNode::new(name.clone(), write);
-        node.joins_null_keys = left;
+        node.joins_null_keys = is_left_join;
         self.derived(builder.add(&[self.node], node), name, self.new_value())
     }
 }

@@ -132,7 +132,7 @@ impl SourcePort for EffectiveTimeSource<Rc<dyn SourcePort>> {
     fn extract_timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, _: i64) -> Result<i64, Box<ProcessError>> {
         match raw.timestamp {
             ..0 => self.inner.extract_timestamp(cx, raw, -1),
-            written => Ok(written),
+            append_time => Ok(append_time),
         }
     }
 
@@ -141,15 +141,15 @@ impl SourcePort for EffectiveTimeSource<Rc<dyn SourcePort>> {
     }
 
     fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, _: i64, headers: &Headers) -> ProcessResult {
-        let stated = match self.inner.extract_timestamp(cx, raw, -1) {
-            Ok(stated) => stated,
+        let event_time = match self.inner.extract_timestamp(cx, raw, -1) {
+            Ok(event_time) => event_time,
             Err(error) => return cx.deserialization_failed(error, raw, headers),
         };
         let earliest = match raw.timestamp {
             ..0 => -1,
-            written => written.saturating_add(self.lead_ms),
+            append_time => append_time.saturating_add(self.lead_ms),
         };
-        let effective = stated.max(earliest).min(FOREVER_MS - 1);
+        let effective = event_time.max(earliest).min(FOREVER_MS - 1);
         if let Some(until) = cx
             .versions
             .complete_until()

@@ -145,7 +145,7 @@ impl<K, V, VT, VR> Receiver<K, V> for GraceJoin<K, V, VT, VR> {
 impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
     fn buffer_or_join(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
         let null_key = self.grace_buffer.key.is_null(record.key);
-        if self.grace_buffer.value.is_null(record.value) || (null_key && !self.join.left) {
+        if self.grace_buffer.value.is_null(record.value) || (null_key && !self.join.is_left_join) {
             cx.drop_record(&self.join.node, DropReason::Null);
             return Ok(());
         }

@@ -16,7 +16,7 @@ impl KeyPair {
     }
 
     /// Returns whether the keys serialize to the same bytes, which determine their partition.
-    pub(super) fn same<K>(&mut self, serde: &dyn Serde<K>, old: &K, new: &K) -> Result<bool, SerdeError> {
+    pub(super) fn are_equal<K>(&mut self, serde: &dyn Serde<K>, old: &K, new: &K) -> Result<bool, SerdeError> {
         self.clear();
         write_key(serde, new, &mut self.new)?;
         write_key(serde, old, &mut self.old)?;
@@ -39,8 +39,8 @@ mod tests {
     fn bytes_match_the_compared_keys() {
         let mut keys = KeyPair::default();
         assert_eq!(keys.bytes(), [None, None]);
-        assert_eq!(keys.same(&I64Serde, &1, &1).ok(), Some(true));
-        assert_eq!(keys.same(&I64Serde, &1, &2).ok(), Some(false));
+        assert_eq!(keys.are_equal(&I64Serde, &1, &1).ok(), Some(true));
+        assert_eq!(keys.are_equal(&I64Serde, &1, &2).ok(), Some(false));
         let (old, new) = (1i64.to_be_bytes(), 2i64.to_be_bytes());
         assert_eq!(keys.bytes(), [Some(&old[..]), Some(&new[..])]);
         keys.clear();

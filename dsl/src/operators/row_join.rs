@@ -50,7 +50,7 @@ impl<K, V, VT> Lookup<K, V, VT> for SameKey<K, VT> {
 pub(super) struct RowJoin<K, V, VT, VR, L> {
     pub(super) node: Arc<str>,
     /// Whether this is a left join.
-    pub(super) left: bool,
+    pub(super) is_left_join: bool,
     pub(super) value: Option<SharedSerde<V>>,
     pub(super) lookup: L,
     pub(super) joiner: Joiner<K, V, VT, VR>,
@@ -60,12 +60,12 @@ pub(super) struct RowJoin<K, V, VT, VR, L> {
 impl<K, V, VT, VR, L: Lookup<K, V, VT>> RowJoin<K, V, VT, VR, L> {
     fn join(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Option<VR>, Box<ProcessError>> {
         let row = match self.lookup.find(cx, record)? {
-            LookupResult::NoKey if self.left => None,
+            LookupResult::NoKey if self.is_left_join => None,
             LookupResult::NoKey => {
                 cx.drop_record(&self.node, DropReason::Null);
                 return Ok(None);
             }
-            LookupResult::Row(None) if !self.left => return Ok(None),
+            LookupResult::Row(None) if !self.is_left_join => return Ok(None),
             LookupResult::Row(row) => row,
         };
         cx.try_call(&self.node, || (self.joiner)(record.key, record.value, row.as_ref()))

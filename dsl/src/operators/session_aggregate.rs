@@ -117,7 +117,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             self.closed
                 .emit_before_expiry(cx, self, self.store.kept_from(record.timestamp), record.headers)?;
         }
-        let closed = self.closed.closed_until().saturating_sub(self.windows.gap_ms);
+        let close_time = self.closed.closed_until().saturating_sub(self.windows.gap_ms);
         let (from, to) = (
             record.timestamp.saturating_sub(self.windows.gap_ms),
             record.timestamp.saturating_add(self.windows.gap_ms),
@@ -129,7 +129,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             || cx.time.has_event_time_settings.get()
             || cx.time.interrupted.get();
         let is_strict = is_strict || self.closed.grace.is_ahead(clock.now());
-        let from = if is_strict { from.max(closed) } else { from };
+        let from = if is_strict { from.max(close_time) } else { from };
         self.store
             .find_into(key, from, to, found)
             .map_err(|e| faults::store(&self.node, e))?;
@@ -143,10 +143,10 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         });
         match &self.late {
             // With the default retention, a session expires one millisecond before it closes.
-            Some(late) if session.end < closed.max(self.store.readable_from(clock.now())).min(clock.now()) => {
+            Some(late) if session.end < close_time.max(self.store.readable_from(clock.now())).min(clock.now()) => {
                 late.forward(cx, *record)?;
             }
-            _ if session.end < closed => cx.drop_record(&self.node, DropReason::Late),
+            _ if session.end < close_time => cx.drop_record(&self.node, DropReason::Late),
             _ => self.merge_into(cx, record, key, found, session, value_buffer)?,
         }
         self.closed.after_record(cx, self, record.headers)
@@ -162,11 +162,11 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
         let decoded = self.output.decoded()?;
-        let mut result = self.fold.first(cx, &self.node)?;
+        let mut result = self.fold.initial_value(cx, &self.node)?;
         for row in found.rows() {
             let (start, end) = row.session();
-            let kept = decoded.and_then(|decoded| decoded.take([key, &end.to_be_bytes(), &start.to_be_bytes()]));
-            let value = kept.map_or_else(|| self.read(row.value), Ok)?;
+            let cached = decoded.and_then(|decoded| decoded.take([key, &end.to_be_bytes(), &start.to_be_bytes()]));
+            let value = cached.map_or_else(|| self.read(row.value), Ok)?;
             result = cx.try_call(&self.node, || (self.merge)(record.key, result, value))?;
         }
         let context = cx.update_context(record.timestamp, record.headers);
@@ -180,16 +180,16 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             None => encode::value(&self.node, &self.plan.value, new.as_ref(), buffer)?,
             Some(_) => deferred,
         };
-        let failed = |error| faults::store(&self.node, error);
+        let store_error = |error| faults::store(&self.node, error);
         if bytes.is_some() {
             let admitted = self.store.admit(key, session.start, session.end, bytes, &context);
-            admitted.map_err(failed)?;
+            admitted.map_err(store_error)?;
         }
         let is_single = session.start == session.end && session.start == record.timestamp;
         if !is_single {
             for row in found.rows() {
                 let (start, end) = row.session();
-                self.store.put(key, start, end, None, &context).map_err(failed)?;
+                self.store.put(key, start, end, None, &context).map_err(store_error)?;
                 // Forwarding may flush the record cache. If aggregates are kept deserialized (`decoded`), the cached
                 // bytes can be stale, so no flush may happen before `decoded.keep` below has the merged session.
                 if decoded.is_none() {
@@ -199,7 +199,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             }
         }
         let kept = self.store.put(key, session.start, session.end, bytes, &context);
-        if !kept.map_err(failed)? {
+        if !kept.map_err(store_error)? {
             cx.drop_record(&self.node, DropReason::Late);
         }
         let Some(decoded) = decoded else {
@@ -272,7 +272,7 @@ impl<K: 'static, V: 'static, A: 'static> ClosedRows for SessionAggregate<K, V, A
 }
 
 impl<K: 'static, V: 'static, A: 'static> WindowOperator for SessionAggregate<K, V, A> {
-    fn closed(&self) -> &ClosedWindows {
+    fn closed_windows(&self) -> &ClosedWindows {
         &self.closed
     }
     fn rows(&self) -> &dyn ClosedRows {

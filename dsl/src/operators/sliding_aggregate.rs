@@ -61,7 +61,7 @@ struct CurrentInput<'a, K, V> {
     record: &'a Record<'a, K, V>,
     key: &'a [u8],
     /// Windows that end before this time have closed.
-    closed: i64,
+    close_time: i64,
 }
 
 /// The neighbouring windows from which a record's new windows are derived.
@@ -110,10 +110,10 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         found: &mut WindowList,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
-        let closed = self.results.closed.closed_until();
-        let last = self.window(record.timestamp);
-        if last.end < closed {
-            self.results.drop_late(cx, record.timestamp, last, closed);
+        let close_time = self.results.closed.closed_until();
+        let last_window = self.window(record.timestamp);
+        if last_window.end < close_time {
+            self.results.drop_late(cx, record.timestamp, last_window, close_time);
             return Ok(());
         }
         if self.windows.difference_ms == 0 {
@@ -122,7 +122,11 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             let error = ProcessError::new(ProcessErrorKind::InvalidArgument, &self.results.node, what);
             return Err(error);
         }
-        let input = CurrentInput { record, key, closed };
+        let input = CurrentInput {
+            record,
+            key,
+            close_time,
+        };
         if record.timestamp < self.windows.difference_ms {
             // Kafka Streams does not emit closed windows for such early records.
             return self.add_early(cx, &input, found, buffer);
@@ -229,9 +233,9 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         match &neighbours.right {
             Some(neighbour) if !neighbours.right_exists && neighbour.timestamp > timestamp => {
                 let window = self.window(timestamp.saturating_add(1));
-                let place = (input.key, window);
+                let windowed_key = (input.key, window);
                 self.results
-                    .start(cx, input.record, place, (neighbour.value, neighbour.timestamp))
+                    .create_window(cx, input.record, windowed_key, (neighbour.value, neighbour.timestamp))
             }
             _ => Ok(()),
         }
@@ -290,8 +294,9 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         base: BaseAggregate<'_>,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
-        if window.end < input.closed {
-            self.results.drop_late(cx, input.record.timestamp, window, input.closed);
+        if window.end < input.close_time {
+            self.results
+                .drop_late(cx, input.record.timestamp, window, input.close_time);
             return Ok(());
         }
         self.results.update(cx, input.record, (input.key, window), base, buffer)
@@ -299,7 +304,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
 }
 
 impl<K: 'static, V: 'static, A: 'static> WindowOperator for SlidingAggregate<K, V, A> {
-    fn closed(&self) -> &ClosedWindows {
+    fn closed_windows(&self) -> &ClosedWindows {
         &self.results.closed
     }
     fn rows(&self) -> &dyn ClosedRows {

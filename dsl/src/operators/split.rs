@@ -259,9 +259,9 @@ impl<K: 'static, V: 'static> Branches<K, V> {
 
     #[track_caller]
     fn add(&mut self, predicate: Predicate<K, V>, name: Option<&str>) -> KStream<K, V> {
-        let place = self.rules.borrow().branches.len() + 1;
+        let position = self.rules.borrow().branches.len() + 1;
         let name: Arc<str> = name
-            .map_or_else(|| format!("{}{place}", self.name), |n| format!("{}{n}", self.name))
+            .map_or_else(|| format!("{}{position}", self.name), |n| format!("{}{n}", self.name))
             .into();
         let stream = self.branch_stream(name.clone());
         self.rules.borrow_mut().branches.push((predicate, name));

@@ -59,7 +59,7 @@ struct Names {
     merge: Arc<str>,
     this_store: Arc<str>,
     other_store: Arc<str>,
-    waiting_store: Option<Arc<str>>,
+    unmatched_store: Option<Arc<str>>,
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
@@ -295,7 +295,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let other = other.partitioned_for_join(topic("-right").as_ref(), key, value);
         let mut names = self.join_names(&joined, kind);
         if windows.emits_on_arrival {
-            names.waiting_store = None;
+            names.unmatched_store = None;
         }
         let mut builder = self.builder.borrow_mut();
         if let Some(problem) = windows.problem() {
@@ -322,7 +322,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let mirrored: Joiner<K, VO, V, VR> = Arc::new(move |key, own, other| mirrored(key, other, own));
         let this_plan = Arc::new(SidePlan {
             side: JoinSide::Left,
-            outer: kind.left_outer,
+            is_outer: kind.left_outer,
             other_is_outer: kind.right_outer,
             windows,
             key: key.clone(),
@@ -330,13 +330,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             value: value.clone(),
             other_value: other_value.clone(),
             other_store: names.other_store.clone(),
-            waiting_store: names.waiting_store.clone(),
-            join: names.this_store.clone(),
+            unmatched_store: names.unmatched_store.clone(),
+            left_store: names.this_store.clone(),
             joiner,
         });
         let other_plan = Arc::new(SidePlan {
             side: JoinSide::Right,
-            outer: kind.right_outer,
+            is_outer: kind.right_outer,
             other_is_outer: kind.left_outer,
             windows: windows.reversed(),
             key,
@@ -344,8 +344,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             value: other_value,
             other_value: value,
             other_store: names.this_store.clone(),
-            waiting_store: names.waiting_store.clone(),
-            join: names.this_store.clone(),
+            unmatched_store: names.unmatched_store.clone(),
+            left_store: names.this_store.clone(),
             joiner: mirrored,
         });
         let store_records = processor(store_records_factory(this_plan.clone(), names.this_store.clone()));
@@ -425,7 +425,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             merge: builder.suffixed(given, "-merge", "KSTREAM-MERGE-"),
             this_store: store(this_suffix, &this_generated),
             other_store: store(other_suffix, &other_generated),
-            waiting_store: kind
+            unmatched_store: kind
                 .left_outer
                 .then(|| store(shared, &format!("KSTREAM-OUTERSHARED-{number}"))),
             this_windowed,
@@ -501,7 +501,7 @@ impl Stores {
                 value: other_value.clone(),
             }),
             waiting: names
-                .waiting_store
+                .unmatched_store
                 .as_ref()
                 .map(|name| make(name, &StoreKind::Raw, LoggedHeaders::Never)),
         }

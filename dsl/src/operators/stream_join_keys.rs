@@ -1,7 +1,7 @@
 //! The key format of the store that holds an outer join's unmatched records. It is used to re-encode or move its rows.
 use std::sync::Arc;
 
-use super::stream_join_outer::{count, split_row};
+use super::stream_join_outer::{parse_row_key, value_count};
 use crate::{
     serde::{SerdeError, SharedSerde},
     topology::keys::{AnySerde, Content, KeyCodec, KeyFormat},
@@ -15,9 +15,9 @@ pub(super) fn unmatched_keys<K: 'static>(key: &SharedSerde<K>) -> KeyFormat {
     }
 }
 
-/// Concatenates two lists. Each starts with a tag (1 byte) and a count (4 bytes). `count` fails if these are missing.
+/// Concatenates two lists. Each starts with a tag (1 byte) and a count (4 bytes). `value_count` fails if these are missing.
 fn concatenate(first: &[u8], second: &[u8]) -> Result<Vec<u8>, SerdeError> {
-    let length = count(first)?.saturating_add(count(second)?);
+    let length = value_count(first)?.saturating_add(value_count(second)?);
     Ok([&first[..1], &length.to_be_bytes(), &first[5..], &second[5..]].concat())
 }
 
@@ -29,11 +29,11 @@ impl<K: 'static> KeyCodec for UnmatchedKeys<K> {
     }
 
     fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError> {
-        let key = split_row(stored)?.key;
+        let key = parse_row_key(stored)?.key;
         Ok([&stored[..stored.len() - key.len()], &self.0.canonical(key)?].concat())
     }
 
     fn partition_key(&self, stored: &[u8], route: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
-        self.0.partition_key(split_row(stored)?.key, route, topic)
+        self.0.partition_key(parse_row_key(stored)?.key, route, topic)
     }
 }

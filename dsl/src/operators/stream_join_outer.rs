@@ -38,9 +38,9 @@ pub(crate) struct JoinTime {
     /// Like `scan_from`, for the side with the shorter window.
     pub(crate) short_side_scan_from: Cell<u64>,
     /// A lower bound for the earliest waiting record, or `i64::MAX` if none is known.
-    pub(crate) earliest_waiting: Cell<i64>,
+    pub(crate) earliest_unmatched: Cell<i64>,
     /// Whether the store is known to be empty. Initially `false`, because rows may have survived a restart.
-    pub(crate) empty: Cell<bool>,
+    pub(crate) is_empty: Cell<bool>,
     /// The wall-clock time at which the emit interval next allows a scan for closed windows.
     pub(crate) next_emission_ms: Cell<i64>,
     /// A lower bound, in key order, for the times of waiting rows. Scans start here to avoid the tombstones of emitted
@@ -54,8 +54,8 @@ impl Default for JoinTime {
             grace: Grace::of(0),
             open_until: Cell::new(-1),
             short_side_scan_from: Cell::new(0),
-            earliest_waiting: Cell::new(i64::MAX),
-            empty: Cell::new(false),
+            earliest_unmatched: Cell::new(i64::MAX),
+            is_empty: Cell::new(false),
             next_emission_ms: Cell::new(i64::MIN),
             scan_from: Cell::new(0),
         }
@@ -64,8 +64,9 @@ impl Default for JoinTime {
 
 impl JoinTime {
     fn register_unmatched(&self, timestamp: i64) {
-        self.earliest_waiting.set(self.earliest_waiting.get().min(timestamp));
-        self.empty.set(false);
+        self.earliest_unmatched
+            .set(self.earliest_unmatched.get().min(timestamp));
+        self.is_empty.set(false);
         self.short_side_scan_from
             .set(self.short_side_scan_from.get().min(in_key_order(timestamp)));
         self.scan_from.set(self.scan_from.get().min(in_key_order(timestamp)));
@@ -77,13 +78,13 @@ pub(crate) fn in_key_order(time: i64) -> u64 {
     u64::from_be_bytes(time.to_be_bytes())
 }
 
-pub(crate) struct WaitingStore {
+pub(crate) struct UnmatchedStore {
     pub(crate) node: Arc<str>,
     pub(crate) store: Rc<KeyValueStore>,
 }
 
 /// The decoded key of a row of unmatched records.
-pub(crate) struct WaitingRow<'a> {
+pub(crate) struct UnmatchedRowKey<'a> {
     pub(crate) time: i64,
     pub(crate) side: JoinSide,
     pub(crate) key: &'a [u8],
@@ -100,11 +101,11 @@ fn row_key(time: i64, side: JoinSide, key: &[u8], out: &mut Vec<u8>) {
 fn too_short_error() -> SerdeError {
     SerdeError::new("a row of an outer join is too short")
 }
-pub(crate) fn split_row(row: &[u8]) -> Result<WaitingRow<'_>, SerdeError> {
+pub(crate) fn parse_row_key(row: &[u8]) -> Result<UnmatchedRowKey<'_>, SerdeError> {
     let (time, rest) = row.split_first_chunk::<8>().ok_or_else(too_short_error)?;
     let (side, key) = rest.split_first().ok_or_else(too_short_error)?;
     let side = if *side == 1 { JoinSide::Left } else { JoinSide::Right };
-    Ok(WaitingRow {
+    Ok(UnmatchedRowKey {
         time: i64::from_be_bytes(*time),
         side,
         key,
@@ -116,7 +117,7 @@ fn split_count(list: &[u8]) -> Result<(u32, &[u8]), SerdeError> {
     let (count, rest) = rest.split_first_chunk::<4>().ok_or_else(too_short_error)?;
     Ok((u32::from_be_bytes(*count), rest))
 }
-pub(crate) fn count(list: &[u8]) -> Result<u32, SerdeError> {
+pub(crate) fn value_count(list: &[u8]) -> Result<u32, SerdeError> {
     Ok(split_count(list)?.0)
 }
 pub(crate) fn values(list: &[u8]) -> Result<impl Iterator<Item = Result<&[u8], SerdeError>>, SerdeError> {
@@ -155,16 +156,16 @@ fn append<V>(list: &mut Vec<u8>, side: JoinSide, value: &V, serde: &dyn Serde<V>
     Ok(())
 }
 
-impl WaitingStore {
+impl UnmatchedStore {
     pub(crate) fn add<V>(
         &self,
         time: &JoinTime,
-        place: (JoinSide, &[u8]),
+        side_and_key: (JoinSide, &[u8]),
         (value, serde): (&V, &dyn Serde<V>),
         context: &dyn UpdateContext,
         (row, list): &mut (Vec<u8>, Vec<u8>),
     ) -> Result<(), Box<ProcessError>> {
-        let (side, key) = place;
+        let (side, key) = side_and_key;
         time.register_unmatched(context.timestamp());
         row_key(context.timestamp(), side, key, row);
         let fault = |e| faults::store(&self.node, e);
@@ -179,11 +180,11 @@ impl WaitingStore {
     /// Deletes the records of a key and time after they have been matched.
     pub(crate) fn remove_matched(
         &self,
-        place: (i64, JoinSide, &[u8]),
+        row_key_parts: (i64, JoinSide, &[u8]),
         context: &dyn UpdateContext,
         buffers: &mut (Vec<u8>, Vec<u8>),
     ) -> Result<(), Box<ProcessError>> {
-        let (time, side, key) = place;
+        let (time, side, key) = row_key_parts;
         let (row, list) = buffers;
         row_key(time, side, key, row);
         let fault = |e| faults::store(&self.node, e);
@@ -222,7 +223,7 @@ mod tests {
         assert_eq!(list, b"\x01\0\0\0\x02\0\0\0\x02\x01a\0\0\0\x03\x01bc");
         let read: Result<Vec<_>, _> = values(&list).and_then(Iterator::collect);
         assert_eq!(read.ok(), Some(vec![&b"a"[..], b"bc"]));
-        let row = split_row(&row).ok();
+        let row = parse_row_key(&row).ok();
         assert_eq!(
             row.map(|r| (r.time, r.side, r.key.to_vec())),
             Some((5, JoinSide::Left, b"k".to_vec()))
@@ -231,7 +232,7 @@ mod tests {
 
     #[test]
     fn corrupt_rows_are_errors() {
-        assert!(split_row(b"\0\0\0").is_err());
+        assert!(parse_row_key(b"\0\0\0").is_err());
         for list in [&b"\x01\0\0\0\x01\0\0\0\x09\x01a"[..], b"\x01\0\0\0\x01\0\0\0\0", b""] {
             assert!(values(list).and_then(Iterator::collect::<Result<Vec<_>, _>>).is_err());
         }

@@ -25,7 +25,9 @@ use crate::{
     window::JoinWindows,
 };
 
-use super::stream_join_outer::{JoinSide, JoinTime, WaitingRow, WaitingStore, count, in_key_order, split_row, values};
+use super::stream_join_outer::{
+    JoinSide, JoinTime, UnmatchedRowKey, UnmatchedStore, in_key_order, parse_row_key, value_count, values,
+};
 
 /// Joins a key, this side's value and the other side's value. At least one value is present.
 pub(crate) type Joiner<K, V, VO, VR> = Arc<dyn Fn(&K, Option<&V>, Option<&VO>) -> Result<VR, BoxError> + Send + Sync>;
@@ -34,7 +36,7 @@ pub(crate) type Joiner<K, V, VO, VR> = Arc<dyn Fn(&K, Option<&V>, Option<&VO>) -
 pub(crate) struct SidePlan<K, V, VO, VR> {
     pub(crate) side: JoinSide,
     /// Whether this side emits unmatched records.
-    pub(crate) outer: bool,
+    pub(crate) is_outer: bool,
     pub(crate) other_is_outer: bool,
     /// The join windows, as seen from this side.
     pub(crate) windows: JoinWindows,
@@ -43,9 +45,9 @@ pub(crate) struct SidePlan<K, V, VO, VR> {
     pub(crate) value: SharedSerde<V>,
     pub(crate) other_value: SharedSerde<VO>,
     pub(crate) other_store: Arc<str>,
-    pub(crate) waiting_store: Option<Arc<str>>,
+    pub(crate) unmatched_store: Option<Arc<str>>,
     /// The left side's store name, under which both sides look up their shared time.
-    pub(crate) join: Arc<str>,
+    pub(crate) left_store: Arc<str>,
     pub(crate) joiner: Joiner<K, V, VO, VR>,
 }
 
@@ -59,27 +61,27 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
         ..
     } = plan.windows;
     let timing = Timing {
-        store: plan.join.clone(),
+        store: plan.left_store.clone(),
         span_ms: Some(before_ms.max(after_ms).saturating_add(grace_ms).saturating_add(1)),
-        holds: plan.waiting_store.is_some(),
+        holds: plan.unmatched_store.is_some(),
         is_window: false,
         has_inclusive_end: false,
     };
     timing.of(factory(move |scope| {
-        let waiting = match &plan.waiting_store {
-            Some(name) => Some(WaitingStore {
+        let waiting = match &plan.unmatched_store {
+            Some(name) => Some(UnmatchedStore {
                 node: scope.name().clone(),
                 store: getter::key_value(scope, name)?,
             }),
             None => None,
         };
         let side = JoinSideOperator {
-            left: getter::window(scope, &plan.join)?,
+            left_store: getter::window(scope, &plan.left_store)?,
             node: scope.name().clone(),
             plan: plan.clone(),
             other: getter::window(scope, &plan.other_store)?,
             waiting,
-            time: scope.context().shared::<JoinTime>(&plan.join),
+            time: scope.context().shared::<JoinTime>(&plan.left_store),
             children: scope.children()?,
             buffers: Cell::default(),
         };
@@ -100,7 +102,7 @@ struct Buffers<K, V, VO> {
     matches: WindowList,
     waiting: RowList,
     /// The last deserialized values, kept to reuse their allocations.
-    read: DecodedBuffers<K, V, VO>,
+    decoded: DecodedBuffers<K, V, VO>,
 }
 
 struct DecodedBuffers<K, V, VO> {
@@ -116,7 +118,7 @@ impl<K, V, VO> Default for Buffers<K, V, VO> {
             waiting_row: Default::default(),
             matches: WindowList::default(),
             waiting: RowList::default(),
-            read: DecodedBuffers {
+            decoded: DecodedBuffers {
                 key: None,
                 own: None,
                 other: None,
@@ -128,9 +130,9 @@ impl<K, V, VO> Default for Buffers<K, V, VO> {
 struct JoinSideOperator<K, V, VO, VR> {
     node: Arc<str>,
     plan: Arc<SidePlan<K, V, VO, VR>>,
-    left: Rc<WindowStore>,
+    left_store: Rc<WindowStore>,
     other: Rc<WindowStore>,
-    waiting: Option<WaitingStore>,
+    waiting: Option<UnmatchedStore>,
     time: Rc<JoinTime>,
     children: Children<K, VR>,
     /// Scratch buffers, or `None` while they are in use.
@@ -151,7 +153,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
         let plan = &*self.plan;
         self.time.clock.observe(record.timestamp);
         let (null_key, null_value) = (plan.key.is_null(record.key), plan.value.is_null(record.value));
-        if plan.outer && null_key && !null_value {
+        if plan.is_outer && null_key && !null_value {
             return self.forward(cx, record, None, record.timestamp);
         }
         if null_key || null_value {
@@ -163,7 +165,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
             key: key_buffer,
             waiting_row,
             matches,
-            read,
+            decoded,
             ..
         } = buffers;
         let reusable = record.key_bytes.filter(|_| plan.reuse_key_bytes.applies(cx));
@@ -181,11 +183,11 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
             if let Some((waiting, context)) = &waiting {
                 waiting.remove_matched((time, plan.side.other(), key), context, waiting_row)?;
             }
-            read_into(&*plan.other_value, Some(value), &mut read.other)
+            read_into(&*plan.other_value, Some(value), &mut decoded.other)
                 .map_err(|e| faults::row::<VO>(&self.node, &plan.other_store, e))?;
-            self.forward(cx, record, read.other.as_ref(), record.timestamp.max(time))?;
+            self.forward(cx, record, decoded.other.as_ref(), record.timestamp.max(time))?;
         }
-        if !(is_unmatched && plan.outer) {
+        if !(is_unmatched && plan.is_outer) {
             return Ok(());
         }
         let open_until = to.saturating_add(plan.windows.grace_ms);
@@ -257,7 +259,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
         }
         // The code below emits at the same moments as Kafka Streams. `emit_due` emits any records that remain.
         if record.timestamp < self.time.clock.now()
-            || self.is_open(self.time.earliest_waiting.get(), self.plan.windows.after_ms)
+            || self.is_open(self.time.earliest_unmatched.get(), self.plan.windows.after_ms)
         {
             return Ok(());
         }
@@ -267,8 +269,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
         self.time
             .next_emission_ms
             .set(cx.wall_clock_ms().saturating_add(cx.emit_interval_ms()));
-        self.time.earliest_waiting.set(i64::MAX);
-        if self.time.empty.replace(true) {
+        self.time.earliest_unmatched.set(i64::MAX);
+        if self.time.is_empty.replace(true) {
             return Ok(());
         }
         self.emit_rows(cx, record, waiting, buffers)
@@ -279,13 +281,13 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
         &self,
         cx: &TaskContext,
         record: &Record<'_, K, V>,
-        waiting: &WaitingStore,
+        waiting: &UnmatchedStore,
         buffers: &mut Buffers<K, V, VO>,
     ) -> ProcessResult {
         let Buffers {
             key: from,
             waiting: list,
-            read,
+            decoded,
             ..
         } = buffers;
         let windows = &self.plan.windows;
@@ -305,27 +307,30 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
             let mut last = None;
             for (row_key, row) in list.iter() {
                 last = Some(row_key);
-                let place = split_row(row_key).map_err(|e| faults::row::<K>(&self.node, waiting.store.name(), e))?;
-                self.time.earliest_waiting.set(place.time);
-                self.time.empty.set(false);
+                let unmatched =
+                    parse_row_key(row_key).map_err(|e| faults::row::<K>(&self.node, waiting.store.name(), e))?;
+                self.time.earliest_unmatched.set(unmatched.time);
+                self.time.is_empty.set(false);
                 if left_open && right_open {
                     break 'all;
                 }
-                let (ahead, is_open) = match place.side {
+                let (ahead, is_open) = match unmatched.side {
                     JoinSide::Left => (left_ahead, &mut left_open),
                     JoinSide::Right => (right_ahead, &mut right_open),
                 };
-                if self.is_open(place.time, ahead) {
+                if self.is_open(unmatched.time, ahead) {
                     *is_open = true;
-                    scan_from.get_or_insert(place.time);
+                    scan_from.get_or_insert(unmatched.time);
                     // Kafka Streams visits each value of a row, and stops at the first value after both sides are open.
                     let fault = |e| faults::row::<V>(&self.node, waiting.store.name(), e);
-                    if left_open && right_open && count(row).map_err(fault)? > 1 {
+                    if left_open && right_open && value_count(row).map_err(fault)? > 1 {
                         break 'all;
                     }
                     continue;
                 }
-                cx.in_deferred_result(place.key, || self.emit_row(cx, record.headers, (&place, row), read))?;
+                cx.in_deferred_result(unmatched.key, || {
+                    self.emit_row(cx, record.headers, (&unmatched, row), decoded)
+                })?;
                 // Delete only after all values are emitted, so that a failure repeats them instead of losing them.
                 waiting.remove(row_key, &context)?;
                 if !has_time() {
@@ -355,7 +360,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
             return Ok(());
         };
         let (plan, time) = (&*self.plan, &*self.time);
-        let own = plan.outer.then_some(plan.windows.after_ms);
+        let own = plan.is_outer.then_some(plan.windows.after_ms);
         let other = plan.other_is_outer.then_some(plan.windows.before_ms);
         let end = |start: i64, ahead: Option<i64>| {
             start
@@ -375,19 +380,19 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
                 waiting.list(&from, ROWS_PER_READ.0, &mut buffers.waiting)?;
                 from.clear();
                 for (row_key, row) in buffers.waiting.iter() {
-                    let place =
-                        split_row(row_key).map_err(|e| faults::row::<K>(&self.node, waiting.store.name(), e))?;
-                    cursor.set(in_key_order(place.time));
-                    if end(place.time, ahead) >= time.clock.now() {
-                        open_until = open_until.min(end(place.time, ahead));
+                    let unmatched =
+                        parse_row_key(row_key).map_err(|e| faults::row::<K>(&self.node, waiting.store.name(), e))?;
+                    cursor.set(in_key_order(unmatched.time));
+                    if end(unmatched.time, ahead) >= time.clock.now() {
+                        open_until = open_until.min(end(unmatched.time, ahead));
                         break 'pass;
                     }
                     row_key.clone_into(&mut from);
-                    if end(place.time, if place.side == plan.side { own } else { other }) < time.clock.now() {
-                        cx.in_deferred_result(place.key, || {
-                            self.emit_row(cx, headers, (&place, row), &mut buffers.read)
+                    if end(unmatched.time, if unmatched.side == plan.side { own } else { other }) < time.clock.now() {
+                        cx.in_deferred_result(unmatched.key, || {
+                            self.emit_row(cx, headers, (&unmatched, row), &mut buffers.decoded)
                         })?;
-                        waiting.remove(row_key, &cx.update_context(place.time, headers))?;
+                        waiting.remove(row_key, &cx.update_context(unmatched.time, headers))?;
                         if !has_time() {
                             return Ok(());
                         }
@@ -409,17 +414,17 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
         &self,
         cx: &TaskContext,
         headers: &Headers,
-        (place, row): (&WaitingRow<'_>, &[u8]),
+        (unmatched, row): (&UnmatchedRowKey<'_>, &[u8]),
         DecodedBuffers { key, own, other }: &mut DecodedBuffers<K, V, VO>,
     ) -> ProcessResult {
         let plan = &*self.plan;
-        let store = plan.waiting_store.as_deref().unwrap_or_default();
+        let store = plan.unmatched_store.as_deref().unwrap_or_default();
         let fault = |e| faults::row::<V>(&self.node, store, e);
-        read_into(&*plan.key, Some(place.key), key).map_err(|e| faults::row::<K>(&self.node, store, e))?;
+        read_into(&*plan.key, Some(unmatched.key), key).map_err(|e| faults::row::<K>(&self.node, store, e))?;
         let Some(key) = key else { return Ok(()) };
         for value in values(row).map_err(fault)? {
             let value = Some(value.map_err(fault)?);
-            let sides = if place.side == plan.side {
+            let sides = if unmatched.side == plan.side {
                 read_into(&*plan.value, value, own).map_err(fault)?;
                 (own.as_ref(), None)
             } else {
@@ -428,12 +433,12 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
             };
             let result = cx.try_call(&self.node, || (plan.joiner)(key, sides.0, sides.1));
             let sent = result.and_then(|result| {
-                let key_bytes = plan.reuse_key_bytes.applies(cx).then_some(place.key);
-                let record = Record::new(&*key, &result, place.time, headers);
+                let key_bytes = plan.reuse_key_bytes.applies(cx).then_some(unmatched.key);
+                let record = Record::new(&*key, &result, unmatched.time, headers);
                 self.children.forward(cx, Record { key_bytes, ..record })
             });
-            sent.or_else(|error| cx.operator_failed(error, place.time, headers))
-                .or_else(|error| handle_downstream_error(cx, error, place.time, headers))?;
+            sent.or_else(|error| cx.operator_failed(error, unmatched.time, headers))
+                .or_else(|error| handle_downstream_error(cx, error, unmatched.time, headers))?;
         }
         Ok(())
     }
@@ -444,7 +449,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for JoinSid
         &self.time.clock
     }
     fn stored_time(&self) -> (i64, i64) {
-        let newest = self.left.observed_time().max(self.other.observed_time());
+        let newest = self.left_store.observed_time().max(self.other.observed_time());
         (newest, newest)
     }
     fn grace(&self) -> Option<&Grace> {
@@ -493,7 +498,7 @@ pub(crate) fn store_records_factory<K: 'static, V: 'static, VO: 'static, VR: 'st
             value: plan.value.clone(),
             store: getter::window(scope, &store)?,
             late: scope.take_late(),
-            time: scope.context().shared(&plan.join),
+            time: scope.context().shared(&plan.left_store),
             on_time_ms: plan.windows.after_ms.max(plan.windows.grace_ms.saturating_neg()),
             children: scope.children()?,
             buffers: RefCell::default(),
@@ -509,11 +514,11 @@ impl<K, V> StoreRecords<K, V> {
         let key = encode::key(&self.node, &self.key, record.key, reusable, key_buffer)?;
         let value = encode::value(&self.node, &self.value, Some(record.value), value_buffer)?;
         let context = cx.update_context(record.timestamp, record.headers);
-        let kept = self
+        let is_stored = self
             .store
             .put(key, value, record.timestamp, record.timestamp, &context)
             .map_err(|e| faults::store(&self.node, e))?;
-        if !kept {
+        if !is_stored {
             cx.drop_record(&self.node, DropReason::Late);
         }
         Ok(())

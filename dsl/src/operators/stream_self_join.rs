@@ -25,7 +25,7 @@ pub(crate) fn self_join_factory<K: 'static, V: 'static, VO: 'static, VR: 'static
         Ok(port(SelfJoin {
             node: scope.name().clone(),
             plan: plan.clone(),
-            store: getter::window(scope, &plan.join)?,
+            store: getter::window(scope, &plan.left_store)?,
             stream_time: Cell::new(i64::MIN),
             children: scope.children()?,
             buffers: Cell::default(),

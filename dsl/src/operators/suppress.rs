@@ -74,7 +74,7 @@ struct Suppress<K, V> {
     /// The timestamp of a buffered update when the task was opened.
     stored_time: i64,
     /// Shows whether a backfill is passing through this operator; see `receive_change`.
-    switch: Option<Rc<BackfillSwitch>>,
+    backfill_switch: Option<Rc<BackfillSwitch>>,
     buffers: RefCell<Buffers>,
 }
 
@@ -83,7 +83,7 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
         // A backfill sends a table's existing rows to an operator that a deployment has added downstream. Those rows
         // have already passed through this buffer, so they do not wait again.
         if self
-            .switch
+            .backfill_switch
             .as_ref()
             .is_some_and(|switch| switch.0.get() == SwitchPosition::OnPath)
         {
@@ -91,9 +91,10 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
         }
         self.clock.observe(change.timestamp);
         let mut buffers = self.buffers.take();
-        let kept = self.buffer_update(cx, &change, &mut buffers);
+        let buffered = self.buffer_update(cx, &change, &mut buffers);
         self.buffers.replace(buffers);
-        kept.and_then(|()| self.release(cx))
+        buffered
+            .and_then(|()| self.release(cx))
             .or_else(|error| cx.operator_failed(error, change.timestamp, change.headers))
     }
 }
@@ -105,11 +106,11 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
         let new = encode::value(&self.node, &self.serdes.value, change.new, &mut buffers.new)?;
         let old = encode::value(&self.node, &self.serdes.value, change.old, &mut buffers.old)?;
         let context = cx.update_context(change.timestamp, change.headers);
-        let kept = match self.rule.until {
+        let buffered = match self.rule.until {
             Until::WindowCloses(end) => self.buffer.put_at_time_of_key(key, end(change.key), new, old, &context),
             Until::TimeLimit(_) => self.buffer.put(key, change.timestamp, new, old, &context),
         };
-        kept.map_err(|e| faults::store(&self.node, e))
+        buffered.map_err(|e| faults::store(&self.node, e))
     }
 
     /// Forwards the updates that are due or exceed the buffer's bounds.
@@ -117,11 +118,13 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
         if !self.clock.is_scheduled() {
             self.emit_due(cx, &mut cx.inline_budget())?;
         }
-        let count = || self.buffer.totals().map_err(|e| faults::store(&self.node, e));
-        let mut totals = count()?;
+        let read_totals = || self.buffer.totals().map_err(|e| faults::store(&self.node, e));
+        let mut totals = read_totals()?;
         if (self.is_due() || self.clock.is_scheduled()) && self.rule.exceeds_bounds(totals) {
-            self.emit_due(cx, &mut || count().is_ok_and(|totals| self.rule.exceeds_bounds(totals)))?;
-            totals = count()?;
+            self.emit_due(cx, &mut || {
+                read_totals().is_ok_and(|totals| self.rule.exceeds_bounds(totals))
+            })?;
+            totals = read_totals()?;
         }
         if !self.rule.exceeds_bounds(totals) {
             return Ok(());
@@ -321,7 +324,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     #[track_caller]
     pub fn suppress(&self, suppressed: Suppressed<K>) -> Self {
         let mut builder = self.builder.borrow_mut();
-        let (name, store) = names(&mut builder, suppressed.name.as_ref());
+        let (name, store) = operator_and_store_names(&mut builder, suppressed.name.as_ref());
         if self.view.is_versioned() {
             builder.violation(
                 &name,
@@ -434,7 +437,7 @@ fn suppress_factory<K: 'static, V: 'static>(
             buffer,
             children: scope.table_children()?,
             clock: Clock::default(),
-            switch: scope.switch(),
+            backfill_switch: scope.switch(),
             released_at: Cell::new(-1),
             buffers: RefCell::default(),
         };
@@ -444,7 +447,7 @@ fn suppress_factory<K: 'static, V: 'static>(
 
 /// Returns the operator and store names. As in Kafka Streams, a given name does not advance the name counter.
 #[track_caller]
-fn names(builder: &mut Builder, given_name: Option<&Arc<str>>) -> (Arc<str>, Arc<str>) {
+fn operator_and_store_names(builder: &mut Builder, given_name: Option<&Arc<str>>) -> (Arc<str>, Arc<str>) {
     match given_name {
         Some(name) => {
             builder.check_name(name);

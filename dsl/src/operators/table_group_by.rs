@@ -75,7 +75,7 @@ impl<K, V, K2, V2> TableGroupBy<K, V, K2, V2> {
         keys.clear();
         let (new, old) = match (new, old) {
             (Some((key, new)), Some((old_key, old))) if self.combines_changes => {
-                let same = keys.same(&*self.key, &old_key, &key);
+                let same = keys.are_equal(&*self.key, &old_key, &key);
                 if same.map_err(|e| faults::write("key", &self.node, e))? {
                     return Ok([Some((key, GroupedChange::of(Some(new), Some(old)))), None]);
                 }

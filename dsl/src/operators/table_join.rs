@@ -71,7 +71,7 @@ impl<K, V, VO, VR> TableJoin<K, V, VO, VR> {
     }
     /// Returns the new and the old result with their timestamp, or `None` if there is nothing to forward.
     #[expect(clippy::type_complexity, reason = "new, old, timestamp")]
-    fn results(
+    fn compute_results(
         &self,
         cx: &TaskContext,
         change: &Change<'_, K, V>,
@@ -111,7 +111,7 @@ impl<K, V, VO, VR> TableReceiver<K, V> for TableJoin<K, V, VO, VR> {
             cx.count_dropped_as(DropReason::Superseded);
             return Ok(());
         }
-        match self.results(cx, &change) {
+        match self.compute_results(cx, &change) {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
             // In a backfill, the row has no result or its result was already sent. Neither case needs a tombstone.
             Ok(None) if self.backfill.is_some() => Ok(()),

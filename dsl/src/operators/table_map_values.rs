@@ -95,7 +95,7 @@ impl<K: 'static, V: 'static, V2: 'static> TableReceiver<K, V> for TableMapValues
 const NO_TIME: i64 = -1;
 
 /// Returns a mapped view of the upstream table. `used_stores` lists the stores that the mapping itself reads.
-fn mapped<K: 'static, V: 'static, V2: 'static>(
+fn mapped_view<K: 'static, V: 'static, V2: 'static>(
     make: MakeMapRow<K, V, V2>,
     used_stores: Vec<Arc<str>>,
 ) -> Derive<K, V, V2> {
@@ -244,7 +244,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let name = builder.name_consuming_index(operator, prefix);
         let (used_stores, added_stores) = processing.resolve(&mut builder);
         let planned = materialized.planned(&mut builder, self.key_serde.as_ref(), None);
-        let derive = mapped(make.clone(), used_stores.clone());
+        let derive = mapped_view(make.clone(), used_stores.clone());
         let view = Rc::new(DerivedView::new(self, planned.as_ref(), derive));
         let key_serde = materialized.key.clone().or_else(|| self.key_serde.clone());
         let value_serde = materialized

@@ -87,7 +87,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
         let results = &self.results;
-        let closed = results.closed.closed_until();
+        let close_time = results.closed.closed_until();
         // The window definition may be user code.
         let updated = cx.call(&results.node, || {
             self.windows.each(record.timestamp, |window| {
@@ -95,7 +95,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
                     let kept_from = results.store.readable_from(window.start);
                     results.closed.emit_before_expiry(cx, self, kept_from, record.headers)?;
                 }
-                self.update_window(cx, record, (key, window), closed, (stored, buffer))
+                self.update_window(cx, record, (key, window), close_time, (stored, buffer))
             })
         });
         updated??;
@@ -107,12 +107,12 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
         cx: &TaskContext,
         record: &Record<'_, K, V>,
         (key, window): (&[u8], Window),
-        closed: i64,
+        close_time: i64,
         (stored, buffer): (&mut Vec<u8>, &mut Vec<u8>),
     ) -> ProcessResult {
         let results = &self.results;
-        if window.end <= closed {
-            results.drop_late(cx, record.timestamp, window, closed);
+        if window.end <= close_time {
+            results.drop_late(cx, record.timestamp, window, close_time);
             return Ok(());
         }
         let timestamp = results
@@ -148,7 +148,7 @@ impl<K: 'static, V: 'static, A: 'static> ClosedRows for WindowAggregate<K, V, A>
 }
 
 impl<K: 'static, V: 'static, A: 'static> WindowOperator for WindowAggregate<K, V, A> {
-    fn closed(&self) -> &ClosedWindows {
+    fn closed_windows(&self) -> &ClosedWindows {
         &self.results.closed
     }
     fn rows(&self) -> &dyn ClosedRows {

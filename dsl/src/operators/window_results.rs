@@ -43,8 +43,8 @@ pub(crate) struct WindowResults<K, V, A> {
     output: Rc<Forwarder<Windowed<K>, A>>,
     scratch: ScratchCell,
     /// The key and the window that were forwarded last.
-    last: Cell<Option<Windowed<K>>>,
-    /// Whether `last` has the key of the current record.
+    last_forwarded: Cell<Option<Windowed<K>>>,
+    /// Whether `last_forwarded` has the key of the current record.
     last_is_current: Cell<bool>,
 }
 
@@ -71,7 +71,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             fold: fold.clone(),
             output,
             scratch: ScratchCell::default(),
-            last: Cell::new(None),
+            last_forwarded: Cell::new(None),
             last_is_current: Cell::new(false),
         })
     }
@@ -148,11 +148,11 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         self.is_aggregated.set(true);
         let (decoded, start) = (self.output.decoded()?, window.start.to_be_bytes());
         let row_key = [key, &start, &[0; 4]];
-        let kept = decoded.and_then(|decoded| decoded.take(row_key));
+        let cached = decoded.and_then(|decoded| decoded.take(row_key));
         let (old, timestamp) = match base {
             BaseAggregate::Initial => (None, record.timestamp),
             BaseAggregate::Result(bytes, time) | BaseAggregate::Neighbour(bytes, time) => (
-                Some(kept.map_or_else(|| self.read(bytes), Ok)?),
+                Some(cached.map_or_else(|| self.read(bytes), Ok)?),
                 time.max(record.timestamp),
             ),
         };
@@ -189,20 +189,20 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         )
     }
     /// Creates a window with an existing serialized result.
-    pub(crate) fn start(
+    pub(crate) fn create_window(
         &self,
         cx: &TaskContext,
         record: &Record<'_, K, V>,
-        place: (&[u8], Window),
+        windowed_key: (&[u8], Window),
         result: (&[u8], i64),
     ) -> ProcessResult {
         let (bytes, timestamp) = result;
-        self.put(cx, record, place, Some(bytes), timestamp)?;
+        self.put(cx, record, windowed_key, Some(bytes), timestamp)?;
         if !self.forwards_immediately() {
             return self.defer_forwarding(cx);
         }
         let value = self.read(bytes)?;
-        self.forward_update(cx, record, place, (Some(&value), None), timestamp)
+        self.forward_update(cx, record, windowed_key, (Some(&value), None), timestamp)
     }
     fn put(
         &self,
@@ -213,11 +213,11 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         timestamp: i64,
     ) -> Result<(), Box<ProcessError>> {
         let context = cx.update_context(record.timestamp, record.headers);
-        let kept = self
+        let is_stored = self
             .store
             .put(key, value, window.start, timestamp, &context)
             .map_err(|e| faults::store(&self.node, e))?;
-        if !kept {
+        if !is_stored {
             cx.drop_record(&self.node, DropReason::Late);
         }
         Ok(())
@@ -234,25 +234,25 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         &self,
         cx: &TaskContext,
         record: &Record<'_, K, V>,
-        place: (&[u8], Window),
+        windowed_key: (&[u8], Window),
         values: (Option<&A>, Option<&A>),
         timestamp: i64,
     ) -> ProcessResult {
         if !self.forwards_immediately() {
             return self.defer_forwarding(cx);
         }
-        let (key, window) = place;
+        let (key, window) = windowed_key;
         let windowed = self.last_windowed(key, window)?;
         let result = self
             .output
             .forward_result(cx, record.headers, &windowed, values, timestamp);
-        self.last.set(Some(windowed));
+        self.last_forwarded.set(Some(windowed));
         self.last_is_current.set(true);
         result
     }
     /// Returns the windowed key. The key is deserialized once per record, into the allocation of the previous key.
     fn last_windowed(&self, bytes: &[u8], window: Window) -> Result<Windowed<K>, Box<ProcessError>> {
-        let Some(mut last) = self.last.take() else {
+        let Some(mut last) = self.last_forwarded.take() else {
             return self.windowed(bytes, window);
         };
         if !self.last_is_current.get() {

@@ -194,12 +194,12 @@ impl<K, V: 'static> Forwarder<K, V> {
             // The row's latest value is still in the cache. It must be forwarded before the deletion retracts it.
             self.flush(cx, store)?;
         }
-        let (failed, mut value) = (|error| faults::store(&self.node, error), Vec::new());
+        let (store_error, mut value) = (|error| faults::store(&self.node, error), Vec::new());
         let old = store
             .get(key, &mut value)
-            .map_err(failed)?
+            .map_err(store_error)?
             .map(|timestamp| (value.as_slice(), timestamp));
-        store.delete_uncached(key, time).map_err(failed)?;
+        store.delete_uncached(key, time).map_err(store_error)?;
         if crate::engine::mutants::is_injected("ExpiryNotForwarded") {
             return Ok(());
         }

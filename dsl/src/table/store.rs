@@ -77,7 +77,7 @@ impl TableStore {
     pub(crate) fn get(&self, key: &[u8], buffer: &mut Vec<u8>) -> Result<Option<i64>> {
         match self {
             Self::Plain(store) => store.get(key, buffer),
-            Self::Versioned(store) => Ok(store.get(key)?.map(|row| copy(&row.value, row.valid_from, buffer))),
+            Self::Versioned(store) => Ok(store.get(key)?.map(|row| copy_into(&row.value, row.valid_from, buffer))),
         }
     }
     /// Reads the row that was valid at `timestamp`. An unversioned store returns its current row.
@@ -87,7 +87,7 @@ impl TableStore {
             Self::Plain(store) => store.get(key, buffer),
             Self::Versioned(store) => {
                 let row = store.get_as_of(key, timestamp)?;
-                Ok(row.map(|row| copy(&row.value, row.valid_from, buffer)))
+                Ok(row.map(|row| copy_into(&row.value, row.valid_from, buffer)))
             }
         }
     }
@@ -120,7 +120,7 @@ impl TableStore {
     }
 }
 
-fn copy(value: &[u8], timestamp: i64, buffer: &mut Vec<u8>) -> i64 {
+fn copy_into(value: &[u8], timestamp: i64, buffer: &mut Vec<u8>) -> i64 {
     buffer.clear();
     buffer.extend_from_slice(value);
     timestamp

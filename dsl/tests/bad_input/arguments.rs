@@ -23,7 +23,7 @@ impl Processor<String, String, String, String> for SchedulesEvery {
 }
 
 #[test]
-fn a_schedule_without_interval_is_an_error() -> TestResult {
+fn punctuation_interval_below_one_millisecond_is_rejected() -> TestResult {
     for interval in [std::time::Duration::ZERO, std::time::Duration::from_micros(999)] {
         let builder = StreamsBuilder::new();
         let processing = Processing::new().named("beats");

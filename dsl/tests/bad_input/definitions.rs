@@ -19,10 +19,10 @@ fn violations(make: BuildTopology) -> Vec<Violation> {
 type Case = (&'static str, ViolationKind, &'static str, &'static str, BuildTopology);
 
 fn check_all(cases: &[Case]) {
-    for (what, kind, name, message, make) in cases {
+    for (description, kind, name, message, make) in cases {
         let found = violations(*make);
         let is_expected = |v: &Violation| v.kind == *kind && &*v.name == *name && v.message.contains(message);
-        assert!(found.iter().any(is_expected), "{what}: {found:?}");
+        assert!(found.iter().any(is_expected), "{description}: {found:?}");
     }
 }
 
@@ -207,7 +207,7 @@ fn undefined_stores_are_rejected() {
 
 #[test]
 fn unsupported_store_options_are_rejected() {
-    let none = "at least one millisecond";
+    let too_short = "at least one millisecond";
     check_all(&[
         (
             "versions in a record cache",
@@ -218,17 +218,17 @@ fn unsupported_store_options_are_rejected() {
                 b.add_state_store(Store::<String, i64>::versioned("store", millis(10)).caching(true));
             },
         ),
-        ("segments of versions", Argument, "store", none, |b, _| {
+        ("segments of versions", Argument, "store", too_short, |b, _| {
             b.add_state_store(Store::<String, i64>::versioned("store", millis(10)).segments(millis(0)));
         }),
-        ("segments of windows", Argument, "store", none, |b, _| {
+        ("segments of windows", Argument, "store", too_short, |b, _| {
             let windows = Store::<String, i64>::window("store", millis(10), millis(1), true);
             b.add_state_store(windows.segments(millis(0)));
         }),
-        ("segments of sessions", Argument, "store", none, |b, _| {
+        ("segments of sessions", Argument, "store", too_short, |b, _| {
             b.add_state_store(Store::<String, i64>::session("store", millis(10)).segments(millis(0)));
         }),
-        ("segments of a versioned table", Argument, "store", none, |b, _| {
+        ("segments of a versioned table", Argument, "store", too_short, |b, _| {
             let versions = Materialized::<String, String>::named("store").versioned(millis(10));
             b.table_with("other", versions.segments(millis(0)));
         }),

@@ -30,15 +30,15 @@ pub(super) struct Case {
     pub(super) make: BuildTopology,
 }
 
-const NOTHING: &[(&str, &str, i64)] = &[];
-const IN: (&str, &str, i64) = ("in", "bad", 10);
+const NO_RECORDS: &[(&str, &str, i64)] = &[];
+const BAD_RECORD: (&str, &str, i64) = ("in", "bad", 10);
 
 pub(super) const fn case(what: &'static str, make: BuildTopology) -> Case {
     Case {
         what,
         node: "it",
-        before: NOTHING,
-        bad: IN,
+        before: NO_RECORDS,
+        bad: BAD_RECORD,
         fallible: true,
         make,
     }
@@ -100,7 +100,7 @@ pub(super) fn check_key(mode: FailureMode, value: &str) -> Result<String, String
 }
 
 #[test]
-fn failure_in_a_stateless_operator_names_it() -> TestResult {
+fn stateless_operator_error_names_the_node() -> TestResult {
     run_all(&[
         case("filter", |_, s, mode| {
             s.try_filter_with(move |_, v| check(mode, v).map(|()| true), "it")
@@ -223,7 +223,7 @@ impl Processor<String, String, String, String> for FailingPunctuation {
 }
 
 #[test]
-fn failure_in_a_processor_names_it() -> TestResult {
+fn processor_error_names_the_node() -> TestResult {
     run_all(&[
         case("process", |_, s, mode| {
             s.process_with(move || FailingProcessor(mode), Processing::new().named("it"))
@@ -289,7 +289,7 @@ impl Partitioner<String, String> for PanickingPartitioner {
 }
 
 #[test]
-fn failure_in_a_source_or_sink_names_it() -> TestResult {
+fn sink_error_names_the_node() -> TestResult {
     run_all(&[
         infallible("to_dynamic", |_, s, _| {
             let topic = |_: &String, v: &String| {
@@ -407,7 +407,7 @@ impl Windows for PanickingWindows {
 }
 
 #[test]
-fn failure_in_an_aggregation_names_it() -> TestResult {
+fn aggregation_error_names_the_node() -> TestResult {
     let before = &[("in", "good", 5)];
     run_all(&[
         case("reduce", |_, s, mode| {
@@ -480,7 +480,7 @@ pub(super) fn panicking_initializer() -> String {
 }
 
 #[test]
-fn failure_in_a_cogroup_names_it() -> TestResult {
+fn cogroup_error_names_the_node() -> TestResult {
     let before = &[("in", "good", 5)];
     run_all(&[
         case("cogroup", |b, s, mode| {
@@ -523,7 +523,7 @@ fn outer_joiner(mode: FailureMode) -> impl Fn(&String, Option<&String>, Option<&
 }
 
 #[test]
-fn failure_in_a_stream_join_names_it() -> TestResult {
+fn stream_join_error_names_the_node() -> TestResult {
     run_all(&[
         case("join, from the left", |b, s, mode| {
             let named = StreamJoined::named("it");
@@ -594,7 +594,7 @@ fn failure_in_a_delayed_outer_join_result_names_the_join() -> TestResult {
 }
 
 #[test]
-fn failure_in_a_stream_table_join_names_it() -> TestResult {
+fn stream_table_join_error_names_the_node() -> TestResult {
     let rows = &[("rows", "row", 0)];
     run_all(&[
         case("join with a table", |b, s, mode| {

@@ -53,9 +53,9 @@ fn aggregator(mode: FailureMode) -> impl Fn(&String, &String, String) -> Result<
 }
 
 /// Returns the error of a run that is expected to fail.
-fn expect_error<T>(what: &str, result: Result<T, Box<ProcessError>>) -> Result<Box<ProcessError>, Box<dyn Error>> {
+fn expect_error<T>(label: &str, result: Result<T, Box<ProcessError>>) -> Result<Box<ProcessError>, Box<dyn Error>> {
     match result {
-        Ok(_) => Err(format!("{what}: it did not fail").into()),
+        Ok(_) => Err(format!("{label}: it did not fail").into()),
         Err(error) => Ok(error),
     }
 }

@@ -74,12 +74,12 @@ fn named() -> Materialized<String, String> {
 
 #[test]
 fn serde_failure_at_a_repartition_topic_names_the_node() -> TestResult {
-    let through: BuildTopology = |_, s| {
+    let repartition: BuildTopology = |_, s| {
         s.repartition_with(Repartitioned::named("r").with(StringSerde, FailingSerde))
             .to("out")
     };
-    check_value("written", "r-repartition-sink", "bad", through)?;
-    check_value("read", "r-repartition-source", "sad", through)
+    check_value("written", "r-repartition-sink", "bad", repartition)?;
+    check_value("read", "r-repartition-source", "sad", repartition)
 }
 
 #[test]
@@ -145,8 +145,8 @@ fn serde_failure_in_a_grace_buffer_names_the_node() -> TestResult {
 
 #[test]
 fn serde_failure_in_a_processor_store_names_the_node() -> TestResult {
-    struct Keep(Option<KeyValueStore<String, String>>);
-    impl Processor<String, String, String, String> for Keep {
+    struct Writer(Option<KeyValueStore<String, String>>);
+    impl Processor<String, String, String, String> for Writer {
         fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
             self.0 = Some(ctx.store("store")?);
             Ok(())
@@ -163,7 +163,8 @@ fn serde_failure_in_a_processor_store_names_the_node() -> TestResult {
     }
     let process: BuildTopology = |_, s| {
         let store = Store::<String, String>::key_value("store").with(StringSerde, FailingSerde);
-        let _: KStream<String, String> = s.process_with(|| Keep(None), Processing::new().named("it").with_store(store));
+        let _: KStream<String, String> =
+            s.process_with(|| Writer(None), Processing::new().named("it").with_store(store));
     };
     check_value("written", "it", "bad", process)?;
     check_value("read", "it", "sad", process)

@@ -10,7 +10,7 @@ use super::{
 
 type Table = KTable<String, String>;
 
-const BAD: (&str, &str, i64) = ("rows", "bad", 10);
+const BAD_ROW: (&str, &str, i64) = ("rows", "bad", 10);
 const ROW: &[(&str, &str, i64)] = &[("rows", "row", 5)];
 
 fn table(builder: &StreamsBuilder) -> Table {
@@ -21,12 +21,12 @@ fn named() -> Materialized<String, String> {
 }
 
 #[test]
-fn failure_in_a_table_operator_names_it() -> TestResult {
+fn table_operator_error_names_the_node() -> TestResult {
     run_all(&[
         case("filter", |b, _, mode| {
             let _ = table(b).try_filter_with(move |_, v| check(mode, v).map(|()| true), Some(named()));
         })
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         infallible("filter_not", |b, _, _| {
             let predicate = |_: &String, v: &String| {
                 check_or_panic(v);
@@ -34,11 +34,11 @@ fn failure_in_a_table_operator_names_it() -> TestResult {
             };
             let _ = table(b).filter_not_with(predicate, named());
         })
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         case("map_values", |b, _, mode| {
             let _ = table(b).try_map_values_with(move |_, v| check_key(mode, v).map(Some), Some(named()));
         })
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         case("a view that is looked into", |b, s, mode| {
             let view = Materialized::new().operator("view").not_stored();
             // The function is called first by an update of the table, and then by a lookup.
@@ -58,26 +58,26 @@ fn failure_in_a_table_operator_names_it() -> TestResult {
 fn grouped(builder: &StreamsBuilder) -> KGroupedTable<String, String> {
     table(builder).group_by(|k, v| (k.clone(), v.clone()))
 }
-fn keep(_: &String, _: &String, all: String) -> Result<Option<String>, String> {
+fn ignore_value(_: &String, _: &String, all: String) -> Result<Option<String>, String> {
     Ok(Some(all))
 }
 
 #[test]
-fn failure_in_a_table_aggregation_names_it() -> TestResult {
+fn table_aggregation_error_names_the_node() -> TestResult {
     run_all(&[
         case("group_by", |b, _, mode| {
             let selector = move |k: &String, v: &String| Ok::<_, String>((k.clone(), check_key(mode, v)?));
             let _ = table(b).try_group_by_with(selector, Grouped::named("it")).count();
         })
         .failing_at("it")
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         case("the adder", |b, _, mode| {
-            let _ = grouped(b).try_aggregate_with(String::new, aggregator(mode), keep, named());
+            let _ = grouped(b).try_aggregate_with(String::new, aggregator(mode), ignore_value, named());
         })
         .after(ROW)
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         case("the subtractor", |b, _, mode| {
-            let _ = grouped(b).try_aggregate_with(String::new, keep, aggregator(mode), named());
+            let _ = grouped(b).try_aggregate_with(String::new, ignore_value, aggregator(mode), named());
         })
         .after(&[("rows", "bad", 5)])
         .with_bad_record(("rows", "better", 10)),
@@ -87,7 +87,7 @@ fn failure_in_a_table_aggregation_names_it() -> TestResult {
             let _ = grouped(b).try_reduce_with(adder, subtractor, named());
         })
         .after(ROW)
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
     ])
 }
 
@@ -105,25 +105,25 @@ fn outer_joiner(mode: FailureMode) -> impl Fn(Option<&String>, Option<&String>) 
 }
 
 #[test]
-fn failure_in_a_table_join_names_it() -> TestResult {
+fn table_join_error_names_the_node() -> TestResult {
     run_all(&[
         case("join, from the left", |b, _, mode| {
             let _ = table(b).try_join_with(&b.table("others"), inner_joiner(mode), Some(named()));
         })
         .failing_at("it-join-this")
         .after(&[("others", "other", 5)])
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         case("left join without a partner", |b, _, mode| {
             let _ = table(b).try_left_join_with(&b.table::<String, String>("others"), left_joiner(mode), Some(named()));
         })
         .failing_at("it-join-this")
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         case("outer join, from the right", |b, _, mode| {
             let others = b.table::<String, String>("others");
             let _ = others.try_outer_join_with(&table(b), outer_joiner(mode), Some(named()));
         })
         .failing_at("it-join-other")
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         case("a foreign key", |b, _, mode| {
             let others = b.table::<String, String>("others");
             let key = move |_: &String, v: &String| check_key(mode, v);
@@ -131,7 +131,7 @@ fn failure_in_a_table_join_names_it() -> TestResult {
             let _ = table(b).try_join_on_with(&others, key, joiner, TableJoined::named("it"), named());
         })
         .failing_at("it-subscription-registration-processor")
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         case("a join by a foreign key", |b, _, mode| {
             let others = b.table::<String, String>("others");
             let key = |k: &String, _: &String| Ok::<_, String>(k.clone());
@@ -139,13 +139,13 @@ fn failure_in_a_table_join_names_it() -> TestResult {
         })
         .failing_at("it-subscription-response-resolver")
         .after(&[("others", "other", 5)])
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
         case("a left join by a foreign key", |b, _, mode| {
             let others = b.table::<String, String>("others");
             let key = |k: &String, _: &String| Ok::<_, String>(k.clone());
             let _ = table(b).try_left_join_on_with(&others, key, left_joiner(mode), TableJoined::named("it"), named());
         })
         .failing_at("it-subscription-response-resolver")
-        .with_bad_record(BAD),
+        .with_bad_record(BAD_ROW),
     ])
 }

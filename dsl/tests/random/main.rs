@@ -23,13 +23,13 @@ struct Outcome {
     dropped: u64,
 }
 
-fn count() -> u32 {
+fn case_count() -> u32 {
     let wanted = std::env::var("MILLSTREAM_RANDOM_TOPOLOGIES");
     wanted.ok().and_then(|n| n.parse().ok()).unwrap_or(300)
 }
 
 proptest! {
-    #![proptest_config(Config { cases: count(), failure_persistence: None, max_shrink_iters: 20_000, ..Config::default() })]
+    #![proptest_config(Config { cases: case_count(), failure_persistence: None, max_shrink_iters: 20_000, ..Config::default() })]
 
     #[test]
     fn random_topologies_match_the_reference_interpreter(plan in plan::plans(), events in plan::events()) {

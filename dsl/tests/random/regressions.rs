@@ -1,7 +1,7 @@
 //! Shrunk failures that random topologies have found.
 use super::{
     build, naive,
-    plan::{Emit, Event, Fold, Key, Kind, Plan, Step, WindowKind},
+    plan::{Emit, Event, Fold, JoinKind, Key, Plan, Step, WindowKind},
 };
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
@@ -57,7 +57,7 @@ fn null_value_does_not_advance_join_time() -> TestResult {
         steps: vec![Step::JoinStream {
             from: 0,
             with: 1,
-            kind: Kind::Inner,
+            kind: JoinKind::Inner,
             before: 10,
             after: 10,
             grace: 0,
@@ -84,7 +84,7 @@ fn a_windowed_cogroup_of_a_mapped_stream_can_be_built() -> TestResult {
             Step::CogroupWindowed {
                 from: 1,
                 with: 0,
-                cut: WindowKind::Aligned { size: 5, advance: 5 },
+                kind: WindowKind::Aligned { size: 5, advance: 5 },
                 grace: 0,
                 emit: Emit::Update,
             },
@@ -103,7 +103,7 @@ fn a_windowed_cogroup_of_a_mapped_stream_can_be_built() -> TestResult {
 fn simultaneous_punctuations_run_in_heap_order() -> TestResult {
     let counting = |from| Step::Process {
         from,
-        every: 5,
+        interval: 5,
         wall: false,
     };
     let plan = Plan {

@@ -125,7 +125,7 @@ fn final_counts(stream: &Stream) -> Stream {
 const NONE: [i64; 0] = [];
 
 #[test]
-fn results_keep_input_order_and_free_their_slot_while_they_wait() {
+fn buffered_results_keep_input_order_and_do_not_count_towards_concurrency() {
     let service = Service::default();
     let driver = manual_driver(|s| service.call_for_each(&s, Async::named("a").concurrency(2)));
     pipe(&driver, &[(0, 1), (0, 2), (1, 3), (2, 4)]);
@@ -141,7 +141,7 @@ fn results_keep_input_order_and_free_their_slot_while_they_wait() {
 }
 
 #[test]
-fn key_order_has_one_call_per_key_and_lets_other_keys_pass() {
+fn key_order_allows_one_call_in_flight_per_key_without_blocking_other_keys() {
     let service = Service::default();
     let driver = manual_driver(|s| service.call_for_each(&s, Async::named("a").order(CallOrder::Key)));
     pipe(&driver, &[(0, 1), (0, 2), (1, 3)]);
@@ -165,7 +165,7 @@ fn a_fast_call_is_not_stored_and_keeps_timestamp_and_headers() {
 }
 
 #[test]
-fn a_hanging_call_is_retried_with_its_id_and_then_falls_back() {
+fn timed_out_call_is_retried_with_the_same_id_before_the_fallback_applies() {
     let service = Service::default();
     let options = Options::named("a").timeout(seconds(1)).retries(2).backoff(millis(100));
     let options = options.or_else(|_, value, error| {
@@ -190,7 +190,7 @@ fn a_hanging_call_is_retried_with_its_id_and_then_falls_back() {
 }
 
 #[test]
-fn the_timeout_starts_with_the_call() {
+fn call_timeout_excludes_time_spent_in_the_queue() {
     let service = Service::default();
     let driver = manual_driver(|s| service.call_for_each(&s, Async::named("a").concurrency(1).or_else(|_, _, _| -1)));
     pipe(&driver, &[(0, 1), (0, 2)]);
@@ -318,7 +318,7 @@ fn calls_have_distinct_ids_after_fan_outs_caches_and_other_calls() {
 }
 
 #[test]
-fn windows_stay_open_for_held_records() {
+fn windows_stay_open_while_calls_are_in_flight() {
     let service = Service::default();
     let driver = manual_driver(|s| final_counts(&service.call_for_each(&s, Async::named("a"))));
     pipe(&driver, &[(0, 1), (0, 2)]);

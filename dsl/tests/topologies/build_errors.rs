@@ -62,7 +62,7 @@ fn every_violation_names_the_line_that_caused_it() {
 }
 
 #[test]
-fn the_advice_for_a_missing_serde_fixes_it() {
+fn missing_serde_error_suggests_code_that_fixes_the_build() {
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, String>("in");
     stream.map_values(|_| Some(Opaque)).to("one");

@@ -31,7 +31,7 @@ impl Windows for LocalDays {
     }
 }
 
-fn days(emit: EmitStrategy) -> Result<Vec<(String, i64)>, Box<dyn std::error::Error>> {
+fn daily_counts(emit: EmitStrategy) -> Result<Vec<(String, i64)>, Box<dyn std::error::Error>> {
     let builder = StreamsBuilder::new();
     let days = builder
         .stream::<String, i64>("payments")
@@ -55,7 +55,7 @@ fn days(emit: EmitStrategy) -> Result<Vec<(String, i64)>, Box<dyn std::error::Er
 #[test]
 fn final_results_keep_the_ends_of_custom_windows() -> TestResult {
     assert_eq!(
-        days(EmitStrategy::OnWindowClose)?,
+        daily_counts(EmitStrategy::OnWindowClose)?,
         [("0-25".to_owned(), 3), ("25-48".to_owned(), 1)]
     );
     Ok(())
@@ -64,7 +64,7 @@ fn final_results_keep_the_ends_of_custom_windows() -> TestResult {
 #[test]
 fn cached_updates_keep_the_ends_of_custom_windows() -> TestResult {
     assert_eq!(
-        days(EmitStrategy::OnWindowUpdate)?.last(),
+        daily_counts(EmitStrategy::OnWindowUpdate)?.last(),
         Some(&("25-48".to_owned(), 1))
     );
     Ok(())

@@ -23,7 +23,7 @@ fn records_without_an_id_pass_deduplication() {
 /// After a key change, `deduplicate` adds a repartition topic. With one partition, that topic must not change the
 /// output, even if a key is null or if duplicates have different keys.
 #[test]
-fn the_repartition_changes_no_result_within_a_partition() {
+fn added_repartition_does_not_change_the_output_of_a_single_partition() {
     for event_time in [EventTime::default(), EventTime::ordered()] {
         let topology = topology(|builder| {
             builder.event_time(event_time);
@@ -81,7 +81,7 @@ fn no_repartition_is_added_upstream_of_a_user_store() {
 }
 
 #[test]
-fn a_type_without_a_serde_still_builds() {
+fn deduplicate_warns_instead_of_repartitioning_if_a_serde_is_missing() {
     struct Payment(i64);
     assert_warning_instead_of_repartition(&topology(|builder| {
         let payments = builder

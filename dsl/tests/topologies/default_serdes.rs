@@ -15,7 +15,7 @@ struct Total<T> {
 millstream_dsl::json_serde!(Parity, Total<i64>);
 
 #[test]
-fn a_registered_type_is_json_in_repartition_topics_stores_and_sinks() -> TestResult {
+fn json_serde_type_is_serialized_as_json_in_repartition_topics_stores_and_sinks() -> TestResult {
     let builder = StreamsBuilder::new();
     let groups = builder.stream::<String, i64>("in").group_by(|_, n| Parity(n % 2));
     let totals = groups.aggregate(Total::<i64>::default, |_, n, total| Total { sum: total.sum + n });

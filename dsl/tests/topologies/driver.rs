@@ -11,7 +11,7 @@ use millstream_dsl::{
 
 use crate::support::topology;
 
-fn text(builder: &StreamsBuilder, topic: &str) -> KStream<String, String> {
+fn source(builder: &StreamsBuilder, topic: &str) -> KStream<String, String> {
     builder.stream(Consumed::topic(topic).with(StringSerde, StringSerde))
 }
 
@@ -24,7 +24,7 @@ fn text_output(driver: &TopologyTestDriver, topic: &str) -> TestOutput<String, S
 }
 
 fn uppercase_topology() -> Topology {
-    topology(|b| text(b, "in").map_values(|v| v.to_uppercase()).to("out"))
+    topology(|b| source(b, "in").map_values(|v| v.to_uppercase()).to("out"))
 }
 
 #[test]
@@ -97,8 +97,8 @@ fn an_unknown_topic_or_store_is_named_in_the_error() {
 }
 
 #[test]
-fn repartition_records_are_shown_as_bytes_and_processed() {
-    let topology = topology(|b| text(b, "in").select_key(|_, v| v.clone()).repartition().to("out"));
+fn repartition_records_are_captured_and_processed() {
+    let topology = topology(|b| source(b, "in").select_key(|_, v| v.clone()).repartition().to("out"));
     let driver = TopologyTestDriver::builder(&topology)
         .application_id("shop")
         .build()
@@ -121,8 +121,8 @@ fn repartition_records_are_shown_as_bytes_and_processed() {
 #[test]
 fn a_topic_written_and_read_is_looped_back_in_order() {
     let topology = topology(|b| {
-        text(b, "in").to("middle");
-        text(b, "middle").map_values(|v| format!("{v}!")).to("out");
+        source(b, "in").to("middle");
+        source(b, "middle").map_values(|v| format!("{v}!")).to("out");
     });
     let driver = TopologyTestDriver::new(&topology).unwrap();
     let input = text_input(&driver, "in");
@@ -149,7 +149,7 @@ fn outputs_can_be_taken_by_a_callback_or_discarded() {
 }
 
 #[test]
-fn a_callback_cannot_use_the_driver_it_runs_in() {
+fn reentrant_driver_call_from_an_output_callback_returns_busy() {
     let driver = Rc::new(TopologyTestDriver::new(&uppercase_topology()).unwrap());
     let outcome = Rc::new(RefCell::new(None));
     let (inner, result) = (driver.clone(), outcome.clone());
@@ -164,7 +164,7 @@ fn a_callback_cannot_use_the_driver_it_runs_in() {
 #[test]
 fn failed_step_is_rolled_back_and_the_driver_continues() {
     let topology = topology(|b| {
-        let stream = text(b, "in");
+        let stream = source(b, "in");
         stream.to("before");
         stream
             .try_map_values(|v| if v == "bad" { Err("refused") } else { Ok(v.clone()) })
@@ -183,7 +183,7 @@ fn failed_step_is_rolled_back_and_the_driver_continues() {
 
 #[test]
 fn a_task_waits_for_an_idle_topic_until_max_task_idle() {
-    let topology = topology(|b| text(b, "left").merge(&text(b, "right")).to("out"));
+    let topology = topology(|b| source(b, "left").merge(&source(b, "right")).to("out"));
     let driver = TopologyTestDriver::builder(&topology)
         .max_task_idle(Duration::from_millis(100))
         .build()

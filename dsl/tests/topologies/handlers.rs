@@ -92,7 +92,7 @@ fn the_default_handler_fails_and_reports_the_operator_and_the_cause() -> TestRes
 }
 
 #[test]
-fn a_dead_letter_has_the_source_bytes_and_where_they_came_from() -> TestResult {
+fn dead_letter_has_the_source_bytes_topic_partition_and_offset() -> TestResult {
     let builder = StreamsBuilder::new();
     let upper = builder.stream::<String, String>("in").map_values(|v| v.to_uppercase());
     upper
@@ -198,7 +198,7 @@ impl ProcessingHandler for CheckingHandler {
 }
 
 #[test]
-fn a_handler_sees_where_the_record_came_from() -> TestResult {
+fn handler_receives_the_source_topic_partition_offset_and_bytes() -> TestResult {
     let builder = StreamsBuilder::new();
     input::<String>(&builder).try_map_values(fail_if_bad).to("out");
     let handlers = Handlers {
@@ -278,7 +278,7 @@ fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
 }
 
 #[test]
-fn a_panic_in_a_serde_is_an_error_that_handlers_see() -> TestResult {
+fn serde_panic_goes_to_the_exception_handler() -> TestResult {
     struct PanickingSerde;
     impl Serde<String> for PanickingSerde {
         fn serialize(&self, value: &String, out: &mut Vec<u8>) -> Result<(), millstream_dsl::serde::SerdeError> {
@@ -373,13 +373,14 @@ fn unavailable_serde_never_skips_a_record() -> TestResult {
         .stream::<String, i64>("in")
         .map_values(|n| n + 1)
         .to(Produced::topic("out").with(StringSerde, UnavailableSerde));
-    let keep = StreamsBuilder::new();
-    keep.stream::<String, i64>("in")
+    let store = StreamsBuilder::new();
+    store
+        .stream::<String, i64>("in")
         .group_by_key()
         .reduce_with(|a, b| a + b, Materialized::new().with(StringSerde, UnavailableSerde))
         .to_stream()
         .to("out");
-    for builder in [read, write, keep] {
+    for builder in [read, write, store] {
         let handlers = Handlers {
             deserialization: Arc::new(LogAndContinue),
             processing: Arc::new(LogAndContinue),

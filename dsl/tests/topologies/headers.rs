@@ -26,7 +26,7 @@ fn header_counts(runner: &Runner, topic: &str) -> Vec<usize> {
 }
 
 #[test]
-fn a_sibling_that_gets_the_same_record_later_sees_the_header() -> TestResult {
+fn added_header_is_visible_to_later_sibling_nodes() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     numbers.to("before");

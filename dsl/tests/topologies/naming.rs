@@ -5,7 +5,7 @@ use millstream_dsl::prelude::*;
 use crate::support::TestResult;
 
 #[test]
-fn explicit_names_still_consume_an_index() -> TestResult {
+fn explicit_names_still_advance_the_generated_name_counter() -> TestResult {
     let builder = StreamsBuilder::new();
     let source = builder.stream(Consumed::<String, String>::topic("in").named("my-source"));
     let mapped = source
@@ -117,7 +117,7 @@ Topologies:
 }
 
 #[test]
-fn two_streams_of_one_topic_are_one_source() -> TestResult {
+fn streams_of_the_same_topic_share_a_source_node() -> TestResult {
     let builder = StreamsBuilder::new();
     builder.stream::<String, String>("in").to("a");
     builder.stream::<String, String>("in").to("b");
@@ -128,7 +128,7 @@ fn two_streams_of_one_topic_are_one_source() -> TestResult {
 }
 
 #[test]
-fn every_broken_rule_is_reported_with_its_operator() {
+fn build_error_lists_every_violation_with_its_operator() {
     struct Opaque;
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, String>("in");
@@ -152,7 +152,7 @@ fn every_broken_rule_is_reported_with_its_operator() {
 }
 
 #[test]
-fn the_fingerprint_changes_with_the_topology_only() -> TestResult {
+fn fingerprint_changes_only_if_the_topology_changes() -> TestResult {
     let make = |extra: bool| {
         let builder = StreamsBuilder::new();
         let stream = builder.stream::<String, String>("in");

@@ -26,7 +26,7 @@ impl Serde<i64> for CountingSerde {
 }
 
 #[test]
-fn a_record_whose_time_is_in_its_value_is_decoded_once() -> TestResult {
+fn timestamp_extractor_does_not_cause_a_second_deserialization() -> TestResult {
     let reads = Arc::new(AtomicU32::new(0));
     let builder = StreamsBuilder::new();
     let time = TimestampExtractor::custom(|record| *record.value);

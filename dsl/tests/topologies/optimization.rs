@@ -32,7 +32,7 @@ impl Serde<String> for ReversingSerde {
 }
 
 #[test]
-fn aggregations_after_a_shared_topic_keep_their_key_serdes() -> TestResult {
+fn aggregations_after_a_merged_repartition_topic_keep_their_key_serdes() -> TestResult {
     let builder = optimizing_builder();
     let rekeyed = builder.stream::<String, String>("in").select_key(|_, v| v.clone());
     let forwards = Grouped::new().with(StringSerde, StringSerde);
@@ -65,7 +65,7 @@ fn set_key(ctx: &ProcessorContext<'_, String, String>, record: Record<'_, String
 }
 
 #[test]
-fn a_processor_is_a_barrier_for_shared_topics() -> TestResult {
+fn repartition_topics_are_not_merged_across_a_processor() -> TestResult {
     let builder = optimizing_builder();
     let rekeyed = builder.stream::<String, String>("in").select_key(|_, _| text("x"));
     let _ = rekeyed.group_by_key().count();
@@ -80,7 +80,7 @@ fn a_processor_is_a_barrier_for_shared_topics() -> TestResult {
 }
 
 #[test]
-fn a_self_join_sees_the_types_of_both_sides() -> TestResult {
+fn optimized_self_join_uses_one_store_and_emits_all_pairs() -> TestResult {
     let builder = optimizing_builder();
     let stream = builder.stream::<String, i64>("in");
     let other = builder.stream::<String, i64>("in");

@@ -225,7 +225,7 @@ fn forward_to_child(
 }
 
 #[test]
-fn records_go_to_the_named_child_and_an_unknown_one_is_an_error() -> TestResult {
+fn forward_to_selects_the_named_child_and_rejects_an_unknown_name() -> TestResult {
     let builder = StreamsBuilder::new();
     let routed = input::<String>(&builder).process(|| FnProcessor(forward_to_child));
     routed.to(Produced::topic("left-topic").named("left"));

@@ -3,7 +3,7 @@
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    pub(crate) fn below(&mut self, n: i64) -> i64 {
+    pub(crate) fn int_below(&mut self, n: i64) -> i64 {
         self.0 = self
             .0
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -12,7 +12,7 @@ impl Random {
     }
 
     pub(crate) fn pick<T: Copy>(&mut self, options: &[T]) -> T {
-        options[self.below(options.len() as i64) as usize]
+        options[self.int_below(options.len() as i64) as usize]
     }
 
     /// Returns a random key. The keys are chosen to test the row encoding: some are prefixes of others, and `a\0`

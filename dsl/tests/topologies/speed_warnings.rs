@@ -93,7 +93,7 @@ fn a_foreign_key_join_causes_a_warning_even_with_ordering() {
 }
 
 #[test]
-fn one_cause_gives_one_warning() {
+fn operators_affected_by_the_same_repartition_share_one_warning() {
     let found = warnings(
         EventTime::default(),
         repartitioned,
@@ -125,7 +125,7 @@ fn results_that_do_not_depend_on_speed_give_no_warning() {
 }
 
 #[test]
-fn records_that_bypass_an_async_call_into_its_store_cause_a_warning() {
+fn store_shared_by_async_results_and_other_records_causes_a_warning() {
     let uses: [fn(&Stream, &Stream); 3] = [
         |called, other| drop(called.merge(other).group_by_key().count()),
         |called, other| drop(other.join(&called.to_table(), |n, _| *n)),

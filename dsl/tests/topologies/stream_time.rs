@@ -18,14 +18,14 @@ type Event = (&'static str, String, i64);
 /// fewer than `disorder` steps.
 fn events(seed: u64, disorder: i64) -> Vec<Event> {
     let mut random = Random(seed);
-    let mut below = |n| random.below(n);
+    let mut draw = |n| random.int_below(n);
     let mut time = 10_000;
     let event = |_| {
-        time += if below(25) == 0 { 3_600_000 } else { 10 * below(6) };
+        time += if draw(25) == 0 { 3_600_000 } else { 10 * draw(6) };
         (
-            if below(3) == 0 { "b" } else { "a" },
-            format!("k{}", below(4)),
-            time - 10 * below(disorder),
+            if draw(3) == 0 { "b" } else { "a" },
+            format!("k{}", draw(4)),
+            time - 10 * draw(disorder),
         )
     };
     (0..60).map(event).collect()
@@ -144,7 +144,7 @@ fn advancing_time_has_the_same_effect_as_a_record_with_an_unused_key() {
 }
 
 #[test]
-fn final_results_are_the_last_updates_whatever_the_store_the_cache_and_the_emit_interval() {
+fn final_results_equal_the_last_updates_for_any_store_cache_and_emit_interval() {
     for seed in 0..128 {
         let store = || {
             if seed & 4 == 0 {
@@ -199,7 +199,7 @@ fn an_outer_join_emits_exactly_the_pairs_and_the_unmatched_records() {
 }
 
 #[test]
-fn advancing_time_does_not_close_a_window_on_results_that_are_held_upstream() {
+fn advancing_stream_time_does_not_make_upstream_buffered_results_late() {
     for kind in 0..OPERATORS {
         let topology = topology(|builder, a, b| {
             let grouped = buffering_operator(kind, builder, &a, &b).group_by(|_, _| "all".to_owned());
@@ -320,7 +320,7 @@ fn counted_and_late_records_add_up_to_the_input() {
 }
 
 #[test]
-fn settings_that_cannot_work_are_rejected() {
+fn unordered_close_when_idle_and_unconnected_late_streams_are_rejected() {
     let error = |define: fn(&StreamsBuilder, Stream)| {
         let builder = StreamsBuilder::new();
         builder.event_time(idle());

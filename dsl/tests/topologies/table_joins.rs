@@ -93,7 +93,7 @@ fn responses_return_to_the_subscribing_partition() -> TestResult {
 }
 
 #[test]
-fn partitioners_of_both_sides_see_their_own_keys() -> TestResult {
+fn foreign_key_join_partitioners_receive_the_key_of_their_own_table() -> TestResult {
     let options = TableJoined::named("j")
         .partitioner(|topic, key: &String, count| {
             assert_eq!((topic, key.as_str(), count), ("j-subscription-response-topic", "a", 4));
@@ -125,7 +125,7 @@ fn partitioners_of_both_sides_see_their_own_keys() -> TestResult {
 }
 
 #[test]
-fn foreign_key_does_not_match_its_prefix() -> TestResult {
+fn foreign_key_does_not_match_a_row_whose_key_is_its_prefix() -> TestResult {
     let runner = join_runner(TableJoined::new())?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     runner.pipe("left", text("b"), Some(text("pp,2")))?;

@@ -14,7 +14,7 @@ fn topology(define: impl FnOnce(Stream) -> Stream) -> Topology {
     builder.build().unwrap()
 }
 
-fn start(topology: &Topology) -> TopologyTestDriver {
+fn start_driver(topology: &Topology) -> TopologyTestDriver {
     TopologyTestDriver::builder(topology)
         .initial_wall_clock_ms(1_000_000)
         .build()
@@ -34,7 +34,7 @@ pub(crate) fn output(driver: &TopologyTestDriver) -> String {
         .unwrap()
         .read_all()
         .unwrap();
-    let shown = records.iter().map(|r| {
+    let formatted = records.iter().map(|r| {
         format!(
             "{}={}@{}",
             r.key,
@@ -42,7 +42,7 @@ pub(crate) fn output(driver: &TopologyTestDriver) -> String {
             r.timestamp_ms
         )
     });
-    shown.collect::<Vec<_>>().join(" ")
+    formatted.collect::<Vec<_>>().join(" ")
 }
 
 /// Emits the sum of a key's values after 10 ms without a record. A zero resets the sum and cancels the timer.
@@ -62,7 +62,7 @@ fn sum_when_quiet(stream: &Stream, keyed: Keyed<String, i64>) -> Stream {
 
 #[test]
 fn a_timer_fires_before_the_record_that_reaches_its_time() {
-    let driver = start(&topology(|stream| sum_when_quiet(&stream, "t".into())));
+    let driver = start_driver(&topology(|stream| sum_when_quiet(&stream, "t".into())));
     pipe(
         &driver,
         &[
@@ -96,7 +96,7 @@ fn chained_operators_fire_in_time_order_however_far_time_jumps() {
         sum_when_quiet(&delayed, Keyed::named("t").ttl(millis(10)))
     });
     for is_idle in [false, true] {
-        let driver = start(&topology);
+        let driver = start_driver(&topology);
         pipe(&driver, &[("a", 10, 0), ("a", 15, 0), ("a", 40, 0)]);
         match is_idle {
             true => driver.advance_stream_time(500).unwrap(),
@@ -108,7 +108,7 @@ fn chained_operators_fire_in_time_order_however_far_time_jumps() {
 
 #[test]
 fn timers_do_not_overtake_records_that_are_held_upstream() {
-    let driver = start(&topology(|stream| {
+    let driver = start_driver(&topology(|stream| {
         let held = stream
             .to_table()
             .suppress(Suppressed::until_time_limit(millis(100), BufferConfig::unbounded()));
@@ -126,14 +126,14 @@ fn a_changed_key_is_repartitioned_without_renaming_later_operators() {
     let keyed = topology(|stream| sum_when_quiet(&rekeyed(stream), "t".into()));
     assert_eq!(keyed.subtopologies().len(), 2);
     assert!(keyed.describe().contains("KSTREAM-SINK-0000000002"));
-    let driver = start(&keyed);
+    let driver = start_driver(&keyed);
     pipe(&driver, &[("a", 1, 0), ("b", 2, 1), ("c", 0, 50)]);
     assert_eq!(output(&driver), "all=3@11");
 }
 
 #[test]
 fn a_wall_clock_timer_keeps_event_time_and_skips_missed_runs() {
-    let driver = start(&topology(|stream| {
+    let driver = start_driver(&topology(|stream| {
         stream.process_keyed("t", |runs: &mut i64, event, out| {
             if let KeyedEvent::Timer(_) = event {
                 *runs += 1;
@@ -174,7 +174,7 @@ fn a_failed_call_has_no_effect() {
         (4, "NUL"),
         (5, "endlessly"),
     ] {
-        let driver = start(&topology);
+        let driver = start_driver(&topology);
         let result = driver
             .pipe_at("in", "a".to_owned(), value, 0)
             .and_then(|()| driver.advance_stream_time(10));
@@ -193,7 +193,7 @@ fn a_failed_call_has_no_effect() {
 
 #[test]
 fn a_hot_key_keeps_one_index_entry() {
-    let driver = start(&topology(|stream| {
+    let driver = start_driver(&topology(|stream| {
         sum_when_quiet(&stream, Keyed::named("t").ttl(millis(50)))
     }));
     // With no memory budget, 200 keys force the TTL index and the timer index into their stores. The keys expire later.
@@ -209,7 +209,7 @@ fn a_hot_key_keeps_one_index_entry() {
 fn a_closed_task_releases_its_processors() {
     let tracked = Arc::new(());
     let held = tracked.clone();
-    drop(start(&topology(|stream| {
+    drop(start_driver(&topology(|stream| {
         stream.process_keyed("t", move |_: &mut i64, _, out| {
             out.emit(Arc::strong_count(&held) as i64)
         })
@@ -217,9 +217,9 @@ fn a_closed_task_releases_its_processors() {
     assert_eq!(Arc::strong_count(&tracked), 1);
 }
 
-struct Remind;
+struct Reminder;
 
-impl Processor<String, i64, String, i64> for Remind {
+impl Processor<String, i64, String, i64> for Reminder {
     fn process(
         &mut self,
         ctx: &ProcessorContext<'_, String, i64>,
@@ -236,7 +236,7 @@ impl Processor<String, i64, String, i64> for Remind {
     }
 }
 
-impl FixedKeyProcessor<String, i64, i64> for Remind {
+impl FixedKeyProcessor<String, i64, i64> for Reminder {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, String, i64>,
@@ -254,19 +254,19 @@ impl FixedKeyProcessor<String, i64, i64> for Remind {
 }
 
 #[test]
-fn ordinary_processors_have_timers() {
+fn processor_api_supports_durable_timers() {
     let timers = || Processing::new().with_timers("reminders");
     let mut nodes = TopologyBuilder::new();
     nodes.add_source::<String, i64>("source", "in");
-    nodes.add_processor("remind", || Remind, &["source"]);
+    nodes.add_processor("remind", || Reminder, &["source"]);
     nodes.add_timers::<String>("reminders", "remind");
     nodes.add_sink::<String, i64>("sink", "out", &["remind"]);
     for topology in [
-        topology(|stream| stream.process_with(|| Remind, timers())),
-        topology(|stream| stream.process_values_with(|| Remind, timers())),
+        topology(|stream| stream.process_with(|| Reminder, timers())),
+        topology(|stream| stream.process_values_with(|| Reminder, timers())),
         nodes.build().unwrap(),
     ] {
-        let driver = start(&topology);
+        let driver = start_driver(&topology);
         pipe(&driver, &[("a", 30, 0), ("b", 25, 1), ("a", 20, 2), ("c", 99, 50)]);
         assert_eq!(output(&driver), "a=1@20 b=1@25");
         let text = topology.row_text("reminders").unwrap();
@@ -275,7 +275,7 @@ fn ordinary_processors_have_timers() {
             r#"{"key":"c","name":"remind"}"#
         );
     }
-    let error = start(&topology(|stream| stream.process(|| Remind)))
+    let error = start_driver(&topology(|stream| stream.process(|| Reminder)))
         .pipe("in", "a".to_owned(), 1i64)
         .unwrap_err();
     assert!(millstream_dsl::engine::with_causes(&error).contains("with_timers"));

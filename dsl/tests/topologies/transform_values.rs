@@ -38,7 +38,7 @@ fn a_transformer_sees_deletions_and_the_timestamp_and_offset_of_each_update() ->
 }
 
 #[test]
-fn each_reader_has_its_own_transformer_that_also_sees_absent_rows() -> TestResult {
+fn lookup_calls_the_transformer_even_for_a_missing_row() -> TestResult {
     let builder = StreamsBuilder::new();
     let table = builder.table::<String, String>("table").transform_values(|| Describe);
     input::<String>(&builder)

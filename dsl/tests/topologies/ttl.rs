@@ -9,7 +9,7 @@ use crate::{
     timers::output,
 };
 
-fn rows(ttl_ms: u64) -> Materialized<String, i64> {
+fn ttl_store(ttl_ms: u64) -> Materialized<String, i64> {
     Materialized::named("rows").ttl(std::time::Duration::from_millis(ttl_ms))
 }
 
@@ -37,7 +37,7 @@ fn a_row_is_deleted_before_the_record_that_expires_it_is_processed() {
             |b| {
                 b.stream::<String, i64>("in")
                     .group_by_key()
-                    .count_with(rows(10).caching(caching))
+                    .count_with(ttl_store(10).caching(caching))
                     .to_stream()
                     .to("out")
             },
@@ -62,9 +62,9 @@ fn a_row_is_deleted_before_the_record_that_expires_it_is_processed() {
 }
 
 #[test]
-fn a_table_expires_by_the_time_of_the_stream_that_joins_it() {
+fn joined_stream_advances_the_time_that_expires_table_rows() {
     let define = |b: &StreamsBuilder| {
-        let table = b.table_with::<String, i64>("table", rows(10));
+        let table = b.table_with::<String, i64>("table", ttl_store(10));
         b.stream::<String, i64>("in").join(&table, |_, row| *row).to("out");
     };
     let driver = run(define, &[("table", "a", 5, 0), ("in", "a", 0, 9), ("in", "a", 0, 10)]);
@@ -87,7 +87,7 @@ fn every_kind_of_table_retracts_an_expired_row_once() {
     ];
     for (kind, caching) in kinds.into_iter().flat_map(|kind| [(kind, false), (kind, true)]) {
         let define = |b: &StreamsBuilder| {
-            let table = kind(b, b.table("other"), rows(10).caching(caching));
+            let table = kind(b, b.table("other"), ttl_store(10).caching(caching));
             table
                 .group_by(|_, value| ("n".to_owned(), *value))
                 .count()
@@ -117,7 +117,7 @@ fn swap(builder: &StreamsBuilder, store: Store<String, i64>) {
 }
 
 #[test]
-fn reads_and_older_records_do_not_change_when_a_row_expires() {
+fn reads_and_out_of_order_writes_do_not_change_the_expiry_time() {
     for caching in [false, true] {
         let driver = run(
             |b| swap(b, Store::key_value("rows").ttl(millis(10)).caching(caching)),
@@ -151,17 +151,21 @@ fn a_ttl_by_clock_ignores_event_time() {
 }
 
 #[test]
-fn a_ttl_that_cannot_work_is_a_build_error() {
+fn invalid_ttl_settings_fail_the_build() {
     let rejects = |text: &str, define: fn(&StreamsBuilder)| {
         let builder = StreamsBuilder::new();
         define(&builder);
         let error = builder.build().map(drop).unwrap_err().to_string();
         assert!(error.contains(text), "{error}");
     };
-    rejects("one millisecond", |b| drop(b.table_with::<String, i64>("in", rows(0))));
-    rejects("global", |b| drop(b.global_table_with::<String, i64>("in", rows(1))));
+    rejects("one millisecond", |b| {
+        drop(b.table_with::<String, i64>("in", ttl_store(0)))
+    });
+    rejects("global", |b| {
+        drop(b.global_table_with::<String, i64>("in", ttl_store(1)))
+    });
     rejects("only key-value", |b| {
-        drop(b.table_with::<String, i64>("in", rows(1).versioned(days(1))))
+        drop(b.table_with::<String, i64>("in", ttl_store(1).versioned(days(1))))
     });
     rejects("only key-value", |b| {
         swap(b, Store::session("rows", days(1)).ttl(days(1)))
@@ -179,11 +183,11 @@ fn a_ttl_that_cannot_work_is_a_build_error() {
         drop(
             b.table::<String, i64>("in")
                 .group_by(|key, n| (key.clone(), *n))
-                .count_with(rows(1)),
+                .count_with(ttl_store(1)),
         )
     });
     rejects("close_when_idle", |b| {
         b.event_time(EventTime::default().close_when_idle(seconds(1)));
-        drop(b.stream::<String, i64>("in").repartition().to_table_with(rows(1)));
+        drop(b.stream::<String, i64>("in").repartition().to_table_with(ttl_store(1)));
     });
 }

@@ -42,9 +42,9 @@ fn permutations(records: &[i64]) -> Vec<Vec<i64>> {
     };
     let mut all = Vec::new();
     for order in permutations(rest) {
-        for place in 0..=order.len() {
+        for index in 0..=order.len() {
             let mut order = order.clone();
-            order.insert(place, *first);
+            order.insert(index, *first);
             all.push(order);
         }
     }
@@ -85,7 +85,7 @@ fn early_records_share_the_first_window_in_any_order() -> TestResult {
 }
 
 #[test]
-fn sliding_windows_at_the_end_of_time_do_not_overflow() -> TestResult {
+fn sliding_windows_near_the_maximum_timestamp_do_not_overflow() -> TestResult {
     let counts = actual_counts(&[i64::MAX - 20, i64::MAX - 12], 10)?;
     assert_eq!(counts.get(&(i64::MAX - 22)), Some(&2));
     let eternal = SlidingWindows::of(millis(1 << 61)).grace(millis(1 << 61));
@@ -102,7 +102,7 @@ fn sliding_windows_at_the_end_of_time_do_not_overflow() -> TestResult {
 }
 
 #[test]
-fn a_stream_that_is_cogrouped_again_gets_the_new_function() -> TestResult {
+fn cogrouping_a_stream_twice_replaces_its_aggregator() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in").group_by_key();
     numbers
@@ -118,7 +118,7 @@ fn a_stream_that_is_cogrouped_again_gets_the_new_function() -> TestResult {
 }
 
 #[test]
-fn a_cogroup_function_that_fails_is_an_error_of_its_operator_and_none_deletes() -> TestResult {
+fn cogroup_aggregator_deletes_on_none_and_its_error_names_the_operator() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in").group_by_key();
     let sums = numbers.try_cogroup(|_, n, sum: i64| match n {
@@ -143,7 +143,7 @@ fn a_cogroup_function_that_fails_is_an_error_of_its_operator_and_none_deletes() 
 }
 
 #[test]
-fn sessions_of_cogrouped_streams_are_merged_whatever_stream_connects_them() -> TestResult {
+fn record_of_any_cogrouped_stream_merges_adjacent_sessions() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("numbers").group_by_key();
     let words = builder.stream::<String, String>("words").group_by_key();

@@ -46,7 +46,7 @@ fn runner(handlers: Handlers) -> Result<Runner, Box<dyn Error>> {
 }
 
 #[test]
-fn updates_of_tables_are_seen_and_can_be_skipped() -> TestResult {
+fn wrapper_intercepts_and_can_skip_table_updates() -> TestResult {
     let runner = runner(Handlers::default())?;
     for n in [Some(2i64), Some(3), None] {
         runner.pipe("in", "k".to_owned(), n)?;
@@ -57,7 +57,7 @@ fn updates_of_tables_are_seen_and_can_be_skipped() -> TestResult {
 }
 
 #[test]
-fn a_panic_of_the_wrapper_is_an_error_of_the_operator() -> TestResult {
+fn wrapper_panic_is_reported_as_an_operator_error() -> TestResult {
     let error = runner(Handlers::default())?
         .pipe("in", "k".to_owned(), Some(13i64))
         .err()
@@ -115,7 +115,7 @@ impl Around for PunctuationRecorder {
 }
 
 #[test]
-fn punctuations_are_seen_and_can_be_skipped() -> TestResult {
+fn wrapper_intercepts_and_can_skip_punctuations() -> TestResult {
     thread_local! {
         static SEEN: Rc<RefCell<Vec<i64>>> = Rc::default();
     }

@@ -19,7 +19,7 @@ pub(super) struct CallIds {
     prefix: Option<(Rc<str>, Arc<str>)>,
     /// The topic, the offset and an optional ID of the last record. The ID identifies the upstream async call that
     /// produced the record. Without such a call, it identifies the current log of a topic whose offsets were reset.
-    last: Option<(Rc<str>, i64, Option<u64>)>,
+    last_origin: Option<(Rc<str>, i64, Option<u64>)>,
     /// The number of records before the last one that had the same origin.
     count: u64,
 }
@@ -31,7 +31,7 @@ impl CallIds {
             operator,
             partition: cx.task_partition(),
             prefix: None,
-            last: None,
+            last_origin: None,
             count: 0,
         }
     }
@@ -42,7 +42,7 @@ impl CallIds {
     /// from a cache, a buffer or a timer do not. Counting could give two of them the same ID, and the called service
     /// would skip the second call as a duplicate. Their number is therefore a hash. If a topic's offsets were reset,
     /// the number also depends on the ID of its current log, because the same offsets occur again.
-    pub(super) fn number(
+    pub(super) fn next_number(
         &mut self,
         cx: &TaskContext,
         context: &RecordContext,
@@ -59,8 +59,8 @@ impl CallIds {
         };
         let upstream = upstream.or_else(|| cx.marks.get(Mark::Log, &context.topic).map(i64::unsigned_abs));
         let origin = Some((context.topic.clone(), context.offset, upstream));
-        self.count = if origin == self.last { self.count + 1 } else { 0 };
-        self.last = origin;
+        self.count = if origin == self.last_origin { self.count + 1 } else { 0 };
+        self.last_origin = origin;
         upstream.map_or(self.count, |call| {
             hash(&[&call.to_be_bytes(), &self.count.to_be_bytes()])
         })

@@ -86,7 +86,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         E: Into<BoxError>,
         F: Future<Output = Result<W, E>> + Send + 'static,
     {
-        self.add_async(options, self.mapping_values(stateless(function), false))
+        self.add_async(options, self.map_values_kind(stateless(function), false))
     }
 
     /// Like [`map_values_async`](Self::map_values_async), but replaces the key too.
@@ -193,7 +193,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
                     .map_err(Into::into)
             })
         });
-        self.add_async(options, self.mapping_values(function, true))
+        self.add_async(options, self.map_values_kind(function, true))
     }
 
     /// Calls an [`AsyncProcessor`] for each record, and forwards its outputs with the record's key. The state is in a
@@ -254,7 +254,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         stream.add_async(options, kind)
     }
 
-    fn mapping_values<W>(
+    fn map_values_kind<W>(
         &self,
         function: Function<Input<K, V, ()>, Output<W, ()>>,
         is_batched: bool,

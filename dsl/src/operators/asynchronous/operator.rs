@@ -169,7 +169,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         let mut queue = self.queue.borrow_mut();
         let context = cx.update_context(record.timestamp, record.headers).to_record_context();
         let held = HeldRecord {
-            number: self.ids.borrow_mut().number(cx, &context, &input, queue.next),
+            number: self.ids.borrow_mut().next_number(cx, &context, &input, queue.next),
             stream_time: cx.stream_time(),
             stamp: cx
                 .collector()
@@ -185,7 +185,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 
     /// Returns a copy of the state of a record's key, and its serialized size.
-    fn state(&self, queue: &Queue<W>, held: &HeldRecord) -> Fallible<(Option<S>, usize)> {
+    fn load_state(&self, queue: &Queue<W>, held: &HeldRecord) -> Fallible<(Option<S>, usize)> {
         let (Some(store), Some(serde), Some(key)) = (&self.states, &self.plan.state, &held.input.key) else {
             return Ok((None, 0));
         };
@@ -201,7 +201,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         Ok((state.transpose()?, bytes.map_or(0, <[u8]>::len)))
     }
 
-    fn input(&self, queue: &Queue<W>, held: &HeldRecord, attempt: u32) -> Fallible<(Input<K, V, S>, usize)> {
+    fn build_input(&self, queue: &Queue<W>, held: &HeldRecord, attempt: u32) -> Fallible<(Input<K, V, S>, usize)> {
         let call = Call {
             key: self.deserialize(&self.plan.key, &held.input.key)?,
             value: self.deserialize(&self.plan.value, &held.input.value)?,
@@ -209,18 +209,18 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             id: self.ids.borrow_mut().id(held),
             attempt,
         };
-        self.state(queue, held).map(|(state, size)| ((call, state), size))
+        self.load_state(queue, held).map(|(state, size)| ((call, state), size))
     }
 
     /// Prepares the next attempt for a record. On failure, makes the error the record's outcome and returns `None`.
-    fn attempt(&self, queue: &mut Queue<W>, mailbox: u64, sequence: u64) -> Option<(AttemptId, Input<K, V, S>)> {
+    fn next_attempt(&self, queue: &mut Queue<W>, mailbox: u64, sequence: u64) -> Option<(AttemptId, Input<K, V, S>)> {
         let entry = queue.entries.get(&sequence)?;
-        match self.input(queue, &entry.held, entry.attempt.saturating_add(1)) {
+        match self.build_input(queue, &entry.held, entry.attempt.saturating_add(1)) {
             Ok((input, state_bytes)) => {
-                let entry = queue.call(sequence, state_bytes)?;
+                let entry = queue.start_attempt(sequence, state_bytes)?;
                 Some((
                     AttemptId {
-                        arrived: entry.arrived,
+                        arrived_at: entry.arrived_at,
                         mailbox,
                         sequence,
                         attempt: entry.attempt,
@@ -279,17 +279,18 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                     } else {
                         record_jitter
                     };
-                    let at = now.saturating_add(settings.backoff(attempt_id.attempt, jitter));
-                    retries
-                        .entry(at)
-                        .or_default()
-                        .extend(self.attempt(queue, connection.mailbox, attempt_id.sequence));
+                    let retry_at = now.saturating_add(settings.backoff(attempt_id.attempt, jitter));
+                    retries.entry(retry_at).or_default().extend(self.next_attempt(
+                        queue,
+                        connection.mailbox,
+                        attempt_id.sequence,
+                    ));
                 }
             }
         }
         retries
             .into_iter()
-            .for_each(|(at, calls)| connection.pool.submit_at(at, calls));
+            .for_each(|(retry_at, calls)| connection.pool.submit_at(retry_at, calls));
         Ok(())
     }
 
@@ -314,7 +315,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         store
             .put(key, state.as_deref(), held.context.timestamp, &held.context)
             .map_err(|error| {
-                self.queue.borrow_mut().restart(key);
+                self.queue.borrow_mut().restart_calls(key);
                 faults::store(&self.name, error)
             })
     }
@@ -393,13 +394,13 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         let (connection, queue) = (self.connection()?, &mut *self.queue.borrow_mut());
         let now = connection.pool.executor.now();
         for sequence in self.arrival_set_below_sequence.replace(queue.next).max(queue.first)..queue.next {
-            queue.entries.entry(sequence).and_modify(|entry| entry.arrived = now);
+            queue.entries.entry(sequence).and_modify(|entry| entry.arrived_at = now);
         }
         self.receive_responses(queue, connection, now)?;
         let mut calls = Vec::new();
         while let Some(sequence) = queue.next_call(self.plan.settings.hold.1) {
             queue.ready.pop_first();
-            calls.extend(self.attempt(queue, connection.mailbox, sequence));
+            calls.extend(self.next_attempt(queue, connection.mailbox, sequence));
         }
         connection.pool.submit(calls);
         Ok(())
@@ -443,7 +444,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 
     fn held(&self) -> usize {
-        self.queue.borrow().entries.len() + self.storage.unacknowledged()
+        self.queue.borrow().entries.len() + self.storage.pending_deletion_count()
     }
 
     fn sequences(&self) -> std::ops::Range<u64> {

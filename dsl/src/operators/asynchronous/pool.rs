@@ -21,7 +21,7 @@ use crate::engine::{
 };
 
 /// A worker yields to other futures after this many calls, in case none of the calls had to wait.
-const CALLS_PER_TURN: usize = 32;
+const CALLS_PER_YIELD: usize = 32;
 
 type Results<O> = Vec<Result<O, BoxError>>;
 pub(super) type Function<I, O> = Arc<dyn Fn(Vec<I>) -> BoxFuture<Result<Results<O>, BoxError>> + Send + Sync>;
@@ -31,7 +31,7 @@ pub(super) type Response<O> = (AttemptId, Result<O, CallError>);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct AttemptId {
     /// When the task first saw the record.
-    pub(super) arrived: Duration,
+    pub(super) arrived_at: Duration,
     /// The ID of the task's mailbox. A task gets a new one each time it is opened.
     pub(super) mailbox: u64,
     pub(super) sequence: u64,
@@ -205,7 +205,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         let Some((oldest, _)) = state.queue.first_key_value().filter(|_| has_slot) else {
             return Err(None);
         };
-        let due = oldest.arrived.saturating_add(linger);
+        let due = oldest.arrived_at.saturating_add(linger);
         if state.queue.len() < size && now < due {
             return Err(Some(due));
         }
@@ -224,7 +224,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         };
         drop(state);
         for batch in batches {
-            self.spawn(self.clone().work(batch));
+            self.spawn(self.clone().run_worker(batch));
         }
         if let Some(due) = due {
             let pool = self.clone();
@@ -236,10 +236,10 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         }
     }
 
-    async fn work(self: Arc<Self>, mut batch: (Vec<AttemptId>, Vec<I>)) {
+    async fn run_worker(self: Arc<Self>, mut batch: (Vec<AttemptId>, Vec<I>)) {
         for count in 1usize.. {
             let ((attempt_ids, inputs), start) = (batch, self.executor.now());
-            let outcome = self.attempt(&attempt_ids, inputs, start).await;
+            let outcome = self.call_with_timeout(&attempt_ids, inputs, start).await;
             let next = {
                 let now = self.executor.now();
                 let mut state = lock(&self.state);
@@ -256,14 +256,14 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
                 Err(None) => return,
                 Err(Some(_)) => return self.start_workers(),
             };
-            if count.is_multiple_of(CALLS_PER_TURN) {
+            if count.is_multiple_of(CALLS_PER_YIELD) {
                 yield_now().await;
             }
         }
     }
 
     /// Runs one call with its timeout. Returns `None` if all tasks that wait for the call have closed.
-    async fn attempt(
+    async fn call_with_timeout(
         &self,
         attempt_ids: &[AttemptId],
         inputs: Vec<I>,

@@ -25,7 +25,7 @@ pub(super) struct Entry<W> {
     pub(super) held: HeldRecord,
     /// The record's key in the store, once it is stored.
     pub(super) row: Option<[u8; 16]>,
-    pub(super) arrived: Duration,
+    pub(super) arrived_at: Duration,
     pub(super) attempt: u32,
     /// Whether a response to `attempt` is expected.
     pub(super) is_in_flight: bool,
@@ -117,7 +117,7 @@ impl<W> Queue<W> {
         let entry = Entry {
             held,
             row,
-            arrived: Duration::ZERO,
+            arrived_at: Duration::ZERO,
             attempt: 0,
             is_in_flight: false,
             outcome: None,
@@ -168,7 +168,7 @@ impl<W> Queue<W> {
     }
 
     /// Records the start of the next attempt and the size of its state.
-    pub(super) fn call(&mut self, sequence: u64, state_bytes: usize) -> Option<&Entry<W>> {
+    pub(super) fn start_attempt(&mut self, sequence: u64, state_bytes: usize) -> Option<&Entry<W>> {
         let entry = self.entries.get_mut(&sequence)?;
         self.state_bytes = self.state_bytes - std::mem::replace(&mut entry.state_bytes, state_bytes) + state_bytes;
         (entry.attempt, entry.is_in_flight) = (entry.attempt.saturating_add(1), true);
@@ -218,7 +218,7 @@ impl<W> Queue<W> {
     }
 
     /// Repeats the calls of a key, because they started from a state that the store has rejected.
-    pub(super) fn restart(&mut self, key: &[u8]) {
+    pub(super) fn restart_calls(&mut self, key: &[u8]) {
         let Some(key_queue) = self.key_queues.as_mut().and_then(|key_queues| key_queues.get_mut(key)) else {
             return;
         };

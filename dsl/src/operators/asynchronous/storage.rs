@@ -96,7 +96,7 @@ impl Storage {
         self.put(cx, &key, None)
     }
 
-    pub(super) fn unacknowledged(&self) -> usize {
+    pub(super) fn pending_deletion_count(&self) -> usize {
         self.rows_to_delete.borrow().len()
     }
 

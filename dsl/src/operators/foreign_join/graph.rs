@@ -73,9 +73,9 @@ impl Names {
     }
 }
 
-struct Parts<K, V, KO, VO, VR> {
+struct JoinParts<K, V, KO, VO, VR> {
     names: Names,
-    left: bool,
+    is_left_join: bool,
     key: SharedSerde<K>,
     /// Whether incoming primary key bytes were serialized by `key`.
     reuse_key_bytes: bool,
@@ -94,7 +94,7 @@ struct Parts<K, V, KO, VO, VR> {
     foreign_versioned: bool,
 }
 
-impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, KO, VO, VR> {
+impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K, V, KO, VO, VR> {
     fn write(
         self: &Arc<Self>,
         writer: &mut TopologyWriter,
@@ -102,11 +102,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         foreign: &BTreeSet<Arc<str>>,
     ) {
         let names = &self.names;
-        let with = |sources: &BTreeSet<Arc<str>>, source: &Arc<str>| -> Vec<Arc<str>> {
+        let sources_with = |sources: &BTreeSet<Arc<str>>, source: &Arc<str>| -> Vec<Arc<str>> {
             sources.iter().chain([source]).cloned().collect()
         };
         self.write_subscribe(writer);
-        writer.copartition(&with(foreign, &names.registration_source));
+        writer.copartition(&sources_with(foreign, &names.registration_source));
         // A response normally goes to the partition that is recorded in its subscription. If the primary table is
         // downstream of a repartition topic, the row may have moved to another partition since it subscribed. Responses
         // are then partitioned by key in the same way as that topic. `route` describes that partitioning.
@@ -116,7 +116,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         writer.hashed_sources.extend(response_route);
         self.write_responders(writer, route);
         self.write_response(writer);
-        writer.copartition(&with(primary_sources, &names.response_source));
+        writer.copartition(&sources_with(primary_sources, &names.response_source));
         self.write_resolve(writer);
     }
 
@@ -134,7 +134,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 .get_or_init(|| sink);
             Ok(table_port(Subscribe {
                 node: scope.name().clone(),
-                left: parts.left,
+                is_left_join: parts.is_left_join,
                 versioned: parts.versioned,
                 extractor: parts.extractor.clone(),
                 key: parts.key.clone(),
@@ -281,7 +281,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
     /// Returns the partitioner that sends a response to the task of its primary row. It uses the user's partitioner if
     /// there is one, otherwise the response's `key_hash`, and otherwise the partition from the subscription.
     fn response_partitioner(&self) -> Arc<dyn Partitioner<Vec<u8>, SubscriptionResponse>> {
-        let Some(choose) = self.joined.partitioner.clone() else {
+        let Some(user_partitioner) = self.joined.partitioner.clone() else {
             // Earlier versions wrote partition -1 if no input record was being processed. Partition those by key.
             return Arc::new(|_: &str, _: &Vec<u8>, response: &SubscriptionResponse, count: i32| {
                 let hashed = response.key_hash.map(|hash| partition_of_hash(hash, count));
@@ -294,7 +294,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 // If the key cannot be deserialized, use the default partitioner. The task that reads the response then
                 // calls the deserialization exception handler.
                 let key = read(&*serde, Some(key)).ok()?;
-                choose(topic, &key, count).map(|p| vec![p])
+                user_partitioner(topic, &key, count).map(|p| vec![p])
             },
         )
     }
@@ -304,7 +304,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let resolve = factory(move |scope| {
             Ok(port(Resolve {
                 node: scope.name().clone(),
-                left: parts.left,
+                is_left_join: parts.is_left_join,
                 primary: (parts.primary.factory)(scope)?,
                 value: parts.value.clone(),
                 foreign: parts.foreign_value.clone(),
@@ -347,7 +347,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         joiner: Joiner<V, VO, VR>,
         joined: impl Into<TableJoined<K, KO>>,
         materialized: impl Into<Materialized<K, VR>>,
-        left: bool,
+        is_left_join: bool,
     ) -> KTable<K, VR> {
         let (joined, materialized) = (joined.into(), materialized.into());
         // Old values identify the subscription to cancel, and both tables must be materialized for lookups.
@@ -368,7 +368,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         };
         let serdes = planned.as_ref().map(|p| (p.plan.key.clone(), p.plan.value.clone()));
         let view = materialized.source_view(store, planned.as_ref().map(|p| &p.plan));
-        let parts = self.parts(&mut builder, other, (names, extractor, joiner, joined, left));
+        let parts = self.parts(&mut builder, other, (names, extractor, joiner, joined, is_left_join));
         let (primary_sources, foreign_sources) = (self.sources.clone(), other.sources.clone());
         let (parts, state) = (parts.map(Arc::new), view.clone());
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -406,18 +406,18 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         &self,
         builder: &mut Builder,
         other: &KTable<KO, VO>,
-        (names, extractor, joiner, joined, left): (
+        (names, extractor, joiner, joined, is_left_join): (
             Names,
             Extractor<K, V, KO>,
             Joiner<V, VO, VR>,
             TableJoined<K, KO>,
             bool,
         ),
-    ) -> Option<Parts<K, V, KO, VO, VR>> {
+    ) -> Option<JoinParts<K, V, KO, VO, VR>> {
         let node = names.result.clone();
-        Some(Parts {
+        Some(JoinParts {
             names,
-            left,
+            is_left_join,
             key: builder.resolve_serde(&node, None, self.key_serde.as_ref()),
             reuse_key_bytes: self.key_serde.is_some(),
             value: builder.resolve_serde(&node, None, self.value_serde.as_ref()),

@@ -2,7 +2,7 @@
 //!
 //! A response is dropped if its primary row has changed since it subscribed. The dropped response may have reported
 //! that the foreign row is missing, which should delete the join result. The row's newer subscription may not repair
-//! this: it usually has the instruction `KeepAndRespondIfFound`, so a missing foreign row causes no response. The
+//! this: it usually has the instruction `SubscribeAndRespondIfFound`, so a missing foreign row causes no response. The
 //! primary side therefore *rechecks* the row's current foreign key. The foreign side responds only if the row has no
 //! join result.
 //!
@@ -66,7 +66,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO, VR> Resolve<K, V, KO, VO, VR> {
                 .deserialize(rechecked)
                 .map_err(|e| faults::read(&self.node, e))?;
             if KeyPair::default()
-                .same(&*self.foreign_key, &rechecked, &foreign_key)
+                .are_equal(&*self.foreign_key, &rechecked, &foreign_key)
                 .map_err(write_error)?
             {
                 return Ok(true);
@@ -79,7 +79,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO, VR> Resolve<K, V, KO, VO, VR> {
         write(&*self.value, &row, &mut bytes).map_err(write_error)?;
         let mut subscription = Subscription {
             hash: Some(hash128(&bytes)),
-            instruction: Instruction::KeepAndRespond,
+            instruction: Instruction::SubscribeAndRespond,
             primary_key: record.key_bytes.unwrap_or_default().to_vec(),
             partition: Some(cx.task_partition()),
         };

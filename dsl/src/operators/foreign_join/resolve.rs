@@ -22,7 +22,7 @@ pub(super) type Joiner<V, VO, VR> = Arc<dyn Fn(&V, Option<&VO>) -> Result<Option
 pub(super) struct Resolve<K, V, KO, VO, VR> {
     pub(super) node: Arc<str>,
     /// Whether this is a left join.
-    pub(super) left: bool,
+    pub(super) is_left_join: bool,
     pub(super) primary: Rc<dyn ValueGetter<K, V>>,
     pub(super) value: SharedSerde<V>,
     pub(super) foreign: SharedSerde<VO>,
@@ -63,7 +63,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
                     .foreign_key
                     .deserialize(response_key)
                     .map_err(|e| faults::read(&self.node, e))?;
-                let same = KeyPair::default().same(&*self.foreign_key, &response_key, &current);
+                let same = KeyPair::default().are_equal(&*self.foreign_key, &response_key, &current);
                 same.map_err(|e| faults::write("foreign key", &self.node, e))
             }
             (current, response_key) => Ok(current.is_none() && response_key.is_none()),
@@ -98,7 +98,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
             _ if *subscribed_hash == hash => true,
             // The row has subscribed again and will get another response, so this one can be dropped. The exception is
             // an inner join without a foreign row, where the new subscription may get no response.
-            (_, Some(_)) if (self.left || !foreign.is_empty()) && self.is_superseded(record) => false,
+            (_, Some(_)) if (self.is_left_join || !foreign.is_empty()) && self.is_superseded(record) => false,
             (Some(row), Some(response_key)) if subscribed_hash.is_some() => {
                 self.refers_to(cx, record.key, row, response_key.value.as_deref())?
             }
@@ -114,7 +114,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
             Some(value.map_err(|e| faults::read(&self.node, e))?)
         };
         match &row {
-            Some(row) if self.left || foreign.is_some() => cx
+            Some(row) if self.is_left_join || foreign.is_some() => cx
                 .try_call(&self.node, || (self.joiner)(row, foreign.as_ref()))
                 .map(Some),
             _ => Ok(Some(None)),
@@ -128,7 +128,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Receiver<K, 
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, SubscriptionResponse>) -> ProcessResult {
         let rechecked = take_rechecked_key(record.headers);
         let resolved = match self.resolve(cx, &record) {
-            Ok(None) if !self.left && record.value.foreign.is_empty() => {
+            Ok(None) if !self.is_left_join && record.value.foreign.is_empty() => {
                 let confirmed = self.confirm_no_result(cx, &record, rechecked.as_deref());
                 confirmed.map(|has_no_result| has_no_result.then_some(None))
             }

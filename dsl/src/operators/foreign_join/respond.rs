@@ -63,12 +63,12 @@ impl<KO> StoreSubscription<KO> {
             None => row_key.extend_from_slice(primary_key),
         }
         let row = match record.value.instruction {
-            Instruction::Forget | Instruction::ForgetAndRespond => None,
-            Instruction::KeepAndRespond if is_recheck(record.headers) => {
+            Instruction::Unsubscribe | Instruction::UnsubscribeAndRespond => None,
+            Instruction::SubscribeAndRespond if is_recheck(record.headers) => {
                 let found = self.store.get(row_key, row).map_err(|e| faults::store(&self.node, e))?;
                 return Ok(found.is_some());
             }
-            Instruction::KeepAndRespond | Instruction::KeepAndRespondIfFound => {
+            Instruction::SubscribeAndRespond | Instruction::SubscribeAndRespondIfFound => {
                 write(&SubscriptionSerde, record.value, row)
                     .map_err(|e| faults::write("subscription", &self.node, e))?;
                 Some(row.as_slice())
@@ -85,7 +85,7 @@ impl<KO> StoreSubscription<KO> {
 impl<KO: 'static> Receiver<Option<KO>, Subscription> for StoreSubscription<KO> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, Option<KO>, Subscription>) -> ProcessResult {
         match record.key {
-            None if record.value.instruction != Instruction::KeepAndRespond => {
+            None if record.value.instruction != Instruction::SubscribeAndRespond => {
                 cx.drop_record(&self.node, DropReason::Null);
                 Ok(())
             }
@@ -95,7 +95,7 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for StoreSubscription<KO> {
                 Ok(true) => self.children.forward(cx, record),
                 Ok(false) => {
                     let without_result = Subscription {
-                        instruction: Instruction::ForgetAndRespond,
+                        instruction: Instruction::UnsubscribeAndRespond,
                         ..record.value.clone()
                     };
                     self.children.forward(cx, record.with_value(&without_result))
@@ -128,7 +128,7 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
         let key = record
             .key
             .as_ref()
-            .filter(|_| record.value.instruction != Instruction::ForgetAndRespond);
+            .filter(|_| record.value.instruction != Instruction::UnsubscribeAndRespond);
         if let Some(key) = key {
             write_key(&**serde, key, &mut bytes).map_err(|e| faults::write("foreign key", &self.node, e))?;
         }
@@ -143,17 +143,18 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
         response: &mut SubscriptionResponse,
     ) -> Result<Option<i64>, Box<ProcessError>> {
         let subscription = record.value;
-        if subscription.instruction == Instruction::Forget {
+        if subscription.instruction == Instruction::Unsubscribe {
             return Ok(None);
         }
-        let is_recheck_request = subscription.instruction == Instruction::KeepAndRespond && is_recheck(record.headers);
-        let sends_row = !is_recheck_request && subscription.instruction != Instruction::ForgetAndRespond;
+        let is_recheck_request =
+            subscription.instruction == Instruction::SubscribeAndRespond && is_recheck(record.headers);
+        let sends_row = !is_recheck_request && subscription.instruction != Instruction::UnsubscribeAndRespond;
         let found = match record.key {
             None => None,
-            Some(key) if sends_row => self.read(cx, key, record.key_bytes, &mut response.foreign)?,
+            Some(key) if sends_row => self.read_foreign_row(cx, key, record.key_bytes, &mut response.foreign)?,
             Some(key) => self.foreign.get(cx, key, record.key_bytes)?.map(|(_, time)| time),
         };
-        if found.is_none() && subscription.instruction == Instruction::KeepAndRespondIfFound {
+        if found.is_none() && subscription.instruction == Instruction::SubscribeAndRespondIfFound {
             return Ok(None);
         }
         if found.is_some() && is_recheck_request {
@@ -170,7 +171,7 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
     }
 
     /// Writes the foreign row into `out` and returns its timestamp. Stored JSON is copied, not deserialized.
-    fn read(
+    fn read_foreign_row(
         &self,
         cx: &TaskContext,
         key: &KO,

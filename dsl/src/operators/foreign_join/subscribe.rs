@@ -24,7 +24,7 @@ pub(super) type Extractor<K, V, KO> = Arc<dyn Fn(&K, &V) -> Result<Option<KO>, B
 pub(super) struct Subscribe<K, V, KO> {
     pub(super) node: Arc<str>,
     /// Whether this is a left join.
-    pub(super) left: bool,
+    pub(super) is_left_join: bool,
     pub(super) versioned: bool,
     pub(super) extractor: Extractor<K, V, KO>,
     pub(super) key: SharedSerde<K>,
@@ -66,12 +66,12 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         scratch.foreign_keys.clear();
         let foreign_key_changed = match (&old, &new) {
             (Some(old), Some(new)) => {
-                let same = scratch.foreign_keys.same(&*self.foreign_key, old, new);
+                let same = scratch.foreign_keys.are_equal(&*self.foreign_key, old, new);
                 !same.map_err(|e| faults::write("foreign key", &self.node, e))?
             }
             (old, _) => old.is_some(),
         };
-        Ok(if self.left {
+        Ok(if self.is_left_join {
             left_plan(change, old, new, foreign_key_changed)
         } else {
             inner_plan(cx, &self.node, change, old, new, foreign_key_changed)
@@ -119,9 +119,9 @@ fn left_plan<K, V, KO>(
     }
     let cancelled = old.filter(|_| foreign_key_changed);
     [
-        cancelled.map(|old| (Some(old), Instruction::Forget)),
+        cancelled.map(|old| (Some(old), Instruction::Unsubscribe)),
         // A row without a foreign key still needs a result or a tombstone.
-        Some((new, Instruction::KeepAndRespond)),
+        Some((new, Instruction::SubscribeAndRespond)),
     ]
 }
 
@@ -140,11 +140,14 @@ fn inner_plan<K, V, KO>(
     match (old, new) {
         // The result for the old foreign key may have to be deleted, so always request a response.
         (Some(old), Some(new)) if foreign_key_changed => [
-            Some((Some(old), Instruction::Forget)),
-            Some((Some(new), Instruction::KeepAndRespond)),
+            Some((Some(old), Instruction::Unsubscribe)),
+            Some((Some(new), Instruction::SubscribeAndRespond)),
         ],
-        (Some(old), None) => [Some((Some(old), Instruction::ForgetAndRespond)), None],
-        (_, new) => [None, new.map(|new| (Some(new), Instruction::KeepAndRespondIfFound))],
+        (Some(old), None) => [Some((Some(old), Instruction::UnsubscribeAndRespond)), None],
+        (_, new) => [
+            None,
+            new.map(|new| (Some(new), Instruction::SubscribeAndRespondIfFound)),
+        ],
     }
 }
 

@@ -23,21 +23,21 @@ const RESPONSE_VERSION: u8 = 0;
 pub(super) enum Instruction {
     /// Delete the subscription without responding. The row subscribes to a new foreign key, which causes a response.
     #[default]
-    Forget = 0,
+    Unsubscribe = 0,
     /// Delete the subscription, and respond that there is no foreign row.
-    ForgetAndRespond = 1,
+    UnsubscribeAndRespond = 1,
     /// Store the subscription and respond, even if there is no foreign row.
-    KeepAndRespond = 2,
+    SubscribeAndRespond = 2,
     /// Store the subscription, and respond only if there is a foreign row.
-    KeepAndRespondIfFound = 3,
+    SubscribeAndRespondIfFound = 3,
 }
 impl Instruction {
-    fn of(byte: u8) -> Option<Self> {
+    fn from_byte(byte: u8) -> Option<Self> {
         Some(match byte {
-            0 => Self::Forget,
-            1 => Self::ForgetAndRespond,
-            2 => Self::KeepAndRespond,
-            3 => Self::KeepAndRespondIfFound,
+            0 => Self::Unsubscribe,
+            1 => Self::UnsubscribeAndRespond,
+            2 => Self::SubscribeAndRespond,
+            3 => Self::SubscribeAndRespondIfFound,
             _ => return None,
         })
     }
@@ -83,7 +83,7 @@ impl Serde<Subscription> for SubscriptionSerde {
             )));
         }
         let (instruction, rest) = rest.split_first().ok_or_else(too_short_error)?;
-        into.instruction = Instruction::of(*instruction)
+        into.instruction = Instruction::from_byte(*instruction)
             .ok_or_else(|| SerdeError::new(format!("instruction {instruction} of a subscription is not known")))?;
         let (hash, rest) = take_hash(*first, rest).ok_or_else(too_short_error)?;
         into.hash = hash;
@@ -207,7 +207,7 @@ mod tests {
     fn subscription_encoding_matches_kafka_streams() {
         let subscription = Subscription {
             hash: Some([1, 2]),
-            instruction: Instruction::KeepAndRespondIfFound,
+            instruction: Instruction::SubscribeAndRespondIfFound,
             primary_key: b"a".to_vec(),
             partition: Some(3),
         };
@@ -220,7 +220,7 @@ mod tests {
     fn a_subscription_of_a_deleted_row_has_no_hash() {
         let subscription = Subscription {
             hash: None,
-            instruction: Instruction::ForgetAndRespond,
+            instruction: Instruction::UnsubscribeAndRespond,
             primary_key: b"b".to_vec(),
             partition: Some(0),
         };

@@ -52,7 +52,7 @@ pub struct KeyedContext<'a, K, O> {
     pub(super) key: &'a K,
     pub(super) timestamp: i64,
     pub(super) wall_clock_ms: i64,
-    pub(super) requests: &'a mut PendingEffects<O>,
+    pub(super) effects: &'a mut PendingEffects<O>,
 }
 
 impl<'a, K, O> KeyedContext<'a, K, O> {
@@ -117,7 +117,7 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn emit(&mut self, value: O) {
-        self.requests.outputs.push(value);
+        self.effects.outputs.push(value);
     }
 
     /// Sets an event-time timer for `delay` after [`timestamp`](Self::timestamp).
@@ -160,7 +160,7 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn set_timer(&mut self, name: &str, at: At) {
-        self.requests.add_timer(name, Some(at));
+        self.effects.add_timer(name, Some(at));
     }
 
     /// Cancels the key's timer with this name, if there is one.
@@ -183,6 +183,6 @@ impl<'a, K, O> KeyedContext<'a, K, O> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn cancel_timer(&mut self, name: &str) {
-        self.requests.add_timer(name, None);
+        self.effects.add_timer(name, None);
     }
 }

@@ -80,8 +80,8 @@ impl<K, S: Default> States<K, S> {
         let new = Some(self.new.as_slice()).filter(|new| has_bytes && self.default.as_deref() != Some(*new));
         let now = self.ttl.as_ref().map_or(cx.current_time(), |ttl| ttl.row_time(cx));
         // A record updates the row's timestamp even without a TTL, because a later deployment may add a TTL.
-        let renews = is_record && self.old_timestamp.is_some_and(|old| old < now);
-        if new == self.old_timestamp.map(|_| self.old.as_slice()) && !renews {
+        let refreshes_timestamp = is_record && self.old_timestamp.is_some_and(|old| old < now);
+        if new == self.old_timestamp.map(|_| self.old.as_slice()) && !refreshes_timestamp {
             return Ok(());
         }
         if self.old_timestamp.is_none() && self.ttl.as_ref().is_some_and(|ttl| ttl.is_expired(now)) {
@@ -99,7 +99,7 @@ impl<K, S: Default> States<K, S> {
 pub(super) struct KeyedProcessor<K, V, S, O> {
     f: Function<K, V, S, O>,
     states: Option<States<K, S>>,
-    requests: PendingEffects<O>,
+    effects: PendingEffects<O>,
 }
 
 impl<K: 'static, V, S: Default, O: 'static> KeyedProcessor<K, V, S, O> {
@@ -107,7 +107,7 @@ impl<K: 'static, V, S: Default, O: 'static> KeyedProcessor<K, V, S, O> {
         Self {
             f,
             states: None,
-            requests: PendingEffects::new(),
+            effects: PendingEffects::new(),
         }
     }
 
@@ -123,26 +123,26 @@ impl<K: 'static, V, S: Default, O: 'static> KeyedProcessor<K, V, S, O> {
             return Ok(());
         };
         let is_record = matches!(event, KeyedEvent::Record(_));
-        self.requests.clear();
+        self.effects.clear();
         let mut out = KeyedContext {
             key: record.key,
             timestamp: record.timestamp,
             wall_clock_ms: ctx.wall_clock_ms(),
-            requests: &mut self.requests,
+            effects: &mut self.effects,
         };
         (self.f)(&mut state, event, &mut out)?;
-        let (timers, requests) = (ctx.timers::<K>()?, &self.requests);
-        requests
+        let (timers, effects) = (ctx.timers::<K>()?, &self.effects);
+        effects
             .timers()
             .try_for_each(|(name, at)| timers.check(name, at))
             .and_then(|()| states.save(ctx.cx, &state, is_record))
             .and_then(|()| {
-                requests
+                effects
                     .timers()
                     .try_for_each(|(name, at)| timers.write(ctx.cx, record.key, name, at))
             })
             .map_err(ForwardError::new)?;
-        for value in self.requests.outputs.drain(..) {
+        for value in self.effects.outputs.drain(..) {
             ctx.forward(record.with_value(&value))?;
         }
         Ok(())

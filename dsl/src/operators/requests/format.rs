@@ -30,7 +30,7 @@ pub(super) struct Address {
 }
 
 impl Address {
-    pub(super) fn of(headers: &Headers, id: &[u8]) -> Self {
+    pub(super) fn from_headers(headers: &Headers, id: &[u8]) -> Self {
         Self {
             correlation: header(headers, CORRELATION_ID).unwrap_or_else(|| id.into()),
             topic: header(headers, REPLY_TOPIC),
@@ -107,9 +107,9 @@ pub(super) struct Reply {
 }
 
 impl Reply {
-    pub(super) fn error(why: &str) -> Self {
+    pub(super) fn error(reason: &str) -> Self {
         let (value, headers) = (None, Headers::new());
-        headers.add(ERROR, Some(why.as_bytes()));
+        headers.add(ERROR, Some(reason.as_bytes()));
         Self { value, headers }
     }
 }
@@ -118,7 +118,7 @@ impl Reply {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ReplyState {
     /// Retries that arrived before the result, oldest first.
-    Awaited(Vec<Address>),
+    Pending(Vec<Address>),
     Replied(Reply),
 }
 
@@ -127,7 +127,7 @@ pub(super) struct ReplyStateSerde;
 impl Serde<ReplyState> for ReplyStateSerde {
     fn serialize(&self, outcome: &ReplyState, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         match outcome {
-            ReplyState::Awaited(addresses) => {
+            ReplyState::Pending(addresses) => {
                 out.push(0);
                 addresses.iter().for_each(|address| address.put(out));
             }
@@ -151,7 +151,7 @@ impl Serde<ReplyState> for ReplyStateSerde {
                 while !reader.is_empty() {
                     addresses.push(Address::read(&mut reader)?);
                 }
-                Ok(ReplyState::Awaited(addresses))
+                Ok(ReplyState::Pending(addresses))
             }
             [1] => {
                 let (value, headers) = (reader.field()?.map(<[u8]>::to_vec), Headers::new());

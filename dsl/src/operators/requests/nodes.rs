@@ -32,7 +32,7 @@ fn own_store<V: 'static>(scope: &NodeScope<'_>) -> Result<KeyValueStore<Vec<u8>,
     let own = all.find(|store| scope.stores().contains(&store.name));
     own.ok_or_else(|| "it has no store".to_owned())
         .and_then(|access| KeyValueStore::open(&access))
-        .map_err(|why| ProcessError::new(ProcessErrorKind::StoreNotConnected, scope.name(), why))
+        .map_err(|reason| ProcessError::new(ProcessErrorKind::StoreNotConnected, scope.name(), reason))
 }
 
 fn store_error(node: &Arc<str>, failure: StoreFailure) -> Failure {
@@ -41,10 +41,10 @@ fn store_error(node: &Arc<str>, failure: StoreFailure) -> Failure {
 
 /// Counts a dropped result and logs a throttled warning.
 #[cold]
-fn drop_result(cx: &TaskContext, warning: &RefCell<Throttle>, operator: &str, why: &str) {
+fn drop_result(cx: &TaskContext, warning: &RefCell<Throttle>, operator: &str, reason: &str) {
     cx.count_dropped();
     if let Some(count) = warning.borrow_mut().add(cx.wall_clock_ms()) {
-        tracing::warn!(task = cx.task_id(), operator, count, "results were dropped: {why}");
+        tracing::warn!(task = cx.task_id(), operator, count, "results were dropped: {reason}");
     }
 }
 
@@ -87,8 +87,8 @@ impl<K, V> AdmitRequest<K, V> {
         if let Some(token) = self.tokens.get(&row).map_err(|e| store_error(&self.name, e))? {
             return Ok((token, is_injected("RetryProcessedAgain")));
         }
-        let place = [cx.partition().into(), cx.offset(), record.timestamp].map(i64::to_be_bytes);
-        let token = [id, place.as_flattened()].concat();
+        let origin = [cx.partition().into(), cx.offset(), record.timestamp].map(i64::to_be_bytes);
+        let token = [id, origin.as_flattened()].concat();
         cx.with_record_time(record.timestamp, None, || self.tokens.put(&row, &token))
             .map_err(|e| store_error(&self.name, e))?;
         Ok((token, true))
@@ -120,7 +120,7 @@ impl<K, V> Receiver<K, V> for AdmitRequest<K, V> {
             Ok(found) => found,
             Err(error) => return cx.operator_failed(error, record.timestamp, record.headers),
         };
-        let address = Address::of(record.headers, &id);
+        let address = Address::from_headers(record.headers, &id);
         let ticket = Ticket { token, address };
         if is_first {
             let outer = cx.request_continues.replace(false);
@@ -137,7 +137,7 @@ impl<K, V> Receiver<K, V> for AdmitRequest<K, V> {
         self.send_to_store(
             cx,
             &ticket.token,
-            &ReplyState::Awaited(vec![ticket.address]),
+            &ReplyState::Pending(vec![ticket.address]),
             record.timestamp,
         )
     }
@@ -173,9 +173,11 @@ pub(super) fn respond<K: 'static, V: 'static>(value: SharedSerde<V>, topics: Vec
 impl<V> SendReply<V> {
     fn serialize(&self, cx: &TaskContext, result: &V, address: &Address) -> Result<Reply, Failure> {
         let (headers, mut bytes) = (Headers::new(), Vec::new());
-        let at = SerdeContext::value(self.outbox.topic(address), &headers);
+        let serde_context = SerdeContext::value(self.outbox.topic(address), &headers);
         let is_present = cx
-            .call(&self.name, || write_at(&*self.value, result, &at, &mut bytes))?
+            .call(&self.name, || {
+                write_at(&*self.value, result, &serde_context, &mut bytes)
+            })?
             .map_err(|error| ProcessError::caused(ProcessErrorKind::Serialization, &self.name, error))?;
         let value = is_present.then_some(bytes);
         Ok(Reply { value, headers })
@@ -189,8 +191,8 @@ impl<K, V> Receiver<K, V> for SendReply<V> {
             ticket => ticket.flatten().and_then(|bytes| Ticket::decode(&bytes).ok()),
         };
         let Some(Ticket { token, address }) = ticket else {
-            let why = "they belong to no request; a processor before reply() must forward the headers of its input";
-            drop_result(cx, &self.warning, &self.name, why);
+            let reason = "they belong to no request; a processor before reply() must forward the headers of its input";
+            drop_result(cx, &self.warning, &self.name, reason);
             return Ok(());
         };
         if *self.last_token.borrow() == token {
@@ -238,20 +240,20 @@ impl RepeatReply {
         update: &ReplyState,
     ) -> Result<Option<(Reply, Vec<Address>)>, StoreFailure> {
         match (self.rows.get(token)?, update) {
-            (None, ReplyState::Awaited(_)) if is_injected("WaitingRetryDropped") => {}
+            (None, ReplyState::Pending(_)) if is_injected("WaitingRetryDropped") => {}
             (None, _) => self.rows.put(token, update)?,
-            (Some(ReplyState::Replied(reply)), ReplyState::Awaited(retries)) => {
+            (Some(ReplyState::Replied(reply)), ReplyState::Pending(retries)) => {
                 return Ok(Some((reply, retries.clone())));
             }
-            (Some(ReplyState::Awaited(retries)), ReplyState::Replied(reply)) => {
+            (Some(ReplyState::Pending(retries)), ReplyState::Replied(reply)) => {
                 self.rows.put(token, update)?;
                 return Ok(Some((reply.clone(), retries)));
             }
-            (Some(ReplyState::Awaited(mut retries)), ReplyState::Awaited(more)) => {
+            (Some(ReplyState::Pending(mut retries)), ReplyState::Pending(more)) => {
                 retries.extend_from_slice(more);
                 let replaced = retries.drain(..retries.len().saturating_sub(MAX_WAITING_RETRIES));
                 replaced.for_each(|_| cx.count_dropped_as(DropReason::Superseded));
-                self.rows.put(token, &ReplyState::Awaited(retries))?;
+                self.rows.put(token, &ReplyState::Pending(retries))?;
             }
             (Some(ReplyState::Replied(first)), ReplyState::Replied(second)) if first != *second => {
                 drop_result(cx, &self.warning, &self.name, SECOND_RESULT);

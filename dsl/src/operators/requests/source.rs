@@ -65,8 +65,8 @@ impl<K: 'static, V: 'static> RequestChecks<K, V> {
     fn read(&self, raw: &RawRecord<'_>, headers: &Headers) -> Result<(), (&'static str, SerdeError)> {
         let (topic, headers) = (raw.topic.unwrap_or_default(), headers.clone());
         read_at(&*self.key, raw.key, &SerdeContext::key(topic, &headers), &mut None).map_err(|error| ("key", error))?;
-        let at = SerdeContext::value(topic, &headers);
-        read_at(&*self.value, raw.value, &at, &mut None).map_err(|error| ("value", error))
+        let serde_context = SerdeContext::value(topic, &headers);
+        read_at(&*self.value, raw.value, &serde_context, &mut None).map_err(|error| ("value", error))
     }
 }
 
@@ -123,16 +123,16 @@ where
     }
 
     #[cold]
-    fn reject(&self, cx: &TaskContext, address: &Address, why: &str, timestamp: i64) -> ProcessResult {
+    fn reject(&self, cx: &TaskContext, address: &Address, reason: &str, timestamp: i64) -> ProcessResult {
         let now = cx.wall_clock_ms().max(0);
         cx.count_dropped_as(DropReason::Deserialization);
         if let Some(count) = self.warning.borrow_mut().add(now) {
             let (task, offset) = (cx.task_id(), cx.offset());
-            tracing::warn!(task, offset, count, "requests got an error reply: {why}");
+            tracing::warn!(task, offset, count, "requests got an error reply: {reason}");
         }
         // Use the request's timestamp only if it is in the past, because the broker could reject any other value.
         let timestamp = Some(timestamp).filter(|time| (0..now).contains(time)).unwrap_or(now);
-        self.outbox.send(cx, address, &Reply::error(why), timestamp)
+        self.outbox.send(cx, address, &Reply::error(reason), timestamp)
     }
 }
 
@@ -147,30 +147,30 @@ impl<K: 'static, V: 'static> SourceWrapper for CheckedSource<K, V> {
             raw.headers.read_into(&headers);
             request_id(&headers).is_some()
         };
-        let is_ahead =
+        let is_in_future =
             |time: i64| (self.checks.max_ahead_ms).is_some_and(|ms| time.saturating_sub(ms) > cx.real_time_ms());
-        let is_behind = |time: i64| self.checks.in_arrival_order && (0..partition_time).contains(&time);
+        let is_out_of_order = |time: i64| self.checks.in_arrival_order && (0..partition_time).contains(&time);
         match self.inner.extract_timestamp(cx, raw, partition_time) {
             // A timestamp of -1 makes `intercept` send an error reply.
             Err(_) if is_request() => Ok(-1),
-            Ok(time) if is_ahead(time) && is_request() => Ok(-1),
-            Ok(time) if is_behind(time) && is_request() => Ok(partition_time),
+            Ok(time) if is_in_future(time) && is_request() => Ok(-1),
+            Ok(time) if is_out_of_order(time) && is_request() => Ok(partition_time),
             extracted => extracted,
         }
     }
 
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         if let Some(id) = request_id(headers) {
-            let mut address = Address::of(headers, &id);
+            let mut address = Address::from_headers(headers, &id);
             let checked = (address.check_ids(&id))
                 .and_then(|()| self.outbox.check(cx, &address))
                 .and_then(|()| self.check_record(cx, raw, headers));
-            if let Err(why) = checked {
-                return self.reject(cx, &address, &why, raw.timestamp);
+            if let Err(reason) = checked {
+                return self.reject(cx, &address, &reason, raw.timestamp);
             }
             if timestamp < 0 && self.inner.can_read(cx, raw) {
-                let why = "the request has no valid event time, or one beyond max_ahead; check the caller's clock";
-                return self.reject(cx, &address, why, raw.timestamp);
+                let reason = "the request has no valid event time, or one beyond max_ahead; check the caller's clock";
+                return self.reject(cx, &address, reason, raw.timestamp);
             }
             if let Some(key) = raw.key {
                 self.check_partition(cx, key);

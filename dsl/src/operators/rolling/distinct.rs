@@ -101,11 +101,11 @@ impl Counter {
         }
     }
 
-    fn change(&mut self, time: i64, by: i64) {
+    fn adjust_count(&mut self, time: i64, delta: i64) {
         let period = time / self.period;
         match self.counts.iter_mut().find(|(known, _)| *known == period) {
-            Some((_, count)) => *count = count.saturating_add_signed(by),
-            None if by > 0 => self.counts.push((period, 1)),
+            Some((_, count)) => *count = count.saturating_add_signed(delta),
+            None if delta > 0 => self.counts.push((period, 1)),
             None => {}
         }
     }
@@ -129,7 +129,7 @@ impl Counter {
             && let Some(occurrence) = Occurrence::read(cells, self.slot)?
             && occurrence.is_newest(rows, self.slot, self.horizon, time)?
         {
-            self.change(time, if time < self.start { -1 } else { 1 });
+            self.adjust_count(time, if time < self.start { -1 } else { 1 });
         }
         Ok(())
     }
@@ -154,9 +154,9 @@ impl Counter {
             && previous < time
         {
             if previous >= self.start {
-                self.change(previous, -1);
+                self.adjust_count(previous, -1);
             }
-            self.change(time, 1);
+            self.adjust_count(time, 1);
         }
         Ok(())
     }

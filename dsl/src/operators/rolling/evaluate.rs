@@ -108,15 +108,15 @@ impl Bands {
             counter.move_to(end);
             from = from.min(counter.passed_range.start);
         }
-        let mut walk = BandVisitor {
+        let mut visitor = BandVisitor {
             layout,
             bands: self,
             counters: &mut history.counters,
             end,
             is_reordered: history.newest > end,
         };
-        history.records.walk(rows, from, &mut walk)?;
-        history.tiles.walk(rows, from, &mut walk)?;
+        history.records.walk(rows, from, &mut visitor)?;
+        history.tiles.walk(rows, from, &mut visitor)?;
         for band in 1..self.starts.len() {
             let (shorter, longer) = self.totals[(band - 1) * slots..].split_at_mut(slots);
             for ((slot, shorter), longer) in layout.slots.iter().zip(shorter).zip(longer) {
@@ -128,13 +128,13 @@ impl Bands {
         Ok(())
     }
 
-    /// Writes the feature values to `out`. `own` holds the cells of the current record, and is empty in a query.
+    /// Writes the feature values to `out`. `record_cells` holds the cells of the current record, and is empty in a query.
     pub(super) fn finish(
         &self,
         layout: &Layout,
         history: &History,
         end: i64,
-        own: &[u8],
+        record_cells: &[u8],
         out: &mut Features,
     ) -> Result<()> {
         out.values
@@ -157,7 +157,7 @@ impl Bands {
                     )
                 }
                 (Kind::SincePrevious, Partial::Recent(recent)) => {
-                    let previous = recent.time(usize::from(cell(own, feature.slot)?.is_some()));
+                    let previous = recent.time(usize::from(cell(record_cells, feature.slot)?.is_some()));
                     Some(Value::Int(previous.map(|time| end.saturating_sub(time))))
                 }
                 (Kind::Last(list), _) => {

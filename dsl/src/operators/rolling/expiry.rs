@@ -37,7 +37,7 @@ impl IdleKeys {
     }
 
     /// Returns the expiry time of a key, rounded up so that one scan finds many keys.
-    fn due(&self, newest: i64) -> i64 {
+    fn expiry_time(&self, newest: i64) -> i64 {
         let step = self.retention / 256 + 1;
         (newest.saturating_add(self.retention) / step)
             .saturating_add(1)
@@ -49,7 +49,7 @@ impl IdleKeys {
     }
 
     pub(super) fn schedule(&self, key: &[u8], newest: i64, context: &dyn UpdateContext) -> Result<()> {
-        let due = self.due(newest);
+        let due = self.expiry_time(newest);
         self.lower_next_due(due);
         Ok(self.store.put(&index_key(due, key), Some(&[]), -1, context)?)
     }
@@ -59,8 +59,8 @@ impl IdleKeys {
         let mut fields = Reader(row_key.get(1..).unwrap_or_default());
         let (due, key) = (fields.long()?, fields.0);
         rows.select(key);
-        let newest = rows.get(Row::Head)?.map(History::newest_of).transpose()?;
-        if let Some(newest) = newest.filter(|newest| self.due(*newest) < due) {
+        let newest = rows.get(Row::Head)?.map(History::newest_timestamp).transpose()?;
+        if let Some(newest) = newest.filter(|newest| self.expiry_time(*newest) < due) {
             self.schedule(key, newest, context)?;
             self.store.put(row_key, None, -1, context)?;
         }
@@ -83,8 +83,8 @@ impl IdleKeys {
                 break;
             }
             rows.select(key);
-            let newest = rows.get(Row::Head)?.map(History::newest_of).transpose()?;
-            if let Some(newest) = newest.filter(|newest| self.due(*newest) > now) {
+            let newest = rows.get(Row::Head)?.map(History::newest_timestamp).transpose()?;
+            if let Some(newest) = newest.filter(|newest| self.expiry_time(*newest) > now) {
                 self.schedule(key, newest, context)?;
             } else if !self.delete(key, context, has_time)? {
                 self.lower_next_due(due);

@@ -164,7 +164,7 @@ impl FeaturesSerde {
     pub(super) fn new(plan: Arc<Plan>) -> Self {
         let ids: Vec<_> = plan
             .features()
-            .map(|(input, horizon)| plan.feature_id(input, horizon) + &input.kind.setting())
+            .map(|(input, horizon)| plan.feature_id(input, horizon) + &input.kind.name_suffix())
             .collect();
         let fingerprint = crate::fnv::hash64(&ids.join("\n")).to_be_bytes();
         Self { plan, fingerprint }

@@ -30,7 +30,7 @@ pub(super) fn mover(key: Arc<dyn KeyCodec>) -> OpenMover {
 
 /// Merges the catalog rows (`catalog.rs`) of two old partitions, or returns `None` if they list different features. If
 /// a feature was added at different times, the later time is kept.
-fn combine(first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
+fn merge_catalogs(first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
     let parse = |row| serde_json::from_slice::<(u64, serde_json::Value, BTreeMap<String, i64>)>(row).ok();
     let ((generation, inputs, mut added), other) = (parse(first)?, parse(second)?);
     let has_same_features = added.keys().eq(other.2.keys()) && added.get(RETENTION) == other.2.get(RETENTION);
@@ -72,7 +72,7 @@ impl RowMover for RollingMover {
             for to in self.router.growth.successors(*from) {
                 let known = rows.entry((to, key.clone())).or_insert_with(|| value.clone());
                 if known != value {
-                    *known = combine(known, value).ok_or(Obstacle(differ, Obstacle::NEEDS_MULTIPLE))?;
+                    *known = merge_catalogs(known, value).ok_or(Obstacle(differ, Obstacle::NEEDS_MULTIPLE))?;
                 }
             }
         }

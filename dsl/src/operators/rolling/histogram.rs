@@ -21,7 +21,7 @@ impl Histogram {
         Self(vec![(if x < 0.0 { -bucket } else { bucket }, 1)])
     }
 
-    fn number(bucket: i64) -> f64 {
+    fn bucket_value(bucket: i64) -> f64 {
         let bits = bucket.unsigned_abs().wrapping_add(ZERO as u64) << DROPPED_BITS;
         f64::from_bits(bits) * bucket.signum() as f64
     }
@@ -69,7 +69,7 @@ impl Histogram {
         let mut seen = 0.0;
         self.sorted().into_iter().find_map(|(bucket, count)| {
             seen += count as f64;
-            (seen >= fraction * all).then(|| Self::number(bucket))
+            (seen >= fraction * all).then(|| Self::bucket_value(bucket))
         })
     }
 }

@@ -40,7 +40,7 @@ impl History {
         self.counters.iter_mut().for_each(Counter::reset);
     }
 
-    pub(super) fn newest_of(head: &[u8]) -> Result<i64> {
+    pub(super) fn newest_timestamp(head: &[u8]) -> Result<i64> {
         Ok(Reader(head).long()?)
     }
 

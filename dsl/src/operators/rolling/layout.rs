@@ -68,7 +68,7 @@ impl Plan {
         let name = |(input, horizon): (&Input, Horizon)| {
             format!(
                 "{} {} over {} ms",
-                input.kind.name() + &input.kind.setting(),
+                input.kind.name() + &input.kind.name_suffix(),
                 input.name,
                 horizon.length
             )

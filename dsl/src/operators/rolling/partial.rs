@@ -160,7 +160,7 @@ impl Kind {
     }
 
     /// Returns a quantile's fraction as a name suffix. It does not affect stored values, so changing it keeps them.
-    pub(super) fn setting(&self) -> String {
+    pub(super) fn name_suffix(&self) -> String {
         match self {
             Self::Quantile(fraction) => format!("-{fraction}"),
             _ => String::new(),

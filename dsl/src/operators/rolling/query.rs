@@ -41,7 +41,7 @@ pub(super) struct Assembler {
 
 /// Calls `read` with the key's head row, and retries if that row has changed in the meantime. Queries have no snapshot
 /// of the store. Every record changes the head row, so an unchanged head row shows that the read was consistent.
-fn read_unchanged(
+fn read_consistently(
     store: &Rc<KeyValueStore>,
     key: &[u8],
     read: impl Fn(Rows, Option<&[u8]>) -> Result<Outcome, RollingError>,
@@ -51,7 +51,7 @@ fn read_unchanged(
         rows.select(key);
         rows
     };
-    let (mut heads, failed) = (rows(), |fault: RollingError| fault.in_query(store.name()));
+    let (mut heads, failed) = (rows(), |error: RollingError| error.in_query(store.name()));
     for _ in 0..MAX_READ_ATTEMPTS {
         let head = heads.get(Row::Head).map_err(failed)?.map(<[u8]>::to_vec);
         let result = read(rows(), head.as_deref());
@@ -69,7 +69,7 @@ impl Assembler {
             let record = record.downcast_ref().ok_or(AssembleError::Unsupported(OTHER_TYPE))?;
             for extract in &*extractors {
                 let mut input = Vec::new();
-                let is_present = extract(record, &mut input).map_err(|fault| fault.in_query(&name))?;
+                let is_present = extract(record, &mut input).map_err(|error| error.in_query(&name))?;
                 put_field(is_present.then_some(&input), out);
             }
             Ok(())
@@ -108,9 +108,9 @@ impl Assemble for Assembler {
         as_of: Option<i64>,
     ) -> Result<FeaturesAtTime, AssembleError> {
         let plan = &self.serde.plan;
-        read_unchanged(store, key, |mut rows, head| {
+        read_consistently(store, key, |mut rows, head| {
             let Some(head) = head else { return Ok(Ok(None)) };
-            let newest = History::newest_of(head)?;
+            let newest = History::newest_timestamp(head)?;
             let (layout, _) = Layout::read(plan, store, newest, -1)?;
             let (mut history, time) = (History::new(&layout), as_of.unwrap_or(newest));
             history.read(&layout, head)?;
@@ -147,11 +147,11 @@ impl Assemble for Assembler {
             .ok()
             .filter(|(_, id, inputs)| is_known(*id, inputs.len()));
         let (key, _, inputs) = request.ok_or(AssembleError::Unsupported(OTHER_FEATURES))?;
-        read_unchanged(store, key, |rows, head| {
+        read_consistently(store, key, |rows, head| {
             if head.is_none() && !or_new {
                 return Ok(Ok(None));
             }
-            let newest = head.map_or(Ok(0), History::newest_of)?;
+            let newest = head.map_or(Ok(0), History::newest_timestamp)?;
             if time < newest.saturating_sub(plan.grace).max(0) {
                 return Ok(Err(LATE));
             }

@@ -20,11 +20,11 @@ const POSITION: &[u8] = &[0, 1];
 
 pub(super) struct Sweep {
     store: Rc<KeyValueStore>,
-    from: RefCell<Option<Vec<u8>>>,
+    start_key: RefCell<Option<Vec<u8>>>,
 }
 
 /// Returns the row key at which the pass must start, or `None` if the change from `catalog` to `plan` needs no pass.
-fn first_affected(catalog: &Catalog, plan: &Plan) -> Option<Vec<u8>> {
+fn first_affected_key(catalog: &Catalog, plan: &Plan) -> Option<Vec<u8>> {
     let reduced = catalog.reduced_to(plan);
     let mut removed = catalog
         .inputs
@@ -44,24 +44,24 @@ impl Sweep {
         let new = match Catalog::read(&store) {
             // The error is reported when the first record is processed.
             Err(RollingError::Malformed) => None,
-            catalog => catalog?.and_then(|catalog| first_affected(&catalog, plan)),
+            catalog => catalog?.and_then(|catalog| first_affected_key(&catalog, plan)),
         };
-        let from = RefCell::new(interrupted.into_iter().chain(new).min());
-        Ok(Self { store, from })
+        let start_key = RefCell::new(interrupted.into_iter().chain(new).min());
+        Ok(Self { store, start_key })
     }
 
     pub(super) fn is_due(&self) -> bool {
-        self.from.borrow().is_some()
+        self.start_key.borrow().is_some()
     }
 
     pub(super) fn run(
         &self,
         plan: &Plan,
-        idle: &IdleKeys,
+        idle_keys: &IdleKeys,
         context: &dyn UpdateContext,
         has_time: HasTime<'_>,
     ) -> Result<()> {
-        let Some(from) = self.from.borrow().clone() else {
+        let Some(start_key) = self.start_key.borrow().clone() else {
             return Ok(());
         };
         // Write `POSITION` first: once the catalog (the stored list of features) is updated, nothing else shows after a
@@ -69,25 +69,25 @@ impl Sweep {
         let stored = Catalog::read(&self.store)?.unwrap_or_default();
         let catalog = stored.reduced_to(plan);
         if catalog != stored {
-            self.store.put(POSITION, Some(&from), -1, context)?;
+            self.store.put(POSITION, Some(&start_key), -1, context)?;
             catalog.write(&self.store, context)?;
         }
         let (mut rows, mut next, mut has_time_left) = (Rows::new(self.store.clone()), None, true);
-        for row in self.store.range(Some(&from), None, false) {
+        for row in self.store.range(Some(&start_key), None, false) {
             let key = row?.key;
             if !has_time_left {
                 next = Some(key.to_vec());
                 break;
             }
             if key.first() == Some(&INDEX) {
-                idle.reschedule(&key, &mut rows, context)?;
+                idle_keys.reschedule(&key, &mut rows, context)?;
             } else if slot_of_value(&key).is_some_and(|slot| catalog.inputs.get(slot) == Some(&None)) {
                 self.store.put(&key, None, -1, context)?;
             }
             has_time_left = has_time();
         }
         self.store.put(POSITION, next.as_deref(), -1, context)?;
-        self.from.replace(next);
+        self.start_key.replace(next);
         // Call `has_time` even if there was no row, because the call also reports that work was done.
         has_time();
         Ok(())

@@ -126,7 +126,7 @@ impl Update {
     }
 
     /// Writes the record that `evaluate` has prepared. `cutoff` is the oldest timestamp that is not late.
-    pub(super) fn store(&mut self, idle: &IdleKeys, cutoff: i64, context: &dyn UpdateContext) -> Result<()> {
+    pub(super) fn store(&mut self, idle_keys: &IdleKeys, cutoff: i64, context: &dyn UpdateContext) -> Result<()> {
         let Self {
             layout, rows, history, ..
         } = self;
@@ -136,7 +136,7 @@ impl Update {
             self.catalog = None;
         }
         if history.newest < 0 {
-            idle.schedule(&self.key, time, context)?;
+            idle_keys.schedule(&self.key, time, context)?;
         }
         history.newest = history.newest.max(time);
         history.trim_and_seal(

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    index::{PLACE, SETTINGS, TOP, UNCONFIRMED, row_key},
+    index::{GROUP_RANK, SETTINGS, TOP, UNCONFIRMED, row_key},
     local::Ranking,
 };
 use crate::{
@@ -65,7 +65,7 @@ impl TopNMover {
     fn end_partition(&mut self) -> Result<(), Obstacle> {
         let (router, codec) = &self.keys;
         for (row, value) in std::mem::take(&mut self.rows) {
-            if let [PLACE, key @ ..] = &row[..] {
+            if let [GROUP_RANK, key @ ..] = &row[..] {
                 let (score, group) = value.split_at_checked(8).ok_or(UNREADABLE)?;
                 let Ok(Destination::Partition(to)) = router.route(&**codec, self.from, key) else {
                     return Err(UNREADABLE);
@@ -92,7 +92,7 @@ impl RowMover for TopNMover {
         let key = match row {
             _ if self.groups.is_some() => return Ok(Destination::Omitted),
             [SETTINGS | TOP | UNCONFIRMED, ..] => return Ok(Destination::Omitted),
-            [PLACE, key @ ..] => Some(key),
+            [GROUP_RANK, key @ ..] => Some(key),
             [KEYED, rest @ ..] => unescape(rest).and_then(|(_, rank)| rank.get(8..)),
             _ => None,
         };
@@ -109,7 +109,7 @@ impl RowMover for TopNMover {
             self.obstacle = self.obstacle.or(self.end_partition().err());
             self.from = from;
         }
-        if let [SETTINGS | PLACE | UNCONFIRMED, ..] = key {
+        if let [SETTINGS | GROUP_RANK | UNCONFIRMED, ..] = key {
             match value {
                 Some(value) => self.rows.insert(key.to_vec(), value.to_vec()),
                 None => self.rows.remove(key),
@@ -122,14 +122,14 @@ impl RowMover for TopNMover {
         let mut rows = std::mem::take(&mut self.task_rows);
         rows.retain(|_, _| self.groups.is_none());
         for ((task, group), ranks) in std::mem::take(&mut self.lists) {
-            let place = match &self.groups {
+            let list_key = match &self.groups {
                 None => (task, row_key(TOP, &group)),
                 Some((router, codec)) => (
                     router.new_partition(&**codec, &group).map_err(|_| UNREADABLE)?,
                     [&prefix_of(&group)[..], &task.to_be_bytes()].concat(),
                 ),
             };
-            let list = rows.entry(place).or_default();
+            let list = rows.entry(list_key).or_default();
             ranks.iter().for_each(|rank| put_field(Some(rank), list));
         }
         Ok(rows)

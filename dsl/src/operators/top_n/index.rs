@@ -17,7 +17,7 @@ use crate::{
 pub(super) const SETTINGS: u8 = 0;
 // Byte 1 starts the index rows: one `prefix_of(group) ++ rank` for each ranked row.
 /// Maps a row's key to `score ++ group`. An index row that disagrees with this is stale, left by a crash.
-pub(super) const PLACE: u8 = 2;
+pub(super) const GROUP_RANK: u8 = 2;
 /// Maps a group to its list, so that an update outside the top N needs no scan of the index.
 pub(super) const TOP: u8 = 3;
 /// Keyed by group. Marks a group whose list may be outdated, or may not have reached the repartition topic.
@@ -75,8 +75,8 @@ impl Index {
         rows.filter_map(|row| row.map(group).transpose()).take(limit).collect()
     }
 
-    pub(super) fn place(&self, key: &[u8]) -> Result<Option<GroupRank>> {
-        let row = self.get(PLACE, key)?;
+    pub(super) fn group_rank(&self, key: &[u8]) -> Result<Option<GroupRank>> {
+        let row = self.get(GROUP_RANK, key)?;
         Ok(row
             .split_first_chunk()
             .map(|(score, group)| GroupRank::new(group, score, key)))
@@ -89,22 +89,22 @@ impl Index {
         new: Option<&GroupRank>,
         context: &dyn UpdateContext,
     ) -> Result<()> {
-        let mut place = Vec::new();
+        let mut group_rank = Vec::new();
         if let Some(GroupRank { group, rank }) = new {
             self.store.put(&index_key(group, rank), Some(&[]), -1, context)?;
-            place.extend(rank.iter().take(8).chain(group));
+            group_rank.extend(rank.iter().take(8).chain(group));
         }
-        self.put(PLACE, key, &place, context)?;
+        self.put(GROUP_RANK, key, &group_rank, context)?;
         old.map_or(Ok(()), |old| {
             self.store.put(&index_key(&old.group, &old.rank), None, -1, context)
         })
     }
 
     /// Whether a row in this place is, or would be, in the list of its group.
-    pub(super) fn is_top(&self, place: &GroupRank) -> Result<bool> {
-        let list = self.get(TOP, &place.group)?;
+    pub(super) fn is_top(&self, group_rank: &GroupRank) -> Result<bool> {
+        let list = self.get(TOP, &group_rank.group)?;
         let ranks = ranks(&list).map_err(|_| malformed(&self.store))?;
-        Ok(ranks.get(self.n - 1).is_none_or(|last| place.rank[..] <= **last))
+        Ok(ranks.get(self.n - 1).is_none_or(|last| group_rank.rank[..] <= **last))
     }
 
     /// Returns the list of a group after a row has moved from the place `old` to the place `new`. Each is `None` unless
@@ -151,8 +151,8 @@ impl Index {
             && let Some(row) = rows.next().transpose()?
         {
             let rank = row.key.get(from.len() - after.len()..).unwrap_or_default();
-            let place = self.place(rank.get(8..).ok_or_else(|| malformed(&self.store))?)?;
-            if place.is_none_or(|place| place.group != group || place.rank != rank) {
+            let group_rank = self.group_rank(rank.get(8..).ok_or_else(|| malformed(&self.store))?)?;
+            if group_rank.is_none_or(|group_rank| group_rank.group != group || group_rank.rank != rank) {
                 self.store.put(&row.key, None, -1, context)?;
             } else if rank != after {
                 put_field(Some(rank), &mut list);

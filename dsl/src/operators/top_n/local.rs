@@ -83,7 +83,7 @@ pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V
     })
 }
 
-fn outside_record(cx: &TaskContext) -> impl UpdateContext + '_ {
+fn task_update_context(cx: &TaskContext) -> impl UpdateContext + '_ {
     cx.update_context(cx.stream_time().max(0), cx.no_headers())
 }
 
@@ -130,7 +130,7 @@ impl<K: 'static, V: 'static, G: 'static> LocalRanker<K, V, G> {
         };
         let (groups, context) = (
             self.map_error(self.index.groups(TOP, &from, LISTS_RESIZED_PER_STEP + 1))?,
-            outside_record(cx),
+            task_update_context(cx),
         );
         for group in groups.iter().take(LISTS_RESIZED_PER_STEP) {
             self.rebuild(cx, group, &context)?;
@@ -148,7 +148,7 @@ impl<K: 'static, V: 'static, G: 'static> LocalRanker<K, V, G> {
         if self.is_recovered.replace(true) {
             return Ok(());
         }
-        let context = outside_record(cx);
+        let context = task_update_context(cx);
         if self.map_error(self.index.get(SETTINGS, &[]))? != self.settings() {
             self.map_error(self.index.put(SETTINGS, &[], &self.settings(), &context))?;
         }
@@ -176,7 +176,7 @@ impl<K: 'static, V: 'static, G: 'static> LocalRanker<K, V, G> {
     fn confirm(&self, cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
         let groups = self.unconfirmed.take();
         for group in &groups {
-            self.map_error(self.index.put(UNCONFIRMED, group, &[], &outside_record(cx)))?;
+            self.map_error(self.index.put(UNCONFIRMED, group, &[], &task_update_context(cx)))?;
         }
         Ok(!groups.is_empty())
     }
@@ -227,17 +227,17 @@ impl<K: 'static, V: 'static, G: 'static> LocalRanker<K, V, G> {
         new: Option<GroupRank>,
         context: &dyn UpdateContext,
     ) -> ProcessResult {
-        let old = self.map_error(self.index.place(key))?;
+        let old = self.map_error(self.index.group_rank(key))?;
         if old == new {
             return Ok(());
         }
         let is_resizing = self.resizing.borrow().is_some();
         let (mut top, mut groups) = ([old.as_ref(), new.as_ref()], Vec::new());
         for slot in &mut top {
-            let Some(place) = *slot else { continue };
-            if is_resizing || self.map_error(self.index.is_top(place))? {
-                self.mark_unconfirmed(cx, &place.group, context)?;
-                groups.push(&place.group);
+            let Some(group_rank) = *slot else { continue };
+            if is_resizing || self.map_error(self.index.is_top(group_rank))? {
+                self.mark_unconfirmed(cx, &group_rank.group, context)?;
+                groups.push(&group_rank.group);
             } else {
                 *slot = None;
             }

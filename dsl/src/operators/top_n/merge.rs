@@ -12,7 +12,7 @@ use millstream_state::{Headers, KeyValueStore, StateError};
 
 use super::{
     local::LISTS_RESIZED_PER_STEP,
-    rank::{flip, ranks},
+    rank::{ranks, toggle_sortable},
 };
 use crate::{
     engine::{
@@ -38,7 +38,7 @@ struct Merge<G, L> {
     lists: Rc<KeyValueStore>,
     results: Rc<KeyValueStore>,
     output: Output<G, L>,
-    is_checked: Cell<bool>,
+    is_n_checked: Cell<bool>,
     /// While the results are merged again for a new N: the next group, and the punctuation that does the work.
     resizing: RefCell<Option<(Vec<u8>, Cancellable)>>,
 }
@@ -58,7 +58,7 @@ pub(super) fn operator<G: 'static, L: 'static>(
             lists: getter::key_value(scope, &lists)?,
             results: getter::key_value(scope, &plan.store)?,
             output: Output::open(scope, Some(&plan), send_old)?,
-            is_checked: Cell::new(false),
+            is_n_checked: Cell::new(false),
             resizing: RefCell::default(),
         });
         let started = merge.clone();
@@ -67,7 +67,7 @@ pub(super) fn operator<G: 'static, L: 'static>(
     })
 }
 
-fn parse(message: &[u8]) -> Result<([u8; 4], &[u8]), Malformed> {
+fn parse_message(message: &[u8]) -> Result<([u8; 4], &[u8]), Malformed> {
     let mut message = Reader(message);
     let partition = message.array()?;
     let is_valid = ranks(message.0)?.iter().all(|rank| rank.len() >= 8);
@@ -99,18 +99,18 @@ impl<G: 'static, L: 'static> Merge<G, L> {
 
     /// Cancels the scheduled merge if N is unchanged. It must be called before the first change of a result.
     fn check_n(&self, cx: &TaskContext) {
-        if self.is_checked.replace(true) {
+        if self.is_n_checked.replace(true) {
             return;
         }
         let is_current = cx.marks.get(Mark::MergedFor, &self.plan.store) == Some(self.n as i64);
         if let Some((_, punctuation)) = self.resizing.borrow_mut().take_if(|_| is_current) {
             punctuation.cancel();
         }
-        self.mark_n(cx);
+        self.record_n(cx);
     }
 
     /// Records N in the offset metadata, or 0 while the results are being merged again.
-    fn mark_n(&self, cx: &TaskContext) {
+    fn record_n(&self, cx: &TaskContext) {
         let n = if self.resizing.borrow().is_some() {
             0
         } else {
@@ -145,7 +145,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
             Some(next) => *self.resizing.borrow_mut() = Some((next.key.to_vec(), punctuation)),
             None => punctuation.cancel(),
         }
-        self.mark_n(cx);
+        self.record_n(cx);
         Ok(())
     }
 
@@ -160,7 +160,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         for rank in all.into_iter().take(self.n) {
             let (score, key) = rank.split_first_chunk::<8>().ok_or_else(|| malformed(&self.lists))?;
             put_field(Some(key), &mut result);
-            put_field(Some(&flip(*score, self.is_float)), &mut result);
+            put_field(Some(&toggle_sortable(*score, self.is_float)), &mut result);
         }
         Ok(result)
     }
@@ -168,7 +168,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
     fn update(&self, cx: &TaskContext, record: &Record<'_, G, Vec<u8>>) -> ProcessResult {
         let (node, mut group, mut old) = (&self.plan.store, Vec::new(), Vec::new());
         write_key(&*self.plan.key, record.key, &mut group).map_err(|e| faults::write("group", node, e))?;
-        let (partition, list) = parse(record.value).map_err(|e| faults::read(node, e.into()))?;
+        let (partition, list) = parse_message(record.value).map_err(|e| faults::read(node, e.into()))?;
         self.check_n(cx);
         let context = cx.update_context(record.timestamp, record.headers);
         let row_key = [&prefix_of(&group)[..], &partition].concat();

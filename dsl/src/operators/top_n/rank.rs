@@ -6,7 +6,7 @@ use crate::{
 };
 
 /// Converts between the bits of a score and their sortable form. It keeps the sign bit, so it is its own inverse.
-pub(super) fn flip(bits: [u8; 8], is_float: bool) -> [u8; 8] {
+pub(super) fn toggle_sortable(bits: [u8; 8], is_float: bool) -> [u8; 8] {
     match i64::from_be_bytes(bits) {
         ..0 if is_float => bits,
         bits => (bits ^ i64::MAX).to_be_bytes(),
@@ -16,9 +16,9 @@ pub(super) fn flip(bits: [u8; 8], is_float: bool) -> [u8; 8] {
 /// Encodes a score so that higher scores sort first. Returns `None` for NaN and infinity.
 pub(super) fn sortable(score: Number) -> Option<[u8; 8]> {
     match score {
-        Number::Int(n) => Some(flip(n.to_be_bytes(), false)),
+        Number::Int(n) => Some(toggle_sortable(n.to_be_bytes(), false)),
         // Adding zero turns -0.0 into 0.0, so that they tie.
-        Number::Float(x) => x.is_finite().then(|| flip((x + 0.0).to_be_bytes(), true)),
+        Number::Float(x) => x.is_finite().then(|| toggle_sortable((x + 0.0).to_be_bytes(), true)),
     }
 }
 

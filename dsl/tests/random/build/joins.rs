@@ -2,7 +2,7 @@
 use millstream_dsl::prelude::*;
 
 use super::{
-    super::plan::{Kind, Step, Text, foreign_key, joined, text},
+    super::plan::{JoinKind, Step, Text, foreign_key, joined, text},
     BuiltTable, DslHandles, span,
 };
 
@@ -24,12 +24,12 @@ impl DslHandles {
                 let (left, right) = (self.stream(from), self.stream(with));
                 let windows = JoinWindows::of(span(before)).after(span(after)).grace(span(grace));
                 let both = |l: Option<&Text>, r: Option<&Text>| Some(joined(l.map(text), r.map(text)));
-                let made = match kind {
-                    Kind::Inner => left.join_stream(&right, move |l, r| both(Some(l), Some(r)), windows),
-                    Kind::Left => left.left_join_stream(&right, move |l, r| both(Some(l), r), windows),
-                    Kind::Outer => left.outer_join_stream(&right, both, windows),
+                let built = match kind {
+                    JoinKind::Inner => left.join_stream(&right, move |l, r| both(Some(l), Some(r)), windows),
+                    JoinKind::Left => left.left_join_stream(&right, move |l, r| both(Some(l), r), windows),
+                    JoinKind::Outer => left.outer_join_stream(&right, both, windows),
                 };
-                self.streams.push(made);
+                self.streams.push(built);
             }
             Step::JoinTable {
                 from,
@@ -45,22 +45,22 @@ impl DslHandles {
                 let Some(table) = self.globals.get(global % count.max(1)).cloned() else {
                     return;
                 };
-                let (stream, key) = (self.stream(from), move |k: &Text, v: &Text| by.of(k, v));
+                let (stream, key) = (self.stream(from), move |k: &Text, v: &Text| by.select(k, v));
                 let key = move |k: &Text, v: &Text| Some(key(k, v));
-                let made = if left {
+                let built = if left {
                     stream.left_join_global(&table, key, with_row)
                 } else {
                     stream.join_global(&table, key, |v, row| with_row(v, Some(row)))
                 };
-                self.streams.push(made);
+                self.streams.push(built);
             }
             _ => unreachable!("not a join of a stream: {step:?}"),
         }
     }
 
-    fn join_table(&mut self, from: usize, made: &BuiltTable, left: bool, grace: Option<i64>) {
-        let table = &made.table;
-        let grace = grace.filter(|_| made.is_versioned);
+    fn join_table(&mut self, from: usize, built: &BuiltTable, left: bool, grace: Option<i64>) {
+        let table = &built.table;
+        let grace = grace.filter(|_| built.is_versioned);
         let stream = match grace {
             // A record without a key cannot be buffered.
             Some(_) if left => self.stream(from).filter(|k, _| k.is_some()),
@@ -70,16 +70,16 @@ impl DslHandles {
             None => Joined::new(),
             Some(grace) => Joined::new().grace(span(grace)),
         };
-        let made = if left {
+        let built = if left {
             stream.left_join_with(table, |_, v, row| with_row(v, row), joined)
         } else {
             stream.join_with(table, |_, v, row| with_row(v, Some(row)), joined)
         };
-        self.streams.push(made);
+        self.streams.push(built);
     }
 
     pub(super) fn join_tables(&mut self, step: &Step) {
-        let made = match *step {
+        let built = match *step {
             Step::TableJoin {
                 from,
                 with,
@@ -94,9 +94,9 @@ impl DslHandles {
                 };
                 let store = stored.then(|| self.store());
                 match kind {
-                    Kind::Inner => left.try_join_with(&right, move |l, r| both(Some(l), Some(r)), store),
-                    Kind::Left => left.try_left_join_with(&right, move |l, r| both(Some(l), r), store),
-                    Kind::Outer => left.try_outer_join_with(&right, both, store),
+                    JoinKind::Inner => left.try_join_with(&right, move |l, r| both(Some(l), Some(r)), store),
+                    JoinKind::Left => left.try_left_join_with(&right, move |l, r| both(Some(l), r), store),
+                    JoinKind::Outer => left.try_outer_join_with(&right, both, store),
                 }
             }
             Step::ForeignJoin {
@@ -121,6 +121,6 @@ impl DslHandles {
             }
             _ => unreachable!("not a join of tables: {step:?}"),
         };
-        self.push_table(made, false);
+        self.push_table(built, false);
     }
 }

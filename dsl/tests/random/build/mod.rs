@@ -9,7 +9,7 @@ use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
 
 use super::{
     Outcome, Output,
-    plan::{Event, Fold, Key, Plan, Rows, Step, Text, passes, text},
+    plan::{Event, Fold, Key, Plan, Step, Storage, Text, passes, text},
 };
 
 type Stream = KStream<Text, Text>;
@@ -44,7 +44,7 @@ impl DslHandles {
         (count > 0).then(|| self.tables[index % count].clone())
     }
     fn table(&self, index: usize) -> Option<Table> {
-        self.built_table(index).map(|made| made.table)
+        self.built_table(index).map(|built| built.table)
     }
     fn push_table(&mut self, table: Table, is_versioned: bool) {
         self.tables.push(BuiltTable { table, is_versioned });
@@ -74,7 +74,7 @@ impl DslHandles {
     }
 
     fn stateless(&mut self, step: &Step) {
-        let made = match *step {
+        let built = match *step {
             Step::Filter { from, letter, keep } => {
                 let from = self.stream(from);
                 if keep {
@@ -85,10 +85,10 @@ impl DslHandles {
             }
             Step::MapValues { from, by } => self.stream(from).map_values(move |v| by.apply(v)),
             Step::FlatMapValues { from } => self.stream(from).flat_map_values(|v: &Text| vec![v.clone(), None]),
-            Step::SelectKey { from, by } => self.stream(from).select_key(move |k, v| by.of(k, v)),
+            Step::SelectKey { from, by } => self.stream(from).select_key(move |k, v| by.select(k, v)),
             Step::FlatMap { from, by } => self
                 .stream(from)
-                .flat_map(move |k: &Text, v: &Text| vec![(by.of(k, v), v.clone()), (k.clone(), k.clone())]),
+                .flat_map(move |k: &Text, v: &Text| vec![(by.select(k, v), v.clone()), (k.clone(), k.clone())]),
             Step::Merge { from, with } => self.stream(from).merge(&self.stream(with)),
             Step::Split { from, letter } => {
                 let mut branches = self.stream(from).split();
@@ -99,11 +99,11 @@ impl DslHandles {
             Step::Repartition { from } => self.stream(from).repartition(),
             _ => unreachable!("not a stateless step: {step:?}"),
         };
-        self.streams.push(made);
+        self.streams.push(built);
     }
 
     fn stateful(&mut self, step: &Step) {
-        let made = match *step {
+        let built = match *step {
             Step::ToTable { from, stored } => {
                 let from = self.stream(from);
                 if stored {
@@ -119,7 +119,7 @@ impl DslHandles {
                         let values = from.flat_map_values(|v: &Text| v.clone());
                         match by {
                             None => values.group_by_key(),
-                            Some(by) => values.group_by(move |k, v| by.of(k, &Some(v.clone()))),
+                            Some(by) => values.group_by(move |k, v| by.select(k, &Some(v.clone()))),
                         }
                         .reduce(|all, v| all + v)
                     }
@@ -131,7 +131,7 @@ impl DslHandles {
             Step::Cogroup { from, with } => self.cogrouped(from, with).aggregate(String::new),
             _ => unreachable!("not a stateful step: {step:?}"),
         };
-        self.push_table(made, false);
+        self.push_table(built, false);
     }
 
     fn table_step(&mut self, step: &Step) {
@@ -141,36 +141,36 @@ impl DslHandles {
                     return;
                 };
                 let predicate = move |_: &Text, v: &String| v.contains(letter);
-                let made = if stored {
+                let built = if stored {
                     table.filter_with(predicate, self.store())
                 } else {
                     table.filter(predicate)
                 };
-                self.push_table(made, is_versioned && !stored);
+                self.push_table(built, is_versioned && !stored);
             }
             Step::TableMapValues { from, by, stored } => {
                 let Some(BuiltTable { table, is_versioned }) = self.built_table(from) else {
                     return;
                 };
-                let made = if stored {
+                let built = if stored {
                     table.map_values_opt_with(move |_, v| by.row(v), self.store())
                 } else {
                     table.map_values_opt(move |_, v| by.row(v))
                 };
-                self.push_table(made, is_versioned && !stored);
+                self.push_table(built, is_versioned && !stored);
             }
             Step::TableGroup { from, by } => {
                 let Some(table) = self.table(from) else { return };
-                let made = table
-                    .group_by(move |k, v| (by.of(k, &Some(v.clone())), v.clone()))
+                let built = table
+                    .group_by(move |k, v| (by.select(k, &Some(v.clone())), v.clone()))
                     .aggregate(
                         String::new,
                         |_, v, all| format!("{all}+{v}"),
                         |_, v, all| format!("{all}-{v}"),
                     );
-                self.push_table(made, false);
+                self.push_table(built, false);
             }
-            Step::Suppress { from, wait, most } => {
+            Step::Suppress { from, wait, capacity } => {
                 let Some(BuiltTable {
                     table,
                     is_versioned: false,
@@ -178,11 +178,11 @@ impl DslHandles {
                 else {
                     return;
                 };
-                let made = table.suppress(match most {
+                let built = table.suppress(match capacity {
                     None => Suppressed::until_time_limit(span(wait), BufferConfig::unbounded()),
-                    Some(most) => Suppressed::until_time_limit(span(wait), BufferConfig::max_records(most)),
+                    Some(capacity) => Suppressed::until_time_limit(span(wait), BufferConfig::max_records(capacity)),
                 });
-                self.push_table(made, false);
+                self.push_table(built, false);
             }
             Step::ToStream { from } => {
                 let Some(table) = self.table(from) else { return };
@@ -196,39 +196,40 @@ impl DslHandles {
 fn grouped(stream: &Stream, by: Option<Key>) -> KGroupedStream<Text, Text> {
     match by {
         None => stream.group_by_key(),
-        Some(by) => stream.group_by(move |k, v| by.of(k, v)),
+        Some(by) => stream.group_by(move |k, v| by.select(k, v)),
     }
 }
 
 /// Builds the topology of a plan. Each stream and table is written to its own topic.
 pub(crate) fn topology(plan: &Plan) -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
-    let mut made = DslHandles::default();
+    let mut built = DslHandles::default();
     for index in 0..plan.streams {
-        made.streams
+        built
+            .streams
             .push(builder.stream(Consumed::topic(format!("stream-{index}"))));
     }
     for (index, rows) in plan.tables.iter().enumerate() {
         let topic = Consumed::topic(format!("table-{index}"));
         let table = match *rows {
-            Rows::OnDemand => builder.table(topic),
-            Rows::Stored => builder.table_with(topic, made.store()),
-            Rows::History(ms) => builder.table_with(topic, made.store().versioned(span(ms))),
+            Storage::OnDemand => builder.table(topic),
+            Storage::Stored => builder.table_with(topic, built.store()),
+            Storage::History(ms) => builder.table_with(topic, built.store().versioned(span(ms))),
         };
-        made.push_table(table, matches!(rows, Rows::History(_)));
+        built.push_table(table, matches!(rows, Storage::History(_)));
     }
     for index in 0..plan.globals {
         let topic = Consumed::topic(format!("global-{index}"));
-        made.globals.push(builder.global_table(topic));
+        built.globals.push(builder.global_table(topic));
     }
     for step in &plan.steps {
-        made.step(step);
+        built.step(step);
     }
-    for (index, stream) in made.streams.iter().enumerate() {
+    for (index, stream) in built.streams.iter().enumerate() {
         stream.to(format!("of-stream-{index}").as_str());
     }
-    for (index, made) in made.tables.iter().enumerate() {
-        made.table.to_stream().to(format!("of-table-{index}").as_str());
+    for (index, built) in built.tables.iter().enumerate() {
+        built.table.to_stream().to(format!("of-table-{index}").as_str());
     }
     builder.build()
 }

@@ -7,7 +7,7 @@ use super::{
 };
 
 /// Counts the records of each key. A null value resets the count.
-struct Counting {
+struct CountingProcessor {
     store: String,
     schedule: Option<(i64, PunctuationType)>,
 }
@@ -24,10 +24,10 @@ fn count(counts: &KeyValueStore<String, i64>, key: &Text, value: &Text) -> Resul
     Ok(count)
 }
 
-impl Processor<Text, Text, Text, Text> for Counting {
+impl Processor<Text, Text, Text, Text> for CountingProcessor {
     fn init(&mut self, ctx: &ProcessorContext<'_, Text, Text>) -> Result<(), BoxError> {
-        if let Some((every, kind)) = self.schedule {
-            ctx.schedule(span(every), kind)?;
+        if let Some((interval, kind)) = self.schedule {
+            ctx.schedule(span(interval), kind)?;
         }
         Ok(())
     }
@@ -52,7 +52,7 @@ impl Processor<Text, Text, Text, Text> for Counting {
     }
 }
 
-impl FixedKeyProcessor<Text, Text, Text> for Counting {
+impl FixedKeyProcessor<Text, Text, Text> for CountingProcessor {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, Text, Text>,
@@ -70,19 +70,19 @@ impl DslHandles {
         let name = self.name("counts");
         let processing = Processing::new().with_store(Store::<String, i64>::key_value(name.as_str()));
         let (from, schedule) = match *step {
-            Step::Process { from, every, wall } if wall => (from, Some((every, PunctuationType::WallClock))),
-            Step::Process { from, every, .. } => (from, Some((every, PunctuationType::StreamTime))),
+            Step::Process { from, interval, wall } if wall => (from, Some((interval, PunctuationType::WallClock))),
+            Step::Process { from, interval, .. } => (from, Some((interval, PunctuationType::StreamTime))),
             Step::ProcessValues { from } => (from, None),
             _ => unreachable!("not a processor: {step:?}"),
         };
-        let counting = move || Counting {
+        let counting = move || CountingProcessor {
             store: name.clone(),
             schedule,
         };
-        let made = match schedule {
+        let built = match schedule {
             Some(_) => self.stream(from).process_with(counting, processing),
             None => self.stream(from).process_values_with(counting, processing),
         };
-        self.streams.push(made);
+        self.streams.push(built);
     }
 }

@@ -24,37 +24,42 @@ impl DslHandles {
     }
 
     pub(super) fn windows(&mut self, step: &Step) {
-        let (table, cut, emit) = match *step {
-            Step::Windowed { from, cut, grace, emit } => (self.windowed(from, cut, grace, emit), cut, emit),
+        let (table, kind, emit) = match *step {
+            Step::Windowed {
+                from,
+                kind,
+                grace,
+                emit,
+            } => (self.windowed(from, kind, grace, emit), kind, emit),
             Step::CogroupWindowed {
                 from,
                 with,
-                cut,
+                kind,
                 grace,
                 emit,
-            } => (self.cogrouped_windowed(from, with, cut, grace), cut, emit),
+            } => (self.cogrouped_windowed(from, with, kind, grace), kind, emit),
             _ => unreachable!("not a step with windows: {step:?}"),
         };
-        let table = if emit == Emit::Suppressed && cut.closes() {
+        let table = if emit == Emit::Suppressed && kind.closes() {
             table.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()))
         } else {
             table
         };
-        let made = table
+        let built = table
             .to_stream()
             .map(|w, v| (windowed(&w.key, w.window.start, w.window.end), v.clone()));
-        self.streams.push(made);
+        self.streams.push(built);
     }
 
-    fn windowed(&self, from: usize, cut: WindowKind, grace: i64, emit: Emit) -> Windows {
+    fn windowed(&self, from: usize, kind: WindowKind, grace: i64, emit: Emit) -> Windows {
         let grouped = self.stream(from).group_by_key();
         let strategy = match emit {
-            Emit::Close if cut.closes() => EmitStrategy::OnWindowClose,
+            Emit::Close if kind.closes() => EmitStrategy::OnWindowClose,
             _ => EmitStrategy::OnWindowUpdate,
         };
         let add = |_: &Text, v: &Text, all| add(all, v);
         let store = Materialized::new;
-        match cut {
+        match kind {
             WindowKind::Aligned { size, advance } => {
                 let windows = TimeWindows::of(span(size)).advance_by(span(advance)).grace(span(grace));
                 let windowed = grouped.windowed_by(windows).emit(strategy);
@@ -78,9 +83,9 @@ impl DslHandles {
         }
     }
 
-    fn cogrouped_windowed(&mut self, from: usize, with: usize, cut: WindowKind, grace: i64) -> Windows {
+    fn cogrouped_windowed(&mut self, from: usize, with: usize, kind: WindowKind, grace: i64) -> Windows {
         let grouped = self.cogrouped(from, with);
-        match cut {
+        match kind {
             WindowKind::Aligned { size, advance } => {
                 let windows = TimeWindows::of(span(size)).advance_by(span(advance)).grace(span(grace));
                 grouped.windowed_by(windows).aggregate(String::new)

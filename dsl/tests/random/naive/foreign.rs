@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     super::plan::{Text, foreign_key, joined},
-    Message, World,
+    Message, Model,
 };
 
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct ForeignJoin {
 
 /// A message in the subscription or response topic.
 #[derive(Clone, Debug)]
-pub(super) enum Notice {
+pub(super) enum Payload {
     /// A subscription request. `row` is the value that the row had when it subscribed.
     Subscription {
         instruction: Instruction,
@@ -74,7 +74,7 @@ fn instructions(outer: bool, m: &Message) -> Vec<(Text, Instruction)> {
     }
 }
 
-impl World {
+impl Model {
     pub(super) fn subscribe(&mut self, join: usize, m: &Message) {
         let ForeignJoin {
             left,
@@ -90,19 +90,19 @@ impl World {
             self.dropped += 1;
         }
         for (foreign, instruction) in instructions(outer, m) {
-            let notice = Notice::Subscription {
+            let payload = Payload::Subscription {
                 instruction,
                 key: m.key.clone(),
                 row: m.new.clone(),
             };
             self.sent
-                .push((registration, notice_message(m, foreign, m.time, notice)));
+                .push((registration, join_message(m, foreign, m.time, payload)));
         }
     }
 
     /// Handles a subscription on the side of the foreign table.
-    pub(super) fn keep_subscription(&mut self, join: usize, m: &Message) {
-        let Some(Notice::Subscription { instruction, key, row }) = &m.notice else {
+    pub(super) fn store_subscription(&mut self, join: usize, m: &Message) {
+        let Some(Payload::Subscription { instruction, key, row }) = &m.payload else {
             return;
         };
         let ForeignJoin { right, response, .. } = self.foreign[join];
@@ -115,7 +115,7 @@ impl World {
                     let time = found.map_or(m.time, |(_, time)| m.time.max(time));
                     self.sent.push((
                         response,
-                        notice_message(m, key.clone(), time, Notice::Unmatched(m.key.clone())),
+                        join_message(m, key.clone(), time, Payload::Unmatched(m.key.clone())),
                     ));
                 }
                 return;
@@ -145,7 +145,7 @@ impl World {
         let row = row.clone();
         self.sent.push((
             response,
-            notice_message(m, key.clone(), time, Notice::Response { row, foreign }),
+            join_message(m, key.clone(), time, Payload::Response { row, foreign }),
         ));
     }
 
@@ -161,7 +161,7 @@ impl World {
             let (row, foreign) = (row.clone(), m.new.clone());
             (
                 response,
-                notice_message(m, key.clone(), m.time, Notice::Response { row, foreign }),
+                join_message(m, key.clone(), m.time, Payload::Response { row, foreign }),
             )
         });
         self.sent.extend(responses);
@@ -177,9 +177,9 @@ impl World {
         } = self.foreign[join];
         let current = self.row(left, &m.key).map(|(value, _)| value);
         let current_foreign_key = current.as_deref().and_then(foreign_key);
-        let (is_current, foreign) = match &m.notice {
-            Some(Notice::Response { row, foreign }) => (current == *row, foreign),
-            Some(Notice::Unmatched(rechecked)) => (current_foreign_key == *rechecked, &None),
+        let (is_current, foreign) = match &m.payload {
+            Some(Payload::Response { row, foreign }) => (current == *row, foreign),
+            Some(Payload::Unmatched(rechecked)) => (current_foreign_key == *rechecked, &None),
             _ => return,
         };
         // A response cannot distinguish an empty foreign value from a missing one.
@@ -188,13 +188,13 @@ impl World {
         if !(is_current || (deletes && current_foreign_key.is_none())) {
             self.dropped += 1;
             if deletes {
-                let notice = Notice::Subscription {
+                let payload = Payload::Subscription {
                     instruction: Instruction::Recheck,
                     key: m.key.clone(),
                     row: current,
                 };
                 self.sent
-                    .push((registration, notice_message(m, current_foreign_key, m.time, notice)));
+                    .push((registration, join_message(m, current_foreign_key, m.time, payload)));
             }
             return;
         }
@@ -202,19 +202,19 @@ impl World {
         let new = has_result.then(|| joined(current.as_deref(), foreign.map(String::as_str)));
         let node = self.tables[result].node;
         let update = Message {
-            notice: None,
+            payload: None,
             ..m.with_value(new)
         };
         self.update(node, result, &update);
     }
 }
 
-fn notice_message(m: &Message, key: Text, time: i64, notice: Notice) -> Message {
+fn join_message(m: &Message, key: Text, time: i64, payload: Payload) -> Message {
     Message {
         key,
         time,
         header: m.header.clone(),
-        notice: Some(notice),
+        payload: Some(payload),
         ..Message::default()
     }
 }

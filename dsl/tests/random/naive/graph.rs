@@ -2,9 +2,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    super::plan::{Emit, Fold, Plan, Rows, Step, WindowKind},
-    Node, Operation, Topic, World,
-    process::Counting,
+    super::plan::{Emit, Fold, Plan, Step, Storage, WindowKind},
+    Model, Node, Operation, Topic,
+    process::CountingProcessor,
     suppress::Buffer,
     table::Origin,
     windows::{Input, Windows},
@@ -20,7 +20,7 @@ pub(super) struct Stream {
 
 #[derive(Default)]
 pub(super) struct GraphBuilder {
-    pub(super) world: World,
+    pub(super) model: Model,
     streams: Vec<Stream>,
     tables: Vec<usize>,
     /// Maps the node of a re-keyed stream to the source of the repartition topic that its joins share.
@@ -31,13 +31,13 @@ pub(super) struct GraphBuilder {
 
 impl GraphBuilder {
     pub(super) fn node(&mut self, parents: &[usize], operation: Operation) -> usize {
-        self.world.nodes.push(Node {
+        self.model.nodes.push(Node {
             operation,
             children: Vec::new(),
         });
-        let node = self.world.nodes.len() - 1;
+        let node = self.model.nodes.len() - 1;
         for parent in parents {
-            let children = &mut self.world.nodes[*parent].children;
+            let children = &mut self.model.nodes[*parent].children;
             if !children.contains(&node) {
                 children.push(node);
             }
@@ -57,12 +57,12 @@ impl GraphBuilder {
     /// Adds a topic and the node that reads it, and returns both indexes.
     pub(super) fn topic(&mut self) -> (usize, usize) {
         let source = self.node(&[], Operation::Pass);
-        self.world.topics.push(Topic {
+        self.model.topics.push(Topic {
             source,
             waiting: VecDeque::new(),
             global: false,
         });
-        (self.world.topics.len() - 1, source)
+        (self.model.topics.len() - 1, source)
     }
     fn repartition(&mut self, from: usize) -> usize {
         let (topic, source) = self.topic();
@@ -98,14 +98,14 @@ impl GraphBuilder {
         &mut self,
         parent: Option<usize>,
         origin: Origin,
-        kept: Rows,
+        storage: Storage,
         operation: impl Fn(usize) -> Operation,
     ) -> usize {
-        let table = self.world.add_table(origin, kept);
-        let node = self.world.tables[table].node;
-        self.world.nodes[node].operation = operation(table);
+        let table = self.model.add_table(origin, storage);
+        let node = self.model.tables[table].node;
+        self.model.nodes[node].operation = operation(table);
         if let Some(parent) = parent {
-            self.world.nodes[parent].children.push(node);
+            self.model.nodes[parent].children.push(node);
         }
         self.tables.push(table);
         table
@@ -134,7 +134,7 @@ impl GraphBuilder {
                 let source = self.repartition(self.stream(from).node);
                 self.push(source, false);
             }
-            Step::Process { from, every, wall } => self.process(from, Some((every, wall))),
+            Step::Process { from, interval, wall } => self.process(from, Some((interval, wall))),
             Step::ProcessValues { from } => self.process(from, None),
             _ => self.stateful(step),
         }
@@ -142,13 +142,15 @@ impl GraphBuilder {
 
     /// Adds a processor. `schedule` is the punctuation interval, and whether it is in wall-clock time.
     fn process(&mut self, from: usize, schedule: Option<(i64, bool)>) {
-        let processor = self.world.processors.len();
+        let processor = self.model.processors.len();
         self.stateless(from, Operation::Process(processor), schedule.is_some());
-        self.world.processors.push(Counting::at(self.world.nodes.len() - 1));
+        self.model
+            .processors
+            .push(CountingProcessor::new(self.model.nodes.len() - 1));
         match schedule {
             // A stream-time punctuation first fires at the first record, and a wall-clock one after one interval.
-            Some((every, false)) => self.world.stream_schedules.add(processor, 0, every),
-            Some((every, true)) => self.world.wall_schedules.add(processor, every, every),
+            Some((interval, false)) => self.model.stream_schedules.add(processor, 0, interval),
+            Some((interval, true)) => self.model.wall_schedules.add(processor, interval, interval),
             None => {}
         }
     }
@@ -171,38 +173,43 @@ impl GraphBuilder {
                 let parent = self.partitioned(from);
                 let input = Input::Only;
                 let operation = |table| Operation::Aggregate { table, fold, input };
-                self.add_table(Some(parent), Origin::Aggregate, Rows::Stored, operation);
+                self.add_table(Some(parent), Origin::Aggregate, Storage::Stored, operation);
             }
             Step::Cogroup { from, with } => {
                 let parents = self.partitioned_both(from, with);
                 let inputs = parents.map(|parent| self.node(&[parent], Operation::Pass));
                 let fold = Fold::Text;
-                let table = self.add_table(None, Origin::Aggregate, Rows::Stored, |_| Operation::Pass);
-                let together = self.world.tables[table].node;
+                let table = self.add_table(None, Origin::Aggregate, Storage::Stored, |_| Operation::Pass);
+                let together = self.model.tables[table].node;
                 for (node, input) in inputs.into_iter().zip([Input::First, Input::Second]) {
-                    self.world.nodes[node] = Node {
+                    self.model.nodes[node] = Node {
                         operation: Operation::Aggregate { table, fold, input },
                         children: vec![together],
                     };
                 }
             }
-            Step::Windowed { from, cut, grace, emit } => {
+            Step::Windowed {
+                from,
+                kind,
+                grace,
+                emit,
+            } => {
                 let parent = self.partitioned(self.stream(from));
-                let on_close = emit == Emit::Close && cut.closes();
-                self.windowed(&[(parent, Input::Only)], Windows::new(cut, grace, on_close));
-                self.windows_to_stream(cut, grace, emit);
+                let on_close = emit == Emit::Close && kind.closes();
+                self.windowed(&[(parent, Input::Only)], Windows::new(kind, grace, on_close));
+                self.windows_to_stream(kind, grace, emit);
             }
             Step::CogroupWindowed {
                 from,
                 with,
-                cut,
+                kind,
                 grace,
                 emit,
             } => {
                 let [one, two] = self.partitioned_both(from, with);
                 let inputs = [(one, Input::First), (two, Input::Second)];
-                self.windowed(&inputs, Windows::new(cut, grace, false));
-                self.windows_to_stream(cut, grace, emit);
+                self.windowed(&inputs, Windows::new(kind, grace, false));
+                self.windows_to_stream(kind, grace, emit);
             }
             _ => self.join(step),
         }
@@ -214,23 +221,23 @@ impl GraphBuilder {
 
     /// Adds a windowed aggregation of `inputs`. The last node that it adds receives all results.
     fn windowed(&mut self, inputs: &[(usize, Input)], windows: Windows) {
-        self.world.windows.push(windows);
-        let windows = self.world.windows.len() - 1;
+        self.model.windows.push(windows);
+        let windows = self.model.windows.len() - 1;
         let mut nodes = Vec::new();
         for (parent, input) in inputs {
-            self.world.clocks.push(-1);
-            let (clock, input) = (self.world.clocks.len() - 1, *input);
+            self.model.clocks.push(-1);
+            let (clock, input) = (self.model.clocks.len() - 1, *input);
             nodes.push(self.node(&[*parent], Operation::Windows { windows, clock, input }));
         }
         self.node(&nodes, Operation::Pass);
     }
     /// Converts windowed results to a stream.
-    fn windows_to_stream(&mut self, cut: WindowKind, grace: i64, emit: Emit) {
-        let mut last = self.world.nodes.len() - 1;
-        if emit == Emit::Suppressed && cut.closes() {
-            let gap = if let WindowKind::Session { gap } = cut { gap } else { 0 };
-            self.world.buffers.push(Buffer::new(true, grace + gap, None));
-            last = self.node(&[last], Operation::Suppress(self.world.buffers.len() - 1));
+    fn windows_to_stream(&mut self, kind: WindowKind, grace: i64, emit: Emit) {
+        let mut last = self.model.nodes.len() - 1;
+        if emit == Emit::Suppressed && kind.closes() {
+            let gap = if let WindowKind::Session { gap } = kind { gap } else { 0 };
+            self.model.buffers.push(Buffer::new(true, grace + gap, None));
+            last = self.node(&[last], Operation::Suppress(self.model.buffers.len() - 1));
         }
         let node = self.node(&[last], Operation::TableToStream);
         self.push(node, true);
@@ -245,43 +252,43 @@ impl GraphBuilder {
     pub(super) fn table_step(&mut self, step: &Step) {
         match *step {
             Step::TableFilter { from, letter, stored } => {
-                let Some(of) = self.table(from) else { return };
-                let sends_old = self.world.enable_old_values(of, false);
-                let parent = self.world.tables[of].node;
+                let Some(base) = self.table(from) else { return };
+                let sends_old = self.model.enable_old_values(base, false);
+                let parent = self.model.tables[base].node;
                 let table = self.add_table(
                     Some(parent),
-                    Origin::Filter { of, letter },
+                    Origin::Filter { base, letter },
                     rows(stored),
                     Operation::Table,
                 );
-                self.world.tables[table].sends_old_values = sends_old;
+                self.model.tables[table].sends_old_values = sends_old;
             }
             Step::TableMapValues { from, by, stored } => {
-                let Some(of) = self.table(from) else { return };
-                let parent = self.world.tables[of].node;
-                self.add_table(Some(parent), Origin::Map { of, by }, rows(stored), Operation::Table);
+                let Some(base) = self.table(from) else { return };
+                let parent = self.model.tables[base].node;
+                self.add_table(Some(parent), Origin::Map { base, by }, rows(stored), Operation::Table);
             }
             Step::TableGroup { from, by } => {
-                let Some(of) = self.table(from) else { return };
-                self.world.enable_old_values(of, true);
+                let Some(base) = self.table(from) else { return };
+                self.model.enable_old_values(base, true);
                 let (topic, source) = self.topic();
-                let parent = self.world.tables[of].node;
-                self.node(&[parent], Operation::Group { by, topic, of });
-                self.add_table(Some(source), Origin::Aggregate, Rows::Stored, Operation::Ungroup);
+                let parent = self.model.tables[base].node;
+                self.node(&[parent], Operation::Group { by, topic, base });
+                self.add_table(Some(source), Origin::Aggregate, Storage::Stored, Operation::FoldGroup);
             }
-            Step::Suppress { from, wait, most } => {
-                let of = self.table(from).filter(|of| !self.world.has_history(*of));
-                let Some(of) = of else { return };
-                self.world.enable_old_values(of, true);
-                let buffer = self.world.buffers.len();
-                self.world.buffers.push(Buffer::new(false, wait, most));
-                let parent = self.world.tables[of].node;
-                let origin = Origin::Suppressed { of, buffer };
-                self.add_table(Some(parent), origin, Rows::OnDemand, |_| Operation::Suppress(buffer));
+            Step::Suppress { from, wait, capacity } => {
+                let base = self.table(from).filter(|base| !self.model.has_history(*base));
+                let Some(base) = base else { return };
+                self.model.enable_old_values(base, true);
+                let buffer = self.model.buffers.len();
+                self.model.buffers.push(Buffer::new(false, wait, capacity));
+                let parent = self.model.tables[base].node;
+                let origin = Origin::Suppressed { base, buffer };
+                self.add_table(Some(parent), origin, Storage::OnDemand, |_| Operation::Suppress(buffer));
             }
             Step::ToStream { from } => {
-                let Some(of) = self.table(from) else { return };
-                let parent = self.world.tables[of].node;
+                let Some(base) = self.table(from) else { return };
+                let parent = self.model.tables[base].node;
                 let node = self.node(&[parent], Operation::TableToStream);
                 self.push(node, false);
             }
@@ -298,17 +305,17 @@ impl GraphBuilder {
             return false;
         }
         seen.push(node);
-        let this = &self.world.nodes[node];
+        let this = &self.model.nodes[node];
         let downstream: Vec<usize> = match &this.operation {
-            Operation::Send { topic, .. } | Operation::Group { topic, .. } => vec![self.world.topics[*topic].source],
+            Operation::Send { topic, .. } | Operation::Group { topic, .. } => vec![self.model.topics[*topic].source],
             Operation::Split { first, rest, .. } => vec![*first, *rest],
-            Operation::JoinStream { join, .. } => vec![self.world.joins[*join].out],
-            Operation::JoinRows { table, .. } => vec![self.world.tables[*table].node],
-            Operation::Subscribe(join) => vec![self.world.topics[self.world.foreign[*join].registration].source],
-            Operation::Keep(join) | Operation::NotifySubscribers(join) => {
-                vec![self.world.topics[self.world.foreign[*join].response].source]
+            Operation::JoinStream { join, .. } => vec![self.model.joins[*join].out],
+            Operation::JoinRows { table, .. } => vec![self.model.tables[*table].node],
+            Operation::Subscribe(join) => vec![self.model.topics[self.model.foreign[*join].registration].source],
+            Operation::StoreSubscription(join) | Operation::NotifySubscribers(join) => {
+                vec![self.model.topics[self.model.foreign[*join].response].source]
             }
-            Operation::Respond(join) => vec![self.world.tables[self.world.foreign[*join].result].node],
+            Operation::Respond(join) => vec![self.model.tables[self.model.foreign[*join].result].node],
             _ => Vec::new(),
         };
         let mut downstream = downstream.iter().chain(&this.children);
@@ -316,26 +323,26 @@ impl GraphBuilder {
     }
 }
 
-pub(super) fn rows(stored: bool) -> Rows {
-    if stored { Rows::Stored } else { Rows::OnDemand }
+pub(super) fn rows(stored: bool) -> Storage {
+    if stored { Storage::Stored } else { Storage::OnDemand }
 }
 
-pub(super) fn world(plan: &Plan) -> World {
+pub(super) fn model(plan: &Plan) -> Model {
     let mut builder = GraphBuilder::default();
-    builder.world.stream_time = -1;
+    builder.model.stream_time = -1;
     for _ in 0..plan.streams {
         let (_, source) = builder.topic();
         builder.push(source, false);
     }
-    for kept in &plan.tables {
+    for storage in &plan.tables {
         let (_, source) = builder.topic();
-        builder.add_table(Some(source), Origin::Source, *kept, Operation::Table);
+        builder.add_table(Some(source), Origin::Source, *storage, Operation::Table);
     }
     for global in 0..plan.globals {
         let (topic, source) = builder.topic();
-        builder.world.topics[topic].global = true;
-        builder.world.nodes[source].operation = Operation::Global(global);
-        builder.world.globals.push(BTreeMap::new());
+        builder.model.topics[topic].global = true;
+        builder.model.nodes[source].operation = Operation::Global(global);
+        builder.model.globals.push(BTreeMap::new());
     }
     for step in &plan.steps {
         builder.step(step);
@@ -344,14 +351,14 @@ pub(super) fn world(plan: &Plan) -> World {
         builder.node(&[stream.node], Operation::Write(format!("of-stream-{index}")));
     }
     for (index, table) in builder.tables.clone().into_iter().enumerate() {
-        let parent = builder.world.tables[table].node;
+        let parent = builder.model.tables[table].node;
         builder.node(&[parent], Operation::Write(format!("of-table-{index}")));
     }
-    for node in 0..builder.world.nodes.len() {
+    for node in 0..builder.model.nodes.len() {
         let keeps = builder.leads_to_null_keys(node, &mut Vec::new());
-        if let Operation::Send { keep_null_keys, .. } = &mut builder.world.nodes[node].operation {
+        if let Operation::Send { keep_null_keys, .. } = &mut builder.model.nodes[node].operation {
             *keep_null_keys = keeps;
         }
     }
-    builder.world
+    builder.model
 }

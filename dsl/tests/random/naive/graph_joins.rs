@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    super::plan::{Kind, Rows, Step},
+    super::plan::{JoinKind, Step, Storage},
     Operation,
     foreign::ForeignJoin,
     graph::{GraphBuilder, rows},
@@ -25,11 +25,11 @@ impl GraphBuilder {
                 let left = self.partitioned_for_join(self.stream(from));
                 let right = self.partitioned_for_join(self.stream(with));
                 let out = self.node(&[], Operation::Pass);
-                let join = self.world.joins.len();
-                self.world.joins.push(Join::new(kind, before, after, grace, out));
+                let join = self.model.joins.len();
+                self.model.joins.push(Join::new(kind, before, after, grace, out));
                 let sides = [(left, true), (right, false)]
                     .map(|(parent, left)| self.node(&[parent], Operation::JoinStream { join, left }));
-                if kind != Kind::Inner {
+                if kind != JoinKind::Inner {
                     self.joins_null_keys.extend(sides);
                 }
                 self.push(out, false);
@@ -41,18 +41,18 @@ impl GraphBuilder {
                 grace,
             } => {
                 let Some(table) = self.table(table) else { return };
-                let grace = grace.filter(|_| self.world.has_history(table));
+                let grace = grace.filter(|_| self.model.has_history(table));
                 self.join_table(from, table, left, grace);
             }
             Step::JoinGlobal { from, global, by, left } => {
-                let count = self.world.globals.len();
+                let count = self.model.globals.len();
                 if count == 0 {
                     return;
                 }
                 let global = global % count;
                 self.stateless(from, Operation::JoinGlobal { global, by, left }, false);
                 if left {
-                    self.joins_null_keys.push(self.world.nodes.len() - 1);
+                    self.joins_null_keys.push(self.model.nodes.len() - 1);
                 }
             }
             Step::TableJoin { .. } | Step::ForeignJoin { .. } => self.join_tables(step),
@@ -66,10 +66,10 @@ impl GraphBuilder {
             from.node = self.node(&[from.node], Operation::OnlyKeys);
         }
         let parent = self.partitioned_for_join(from);
-        self.world.enable_lookups(table);
+        self.model.enable_lookups(table);
         let waiting = grace.map(|grace| {
-            self.world.waiting.push(GraceBuffer::new(grace));
-            self.world.waiting.len() - 1
+            self.model.waiting.push(GraceBuffer::new(grace));
+            self.model.waiting.len() - 1
         });
         let node = self.node(&[parent], Operation::JoinTable { table, left, waiting });
         if left {
@@ -89,18 +89,18 @@ impl GraphBuilder {
                 let (Some(left), Some(right)) = (self.table(from), self.table(with)) else {
                     return;
                 };
-                if kind != Kind::Inner {
-                    self.world.enable_old_values(left, true);
+                if kind != JoinKind::Inner {
+                    self.model.enable_old_values(left, true);
                 }
-                if kind == Kind::Outer {
-                    self.world.enable_old_values(right, true);
+                if kind == JoinKind::Outer {
+                    self.model.enable_old_values(right, true);
                 }
-                self.world.enable_lookups(left);
-                self.world.enable_lookups(right);
+                self.model.enable_lookups(left);
+                self.model.enable_lookups(right);
                 let origin = Origin::Join { left, right, kind };
                 let table = self.add_table(None, origin, rows(stored), |_| Operation::Pass);
                 for (side, is_left) in [(left, true), (right, false)] {
-                    let parent = self.world.tables[side].node;
+                    let parent = self.model.tables[side].node;
                     self.node(&[parent], Operation::JoinRows { table, left: is_left });
                 }
             }
@@ -119,21 +119,21 @@ impl GraphBuilder {
         }
     }
 
-    fn join_foreign(&mut self, left: usize, right: usize, outer: bool, kept: Rows) {
-        self.world.enable_old_values(right, true);
-        self.world.enable_old_values(left, true);
-        self.world.enable_lookups(left);
-        self.world.enable_lookups(right);
-        let join = self.world.foreign.len();
+    fn join_foreign(&mut self, left: usize, right: usize, outer: bool, storage: Storage) {
+        self.model.enable_old_values(right, true);
+        self.model.enable_old_values(left, true);
+        self.model.enable_lookups(left);
+        self.model.enable_lookups(right);
+        let join = self.model.foreign.len();
         let ((registration, subscription_node), (response, response_node)) = (self.topic(), self.topic());
-        let parent = self.world.tables[left].node;
+        let parent = self.model.tables[left].node;
         self.node(&[parent], Operation::Subscribe(join));
-        let parent = self.world.tables[right].node;
+        let parent = self.model.tables[right].node;
         self.node(&[parent], Operation::NotifySubscribers(join));
-        self.world.nodes[subscription_node].operation = Operation::Keep(join);
-        self.world.nodes[response_node].operation = Operation::Respond(join);
-        let result = self.add_table(None, Origin::Source, kept, Operation::Table);
-        self.world.foreign.push(ForeignJoin {
+        self.model.nodes[subscription_node].operation = Operation::StoreSubscription(join);
+        self.model.nodes[response_node].operation = Operation::Respond(join);
+        let result = self.add_table(None, Origin::Source, storage, Operation::Table);
+        self.model.foreign.push(ForeignJoin {
             left,
             right,
             outer,

@@ -1,7 +1,7 @@
 //! The stream-stream join. Each side keeps all its records, and unmatched records wait until their window closes.
 use super::{
-    super::plan::{Kind, Text, joined, text},
-    Message, World,
+    super::plan::{JoinKind, Text, joined, text},
+    Message, Model,
 };
 
 #[derive(Debug)]
@@ -14,7 +14,7 @@ struct Side {
 
 #[derive(Debug)]
 pub(super) struct Join {
-    kind: Kind,
+    kind: JoinKind,
     before: i64,
     after: i64,
     grace: i64,
@@ -28,7 +28,7 @@ pub(super) struct Join {
     pub(super) out: usize,
 }
 impl Join {
-    pub(super) fn new(kind: Kind, before: i64, after: i64, grace: i64, out: usize) -> Self {
+    pub(super) fn new(kind: JoinKind, before: i64, after: i64, grace: i64, out: usize) -> Self {
         let side = || Side {
             records: Vec::new(),
             latest: -1,
@@ -50,9 +50,9 @@ impl Join {
     }
     fn outer(&self, left: bool) -> bool {
         match self.kind {
-            Kind::Inner => false,
-            Kind::Left => left,
-            Kind::Outer => true,
+            JoinKind::Inner => false,
+            JoinKind::Left => left,
+            JoinKind::Outer => true,
         }
     }
     fn result(left: bool, own: &Text, other: Option<&Text>) -> Text {
@@ -151,7 +151,7 @@ impl Join {
     }
 
     /// Stores a record for the other side. Returns `false` if its segment has expired.
-    fn remember(&mut self, left: bool, m: &Message) -> bool {
+    fn store_record(&mut self, left: bool, m: &Message) -> bool {
         let retention = self.retention();
         let segment = (retention / 2).max(60_000);
         let side = &mut self.sides[usize::from(!left)];
@@ -165,7 +165,7 @@ impl Join {
     }
 }
 
-impl World {
+impl Model {
     pub(super) fn join_stream(&mut self, join: usize, left: bool, m: &Message) {
         let (results, dropped) = self.joins[join].join_matches(left, m);
         self.dropped += u64::from(dropped);
@@ -173,7 +173,7 @@ impl World {
         for result in &results {
             self.forward(out, result);
         }
-        if m.key.is_some() && m.new.is_some() && !self.joins[join].remember(left, m) {
+        if m.key.is_some() && m.new.is_some() && !self.joins[join].store_record(left, m) {
             self.dropped += 1;
         }
     }

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use super::{
     super::plan::{Key, Text, joined},
-    Message, World,
+    Message, Model,
 };
 
 /// Buffers the stream records of a stream-table join for the grace period, so that late table updates can arrive.
@@ -44,7 +44,7 @@ impl GraceBuffer {
     }
 }
 
-impl World {
+impl Model {
     pub(super) fn join_table(&mut self, node: usize, table: usize, left: bool, waiting: Option<usize>, m: &Message) {
         if m.new.is_none() || (m.key.is_none() && !left) {
             self.dropped += 1;
@@ -63,7 +63,7 @@ impl World {
         }
     }
     pub(super) fn join_global(&mut self, node: usize, global: usize, by: Key, left: bool, m: &Message) {
-        let found = by.of(&m.key, &m.new);
+        let found = by.select(&m.key, &m.new);
         let always = left && m.key.is_none();
         if m.new.is_none() || (found.is_none() && !always) {
             self.dropped += 1;

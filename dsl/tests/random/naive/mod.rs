@@ -32,9 +32,9 @@ struct Message {
     /// Whether this is an out-of-order update of a versioned table, which does not change the latest version.
     outdated: bool,
     /// For an update of a windowed table, the key and window of its row.
-    place: Option<windows::WindowedKey>,
+    window: Option<windows::WindowedKey>,
     /// A message between the two sides of a foreign-key join.
-    notice: Option<foreign::Notice>,
+    payload: Option<foreign::Payload>,
 }
 impl Message {
     fn with_key(&self, key: Text) -> Self {
@@ -45,7 +45,7 @@ impl Message {
     }
 }
 
-/// The operation of a node. The numbers are indexes into the lists of [`World`].
+/// The operation of a node. The numbers are indexes into the lists of [`Model`].
 #[derive(Clone, Debug)]
 enum Operation {
     Pass,
@@ -91,9 +91,9 @@ enum Operation {
     Group {
         by: Key,
         topic: usize,
-        of: usize,
+        base: usize,
     },
-    Ungroup(usize),
+    FoldGroup(usize),
     JoinTable {
         table: usize,
         left: bool,
@@ -113,7 +113,7 @@ enum Operation {
         left: bool,
     },
     Subscribe(usize),
-    Keep(usize),
+    StoreSubscription(usize),
     NotifySubscribers(usize),
     Respond(usize),
 }
@@ -136,7 +136,7 @@ struct Topic {
 
 /// The whole state of the interpreter: the nodes, the topics, and the state of each operator.
 #[derive(Default)]
-struct World {
+struct Model {
     nodes: Vec<Node>,
     topics: Vec<Topic>,
     heads: TimeHeap,
@@ -149,7 +149,7 @@ struct World {
     clocks: Vec<i64>,
     buffers: Vec<suppress::Buffer>,
     waiting: Vec<lookup::GraceBuffer>,
-    processors: Vec<process::Counting>,
+    processors: Vec<process::CountingProcessor>,
     stream_schedules: process::Schedules,
     wall_schedules: process::Schedules,
     stream_time: i64,
@@ -160,7 +160,7 @@ struct World {
     dropped: u64,
 }
 
-impl World {
+impl Model {
     fn forward(&mut self, node: usize, message: &Message) {
         for child in self.nodes[node].children.clone() {
             self.receive(child, message);
@@ -181,7 +181,7 @@ impl World {
                 &Message {
                     old: None,
                     outdated: false,
-                    place: None,
+                    window: None,
                     ..m.clone()
                 },
             ),
@@ -193,9 +193,9 @@ impl World {
             }
             Operation::Map(by) => self.forward(node, &m.with_value(by.apply(value))),
             Operation::FlatMapValues => self.forward_all(node, &[m.clone(), m.with_value(None)]),
-            Operation::SelectKey(by) => self.forward(node, &m.with_key(by.of(key, value))),
+            Operation::SelectKey(by) => self.forward(node, &m.with_key(by.select(key, value))),
             Operation::FlatMap(by) => {
-                self.forward_all(node, &[m.with_key(by.of(key, value)), m.with_value(key.clone())]);
+                self.forward_all(node, &[m.with_key(by.select(key, value)), m.with_value(key.clone())]);
             }
             Operation::Write(topic) => {
                 let output = (key.clone(), value.clone(), m.time, m.header.clone());
@@ -212,14 +212,14 @@ impl World {
             Operation::Aggregate { table, fold, input } => self.aggregate(node, table, (fold, input), m),
             Operation::Windows { windows, clock, input } => self.add_to_windows(node, windows, clock, input, m),
             Operation::Suppress(buffer) => self.suppress(node, buffer, m),
-            Operation::Group { by, topic, of } => self.group(by, topic, of, m),
-            Operation::Ungroup(table) => self.ungroup(node, table, m),
+            Operation::Group { by, topic, base } => self.group(by, topic, base, m),
+            Operation::FoldGroup(table) => self.fold_group(node, table, m),
             Operation::JoinTable { table, left, waiting } => self.join_table(node, table, left, waiting, m),
             Operation::JoinGlobal { global, by, left } => self.join_global(node, global, by, left, m),
             Operation::JoinStream { join, left } => self.join_stream(join, left, m),
             Operation::JoinRows { table, left } => self.join_rows(table, left, m),
             Operation::Subscribe(join) => self.subscribe(join, m),
-            Operation::Keep(join) => self.keep_subscription(join, m),
+            Operation::StoreSubscription(join) => self.store_subscription(join, m),
             Operation::NotifySubscribers(join) => self.notify_subscribers(join, m),
             Operation::Respond(join) => self.respond(join, m),
         }
@@ -230,7 +230,7 @@ impl World {
         }
     }
 
-    fn arrive(&mut self, topic: usize, record: Message) {
+    fn enqueue(&mut self, topic: usize, record: Message) {
         let waiting = &mut self.topics[topic].waiting;
         if waiting.is_empty() {
             self.heads.push(record.time, topic);
@@ -240,7 +240,7 @@ impl World {
     /// Makes the records written to repartition topics readable.
     fn deliver_sent(&mut self) {
         for (topic, record) in std::mem::take(&mut self.sent) {
-            self.arrive(topic, record);
+            self.enqueue(topic, record);
         }
     }
     /// Processes the queued records.
@@ -262,13 +262,13 @@ impl World {
 
 /// Returns the results of the plan for these events.
 pub(crate) fn run(plan: &Plan, events: &[Event]) -> Outcome {
-    let mut world = graph::world(plan);
+    let mut model = graph::model(plan);
     for event in events {
         if event.advance > 0 {
-            world.wall_clock += event.advance;
-            world.punctuate_wall();
-            world.deliver_sent();
-            world.drain();
+            model.wall_clock += event.advance;
+            model.punctuate_wall();
+            model.deliver_sent();
+            model.drain();
         }
         let topic = event.topic % plan.sources();
         let record = Message {
@@ -278,15 +278,15 @@ pub(crate) fn run(plan: &Plan, events: &[Event]) -> Outcome {
             header: event.header.clone(),
             ..Message::default()
         };
-        if world.topics[topic].global {
-            world.receive(world.topics[topic].source, &record);
+        if model.topics[topic].global {
+            model.receive(model.topics[topic].source, &record);
         } else {
-            world.arrive(topic, record);
-            world.drain();
+            model.enqueue(topic, record);
+            model.drain();
         }
     }
     Outcome {
-        outputs: world.outputs,
-        dropped: world.dropped,
+        outputs: model.outputs,
+        dropped: model.dropped,
     }
 }

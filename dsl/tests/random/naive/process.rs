@@ -1,16 +1,16 @@
 //! Counting processors and their punctuations.
 use std::collections::BTreeMap;
 
-use super::{super::plan::text, Message, World, queue::TimeHeap};
+use super::{super::plan::text, Message, Model, queue::TimeHeap};
 
 /// A processor with its store.
-pub(super) struct Counting {
+pub(super) struct CountingProcessor {
     /// The node whose children receive its output.
     node: usize,
     counts: BTreeMap<String, i64>,
 }
-impl Counting {
-    pub(super) fn at(node: usize) -> Self {
+impl CountingProcessor {
+    pub(super) fn new(node: usize) -> Self {
         Self {
             node,
             counts: BTreeMap::new(),
@@ -23,11 +23,11 @@ impl Counting {
 pub(super) struct Schedules {
     due: TimeHeap,
     /// Interval of each processor.
-    every: BTreeMap<usize, i64>,
+    interval: BTreeMap<usize, i64>,
 }
 impl Schedules {
-    pub(super) fn add(&mut self, processor: usize, first: i64, every: i64) {
-        self.every.insert(processor, every);
+    pub(super) fn add(&mut self, processor: usize, first: i64, interval: i64) {
+        self.interval.insert(processor, interval);
         self.due.push(first, processor);
     }
     /// Removes the next punctuation that is due at `now`. Returns its scheduled time and the index of its processor.
@@ -40,16 +40,16 @@ impl Schedules {
     }
     /// Schedules the next run. Missed punctuations are skipped, and later ones stay aligned to the interval.
     fn reschedule(&mut self, was_due: i64, now: i64, processor: usize) {
-        let every = self.every[&processor];
-        let mut next = was_due + every;
+        let interval = self.interval[&processor];
+        let mut next = was_due + interval;
         while next <= now {
-            next += every;
+            next += interval;
         }
         self.due.push(next, processor);
     }
 }
 
-impl World {
+impl Model {
     pub(super) fn count(&mut self, node: usize, processor: usize, m: &Message) {
         let mut count = 0;
         if let Some(key) = &m.key {
@@ -63,7 +63,7 @@ impl World {
         self.forward(node, &m.with_value(Some(format!("{}#{count}", text(&m.new)))));
     }
     fn emit_counts(&mut self, processor: usize, time: i64) {
-        let Counting { node, counts } = &self.processors[processor];
+        let CountingProcessor { node, counts } = &self.processors[processor];
         let node = *node;
         let updates = counts.iter().map(|(key, count)| Message {
             key: Some(key.clone()),

@@ -37,7 +37,7 @@ impl Windows {
     /// Returns the start and row of each window of the key that starts between `from` and 1 ms after the record.
     fn rows_between(&self, from: i64, arrival: &Arrival<'_>) -> Vec<(i64, Row)> {
         let rows = self.retained_rows(&arrival.m.key).into_iter();
-        let rows = rows.map(|(place, row)| (place.start, row));
+        let rows = rows.map(|(window, row)| (window.start, row));
         rows.filter(|(start, _)| (from.max(0)..=arrival.m.time + 1).contains(start))
             .collect()
     }
@@ -47,8 +47,8 @@ impl Windows {
             output.dropped += 1;
             return;
         }
-        let place = self.place(&arrival.m.key, start, end);
-        self.fold(place, base, arrival.input, arrival.m, output);
+        let window = self.windowed_key(&arrival.m.key, start, end);
+        self.fold(window, base, arrival.input, arrival.m, output);
     }
     /// Creates the window that starts just after the record, unless it `exists` or would be empty. Its aggregate is
     /// copied from `later`: the previous row of the last window that contains the record.
@@ -57,11 +57,11 @@ impl Windows {
         let Some((value, newest)) = later.filter(|(_, newest)| !exists && *newest > time) else {
             return;
         };
-        let place = self.place(&arrival.m.key, time + 1, time + 1 + arrival.size);
-        if !self.set(&place, Some((value.clone(), newest))) {
+        let window = self.windowed_key(&arrival.m.key, time + 1, time + 1 + arrival.size);
+        if !self.set(&window, Some((value.clone(), newest))) {
             output.dropped += 1;
         }
-        self.emit(place, Some(value), newest, arrival.m, output);
+        self.emit(window, Some(value), newest, arrival.m, output);
     }
 
     fn add_regular(&mut self, arrival: &Arrival<'_>, output: &mut WindowOutput) {

@@ -1,7 +1,7 @@
 //! The `suppress` operator.
 use std::collections::BTreeMap;
 
-use super::{super::plan::Text, Message, World};
+use super::{super::plan::Text, Message, Model};
 
 /// The buffer of suppressed updates.
 #[derive(Debug, Default)]
@@ -33,18 +33,18 @@ impl Buffer {
         }
     }
     fn order(m: &Message) -> Vec<u8> {
-        match &m.place {
-            Some(place) => place.order(),
+        match &m.window {
+            Some(window) => window.order(),
             None => m.key.clone().unwrap_or_default().into_bytes(),
         }
     }
     fn put(&mut self, m: &Message) {
         let order = Self::order(m);
         let due = m
-            .place
+            .window
             .as_ref()
             .filter(|_| self.windows)
-            .map_or(m.time, |place| place.end);
+            .map_or(m.time, |window| window.end);
         let known = self.waiting.keys().find(|(_, other)| *other == order).cloned();
         let mut prior = m.old.clone();
         let slot = known.unwrap_or((due, order));
@@ -70,7 +70,7 @@ impl Buffer {
     }
 }
 
-impl World {
+impl Model {
     pub(super) fn suppress(&mut self, node: usize, buffer: usize, m: &Message) {
         let this = &mut self.buffers[buffer];
         this.now = this.now.max(m.time);

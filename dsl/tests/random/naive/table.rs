@@ -2,8 +2,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    super::plan::{Fold, Key, Kind, Mapping, Rows, Text, joined, text},
-    Message, Operation, World,
+    super::plan::{Fold, JoinKind, Key, Mapping, Storage, Text, joined, text},
+    Message, Model, Operation,
     windows::Input,
 };
 
@@ -15,21 +15,21 @@ pub(super) enum Origin {
     /// Always materialized.
     Aggregate,
     Filter {
-        of: usize,
+        base: usize,
         letter: char,
     },
     Map {
-        of: usize,
+        base: usize,
         by: Mapping,
     },
     Join {
         left: usize,
         right: usize,
-        kind: Kind,
+        kind: JoinKind,
     },
     /// Updates are buffered by `suppress`.
     Suppressed {
-        of: usize,
+        base: usize,
         buffer: usize,
     },
 }
@@ -87,7 +87,7 @@ pub(super) struct Table {
 
 type Row = Option<(String, i64)>;
 
-impl World {
+impl Model {
     /// Makes the table send old values, and returns whether it does. Only `force` materializes a source table for that.
     pub(super) fn enable_old_values(&mut self, table: usize, force: bool) -> bool {
         let (origin, stored) = (self.tables[table].origin, self.tables[table].stored);
@@ -97,8 +97,8 @@ impl World {
                 self.tables[table].stored |= force;
                 force || stored
             }
-            Origin::Filter { of, .. } | Origin::Map { of, .. } => stored || self.enable_old_values(of, force),
-            Origin::Suppressed { of, .. } => self.enable_old_values(of, force),
+            Origin::Filter { base, .. } | Origin::Map { base, .. } => stored || self.enable_old_values(base, force),
+            Origin::Suppressed { base, .. } => self.enable_old_values(base, force),
             Origin::Join { left, right, .. } => {
                 self.enable_old_values(left, true);
                 self.enable_old_values(right, true);
@@ -113,8 +113,8 @@ impl World {
         match self.tables[table].origin {
             _ if self.tables[table].stored => {}
             Origin::Source | Origin::Aggregate => self.tables[table].stored = true,
-            Origin::Filter { of, .. } | Origin::Map { of, .. } | Origin::Suppressed { of, .. } => {
-                self.enable_lookups(of)
+            Origin::Filter { base, .. } | Origin::Map { base, .. } | Origin::Suppressed { base, .. } => {
+                self.enable_lookups(base)
             }
             Origin::Join { left, right, .. } => {
                 self.enable_lookups(left);
@@ -128,7 +128,7 @@ impl World {
         let this = &self.tables[table];
         match this.origin {
             _ if this.stored => this.history.is_some(),
-            Origin::Filter { of, .. } | Origin::Map { of, .. } => self.has_history(of),
+            Origin::Filter { base, .. } | Origin::Map { base, .. } => self.has_history(base),
             _ => false,
         }
     }
@@ -147,21 +147,21 @@ impl World {
                 (Some(history), Some(time)) => history.as_of(key, time),
             },
             Origin::Source | Origin::Aggregate => None,
-            Origin::Filter { of, letter } => self.lookup(of, key, time).filter(|(value, _)| value.contains(letter)),
-            Origin::Map { of, by } => self
-                .lookup(of, key, time)
+            Origin::Filter { base, letter } => self.lookup(base, key, time).filter(|(value, _)| value.contains(letter)),
+            Origin::Map { base, by } => self
+                .lookup(base, key, time)
                 .and_then(|(v, time)| Some((by.row(&v)?, time))),
             // While an update is buffered, readers see the previous value, whose timestamp is unknown.
-            Origin::Suppressed { of, buffer } => match self.buffers[buffer].prior(key) {
+            Origin::Suppressed { base, buffer } => match self.buffers[buffer].prior(key) {
                 Some(row) => row.map(|value| (value, -1)),
-                None => self.row(of, key),
+                None => self.row(base, key),
             },
             Origin::Join { left, right, kind } => {
                 let (left, right) = (self.row(left, key), self.row(right, key));
                 let has_result = match kind {
-                    Kind::Inner => left.is_some() && right.is_some(),
-                    Kind::Left => left.is_some(),
-                    Kind::Outer => left.is_some() || right.is_some(),
+                    JoinKind::Inner => left.is_some() && right.is_some(),
+                    JoinKind::Left => left.is_some(),
+                    JoinKind::Outer => left.is_some() || right.is_some(),
                 };
                 let value = |row: &Row| row.as_ref().map(|(v, _)| v.clone());
                 let time = left.iter().chain(&right).map(|(_, time)| *time).max()?;
@@ -213,7 +213,7 @@ impl World {
             old = None;
         }
         // A tombstone for a row that is known to be absent is dropped, except in a versioned table.
-        let filters = matches!(origin, Origin::Filter { of, .. } if !self.has_history(of));
+        let filters = matches!(origin, Origin::Filter { base, .. } if !self.has_history(base));
         if filters && sends_old && new.is_none() && old.is_none() {
             return;
         }
@@ -269,16 +269,16 @@ impl World {
 
     /// Regroups a row: subtracts it from its old group, then adds it to the new one. If the group is unchanged, a
     /// single record carries both the old and the new value.
-    pub(super) fn group(&mut self, by: Key, topic: usize, of: usize, m: &Message) {
-        if m.outdated && self.has_history(of) {
+    pub(super) fn group(&mut self, by: Key, topic: usize, base: usize, m: &Message) {
+        if m.outdated && self.has_history(base) {
             return;
         }
         let m = &Message {
             outdated: false,
             ..m.clone()
         };
-        let place = |value: &Text| value.as_ref().and_then(|_| by.of(&m.key, value));
-        let (from, to) = (place(&m.old), place(&m.new));
+        let group_key = |value: &Text| value.as_ref().and_then(|_| by.select(&m.key, value));
+        let (from, to) = (group_key(&m.old), group_key(&m.new));
         if from.is_some() && from == to {
             self.sent.push((topic, m.with_key(to)));
             return;
@@ -294,7 +294,7 @@ impl World {
             self.sent.push((topic, addition));
         }
     }
-    pub(super) fn ungroup(&mut self, node: usize, table: usize, m: &Message) {
+    pub(super) fn fold_group(&mut self, node: usize, table: usize, m: &Message) {
         let mut new = self.row(table, &m.key).map(|(value, _)| value);
         if let (Some(all), Some(_)) = (&new, &m.old) {
             new = Some(format!("{all}-{}", text(&m.old)));
@@ -318,10 +318,10 @@ impl World {
         let other = self.row(other, &m.key);
         // Whether a result requires this side and the other side.
         let (own_needed, other_needed) = match (kind, from_left) {
-            (Kind::Inner, _) => (true, true),
-            (Kind::Left, true) => (true, false),
-            (Kind::Left, false) => (false, true),
-            (Kind::Outer, _) => (false, false),
+            (JoinKind::Inner, _) => (true, true),
+            (JoinKind::Left, true) => (true, false),
+            (JoinKind::Left, false) => (false, true),
+            (JoinKind::Outer, _) => (false, false),
         };
         if other.is_none() && (other_needed || (m.new.is_none() && m.old.is_none())) {
             return;
@@ -354,20 +354,20 @@ impl World {
     }
 
     /// Adds a table and the node that its updates pass through.
-    pub(super) fn add_table(&mut self, origin: Origin, kept: Rows) -> usize {
+    pub(super) fn add_table(&mut self, origin: Origin, storage: Storage) -> usize {
         self.nodes.push(super::Node {
             operation: Operation::Pass,
             children: Vec::new(),
         });
         self.tables.push(Table {
             origin,
-            stored: kept != Rows::OnDemand || matches!(origin, Origin::Aggregate),
+            stored: storage != Storage::OnDemand || matches!(origin, Origin::Aggregate),
             sends_old_values: false,
             node: self.nodes.len() - 1,
             rows: BTreeMap::new(),
-            history: match kept {
-                Rows::History(ms) => Some(History::new(ms)),
-                Rows::OnDemand | Rows::Stored => None,
+            history: match storage {
+                Storage::History(ms) => Some(History::new(ms)),
+                Storage::OnDemand | Storage::Stored => None,
             },
         });
         self.tables.len() - 1

@@ -1,12 +1,12 @@
 //! Windowed aggregations: assigns records to windows, and emits closed windows.
 //!
-//! `cut` is the window definition. The *close time* is the stream time minus the grace period, and for sessions also
+//! `kind` is the window definition. The *close time* is the stream time minus the grace period, and for sessions also
 //! minus the gap. A window that ends before the close time is closed.
 use std::collections::BTreeMap;
 
 use super::{
     super::plan::{Text, WindowKind, text, windowed},
-    Message, World,
+    Message, Model,
 };
 
 /// The key and window of a row of a windowed table.
@@ -53,7 +53,7 @@ impl Input {
 /// The store of a windowed aggregation.
 #[derive(Debug)]
 pub(super) struct Windows {
-    cut: WindowKind,
+    kind: WindowKind,
     grace: i64,
     on_close: bool,
     rows: BTreeMap<WindowedKey, (String, i64)>,
@@ -71,9 +71,9 @@ pub(super) struct WindowOutput {
 }
 
 impl Windows {
-    pub(super) fn new(cut: WindowKind, grace: i64, on_close: bool) -> Self {
+    pub(super) fn new(kind: WindowKind, grace: i64, on_close: bool) -> Self {
         Self {
-            cut,
+            kind,
             grace,
             on_close,
             rows: BTreeMap::new(),
@@ -81,17 +81,17 @@ impl Windows {
             emitted: None,
         }
     }
-    pub(super) fn place(&self, key: &Text, start: i64, end: i64) -> WindowedKey {
+    pub(super) fn windowed_key(&self, key: &Text, start: i64, end: i64) -> WindowedKey {
         WindowedKey {
             key: key.clone(),
             start,
             end,
-            session: matches!(self.cut, WindowKind::Session { .. }),
+            session: matches!(self.kind, WindowKind::Session { .. }),
         }
     }
     /// Returns the default retention.
     fn retention(&self) -> i64 {
-        match self.cut {
+        match self.kind {
             WindowKind::Aligned { size, .. } => size + self.grace,
             WindowKind::Sliding { size } => 2 * size + self.grace,
             WindowKind::Session { gap } => gap + self.grace,
@@ -99,10 +99,10 @@ impl Windows {
         }
     }
     /// Returns whether a row is within the retention.
-    fn is_retained(&self, place: &WindowedKey) -> bool {
-        let at = if place.session { place.end } else { place.start };
+    fn is_retained(&self, window: &WindowedKey) -> bool {
+        let at = if window.session { window.end } else { window.start };
         // With emit on close, the store is ordered by time and retains rows one millisecond longer.
-        let oldest = if self.on_close && !place.session { 0 } else { 1 };
+        let oldest = if self.on_close && !window.session { 0 } else { 1 };
         at >= self.latest.saturating_sub(self.retention()) + oldest
     }
     /// Returns the retained rows of a key, earliest first.
@@ -110,29 +110,29 @@ impl Windows {
         let rows = self
             .rows
             .iter()
-            .filter(|(place, _)| place.key == *key && self.is_retained(place));
-        rows.map(|(place, row)| (place.clone(), row.clone())).collect()
+            .filter(|(window, _)| window.key == *key && self.is_retained(window));
+        rows.map(|(window, row)| (window.clone(), row.clone())).collect()
     }
     /// Returns whether the row's segment is still retained. A segment covers at least a minute.
-    fn has_live_segment(&self, place: &WindowedKey) -> bool {
+    fn has_live_segment(&self, window: &WindowedKey) -> bool {
         let segment = (self.retention() / 2).max(60_000);
-        let at = if place.session { place.end } else { place.start };
+        let at = if window.session { window.end } else { window.start };
         at / segment >= (self.latest.saturating_sub(self.retention())).max(0) / segment
     }
     /// Writes or deletes a row, which is an aggregate and its timestamp. Returns `false` if its segment has expired.
-    pub(super) fn set(&mut self, place: &WindowedKey, row: Option<(String, i64)>) -> bool {
-        self.latest = self.latest.max(if place.session { place.end } else { place.start });
+    pub(super) fn set(&mut self, window: &WindowedKey, row: Option<(String, i64)>) -> bool {
+        self.latest = self.latest.max(if window.session { window.end } else { window.start });
         match row {
-            Some(row) => self.rows.insert(place.clone(), row),
-            None => self.rows.remove(place),
+            Some(row) => self.rows.insert(window.clone(), row),
+            None => self.rows.remove(window),
         };
-        self.has_live_segment(place)
+        self.has_live_segment(window)
     }
 
     /// Adds the record to the window's aggregate.
     pub(super) fn fold(
         &mut self,
-        place: WindowedKey,
+        window: WindowedKey,
         base: Option<(String, i64)>,
         input: Input,
         m: &Message,
@@ -141,24 +141,24 @@ impl Windows {
         let time = base.as_ref().map_or(m.time, |(_, time)| m.time.max(*time));
         let so_far = base.map(|(value, _)| value).unwrap_or_default();
         let new = input.add(&so_far, &m.new);
-        if !self.set(&place, new.clone().map(|value| (value, time))) {
+        if !self.set(&window, new.clone().map(|value| (value, time))) {
             output.dropped += 1;
         }
-        self.emit(place, new, time, m, output);
+        self.emit(window, new, time, m, output);
     }
     /// Emits a result, unless results are emitted on close.
-    pub(super) fn emit(&self, place: WindowedKey, new: Text, time: i64, m: &Message, output: &mut WindowOutput) {
+    pub(super) fn emit(&self, window: WindowedKey, new: Text, time: i64, m: &Message, output: &mut WindowOutput) {
         if !self.on_close {
-            output.results.push(Self::result(place, new, time, m));
+            output.results.push(Self::result(window, new, time, m));
         }
     }
-    fn result(place: WindowedKey, new: Text, time: i64, m: &Message) -> Message {
+    fn result(window: WindowedKey, new: Text, time: i64, m: &Message) -> Message {
         Message {
-            key: windowed(&place.key, place.start, place.end),
+            key: windowed(&window.key, window.start, window.end),
             new,
             time,
             header: m.header.clone(),
-            place: Some(place),
+            window: Some(window),
             ..Message::default()
         }
     }
@@ -170,24 +170,24 @@ impl Windows {
                 output.dropped += 1;
                 continue;
             }
-            let place = self.place(&m.key, start, end);
-            let base = self.rows.get(&place).filter(|_| self.is_retained(&place)).cloned();
-            self.fold(place, base, input, m, &mut output);
+            let window = self.windowed_key(&m.key, start, end);
+            let base = self.rows.get(&window).filter(|_| self.is_retained(&window)).cloned();
+            self.fold(window, base, input, m, &mut output);
         }
         output
     }
 
     fn add_to_session(&mut self, gap: i64, close_time: i64, input: Input, m: &Message) -> WindowOutput {
         let mut output = WindowOutput::default();
-        let is_within_gap = |place: &WindowedKey| place.end >= m.time - gap && place.start <= m.time + gap;
+        let is_within_gap = |window: &WindowedKey| window.end >= m.time - gap && window.start <= m.time + gap;
         let mut sessions: Vec<_> = self
             .retained_rows(&m.key)
             .into_iter()
-            .filter(|(place, _)| is_within_gap(place))
+            .filter(|(window, _)| is_within_gap(window))
             .collect();
-        sessions.sort_by_key(|(place, _)| (place.end, place.start));
-        let start = sessions.iter().map(|(place, _)| place.start).fold(m.time, i64::min);
-        let end = sessions.iter().map(|(place, _)| place.end).fold(m.time, i64::max);
+        sessions.sort_by_key(|(window, _)| (window.end, window.start));
+        let start = sessions.iter().map(|(window, _)| window.start).fold(m.time, i64::min);
+        let end = sessions.iter().map(|(window, _)| window.end).fold(m.time, i64::max);
         if end < close_time {
             output.dropped += 1;
             return output;
@@ -201,19 +201,19 @@ impl Windows {
             ..m.clone()
         };
         if (start, end) != (m.time, m.time) {
-            for (place, _) in sessions {
-                self.set(&place, None);
-                let end = place.end;
-                self.emit(place, None, end, &without_headers, &mut output);
+            for (window, _) in sessions {
+                self.set(&window, None);
+                let end = window.end;
+                self.emit(window, None, end, &without_headers, &mut output);
             }
         }
-        let place = self.place(&m.key, start, end);
+        let window = self.windowed_key(&m.key, start, end);
         let base = Some((all, end));
         let at_end = Message {
             time: end,
             ..without_headers
         };
-        self.fold(place, base, input, &at_end, &mut output);
+        self.fold(window, base, input, &at_end, &mut output);
         output
     }
 
@@ -223,38 +223,39 @@ impl Windows {
             return Vec::new();
         }
         let last = self.emitted;
-        let (from, to) = match self.cut {
+        let (from, to) = match self.kind {
             WindowKind::Aligned { size, .. } => (last.map_or(0, |last| (last - size).max(0) + 1), close_time - size),
             WindowKind::Sliding { size } => (last.map_or(0, |last| (last - size).max(0)), close_time - size - 1),
             WindowKind::Session { .. } => (last.unwrap_or(0).max(0), close_time - 1),
             WindowKind::Unlimited { .. } => return Vec::new(),
         };
-        if to < 0 || (to < from && matches!(self.cut, WindowKind::Session { .. })) {
+        if to < 0 || (to < from && matches!(self.kind, WindowKind::Session { .. })) {
             return Vec::new();
         }
-        let same = |one: i64, two: i64| starts(self.cut, one) == starts(self.cut, two);
-        if matches!(self.cut, WindowKind::Aligned { .. }) && last.is_some() && same(to, from - 1) {
+        let same = |one: i64, two: i64| starts(self.kind, one) == starts(self.kind, two);
+        if matches!(self.kind, WindowKind::Aligned { .. }) && last.is_some() && same(to, from - 1) {
             return Vec::new();
         }
         self.emitted = Some(close_time);
-        let is_session = matches!(self.cut, WindowKind::Session { .. });
-        let in_range = |place: &WindowedKey| (from..=to).contains(if is_session { &place.end } else { &place.start });
+        let is_session = matches!(self.kind, WindowKind::Session { .. });
+        let in_range =
+            |window: &WindowedKey| (from..=to).contains(if is_session { &window.end } else { &window.start });
         let mut rows: Vec<_> = self.rows.iter().filter(|(p, _)| in_range(p)).collect();
         rows.sort_by(|(a, _), (b, _)| {
-            let order = |place: &WindowedKey| (if is_session { place.end } else { place.start }, place.start);
+            let order = |window: &WindowedKey| (if is_session { window.end } else { window.start }, window.start);
             (order(a), &a.key).cmp(&(order(b), &b.key))
         });
-        let result = |(place, (value, time)): (&WindowedKey, &(String, i64))| {
-            let time = if is_session { place.end } else { *time };
-            Self::result(place.clone(), Some(value.clone()), time, m)
+        let result = |(window, (value, time)): (&WindowedKey, &(String, i64))| {
+            let time = if is_session { window.end } else { *time };
+            Self::result(window.clone(), Some(value.clone()), time, m)
         };
         rows.into_iter().map(result).collect()
     }
 }
 
 /// Finds the windows of a timestamp by trying every possible start, to stay independent of the operator's formula.
-fn starts(cut: WindowKind, time: i64) -> Vec<(i64, i64)> {
-    match cut {
+fn starts(kind: WindowKind, time: i64) -> Vec<(i64, i64)> {
+    match kind {
         WindowKind::Aligned { size, advance } => {
             let starts = (time - size + 1).max(0)..=time;
             let starts = starts.filter(|start| start % advance == 0);
@@ -265,10 +266,10 @@ fn starts(cut: WindowKind, time: i64) -> Vec<(i64, i64)> {
     }
 }
 
-impl World {
+impl Model {
     pub(super) fn add_to_windows(&mut self, node: usize, windows: usize, clock: usize, input: Input, m: &Message) {
         let windows = &mut self.windows[windows];
-        let is_sliding = matches!(windows.cut, WindowKind::Sliding { .. });
+        let is_sliding = matches!(windows.kind, WindowKind::Sliding { .. });
         if m.key.is_none() || (is_sliding && m.new.is_none()) {
             self.dropped += 1;
             return;
@@ -277,13 +278,13 @@ impl World {
         *now = (*now).max(m.time);
         let close_time = *now - windows.grace;
         let mut checks_closed = true;
-        let (output, close_time) = match windows.cut {
+        let (output, close_time) = match windows.kind {
             WindowKind::Aligned { .. } => (
-                windows.add_aligned(starts(windows.cut, m.time), close_time, input, m),
+                windows.add_aligned(starts(windows.kind, m.time), close_time, input, m),
                 close_time,
             ),
             WindowKind::Unlimited { .. } => (
-                windows.add_aligned(starts(windows.cut, m.time), i64::MIN, input, m),
+                windows.add_aligned(starts(windows.kind, m.time), i64::MIN, input, m),
                 close_time,
             ),
             WindowKind::Session { gap } => (

@@ -1,7 +1,7 @@
 //! Generates random plans and events.
 use proptest::{option, prelude::*};
 
-use super::{Emit, Event, Fold, Key, Kind, Mapping, Plan, Rows, Step, WindowKind};
+use super::{Emit, Event, Fold, JoinKind, Key, Mapping, Plan, Step, Storage, WindowKind};
 
 /// An index into the streams, tables or global tables.
 const INDEXES: std::ops::Range<usize> = 0..8;
@@ -15,8 +15,8 @@ fn mappings() -> impl Strategy<Value = Mapping> {
 fn keys() -> impl Strategy<Value = Key> {
     prop_oneof![Just(Key::Same), Just(Key::First), Just(Key::Value), Just(Key::Constant)]
 }
-fn kinds() -> impl Strategy<Value = Kind> {
-    prop_oneof![Just(Kind::Inner), Just(Kind::Left), Just(Kind::Outer)]
+fn join_kinds() -> impl Strategy<Value = JoinKind> {
+    prop_oneof![Just(JoinKind::Inner), Just(JoinKind::Left), Just(JoinKind::Outer)]
 }
 fn folds() -> impl Strategy<Value = Fold> {
     prop_oneof![Just(Fold::Count), Just(Fold::Text), Just(Fold::Reduce)]
@@ -24,7 +24,7 @@ fn folds() -> impl Strategy<Value = Fold> {
 fn graces() -> impl Strategy<Value = i64> {
     prop_oneof![Just(0i64), Just(5), Just(20)]
 }
-fn cuts() -> impl Strategy<Value = WindowKind> {
+fn window_kinds() -> impl Strategy<Value = WindowKind> {
     let size = prop_oneof![Just(5i64), Just(10)];
     prop_oneof![
         (size.clone(), prop_oneof![Just(2i64), Just(5)])
@@ -52,9 +52,9 @@ fn stateless_steps() -> impl Strategy<Value = Step> {
 }
 
 fn stateful_steps() -> impl Strategy<Value = Step> {
-    let every = prop_oneof![Just(5i64), Just(20)];
+    let interval = prop_oneof![Just(5i64), Just(20)];
     prop_oneof![
-        (INDEXES, every, any::<bool>()).prop_map(|(from, every, wall)| Step::Process { from, every, wall }),
+        (INDEXES, interval, any::<bool>()).prop_map(|(from, interval, wall)| Step::Process { from, interval, wall }),
         INDEXES.prop_map(|from| Step::ProcessValues { from }),
         (INDEXES, any::<bool>()).prop_map(|(from, stored)| Step::ToTable { from, stored }),
         (INDEXES, option::of(keys()), folds()).prop_map(|(from, by, fold)| Step::Aggregate { from, by, fold }),
@@ -64,17 +64,17 @@ fn stateful_steps() -> impl Strategy<Value = Step> {
 
 fn windowed_steps() -> impl Strategy<Value = Step> {
     prop_oneof![
-        4 => (INDEXES, cuts(), graces(), emits()).prop_map(|(from, cut, grace, emit)| Step::Windowed {
+        4 => (INDEXES, window_kinds(), graces(), emits()).prop_map(|(from, kind, grace, emit)| Step::Windowed {
             from,
-            cut,
+            kind,
             grace,
             emit
         }),
-        1 => (INDEXES, INDEXES, cuts(), graces(), emits()).prop_map(|(from, with, cut, grace, emit)| {
+        1 => (INDEXES, INDEXES, window_kinds(), graces(), emits()).prop_map(|(from, with, kind, grace, emit)| {
             Step::CogroupWindowed {
                 from,
                 with,
-                cut,
+                kind,
                 grace,
                 emit,
             }
@@ -90,7 +90,7 @@ fn join_steps() -> impl Strategy<Value = Step> {
     );
     let (stored, left) = (any::<bool>(), any::<bool>());
     prop_oneof![
-        (INDEXES, INDEXES, kinds(), sides).prop_map(|(from, with, kind, (before, after, grace))| {
+        (INDEXES, INDEXES, join_kinds(), sides).prop_map(|(from, with, kind, (before, after, grace))| {
             Step::JoinStream {
                 from,
                 with,
@@ -112,7 +112,7 @@ fn join_steps() -> impl Strategy<Value = Step> {
             by,
             left
         }),
-        (INDEXES, INDEXES, kinds(), stored).prop_map(|(from, with, kind, stored)| Step::TableJoin {
+        (INDEXES, INDEXES, join_kinds(), stored).prop_map(|(from, with, kind, stored)| Step::TableJoin {
             from,
             with,
             kind,
@@ -129,21 +129,21 @@ fn join_steps() -> impl Strategy<Value = Step> {
 
 fn table_steps() -> impl Strategy<Value = Step> {
     let stored = any::<bool>();
-    let most = option::of(1..3u64);
+    let capacity = option::of(1..3u64);
     prop_oneof![
         (INDEXES, letters(), stored).prop_map(|(from, letter, stored)| Step::TableFilter { from, letter, stored }),
         (INDEXES, mappings(), stored).prop_map(|(from, by, stored)| Step::TableMapValues { from, by, stored }),
         (INDEXES, keys()).prop_map(|(from, by)| Step::TableGroup { from, by }),
-        (INDEXES, graces(), most).prop_map(|(from, wait, most)| Step::Suppress { from, wait, most }),
+        (INDEXES, graces(), capacity).prop_map(|(from, wait, capacity)| Step::Suppress { from, wait, capacity }),
         INDEXES.prop_map(|from| Step::ToStream { from }),
     ]
 }
 
-fn rows() -> impl Strategy<Value = Rows> {
+fn rows() -> impl Strategy<Value = Storage> {
     prop_oneof![
-        Just(Rows::OnDemand),
-        Just(Rows::Stored),
-        prop_oneof![Just(20i64), Just(200)].prop_map(Rows::History),
+        Just(Storage::OnDemand),
+        Just(Storage::Stored),
+        prop_oneof![Just(20i64), Just(200)].prop_map(Storage::History),
     ]
 }
 

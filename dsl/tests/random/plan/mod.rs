@@ -13,7 +13,7 @@ pub(crate) struct Plan {
     /// The number of source streams, at least 1. They read the topics `stream-0`, `stream-1` and so on.
     pub streams: usize,
     /// The source tables. They read the topics `table-0`, `table-1` and so on.
-    pub tables: Vec<Rows>,
+    pub tables: Vec<Storage>,
     /// The number of global tables. They read the topics `global-0`, `global-1` and so on.
     pub globals: usize,
     pub steps: Vec<Step>,
@@ -27,7 +27,7 @@ impl Plan {
 
 /// The materialization of a source table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rows {
+pub(crate) enum Storage {
     /// Materialized only if a downstream step needs it.
     OnDemand,
     /// Explicitly materialized.
@@ -37,7 +37,7 @@ pub(crate) enum Rows {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum JoinKind {
     Inner,
     Left,
     Outer,
@@ -73,7 +73,7 @@ pub(crate) enum Key {
     Constant,
 }
 impl Key {
-    pub(crate) fn of(self, key: &Text, value: &Text) -> Text {
+    pub(crate) fn select(self, key: &Text, value: &Text) -> Text {
         match self {
             Self::Same => key.clone(),
             Self::First => value.as_ref().map(|v| v.chars().take(1).collect()),
@@ -171,7 +171,7 @@ pub(crate) enum Step {
     /// wall-clock time.
     Process {
         from: usize,
-        every: i64,
+        interval: i64,
         wall: bool,
     },
     /// Counts without a punctuation.
@@ -194,7 +194,7 @@ pub(crate) enum Step {
     },
     Windowed {
         from: usize,
-        cut: WindowKind,
+        kind: WindowKind,
         grace: i64,
         emit: Emit,
     },
@@ -202,14 +202,14 @@ pub(crate) enum Step {
     CogroupWindowed {
         from: usize,
         with: usize,
-        cut: WindowKind,
+        kind: WindowKind,
         grace: i64,
         emit: Emit,
     },
     JoinStream {
         from: usize,
         with: usize,
-        kind: Kind,
+        kind: JoinKind,
         before: i64,
         after: i64,
         grace: i64,
@@ -240,7 +240,7 @@ pub(crate) enum Step {
     TableJoin {
         from: usize,
         with: usize,
-        kind: Kind,
+        kind: JoinKind,
         stored: bool,
     },
     ForeignJoin {
@@ -253,11 +253,11 @@ pub(crate) enum Step {
         from: usize,
         by: Key,
     },
-    /// Suppresses until a time limit, with at most `most` buffered keys. Does not apply to versioned tables.
+    /// Suppresses until a time limit, with at most `capacity` buffered keys. Does not apply to versioned tables.
     Suppress {
         from: usize,
         wait: i64,
-        most: Option<u64>,
+        capacity: Option<u64>,
     },
     ToStream {
         from: usize,

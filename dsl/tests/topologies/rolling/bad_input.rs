@@ -147,13 +147,13 @@ fn corrupt_rows_cause_no_panic() {
         let (row, _) = changelogs
             .0
             .values_mut()
-            .nth(random.below(intact.0.len() as i64) as usize)
+            .nth(random.int_below(intact.0.len() as i64) as usize)
             .unwrap();
         let (at, byte) = (
-            random.below(row.len() as i64 + 1) as usize,
+            random.int_below(row.len() as i64 + 1) as usize,
             random.pick(&[0, 1, 0x7f, 0x80, 0xff]),
         );
-        match random.below(4) {
+        match random.int_below(4) {
             0 => row.truncate(at),
             _ => row
                 .iter_mut()

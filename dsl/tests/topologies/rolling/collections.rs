@@ -124,7 +124,7 @@ fn compare_with_model(topology: &Topology, ttl: i64) -> TopologyTestDriver {
     let (mut random, mut changelogs, mut clock) = (Random(1), Changelogs::default(), 0);
     let (mut driver, mut models) = (changelogs.start(topology).unwrap(), BTreeMap::<String, Model>::new());
     for now in 0..1_000 {
-        let (key, value, time) = (random.key(), random.below(10_000), now + random.below(30));
+        let (key, value, time) = (random.key(), random.int_below(10_000), now + random.int_below(30));
         let model = models.entry(key.clone()).or_default();
         clock = time.max(clock);
         model.expire(clock - ttl);
@@ -141,7 +141,7 @@ fn compare_with_model(topology: &Topology, ttl: i64) -> TopologyTestDriver {
             model.contents(),
             "record {now}"
         );
-        if random.below(150) == 0 {
+        if random.int_below(150) == 0 {
             driver = changelogs.restart(&driver, topology);
         }
     }
@@ -186,7 +186,7 @@ fn a_push_writes_one_changelog_record_regardless_of_list_length() {
 }
 
 #[test]
-fn options_that_do_not_apply_fail_to_build() {
+fn list_store_rejects_caching_and_plain_serdes() {
     for (list, message) in [
         (Store::list("list").caching(true), "caching"),
         (Store::list("list").with(StringSerde, json()), "list_with"),

@@ -75,7 +75,7 @@ fn values_of_any_type_are_read_back_unchanged() {
 }
 
 #[test]
-fn the_topology_knows_the_type_of_a_column_that_may_be_null() {
+fn feature_columns_reports_the_types_of_nullable_columns() {
     let sample = serde_json::to_value(two_operators().feature_columns()).unwrap();
     let types = ["card_refund_1h", "card_mean_lt1d", "all_sum_0ms", "card_text_1s"];
     assert_eq!(types.map(|name| sample[name].to_string()), ["0", "0.0", "0.0", r#""""#]);

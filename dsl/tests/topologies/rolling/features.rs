@@ -91,7 +91,11 @@ impl Settings {
 fn compare_with_model(seed: u64, records: usize) {
     let mut random = Random(seed);
     let settings = Settings {
-        horizons: [random.below(60), random.below(records as i64 * 2), random.below(200)],
+        horizons: [
+            random.int_below(60),
+            random.int_below(records as i64 * 2),
+            random.int_below(200),
+        ],
         grace: random.pick(&[0, 5, 40, 150]),
         tile: random.pick(&[1, 2, 7, 50]),
         exact_up_to: random.pick(&[0, 60, 200]),
@@ -107,17 +111,21 @@ fn compare_with_model(seed: u64, records: usize) {
     );
     let (mut accepted, mut now, mut clock) = (Vec::new(), 0, 0);
     for n in 0..records {
-        now += if random.below(150) == 0 {
-            random.below(500)
+        now += if random.int_below(150) == 0 {
+            random.int_below(500)
         } else {
-            random.below(step)
+            random.int_below(step)
         };
-        let delay = if random.below(disorder) == 0 {
-            random.below(settings.grace + 4)
+        let delay = if random.int_below(disorder) == 0 {
+            random.int_below(settings.grace + 4)
         } else {
             0
         };
-        let (key, value, time) = (random.key(), random.below(2 * spread) - spread, (now - delay).max(0));
+        let (key, value, time) = (
+            random.key(),
+            random.int_below(2 * spread) - spread,
+            (now - delay).max(0),
+        );
         clock = time.max(clock);
         let expected = (time >= clock - settings.grace).then(|| {
             accepted.push((key.clone(), value, time));
@@ -128,8 +136,8 @@ fn compare_with_model(seed: u64, records: usize) {
             expected,
             "seed {seed}, record {n}, {settings:?}"
         );
-        if random.below(10) == 0 {
-            let (key, time) = (random.key(), (clock - settings.grace).max(0) + random.below(200));
+        if random.int_below(10) == 0 {
+            let (key, time) = (random.key(), (clock - settings.grace).max(0) + random.int_below(200));
             let found = driver.query_as_of(&query, &key, time).unwrap();
             let found = found.map_or_else(|| settings.expected(&[], "", 0), |r| show(&r));
             assert_eq!(
@@ -138,7 +146,7 @@ fn compare_with_model(seed: u64, records: usize) {
                 "seed {seed}, query {n}, {settings:?}"
             );
         }
-        if random.below(100) == 0 {
+        if random.int_below(100) == 0 {
             driver = changelogs.restart(&driver, &topology);
         }
     }
@@ -200,7 +208,7 @@ fn tiles_do_not_grow_with_the_number_of_records() {
 }
 
 #[test]
-fn a_record_that_every_feature_leaves_out_takes_no_space() {
+fn record_ignored_by_all_features_is_not_stored() {
     let mut f = Rolling::<i64>::named("f");
     let [labels] = f.count_if("labels", [days(1)], |n| *n == 0);
     let driver = TopologyTestDriver::new(&rolling(f, move |r| r[labels].to_string())).unwrap();
@@ -214,7 +222,7 @@ fn a_record_that_every_feature_leaves_out_takes_no_space() {
 }
 
 #[test]
-fn records_without_a_result_count_in_later_features() {
+fn records_filtered_by_emit_if_still_count_towards_later_features() {
     for (has_distinct, tile) in [(false, 1), (false, 7), (true, 1), (true, 7)] {
         let mut f = Rolling::<i64>::named("f")
             .grace(millis(10))
@@ -298,7 +306,7 @@ fn results_recover_after_restoring_a_partly_written_changelog() {
 }
 
 #[test]
-fn late_records_can_be_merged_with_the_results_and_no_name_changes() {
+fn late_stream_merges_with_results_without_shifting_generated_names() {
     for event_time in [EventTime::default(), EventTime::ordered()] {
         let builder = StreamsBuilder::new();
         builder.event_time(event_time);
@@ -334,7 +342,7 @@ fn the_bytes_of_rows_and_results_match_the_recorded_digest() {
     let driver = TopologyTestDriver::new(&rolling(features, move |r| format!("{} {}", show(r), r[inexact]))).unwrap();
     let mut random = Random(1);
     for now in 40..1_500 {
-        let (key, value, time) = (random.key(), random.below(50) - 25, now - random.below(40));
+        let (key, value, time) = (random.key(), random.int_below(50) - 25, now - random.int_below(40));
         driver.pipe_at("in", key, value, time).unwrap();
     }
     let records = driver.produced().into_iter();

@@ -98,18 +98,18 @@ impl Settings {
         ((last, gap, values), floats, quantile)
     }
 
-    fn check(self, shown: &str, records: &[(i64, i64)], end: i64, is_record_result: bool, place: &str) {
+    fn check(self, actual_json: &str, records: &[(i64, i64)], end: i64, is_record_result: bool, label: &str) {
         let is_near = |a: Option<f64>, b: Option<f64>, tolerance: f64| match a.zip(b) {
             Some((a, b)) => (a - b).abs() <= tolerance * b.abs() + 1e-7,
             None => a == b,
         };
-        let actual: [Results; 2] = serde_json::from_str(shown).unwrap();
+        let actual: [Results; 2] = serde_json::from_str(actual_json).unwrap();
         for (actual, horizon) in actual.into_iter().zip(self.horizons) {
             let expected = self.expected(horizon, records, end, is_record_result);
             let are_near = (0..4).all(|n| is_near(actual.1[n], expected.1[n], 1e-10));
             assert!(
                 actual.0 == expected.0 && are_near && is_near(actual.2, expected.2, QUANTILE_ERROR),
-                "{place}, {self:?}, horizon {horizon}:\n{actual:?}\n{expected:?}"
+                "{label}, {self:?}, horizon {horizon}:\n{actual:?}\n{expected:?}"
             );
         }
     }
@@ -125,7 +125,7 @@ fn variance(numbers: &[i64]) -> Option<f64> {
 fn compare_with_model(seed: u64, records: i64) {
     let mut random = Random(seed);
     let settings = Settings {
-        horizons: [random.below(60), random.below(records * 2)],
+        horizons: [random.int_below(60), random.int_below(records * 2)],
         grace: random.pick(&[0, 5, 40, 150]),
         tile: random.pick(&[1, 2, 7, 50]),
         exact_up_to: random.pick(&[0, 60, 200]),
@@ -143,35 +143,39 @@ fn compare_with_model(seed: u64, records: i64) {
     );
     let (mut accepted, mut now, mut clock) = (std::collections::BTreeMap::<String, Vec<_>>::new(), 0, 0);
     for n in 0..records {
-        let place = format!("seed {seed}, record {n}");
-        let longest_gap = if random.below(150) == 0 { 500 } else { step };
-        now += random.below(longest_gap) * i64::from(seed % 4 != 3 || n % 30 == 0);
-        let delay = random.below(settings.grace + 4) * i64::from(random.below(disorder) == 0);
-        let (key, value, time) = (random.key(), random.below(2 * spread) - spread, (now - delay).max(0));
+        let label = format!("seed {seed}, record {n}");
+        let longest_gap = if random.int_below(150) == 0 { 500 } else { step };
+        now += random.int_below(longest_gap) * i64::from(seed % 4 != 3 || n % 30 == 0);
+        let delay = random.int_below(settings.grace + 4) * i64::from(random.int_below(disorder) == 0);
+        let (key, value, time) = (
+            random.key(),
+            random.int_below(2 * spread) - spread,
+            (now - delay).max(0),
+        );
         clock = time.max(clock);
         // Until the store has its first record, a preview reports every feature as incomplete.
-        let preview = (random.below(4) == 0 && n > 0).then(|| driver.preview(&query, &key, &value, time));
+        let preview = (random.int_below(4) == 0 && n > 0).then(|| driver.preview(&query, &key, &value, time));
         let result = pipe_one(&driver, &key, value, time);
-        assert_eq!(result.is_some(), time >= clock - settings.grace, "{place}");
+        assert_eq!(result.is_some(), time >= clock - settings.grace, "{label}");
         if let Some(result) = result {
             let records = accepted.entry(key).or_default();
             records.push((time, value));
-            settings.check(&result, records, time, true, &place);
+            settings.check(&result, records, time, true, &label);
             assert!(
                 preview.is_none_or(|preview| show(&preview.unwrap()) == result),
-                "{place}"
+                "{label}"
             );
         }
-        if random.below(10) == 0 {
-            let (key, time) = (random.key(), (clock - settings.grace).max(0) + random.below(200));
+        if random.int_below(10) == 0 {
+            let (key, time) = (random.key(), (clock - settings.grace).max(0) + random.int_below(200));
             let (found, records) = (
                 driver.query_as_of(&query, &key, time).unwrap(),
                 accepted.entry(key).or_default(),
             );
             let nothing = || serde_json::to_string(&[0, 0].map(|_| settings.expected(0, &[], 0, false))).unwrap();
-            settings.check(&found.map_or_else(nothing, |r| show(&r)), records, time, false, &place);
+            settings.check(&found.map_or_else(nothing, |r| show(&r)), records, time, false, &label);
         }
-        if random.below(100) == 0 {
+        if random.int_below(100) == 0 {
             driver = changelogs.restart(&driver, &topology);
         }
     }
@@ -186,7 +190,7 @@ fn results_previews_and_queries_equal_the_model_with_disorder_and_restarts() {
 }
 
 #[test]
-fn the_variance_of_large_numbers_keeps_its_digits() {
+fn variance_of_large_numbers_does_not_lose_precision() {
     let mut f = Rolling::<i64>::named("f");
     let [feature] = f.variance("var", [millis(99)], |n| *n);
     let driver = TopologyTestDriver::new(&rolling(f, move |r| r[feature].unwrap_or(0.0).to_string())).unwrap();
@@ -227,7 +231,7 @@ fn a_quantile_is_within_its_error_at_every_magnitude() {
 }
 
 #[test]
-fn last_values_are_columns_of_their_type() {
+fn last_feature_has_one_typed_column_per_value() {
     let mut f = Rolling::<i64>::named("f");
     f.last("n", 2, [days(1)], |n| *n as f64);
     f.last("text", 2, [days(1)], |n| (*n > 1).then(|| n.to_string()));

@@ -44,13 +44,13 @@ fn compare_with_sort<N: Numeric<Number = N> + PartialEq + std::fmt::Debug>(seed:
         })
     };
     for _ in 0..300 {
-        let (before, restarts) = (sorted(&table, n), random.below(30) == 0);
+        let (before, restarts) = (sorted(&table, n), random.int_below(30) == 0);
         if restarts {
             n = random.pick(&[1, 3, 6]);
             driver = changelogs.restart(&driver, &ranking(n, score).0);
         }
-        let key = random.below(16).to_string();
-        let value = (random.below(4) > 0).then(|| (random.below(9) - 4) * 1_000 + random.below(2));
+        let key = random.int_below(16).to_string();
+        let value = (random.int_below(4) > 0).then(|| (random.int_below(9) - 4) * 1_000 + random.int_below(2));
         table.insert(key.clone(), value);
         driver.pipe("in", key, value).unwrap();
         driver.advance_wall_clock(millis(1)).unwrap();
@@ -73,7 +73,7 @@ fn compare_with_sort<N: Numeric<Number = N> + PartialEq + std::fmt::Debug>(seed:
 }
 
 #[test]
-fn the_lists_equal_a_sort_with_falling_scores_restarts_and_changes_of_n() {
+fn top_n_matches_a_full_sort_despite_falling_scores_restarts_and_changes_of_n() {
     for seed in 0..2 {
         compare_with_sort(seed, |n| n * (i64::MAX / 4));
         compare_with_sort(seed + 2, |n| n as f64 / 3.0);
@@ -81,7 +81,7 @@ fn the_lists_equal_a_sort_with_falling_scores_restarts_and_changes_of_n() {
 }
 
 #[test]
-fn a_larger_n_reaches_all_groups_without_input_and_another_score_type_is_rejected() {
+fn raising_n_rebuilds_idle_groups_and_changing_the_score_type_is_rejected() {
     let mut changelogs = Changelogs::default();
     let driver = changelogs.start(&ranking(1, |n| n).0).unwrap();
     (0..300i64)
