@@ -21,7 +21,6 @@ use crate::{
 
 use super::operator_node::StoreAndFactory;
 
-/// The kinds of time window.
 #[derive(Clone)]
 pub(crate) enum TimeWindowKind {
     Aligned(SharedWindows),

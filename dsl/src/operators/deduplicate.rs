@@ -16,7 +16,6 @@ use crate::{
 
 use super::{Processing, repartition::added_repartition};
 
-/// Extracts the ID of a record.
 type IdExtractor<K, V, I> = Arc<dyn Fn(&K, &V) -> I + Send + Sync>;
 
 struct DeduplicationRule<K, V, I> {

@@ -21,7 +21,6 @@ impl<K, V> Receiver<K, V> for PassThrough<K, V> {
     }
 }
 
-/// Creates the operator that forwards every record unchanged.
 pub(super) fn pass_through<K: 'static, V: 'static>() -> Arc<dyn NodeFactory> {
     factory(|scope| {
         let children = scope.children()?;

@@ -9,7 +9,6 @@ use crate::{
 
 pub(super) type Joiner<K, V, VT, VR> = Arc<dyn Fn(&K, &V, Option<&VT>) -> Result<VR, BoxError> + Send + Sync>;
 
-/// The result of a table lookup.
 pub(super) enum LookupResult<VT> {
     /// The record has no key to look up.
     NoKey,
@@ -49,7 +48,6 @@ impl<K, V, VT> Lookup<K, V, VT> for SameKey<K, VT> {
 /// Joins a record with the row that it finds.
 pub(super) struct RowJoin<K, V, VT, VR, L> {
     pub(super) node: Arc<str>,
-    /// Whether this is a left join.
     pub(super) is_left_join: bool,
     pub(super) value: Option<SharedSerde<V>>,
     pub(super) lookup: L,

@@ -15,7 +15,7 @@ pub(super) fn unmatched_keys<K: 'static>(key: &SharedSerde<K>) -> KeyFormat {
     }
 }
 
-/// Concatenates two lists. Each starts with a tag (1 byte) and a count (4 bytes). `value_count` fails if these are missing.
+/// Concatenates two lists. Each starts with a tag (1 byte) and a count (4 bytes). Fails if these are missing.
 fn concatenate(first: &[u8], second: &[u8]) -> Result<Vec<u8>, SerdeError> {
     let length = value_count(first)?.saturating_add(value_count(second)?);
     Ok([&first[..1], &length.to_be_bytes(), &first[5..], &second[5..]].concat())

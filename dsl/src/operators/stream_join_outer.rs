@@ -83,7 +83,6 @@ pub(crate) struct UnmatchedStore {
     pub(crate) store: Rc<KeyValueStore>,
 }
 
-/// The decoded key of a row of unmatched records.
 pub(crate) struct UnmatchedRowKey<'a> {
     pub(crate) time: i64,
     pub(crate) side: JoinSide,

@@ -445,7 +445,7 @@ fn suppress_factory<K: 'static, V: 'static>(
     }))
 }
 
-/// Returns the operator and store names. As in Kafka Streams, a given name does not advance the name counter.
+/// As in Kafka Streams, a given name does not advance the name counter.
 #[track_caller]
 fn operator_and_store_names(builder: &mut Builder, given_name: Option<&Arc<str>>) -> (Arc<str>, Arc<str>) {
     match given_name {

@@ -21,7 +21,6 @@ use crate::{
     topology::{Builder, GraphNode, SourceTopics, StoreSource, TopologyWriter, node::Role},
 };
 
-/// Unwraps a nullable key or value.
 type UnwrapNullable<T, U> = Arc<dyn for<'a> Fn(&'a T) -> Option<&'a U> + Send + Sync>;
 
 struct TableSource<KI, VI, K, V> {

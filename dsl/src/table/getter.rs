@@ -91,22 +91,18 @@ impl<K, V> Clone for View<K, V> {
     }
 }
 
-/// Returns a key-value store of the task.
 pub(crate) fn key_value(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<KeyValueStore>, Box<ProcessError>> {
     find_task_store(scope, store, TaskState::key_value)
 }
-/// The store of a table.
 pub(crate) fn table_store(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<TableStore, Box<ProcessError>> {
     match scope.context().state().versioned(store) {
         Some(store) => Ok(TableStore::Versioned(store)),
         None => key_value(scope, store).map(TableStore::Plain),
     }
 }
-/// A window store of the task.
 pub(crate) fn window(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<WindowStore>, Box<ProcessError>> {
     find_task_store(scope, store, TaskState::window)
 }
-/// A session store of the task.
 pub(crate) fn session(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<SessionStore>, Box<ProcessError>> {
     find_task_store(scope, store, TaskState::session)
 }

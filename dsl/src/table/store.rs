@@ -4,7 +4,6 @@ use std::rc::Rc;
 use crate::engine::Upcoming;
 use millstream_state::{CachedUpdate, KeyValueStore, Refresh, Result, StoreIndex, UpdateContext, VersionedStore};
 
-/// The outcome of writing an update to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PutOutcome {
     /// The update is now the newest row of its key.
@@ -15,7 +14,6 @@ pub(crate) enum PutOutcome {
     Rejected,
 }
 
-/// The store of a table.
 #[derive(Clone)]
 pub(crate) enum TableStore {
     /// Keeps one row per key: the last update to arrive, whatever its timestamp.

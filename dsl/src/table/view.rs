@@ -135,7 +135,6 @@ impl<K, V, V2> DerivedView<K, V, V2> {
             send_old: Cell::new(false),
         }
     }
-    /// Returns whether its updates include old values.
     pub(crate) fn sends_old(&self) -> bool {
         self.send_old.get()
     }

@@ -31,7 +31,10 @@ fn punctuation_interval_below_one_millisecond_is_rejected() -> TestResult {
         input
             .process_with(move || SchedulesEvery(interval), processing)
             .to("out");
-        let error = Runner::new(&builder.build()?).err().ok_or("it started")?.to_string();
+        let error = Runner::new(&builder.build()?)
+            .err()
+            .ok_or("init should fail")?
+            .to_string();
         assert!(error.contains("beats") && error.contains("millisecond"), "{error}");
     }
     Ok(())
@@ -46,7 +49,7 @@ fn first_record_error(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, B
     let lenient = Runner::with(&topology, continuing(), 0)?;
     lenient.pipe("in", text("k"), text("v"))?;
     assert!(lenient.written().is_empty());
-    Ok(*error.ok_or("it was accepted")?)
+    Ok(*error.ok_or("expected an error")?)
 }
 
 #[test]
@@ -89,7 +92,7 @@ fn windows_longer_than_their_retention_are_rejected() -> TestResult {
             builder.build()
         };
         built(10)?;
-        let error = built(9).err().ok_or("it was accepted")?;
+        let error = built(9).err().ok_or("expected an error")?;
         let violation = error.violations.first().ok_or("no violation")?;
         assert_eq!(violation.kind, ViolationKind::Argument);
         assert!(error.to_string().contains("short: windows of 10 ms"), "{error}");

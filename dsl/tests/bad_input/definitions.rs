@@ -40,7 +40,6 @@ fn join(builder: &StreamsBuilder, s: &KStream<String, String>, windows: JoinWind
         .to("out");
 }
 
-/// The store of a count, with a retention.
 fn with_retention(ms: u64) -> Materialized<String, i64> {
     Materialized::named("store").retention(millis(ms))
 }
@@ -125,7 +124,7 @@ fn invalid_emit_and_buffer_options_are_rejected() {
             },
         ),
         (
-            "the same of sessions",
+            "session retention too short",
             Argument,
             "store",
             "must be kept for at least 30 ms",
@@ -135,7 +134,7 @@ fn invalid_emit_and_buffer_options_are_rejected() {
             },
         ),
         (
-            "the same of sliding windows",
+            "sliding window retention too short",
             Argument,
             "store",
             "must be kept for at least 40 ms",
@@ -145,7 +144,7 @@ fn invalid_emit_and_buffer_options_are_rejected() {
             },
         ),
         (
-            "on close of what never closes",
+            "emit on close with unlimited windows",
             Argument,
             "store",
             "never closes",
@@ -209,15 +208,9 @@ fn undefined_stores_are_rejected() {
 fn unsupported_store_options_are_rejected() {
     let too_short = "at least one millisecond";
     check_all(&[
-        (
-            "versions in a record cache",
-            State,
-            "store",
-            "no record cache",
-            |b, _| {
-                b.add_state_store(Store::<String, i64>::versioned("store", millis(10)).caching(true));
-            },
-        ),
+        ("a cached versioned store", State, "store", "no record cache", |b, _| {
+            b.add_state_store(Store::<String, i64>::versioned("store", millis(10)).caching(true));
+        }),
         ("segments of versions", Argument, "store", too_short, |b, _| {
             b.add_state_store(Store::<String, i64>::versioned("store", millis(10)).segments(millis(0)));
         }),

@@ -81,7 +81,7 @@ fn run(case: &Case, mode: FailureMode) -> TestResult {
     runner
         .pipe_at(topic, text("another"), text("good"), time + 1)
         .map_err(|e| format!("{what}: {e}"))?;
-    assert_eq!(runner.graph().dropped_records(), 1, "{what}: the record behind");
+    assert_eq!(runner.graph().dropped_records(), 1, "{what}: next record was dropped");
     Ok(())
 }
 
@@ -241,7 +241,6 @@ fn processor_error_names_the_node() -> TestResult {
     ])
 }
 
-/// A processor whose `init` or `close` fails.
 struct FailingInitOrClose(Option<FailureMode>, Option<FailureMode>);
 impl Processor<String, String, String, String> for FailingInitOrClose {
     fn init(&mut self, _: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
@@ -271,7 +270,9 @@ fn failure_in_init_or_close_names_the_processor() -> TestResult {
                 .to("out");
             builder.build()
         };
-        let error = Runner::new(&topology(Some(mode), None)?).err().ok_or("it started")?;
+        let error = Runner::new(&topology(Some(mode), None)?)
+            .err()
+            .ok_or("init should fail")?;
         assert!(error.to_string().contains("in it: it is bad"), "{error}");
         let runner = Runner::new(&topology(None, Some(mode))?)?;
         let error = expect_error("close", runner.graph().close())?;
@@ -338,7 +339,7 @@ fn upstream_operator_continues_after_a_sink_failure() -> TestResult {
     assert_eq!(
         all,
         [both.clone(), both],
-        "neither the second topic nor the second word"
+        "processing of a line should stop at the failed word"
     );
     assert_eq!(runner.graph().dropped_records(), 1);
     Ok(())
@@ -540,7 +541,7 @@ fn stream_join_error_names_the_node() -> TestResult {
         })
         .failing_at("it-other-join")
         .after(&[("other", "good", 8)]),
-        case("left join without a partner", |b, s, mode| {
+        case("left join without a match", |b, s, mode| {
             let named = StreamJoined::named("it");
             s.try_left_join_stream_with(&b.stream("other"), left_joiner(mode), JoinWindows::of(millis(5)), named).to("out");
         })
@@ -583,7 +584,7 @@ fn failure_in_a_delayed_outer_join_result_names_the_join() -> TestResult {
         let close =
             |driver: &TopologyTestDriver| driver.pipe_bytes("other", Some(b"x"), Some(b"good"), 1_000, &Headers::new());
         let Err(DriverError::Process(error)) = close(&driver(Handlers::default())?) else {
-            return Err("it did not fail".into());
+            return Err("expected a processing error".into());
         };
         assert_eq!((&*error.node, &*error.message), ("it-outer-other-join", "it is bad"));
         let driver = driver(continuing())?;

@@ -22,7 +22,6 @@ fn continuing() -> Handlers {
     }
 }
 
-/// The way in which a user function fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FailureMode {
     Error,
@@ -52,10 +51,9 @@ fn aggregator(mode: FailureMode) -> impl Fn(&String, &String, String) -> Result<
     move |_, v, all| check(mode, v).map(|()| Some(all + v))
 }
 
-/// Returns the error of a run that is expected to fail.
 fn expect_error<T>(label: &str, result: Result<T, Box<ProcessError>>) -> Result<Box<ProcessError>, Box<dyn Error>> {
     match result {
-        Ok(_) => Err(format!("{label}: it did not fail").into()),
+        Ok(_) => Err(format!("{label}: expected an error").into()),
         Err(error) => Ok(error),
     }
 }

@@ -42,7 +42,7 @@ fn check_value(what: &str, node: &str, value: &str, make: BuildTopology) -> Test
     let error = [2, 3]
         .into_iter()
         .find_map(|time| runner.pipe_at("in", text("k"), text(value), time).err());
-    let error = error.ok_or_else(|| format!("{what}: it did not fail"))?;
+    let error = error.ok_or_else(|| format!("{what}: expected an error"))?;
     assert_eq!((error.kind, &*error.node), (kind, node), "{what}: {error}");
     assert!(!error.to_string().contains(&format!(" {value} ")), "{what}: {error}");
 

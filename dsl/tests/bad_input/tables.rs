@@ -39,7 +39,7 @@ fn table_operator_error_names_the_node() -> TestResult {
             let _ = table(b).try_map_values_with(move |_, v| check_key(mode, v).map(Some), Some(named()));
         })
         .with_bad_record(BAD_ROW),
-        case("a view that is looked into", |b, s, mode| {
+        case("a lookup in a mapped view", |b, s, mode| {
             let view = Materialized::new().operator("view").not_stored();
             // The function is called first by an update of the table, and then by a lookup.
             let calls = AtomicU32::new(0);
@@ -113,7 +113,7 @@ fn table_join_error_names_the_node() -> TestResult {
         .failing_at("it-join-this")
         .after(&[("others", "other", 5)])
         .with_bad_record(BAD_ROW),
-        case("left join without a partner", |b, _, mode| {
+        case("left join without a match", |b, _, mode| {
             let _ = table(b).try_left_join_with(&b.table::<String, String>("others"), left_joiner(mode), Some(named()));
         })
         .failing_at("it-join-this")

@@ -85,7 +85,6 @@ pub(crate) fn values<V: DefaultSerde>(runner: &Runner, topic: &str) -> Vec<V> {
     records.into_iter().map(|(_, value)| value).collect()
 }
 
-/// The number of rows in a key-value store.
 pub(crate) fn row_count(driver: &TopologyTestDriver, store: &str) -> usize {
     let store = driver.state().unwrap().key_value(store).unwrap();
     store.range(None, None, false).count()

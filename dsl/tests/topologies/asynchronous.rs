@@ -231,7 +231,7 @@ fn a_faulty_service_gives_typed_errors_that_name_the_record() {
     ];
     for (value, expected) in (100i64..).zip(expected) {
         let Err(DriverError::Process(error)) = automatic_driver(call_faulty_service).pipe("in", 0i64, value) else {
-            panic!("{value} passed")
+            panic!("the call for {value} should fail")
         };
         let cause: &CallError = error.source().unwrap().downcast_ref().unwrap();
         assert!(cause.to_string().contains(expected), "{cause}");

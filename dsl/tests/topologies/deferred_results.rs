@@ -22,7 +22,7 @@ fn driver_with_dead_letters(topology: &Topology) -> TopologyTestDriver {
 /// Checks that the only dead letter has the key `card-17`, partition 0 and this timestamp.
 fn assert_dead_letter(driver: &TopologyTestDriver, timestamp: i64) {
     let [letter] = &driver.produced_to("dead")[..] else {
-        panic!("not one dead letter")
+        panic!("expected exactly one dead letter")
     };
     let partition = letter
         .headers

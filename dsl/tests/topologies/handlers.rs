@@ -232,7 +232,6 @@ fn a_handler_does_not_see_the_source_bytes_of_an_earlier_record() -> TestResult 
     Ok(())
 }
 
-/// A collector that fails to send the first record.
 #[derive(Default)]
 struct FailsFirstSend(Cell<bool>);
 impl Collector for FailsFirstSend {

@@ -139,7 +139,7 @@ fn build_error_lists_every_violation_with_its_operator() {
         .map_values(|_| Opaque)
         .to(Produced::topic("d").named("opaque-sink"));
     stream.to("bad topic");
-    let error = builder.build().expect_err("rules are broken");
+    let error = builder.build().expect_err("the build should fail");
     let text = error.to_string();
     for expected in [
         "same: there is already an operator",

@@ -13,7 +13,6 @@ use millstream_dsl::{
 
 use crate::support::TestResult;
 
-/// Counts its deserializations.
 struct CountingSerde(Arc<AtomicU32>);
 impl Serde<i64> for CountingSerde {
     fn serialize(&self, n: &i64, out: &mut Vec<u8>) -> Result<(), SerdeError> {

@@ -1,4 +1,4 @@
-//! Tests topology optimization and `TopologyConfig`. A "shared topic" is a merged repartition topic.
+//! Tests topology optimization and `TopologyConfig`.
 
 use millstream_dsl::{
     prelude::*,
@@ -17,7 +17,6 @@ fn optimizing_builder() -> StreamsBuilder {
     })
 }
 
-/// Serializes text in reverse.
 #[derive(Clone)]
 struct ReversingSerde;
 impl Serde<String> for ReversingSerde {

@@ -16,7 +16,7 @@ fn a_full_strict_buffer_fails_with_the_operator_name_but_not_the_key() -> TestRe
     let runner = Runner::new(&suppress_topology(BufferConfig::max_records(1).shut_down_when_full()))?;
     runner.pipe_at("in", text("a"), Some(1i64), 1)?;
     let Err(error) = runner.pipe_at("in", text("secret"), Some(2i64), 2) else {
-        return Err("the second key does not fit".into());
+        return Err("the second key should overflow the buffer".into());
     };
     assert_eq!((error.kind, &*error.node), (ProcessErrorKind::BufferFull, "held"));
     assert!(!error.to_string().contains("secret"), "{error}");
@@ -100,7 +100,7 @@ fn until_window_closes_needs_an_upstream_windowed_aggregation() -> TestResult {
     let table = builder.table(Consumed::topic("in").with(key, I64Serde));
     let _ = table.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()).named("held"));
     let Err(error) = builder.build() else {
-        return Err("no window is known to close".into());
+        return Err("the build should fail without a windowed aggregation".into());
     };
     assert_eq!(error.violations.len(), 1);
     assert_eq!(error.violations.first().map(|v| &*v.name), Some("held"));

@@ -136,7 +136,7 @@ fn cogroup_aggregator_deletes_on_none_and_its_error_names_the_operator() -> Test
         [(text("a"), Some(7)), (text("a"), None)]
     );
     let Err(error) = runner.pipe("in", text("a"), 0i64) else {
-        return Err("the function has failed".into());
+        return Err("the aggregator should fail".into());
     };
     assert_eq!(&*error.node, "sums-cogroup-agg-0");
     Ok(())

@@ -21,7 +21,6 @@ pub(super) type Joiner<V, VO, VR> = Arc<dyn Fn(&V, Option<&VO>) -> Result<Option
 
 pub(super) struct Resolve<K, V, KO, VO, VR> {
     pub(super) node: Arc<str>,
-    /// Whether this is a left join.
     pub(super) is_left_join: bool,
     pub(super) primary: Rc<dyn ValueGetter<K, V>>,
     pub(super) value: SharedSerde<V>,

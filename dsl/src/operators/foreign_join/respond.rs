@@ -223,7 +223,6 @@ impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for RespondToS
 pub(super) struct RespondToForeignUpdate<KO, VO> {
     pub(super) node: Arc<str>,
     pub(super) versioned: bool,
-    /// Whether responses include their foreign key.
     pub(super) includes_foreign_key: bool,
     pub(super) router: Router,
     pub(super) store: Rc<KeyValueStore>,

@@ -23,7 +23,6 @@ pub(super) type Extractor<K, V, KO> = Arc<dyn Fn(&K, &V) -> Result<Option<KO>, B
 
 pub(super) struct Subscribe<K, V, KO> {
     pub(super) node: Arc<str>,
-    /// Whether this is a left join.
     pub(super) is_left_join: bool,
     pub(super) versioned: bool,
     pub(super) extractor: Extractor<K, V, KO>,

@@ -128,7 +128,7 @@ impl Bands {
         Ok(())
     }
 
-    /// Writes the feature values to `out`. `record_cells` holds the cells of the current record, and is empty in a query.
+    /// Writes the feature values to `out`. `record_cells` belongs to the current record, and is empty in a query.
     pub(super) fn finish(
         &self,
         layout: &Layout,

@@ -1,7 +1,6 @@
 //! The store in which a task ranks its own rows. The first byte of a store key gives the kind of row.
 //!
-//! A *rank* is a row's score and key in sortable form (`rank.rs`). A *list* holds the top N ranks of one group. The
-//! *place* of a row is its group and its rank.
+//! A *rank* is a row's score and key in sortable form (`rank.rs`). A *list* holds the top N ranks of one group.
 use std::rc::Rc;
 
 use millstream_state::{KeyValueStore, Result, UpdateContext};
@@ -23,7 +22,6 @@ pub(super) const TOP: u8 = 3;
 /// Keyed by group. Marks a group whose list may be outdated, or may not have reached the repartition topic.
 pub(super) const UNCONFIRMED: u8 = 4;
 
-/// The group of a row, and its rank in that group.
 #[derive(PartialEq, Eq)]
 pub(super) struct GroupRank {
     pub(super) group: Vec<u8>,
@@ -100,15 +98,15 @@ impl Index {
         })
     }
 
-    /// Whether a row in this place is, or would be, in the list of its group.
+    /// Whether a row with this rank is, or would be, in the list of its group.
     pub(super) fn is_top(&self, group_rank: &GroupRank) -> Result<bool> {
         let list = self.get(TOP, &group_rank.group)?;
         let ranks = ranks(&list).map_err(|_| malformed(&self.store))?;
         Ok(ranks.get(self.n - 1).is_none_or(|last| group_rank.rank[..] <= **last))
     }
 
-    /// Returns the list of a group after a row has moved from the place `old` to the place `new`. Each is `None` unless
-    /// that place is in the top N of its group, which need not be `group`.
+    /// Returns the list of a group after a row has moved from the rank `old` to the rank `new`. Each is `None` unless
+    /// that rank is in the top N of its group, which need not be `group`.
     pub(super) fn updated_list(
         &self,
         group: &[u8],

@@ -1,4 +1,4 @@
-//! The reference interpreter. It processes one record at a time, keeps all state in lists, and optimises nothing.
+//! The reference interpreter, or model. It processes one record at a time, keeps all state in lists, and optimises nothing.
 mod foreign;
 mod graph;
 mod graph_joins;
@@ -49,7 +49,6 @@ impl Message {
 #[derive(Clone, Debug)]
 enum Operation {
     Pass,
-    /// Converts a table to a stream.
     TableToStream,
     Filter {
         letter: char,

@@ -3,7 +3,6 @@ use std::collections::BTreeMap;
 
 use super::{super::plan::text, Message, Model, queue::TimeHeap};
 
-/// A processor with its store.
 pub(super) struct CountingProcessor {
     /// The node whose children receive its output.
     node: usize,

@@ -108,7 +108,6 @@ impl Model {
         self.tables[table].sends_old_values |= has_old_values;
         self.tables[table].sends_old_values
     }
-    /// Prepares the table for lookups.
     pub(super) fn enable_lookups(&mut self, table: usize) {
         match self.tables[table].origin {
             _ if self.tables[table].stored => {}

@@ -1,7 +1,7 @@
 //! Windowed aggregations: assigns records to windows, and emits closed windows.
 //!
-//! `kind` is the window definition. The *close time* is the stream time minus the grace period, and for sessions also
-//! minus the gap. A window that ends before the close time is closed.
+//! The *close time* is the stream time minus the grace period, and for sessions also minus the gap.
+//! A window that ends before the close time is closed.
 use std::collections::BTreeMap;
 
 use super::{
@@ -9,7 +9,6 @@ use super::{
     Message, Model,
 };
 
-/// The key and window of a row of a windowed table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WindowedKey {
     pub(super) key: Text,

@@ -187,7 +187,6 @@ pub(crate) enum Step {
         by: Option<Key>,
         fold: Fold,
     },
-    /// Cogroups two streams.
     Cogroup {
         from: usize,
         with: usize,
