@@ -211,13 +211,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         table: &KTable<K, VT>,
         joiner: Joiner<K, V, VT, VR>,
         joined: Joined<K, V>,
-        is_left: bool,
+        left: bool,
     ) -> KStream<K, VR> {
         let stream = self.partitioned_for_join(joined.name.name(), joined.key.clone(), joined.value.clone());
-        let name = stream.next_name(
-            &joined.name,
-            if is_left { "KSTREAM-LEFTJOIN-" } else { "KSTREAM-JOIN-" },
-        );
+        let name = stream.next_name(&joined.name, if left { "KSTREAM-LEFTJOIN-" } else { "KSTREAM-JOIN-" });
         let view = table.view.view();
         let mut builder = stream.builder.borrow_mut();
         let key = joined
@@ -249,7 +246,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             let factory = factory(move |scope| {
                 let join = RowJoin {
                     node: scope.name().clone(),
-                    is_left_join: is_left,
+                    is_left_join: left,
                     value: value.clone(),
                     lookup: SameKey {
                         key: key.clone(),
@@ -275,7 +272,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             writer.copartition(&copartitioned);
         };
         let mut node = GraphNode::new(name.clone(), write);
-        node.joins_null_keys = is_left;
+        node.joins_null_keys = left;
         let node = builder.add(&[stream.node], node);
         KStream {
             builder: stream.builder.clone(),
