@@ -1,4 +1,4 @@
-//! The reference interpreter, or model. It processes one record at a time, keeps all state in lists, and optimises nothing.
+//! The reference interpreter (`Model`). It processes one record at a time, keeps state in lists, and optimises nothing.
 mod foreign;
 mod graph;
 mod graph_joins;
