@@ -32,8 +32,8 @@ pub(crate) fn run() -> Result {
     for name in ["book.toml", "book.css", "mermaid-init.js"] {
         copy(&format!("xtask/book/{name}"), &book.join(name))?;
     }
-    run::quietly(Command::new("mdbook-mermaid").arg("install").arg(&book))?;
-    run::quietly(Command::new("mdbook").arg("build").arg(&book))?;
+    run::run_quietly(Command::new("mdbook-mermaid").arg("install").arg(&book))?;
+    run::run_quietly(Command::new("mdbook").arg("build").arg(&book))?;
     println!("open {}", book.join("html/index.html").display());
     Ok(())
 }

@@ -9,11 +9,11 @@ use crate::run::{self, Result};
 #[derive(Args)]
 pub(crate) struct Options {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Action,
 }
 
 #[derive(Subcommand)]
-enum Verb {
+enum Action {
     /// Start brokers in the background.
     Start {
         /// The number of brokers: 1 or 3.
@@ -34,11 +34,11 @@ pub(crate) fn run(options: &Options) -> Result {
     prerequisites::ensure(&[Need::Java, Need::Maven])?;
     let mut command = lean::program("millstream-test-broker", "kafka_broker", &[]);
     match &options.verb {
-        Verb::Start { brokers, port, version } => {
+        Action::Start { brokers, port, version } => {
             command.args(["start", "--brokers", &brokers.to_string(), "--port", &port.to_string()]);
             command.args(version.iter().flat_map(|version| ["--version", version]))
         }
-        Verb::Stop => command.arg("stop"),
+        Action::Stop => command.arg("stop"),
     };
     run::run(&mut command)
 }

@@ -58,7 +58,7 @@ pub(crate) fn bench(filter: Option<&str>, messages: Option<usize>) -> Result {
             .args(["--release", "--all-features", "--tests", "--"])
             .args(arguments);
         tests.envs(messages.map(|count| ("MILLSTREAM_BENCH_MESSAGES", count.to_string())));
-        println!("> {}", run::text(&tests));
+        println!("> {}", run::command_line(&tests));
         run::output(&mut tests)
     };
     let list = tests(&["--list"])?;

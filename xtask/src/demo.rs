@@ -57,7 +57,7 @@ const STATE_DIR: &str = "--state-dir";
 const HTTP: &str = "--http";
 const PAYMENTS: &str = "--payments";
 
-fn has(arguments: &[&str], name: &str) -> bool {
+fn has_argument(arguments: &[&str], name: &str) -> bool {
     arguments
         .iter()
         .any(|argument| argument.split('=').next() == Some(name))
@@ -78,9 +78,9 @@ pub(crate) fn run(options: &Options) -> Result {
     if store == Store::Memory {
         println!("the first build compiles nothing but Rust: about two minutes on two cores");
         // This build is not optimised, so it gets a tenth of the input.
-        let is_shortened = options.app == App::Fraud && !has(&arguments, PAYMENTS);
+        let is_shortened = options.app == App::Fraud && !has_argument(&arguments, PAYMENTS);
         let mut features = Vec::new();
-        features.extend(has(&arguments, HTTP).then_some("http"));
+        features.extend(has_argument(&arguments, HTTP).then_some("http"));
         features.extend((options.app == App::Decisions).then_some("schemas"));
         let mut demo = match options.app {
             App::Fraud => lean::program(lean::DEMO, "fraud_demo", &features),
@@ -90,7 +90,7 @@ pub(crate) fn run(options: &Options) -> Result {
         return run::run(demo.args(arguments));
     }
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;
-    let first = match rocksdb::ready() {
+    let first = match rocksdb::library_dir() {
         Some(_) => "compiles librdkafka, and links a RocksDB that is ready: a few minutes",
         None => "compiles RocksDB and librdkafka: about 15 minutes",
     };
@@ -128,7 +128,7 @@ fn split_store_option(mut store: Store, arguments: &[String]) -> Result<(Store, 
         };
         store = Store::from_str(name, true).map_err(|_| format!("--store is memory or rocksdb, not `{name}`"))?;
     }
-    if has(&rest, STATE_DIR) {
+    if has_argument(&rest, STATE_DIR) {
         store = Store::Rocksdb;
     }
     Ok((store, rest))

@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crate_that_only_an_adapter_needs_is_found() {
+    fn adapter_dependency_in_the_default_build_is_reported() {
         let own = "millstream-connectors v0.1.0\ntokio v1.0.0\n";
         assert_eq!(connector_findings("tokio v1.0.0", own), Vec::<String>::new());
         assert_eq!(connector_findings("tokio v1.0.0", &format!("{own}url v2.0.0")).len(), 1);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_crates_and_those_that_compile_c_are_found() {
+    fn excess_crates_and_native_builds_are_reported() {
         let lines = |count: usize| -> String { (0..count).map(|n| format!("crate-{n} v1.0.0\n")).collect() };
         assert_eq!(findings(&lines(MAX_CRATES)), Vec::<String>::new());
         assert_eq!(

@@ -137,7 +137,7 @@ pub(crate) fn ensure(needs: &[Need]) -> Result {
             names.join(", ")
         ));
     }
-    let Some(prefix) = privilege() else {
+    let Some(prefix) = root_prefix() else {
         return Err(format!(
             "run this, then try again:\n  sudo sh -c '{}'",
             install_line(&before)
@@ -149,11 +149,11 @@ pub(crate) fn ensure(needs: &[Need]) -> Result {
         .arg("-c")
         .arg(install_line_when_updated(&before, prefix));
     run(&mut shell)?;
-    let after = missing(needs);
-    if after.is_empty() {
+    let still_missing = missing(needs);
+    if still_missing.is_empty() {
         return Ok(());
     }
-    let names: Vec<&str> = after.iter().map(|n| n.name()).collect();
+    let names: Vec<&str> = still_missing.iter().map(|n| n.name()).collect();
     Err(format!("still missing after the installation: {}", names.join(", ")))
 }
 
@@ -184,7 +184,7 @@ fn install_line_when_updated(needs: &[Need], prefix: &[&str]) -> String {
 }
 
 /// Returns the command prefix for becoming root without a prompt, if there is one.
-pub(crate) fn privilege() -> Option<&'static [&'static str]> {
+pub(crate) fn root_prefix() -> Option<&'static [&'static str]> {
     let id = Command::new("id").arg("-u").output().ok()?;
     if id.stdout.trim_ascii() == b"0" {
         return Some(&["sh"]);
@@ -284,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_major_version_is_read_from_what_java_prints() {
+    fn major_version_is_parsed_from_java_output() {
         assert_eq!(
             parse_major_version("openjdk version \"17.0.15\" 2025-04-15\nOpenJDK Runtime"),
             Some(17)
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn the_line_to_run_names_each_package_once() {
+    fn install_command_lists_each_package_once() {
         let line = install_line(&[Need::Compiler, Need::Make, Need::Libclang]);
         assert_eq!(
             line,
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn libclang_is_known_by_its_file_name() {
+    fn libclang_is_detected_by_file_name() {
         let dir = std::env::temp_dir().join(format!("xtask-libclang-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
         let found = |name: &str| {

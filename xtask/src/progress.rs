@@ -38,7 +38,7 @@ impl Progress {
             let verdict = if result.is_ok() { "passed" } else { "FAILED" };
             summary += &format!("  {name:<12} {:>7.1} s  {verdict}\n", start.elapsed().as_secs_f64());
             match result {
-                Ok(()) => self.finished(name, start.elapsed()),
+                Ok(()) => self.record_duration(name, start.elapsed()),
                 Err(()) => failed.push(name),
             }
             if !keep_going && !failed.is_empty() {
@@ -52,7 +52,7 @@ impl Progress {
             .ok_or(format!("failed steps: {}", failed.join(", ")))
     }
 
-    fn finished(&mut self, name: String, time: Duration) {
+    fn record_duration(&mut self, name: String, time: Duration) {
         self.last.insert(name, time.as_secs_f64());
         // If the file cannot be written, the next run has no estimates.
         if let (Some(folder), Ok(text)) = (self.file.parent(), serde_json::to_vec_pretty(&self.last)) {
@@ -66,21 +66,25 @@ impl Progress {
         if known.len() < names.len() {
             return format!("{} steps; how long they take is known after the first run", names.len());
         }
-        format!("{} steps, {} last time", names.len(), text(known.iter().sum()))
+        format!(
+            "{} steps, {} last time",
+            names.len(),
+            format_duration(known.iter().sum())
+        )
     }
 
     fn heading(&self, number: usize, of: usize, name: &str, next: Option<&str>) -> String {
         let before = |name: &str| {
             self.last
                 .get(name)
-                .map_or(String::new(), |time| format!(" ({} last time)", text(*time)))
+                .map_or(String::new(), |time| format!(" ({} last time)", format_duration(*time)))
         };
         let next = next.map_or(String::new(), |next| format!("; next: {next}{}", before(next)));
         format!("{number} of {of}: {name}{}{next}", before(name))
     }
 }
 
-fn text(seconds: f64) -> String {
+fn format_duration(seconds: f64) -> String {
     if seconds < 90.0 {
         format!("{seconds:.0} s")
     } else {
@@ -102,8 +106,8 @@ mod tests {
             progress.heading(1, 2, "lints", Some("tests")),
             "1 of 2: lints; next: tests"
         );
-        progress.finished("lints".into(), Duration::from_secs(40));
-        progress.finished("tests".into(), Duration::from_secs(200));
+        progress.record_duration("lints".into(), Duration::from_secs(40));
+        progress.record_duration("tests".into(), Duration::from_secs(200));
         assert_eq!(
             progress.heading(1, 2, "lints", Some("tests")),
             "1 of 2: lints (40 s last time); next: tests (3 min last time)"

@@ -19,16 +19,16 @@ const COMPILE: &str = "ROCKSDB_COMPILE";
 
 /// Makes a cargo command link the prebuilt library, and lets the programs that it runs find the library.
 pub(crate) fn link(command: &mut Command) {
-    if let Some(dir) = ready() {
+    if let Some(dir) = library_dir() {
         command.env(LIBRARY, dir);
-        find(command);
+        set_search_path(command);
     }
 }
 
 /// Makes a program find the prebuilt library at run time.
-pub(crate) fn find(command: &mut Command) {
+pub(crate) fn set_search_path(command: &mut Command) {
     const SEARCH_PATH: &str = "LD_LIBRARY_PATH";
-    if let Some(dir) = ready() {
+    if let Some(dir) = library_dir() {
         let known = env::var_os(SEARCH_PATH).unwrap_or_default();
         let directories = [dir.to_path_buf()].into_iter().chain(env::split_paths(&known));
         if let Ok(directories) = env::join_paths(directories.filter(|place| !place.as_os_str().is_empty())) {
@@ -38,9 +38,9 @@ pub(crate) fn find(command: &mut Command) {
 }
 
 /// Returns the library directory, if available. The first call installs the library.
-pub(crate) fn ready() -> Option<&'static Path> {
-    static READY: OnceLock<Option<PathBuf>> = OnceLock::new();
-    READY.get_or_init(find_or_install).as_deref()
+pub(crate) fn library_dir() -> Option<&'static Path> {
+    static LIBRARY_DIR: OnceLock<Option<PathBuf>> = OnceLock::new();
+    LIBRARY_DIR.get_or_init(find_or_install).as_deref()
 }
 
 fn find_or_install() -> Option<PathBuf> {
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_release_is_the_one_that_the_bindings_were_made_for() {
+    fn rocksdb_release_matches_the_bindings() {
         let lock = "[[package]]\nname = \"a\"\nversion = \"1.0.0\"\n\n[[package]]\nname = \"librocksdb-sys\"\nversion = \"0.19.0+11.8.1\"\n";
         assert_eq!(bundled_release(lock), Some("11.8.1"));
         assert_eq!(bundled_release("name = \"a\"\nversion = \"1.0.0+2\"\n"), None);

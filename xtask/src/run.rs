@@ -81,7 +81,7 @@ pub(crate) fn published_crates() -> Result<Vec<(String, Vec<String>)>> {
 }
 
 /// Returns a copy of the command that runs at the lowest CPU priority.
-pub(crate) fn niced(command: &Command) -> Command {
+pub(crate) fn with_low_priority(command: &Command) -> Command {
     let mut nice = Command::new("nice");
     nice.arg("-n19").arg(command.get_program()).args(command.get_args());
     nice.current_dir(command.get_current_dir().unwrap_or(".".as_ref()));
@@ -109,19 +109,19 @@ pub(crate) fn variables(command: &Command) -> Vec<(OsString, OsString)> {
 /// Builds a program of the workspace and returns a command that runs it in the repository.
 pub(crate) fn program(name: &str) -> Result<Command> {
     run(cargo_on_workspace("build").args(["--bin", name]))?;
-    Ok(built(name))
+    Ok(built_program(name))
 }
 
 /// Like `program`, with the link-time optimisation that the manual recommends.
 pub(crate) fn program_for_comparisons(name: &str) -> Result<Command> {
     run(cargo_on_workspace("build").args(["--bin", name, "--config", "profile.release.lto=true"]))?;
-    Ok(built(name))
+    Ok(built_program(name))
 }
 
 /// Like `program`, with the build settings for tests.
 pub(crate) fn program_for_tests(name: &str) -> Result<Command> {
     run(cargo_for_tests("build").args(["--bin", name]))?;
-    Ok(built(name))
+    Ok(built_program(name))
 }
 
 /// Returns the arguments after `cargo xtask TASK`, for a program that has the same options.
@@ -130,20 +130,20 @@ pub(crate) fn task_arguments() -> impl Iterator<Item = OsString> {
 }
 
 /// Returns a command that runs a program that is already built.
-pub(crate) fn built(name: &str) -> Command {
-    runnable(&paths::target().join("release").join(name))
+pub(crate) fn built_program(name: &str) -> Command {
+    command_for(&paths::target().join("release").join(name))
 }
 
 /// Returns a command that runs a program in the repository, with the RocksDB library that it may need.
-pub(crate) fn runnable(program: &Path) -> Command {
+pub(crate) fn command_for(program: &Path) -> Command {
     let mut command = Command::new(program);
     command.current_dir(paths::root());
-    rocksdb::find(&mut command);
+    rocksdb::set_search_path(&mut command);
     command
 }
 
 /// Formats the command as it would be typed.
-pub(crate) fn text(command: &Command) -> String {
+pub(crate) fn command_line(command: &Command) -> String {
     let program = command.get_program().to_string_lossy();
     let mut text = program.rsplit('/').next().unwrap_or(&program).to_owned();
     for argument in command.get_args() {
@@ -154,14 +154,16 @@ pub(crate) fn text(command: &Command) -> String {
 
 /// Runs a command with inherited standard streams.
 pub(crate) fn run(command: &mut Command) -> Result {
-    println!("> {}", text(command));
+    println!("> {}", command_line(command));
     let start = Instant::now();
-    let status = command.status().map_err(|e| format!("{}: {e}", text(command)))?;
+    let status = command
+        .status()
+        .map_err(|e| format!("{}: {e}", command_line(command)))?;
     println!("  {:.1} s", start.elapsed().as_secs_f64());
     if status.success() {
         Ok(())
     } else {
-        Err(format!("`{}` ended with {status}", text(command)))
+        Err(format!("`{}` ended with {status}", command_line(command)))
     }
 }
 
@@ -171,11 +173,11 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
         .stdin(Stdio::null())
         .stderr(Stdio::inherit())
         .output()
-        .map_err(|e| format!("{}: {e}", text(command)))?;
+        .map_err(|e| format!("{}: {e}", command_line(command)))?;
     if !out.status.success() {
         return Err(format!(
             "`{}` ended with {}:\n{}",
-            text(command),
+            command_line(command),
             out.status,
             String::from_utf8_lossy(&out.stdout)
         ));
@@ -184,20 +186,24 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 }
 
 /// Runs a command whose output matters only when it fails.
-pub(crate) fn quietly(command: &mut Command) -> Result {
-    captured(command).map(drop)
+pub(crate) fn run_quietly(command: &mut Command) -> Result {
+    capture_output(command).map(drop)
 }
 
 /// Runs a command and returns its standard output. If it fails, the error contains its standard output and error.
-pub(crate) fn captured(command: &mut Command) -> Result<String> {
+pub(crate) fn capture_output(command: &mut Command) -> Result<String> {
     let out = command.stdin(Stdio::null()).output();
-    let out = out.map_err(|e| format!("{}: {e}", text(command)))?;
+    let out = out.map_err(|e| format!("{}: {e}", command_line(command)))?;
     if out.status.success() {
         return Ok(String::from_utf8_lossy(&out.stdout).into_owned());
     }
     let printed = [out.stdout, out.stderr].concat();
     let printed = String::from_utf8_lossy(&printed);
-    Err(format!("`{}` ended with {}:\n{printed}", text(command), out.status))
+    Err(format!(
+        "`{}` ended with {}:\n{printed}",
+        command_line(command),
+        out.status
+    ))
 }
 
 /// Returns whether a command exists and succeeds, discarding its output.

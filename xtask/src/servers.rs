@@ -31,7 +31,7 @@ fn disable(unit: &str) -> Result {
     } else {
         return Ok(());
     };
-    let Some([shell, arguments @ ..]) = prerequisites::privilege() else {
+    let Some([shell, arguments @ ..]) = prerequisites::root_prefix() else {
         return Err(format!(
             "the installation started a service; stop it as root with `{line}`"
         ));

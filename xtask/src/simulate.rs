@@ -4,7 +4,7 @@ mod options;
 
 use clap::Args;
 
-use crate::run::{self, Result, built, cargo_for_faults};
+use crate::run::{self, Result, built_program, cargo_for_faults};
 pub(crate) use options::Options;
 
 /// Options of `mutants`.
@@ -21,7 +21,7 @@ pub(crate) struct MutantOptions {
 /// Injects each known bug in turn, and checks that a simulation detects it.
 pub(crate) fn mutants(options: &MutantOptions) -> Result {
     run::run(&mut cargo_for_faults(&["simulate"]))?;
-    let mut simulate = built("simulate");
+    let mut simulate = built_program("simulate");
     simulate.arg("--mutants");
     simulate.args(["--seeds", &options.seeds.to_string()]);
     simulate.args(["--from", &options.from.to_string()]);
@@ -31,5 +31,5 @@ pub(crate) fn mutants(options: &MutantOptions) -> Result {
 pub(crate) fn run() -> Result {
     run::run(&mut cargo_for_faults(&["simulate"]))?;
     // `--history` is relative to the user's directory.
-    run::run(built("simulate").current_dir(".").args(run::task_arguments()))
+    run::run(built_program("simulate").current_dir(".").args(run::task_arguments()))
 }

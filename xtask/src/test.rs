@@ -8,7 +8,9 @@ use clap::{Args, ValueEnum};
 use crate::conformance::CASES;
 use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
-use crate::run::{self, FAULT_FEATURES, RUST_FEATURES, Result, built, cargo, cargo_for_faults, cargo_for_tests};
+use crate::run::{
+    self, FAULT_FEATURES, RUST_FEATURES, Result, built_program, cargo, cargo_for_faults, cargo_for_tests,
+};
 use crate::test_programs::Build;
 use crate::{api, connectors, lean, outside, paths, pipelines, rocksdb, servers, tidy};
 
@@ -115,20 +117,20 @@ pub(crate) fn run(options: &Options) -> Result {
 }
 
 fn needs(steps: &[Step]) -> Vec<Need> {
-    let has = |wanted: &[Step]| steps.iter().any(|step| wanted.contains(step));
+    let includes_any = |wanted: &[Step]| steps.iter().any(|step| wanted.contains(step));
     let mut needs = Vec::new();
     if steps.iter().any(|step| !QUICK.contains(step)) {
         needs.extend([Need::Compiler, Need::Make, Need::Libclang, Need::Gssapi]);
     }
-    if has(&[Step::Tests, Step::Secured, Step::Extended]) {
+    if includes_any(&[Step::Tests, Step::Secured, Step::Extended]) {
         needs.extend([Need::Java, Need::Maven]);
     }
-    needs.extend(has(&[Step::Tests, Step::Extended]).then_some(Need::Redis));
-    if has(&[Step::Extended]) {
+    needs.extend(includes_any(&[Step::Tests, Step::Extended]).then_some(Need::Redis));
+    if includes_any(&[Step::Extended]) {
         needs.extend([Need::Kerberos, Need::Sqlite, Need::Python]);
     }
-    needs.extend(has(&[Step::Secured, Step::Extended]).then_some(Need::Browser));
-    needs.extend(has(&[Step::Features]).then_some(Need::LibrdkafkaOptions));
+    needs.extend(includes_any(&[Step::Secured, Step::Extended]).then_some(Need::Browser));
+    needs.extend(includes_any(&[Step::Features]).then_some(Need::LibrdkafkaOptions));
     needs
 }
 
@@ -154,7 +156,7 @@ impl Options {
             Step::Tests => std::thread::scope(|scope| {
                 let build = build()?;
                 let has_docs = self.steps().contains(&Step::DocTests);
-                let docs = has_docs.then(|| scope.spawn(|| run::quietly(&mut self.doc_tests())));
+                let docs = has_docs.then(|| scope.spawn(|| run::run_quietly(&mut self.doc_tests())));
                 let tests = build.run_with(&["--skip", EXTENDED], &mut build.broker_tests()?);
                 let docs = docs.map_or(Ok(()), |docs| {
                     docs.join().map_err(|_| "the doc test runner panicked")?
@@ -173,7 +175,7 @@ impl Options {
                 let mut tests = build.broker_tests()?;
                 // Several of these tests run three brokers each.
                 tests.arg("--test-threads=3");
-                tests.env("MILLSTREAM_TEST_APP", built("counting-app").get_program());
+                tests.env("MILLSTREAM_TEST_APP", built_program("counting-app").get_program());
                 self.run_and_prebuild(
                     || build.run_with(&[EXTENDED], &mut tests),
                     Step::RustLints,
@@ -184,7 +186,8 @@ impl Options {
             Step::Connectors => connectors::test(),
             Step::Simulation => {
                 run::run(&mut optimised_build())?;
-                let results = SIMULATIONS.map(|arguments| run::run(built("simulate").args(arguments.split(' '))));
+                let results =
+                    SIMULATIONS.map(|arguments| run::run(built_program("simulate").args(arguments.split(' '))));
                 results.into_iter().collect()
             }
             Step::RustLints => Build::of(&mut pure_rust_build())?.deny_warnings(),
@@ -250,7 +253,7 @@ impl Options {
         std::thread::scope(|scope| {
             if self.steps().contains(&later) {
                 // The later step repeats the command and reports its errors.
-                scope.spawn(|| run::niced(build).stderr(Stdio::null()).status());
+                scope.spawn(|| run::with_low_priority(build).stderr(Stdio::null()).status());
             }
             tests()
         })

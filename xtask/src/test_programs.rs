@@ -10,7 +10,7 @@ use std::{fs, thread};
 use serde_json::Value;
 
 use crate::paths;
-use crate::run::{self, Result, text};
+use crate::run::{self, Result, command_line};
 
 const CONCURRENT_PROGRAMS: usize = 2;
 const THREADS_PER_PROGRAM: &str = "4";
@@ -36,9 +36,9 @@ pub(crate) struct Build {
 
 impl Build {
     pub(crate) fn of(cargo: &mut Command) -> Result<Self> {
-        println!("> {}", text(cargo));
+        println!("> {}", command_line(cargo));
         let out = cargo.arg("--message-format=json").stderr(Stdio::inherit()).output();
-        let out = out.map_err(|e| format!("{}: {e}", text(cargo)))?;
+        let out = out.map_err(|e| format!("{}: {e}", command_line(cargo)))?;
         let lines = String::from_utf8_lossy(&out.stdout);
         let messages: Vec<Value> = lines.lines().flat_map(serde_json::from_str).collect();
         let warnings = messages.iter().filter_map(|line| line["message"]["rendered"].as_str());
@@ -110,7 +110,7 @@ impl Build {
             command
         };
         thread::scope(|scope| {
-            let background = scope.spawn(|| self.run(|p| is_cpu_bound(p).then(|| run::niced(&command(p)))));
+            let background = scope.spawn(|| self.run(|p| is_cpu_bound(p).then(|| run::with_low_priority(&command(p)))));
             let result = self.run(|p| (!is_cpu_bound(p)).then(|| command(p)));
             let result = result.and(run::run(broker_tests.args(filter)));
             result.and(background.join().map_err(|_| "the test runner panicked")?)
@@ -122,7 +122,7 @@ impl Build {
         let work = || {
             while let Some(program) = self.programs.get(next.fetch_add(1, Relaxed)) {
                 let should_run = program.is_test && !program.source.ends_with(BROKER_TESTS);
-                if should_run && select(program).is_some_and(|command| !Self::passes(program, command)) {
+                if should_run && select(program).is_some_and(|command| !Self::run_program(program, command)) {
                     failed.fetch_add(1, Relaxed);
                 }
             }
@@ -137,9 +137,9 @@ impl Build {
     }
 
     /// Runs a test program and returns whether it passed. Prints one line, or its whole output if it failed.
-    fn passes(program: &Program, mut command: Command) -> bool {
+    fn run_program(program: &Program, mut command: Command) -> bool {
         let start = Instant::now();
-        let result = run::captured(command.arg("--quiet"));
+        let result = run::capture_output(command.arg("--quiet"));
         let line = format!(
             "  {:6.1} s  {}",
             start.elapsed().as_secs_f64(),

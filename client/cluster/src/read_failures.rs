@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repeated_failures_add_up_until_they_stop_or_the_partition_is_read() {
+    fn failure_duration_accumulates_until_expiry_or_recovery() {
         let (failures, start) = (ReadFailures::default(), Instant::now());
         let partition = TopicPartition::new("orders", 3);
         let at = |seconds| start + Duration::from_secs(seconds);

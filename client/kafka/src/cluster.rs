@@ -40,7 +40,7 @@ const PREFERS_LIBRDKAFKA: [&str; 2] = ["ssl.crl.location", "ssl.cipher.suites"];
 
 impl Client {
     /// Selects the default client for these properties: the native one, unless a property needs or prefers librdkafka.
-    fn of(properties: &[(String, String)]) -> Self {
+    fn from_properties(properties: &[(String, String)]) -> Self {
         let preferred = Properties::read(properties).is_ok_and(|properties| {
             PREFERS_LIBRDKAFKA.iter().any(|name| properties.get(name).is_some())
                 && binary_store(&properties).is_none()
@@ -59,7 +59,7 @@ impl Client {
 
 /// Returns the default properties for Azure Event Hubs, if `bootstrap` is one of its addresses. Event Hubs closes a
 /// connection if a request exceeds 1,046,528 bytes, and silently drops a connection that is idle for 240 s.
-fn defaults_of(bootstrap: &str) -> Vec<(String, String)> {
+fn event_hubs_defaults(bootstrap: &str) -> Vec<(String, String)> {
     if !bootstrap.to_ascii_lowercase().contains(".servicebus.") {
         return Vec::new();
     }
@@ -105,7 +105,7 @@ fn only_for_librdkafka(properties: &[(String, String)]) -> Option<&str> {
 }
 
 /// Returns why a property has no effect, if that deserves a warning.
-fn why_ignored(client: Client, name: &str, value: &str) -> Option<&'static str> {
+fn reason_ignored(client: Client, name: &str, value: &str) -> Option<&'static str> {
     let unprefixed = reserved::unprefixed_name(name);
     // These formats are detected from the content of the store.
     let is_detected = matches!(unprefixed, "ssl.keystore.type" | "ssl.truststore.type")
@@ -183,14 +183,14 @@ impl KafkaCluster {
         tokens: Option<SaslTokens>,
     ) -> Result<Self> {
         reserved::reject(properties)?;
-        let client = client.unwrap_or_else(|| Client::of(properties));
+        let client = client.unwrap_or_else(|| Client::from_properties(properties));
         check(client, properties)?;
         for (name, value) in properties {
-            if let Some(why) = why_ignored(client, name, value) {
+            if let Some(why) = reason_ignored(client, name, value) {
                 tracing::warn!("the client property {name} has no effect: {why}");
             }
         }
-        let properties = Properties::read(&[&defaults_of(bootstrap), properties].concat())?;
+        let properties = Properties::read(&[&event_hubs_defaults(bootstrap), properties].concat())?;
         let native = properties.without(|name| client == Client::Rdkafka && is_prefixed_credential(name));
         let shared = Shared::start(Settings::new(bootstrap, &native, tokens)?)?;
         let records = match client {
@@ -209,7 +209,7 @@ impl KafkaCluster {
         };
         Ok(Self {
             records,
-            wire: WireClient::on(shared),
+            wire: WireClient::from_shared(shared),
         })
     }
 }
@@ -310,7 +310,7 @@ mod tests {
     #[test]
     fn only_a_store_type_that_is_not_detected_causes_a_warning() {
         for name in ["ssl.keystore.type", "ssl.truststore.type"] {
-            let warns = |value| super::why_ignored(Client::Native, name, value).is_some();
+            let warns = |value| super::reason_ignored(Client::Native, name, value).is_some();
             assert_eq!(
                 ["PEM", "jks", "PKCS12", "PKCS11"].map(warns),
                 [false, false, false, true]
@@ -351,7 +351,7 @@ mod tests {
         assert_eq!(connect(None, "client.rack", "a"), Ok(Client::Native));
         #[cfg(feature = "rdkafka")]
         assert_eq!(
-            Client::of(&[("ssl.crl.location".into(), "/crl.pem".into())]),
+            Client::from_properties(&[("ssl.crl.location".into(), "/crl.pem".into())]),
             Client::Rdkafka
         );
         #[cfg(not(feature = "rdkafka"))]

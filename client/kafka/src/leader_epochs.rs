@@ -23,7 +23,7 @@ impl LeaderEpochs {
     ///
     /// The result is `None` if that offset is in a gap between the ranges of two epochs. Guessing is unsafe: if the
     /// guess were too low, a later validation of the position would report a truncation.
-    pub(crate) fn below(&self, position: i64) -> Option<i32> {
+    pub(crate) fn epoch_before(&self, position: i64) -> Option<i32> {
         let (offsets, epoch) = self.0.iter().rfind(|(offsets, _)| offsets.start < position)?;
         (position <= offsets.end && *epoch >= 0).then_some(*epoch)
     }
@@ -39,7 +39,7 @@ mod tests {
         for (offsets, epoch) in [(0..1, -1), (2..4, 1), (6..8, 1), (10..12, 3), (6..8, 1)] {
             epochs.record(offsets, epoch);
         }
-        let found = [0, 1, 2, 3, 5, 8, 9, 10, 11, 12, 13].map(|position| epochs.below(position).unwrap_or(0));
+        let found = [0, 1, 2, 3, 5, 8, 9, 10, 11, 12, 13].map(|position| epochs.epoch_before(position).unwrap_or(0));
         assert_eq!(found, [0, 0, 0, 1, 1, 1, 0, 0, 3, 3, 0]);
     }
 }

@@ -75,7 +75,7 @@ impl Admin for MemoryAdmin {
         _timeout: Duration,
     ) -> Result<Vec<Option<i64>>> {
         self.request(|broker| {
-            let find = |partition| Ok(broker.topics.log(partition)?.first_since(since_ms));
+            let find = |partition| Ok(broker.topics.log(partition)?.first_offset_since(since_ms));
             partitions.iter().map(find).collect()
         })
     }

@@ -207,7 +207,7 @@ impl Batch {
 }
 
 /// The range of one batch that a fetch returns.
-struct Part {
+struct BatchSlice {
     batch: Arc<Batch>,
     base_offset: i64,
     /// The index of the part's first record within its batch.
@@ -219,10 +219,10 @@ struct Part {
 /// The result of one fetch: parts of shared batches, in offset order.
 #[derive(Default)]
 pub(crate) struct FetchedBatch {
-    parts: Vec<Part>,
+    slices: Vec<BatchSlice>,
     len: usize,
     /// The index of the most recently used part. Records are read in order, so it usually holds the next record too.
-    last_part: Cell<usize>,
+    last_slice: Cell<usize>,
 }
 
 impl FetchedBatch {
@@ -239,7 +239,7 @@ impl FetchedBatch {
         if count == 0 {
             return None;
         }
-        self.parts.push(Part {
+        self.slices.push(BatchSlice {
             batch: Arc::clone(batch),
             base_offset,
             index_in_batch,
@@ -249,17 +249,17 @@ impl FetchedBatch {
         Some(base_offset + batch.offset_delta(index_in_batch + count - 1) + 1)
     }
 
-    fn part_of(&self, index: usize) -> usize {
-        let hint = self.last_part.get();
+    fn slice_index(&self, index: usize) -> usize {
+        let hint = self.last_slice.get();
         let contains_index = |at: usize| {
-            self.parts.get(at).is_some_and(|p| p.index_in_result <= index)
-                && self.parts.get(at + 1).is_none_or(|next| index < next.index_in_result)
+            self.slices.get(at).is_some_and(|p| p.index_in_result <= index)
+                && self.slices.get(at + 1).is_none_or(|next| index < next.index_in_result)
         };
         if contains_index(hint) {
             return hint;
         }
-        let at = self.parts.partition_point(|p| p.index_in_result <= index) - 1;
-        self.last_part.set(at);
+        let at = self.slices.partition_point(|p| p.index_in_result <= index) - 1;
+        self.last_slice.set(at);
         at
     }
 }
@@ -273,8 +273,9 @@ impl RecordBatch for FetchedBatch {
     /// If `index` is not below [`len`](RecordBatch::len), as a slice does.
     fn get(&self, index: usize) -> RawRecord<'_> {
         assert!(index < self.len, "record {index} of a batch of {}", self.len);
-        let part = &self.parts[self.part_of(index)];
-        part.batch
-            .record(part.index_in_batch + index - part.index_in_result, part.base_offset)
+        let slice = &self.slices[self.slice_index(index)];
+        slice
+            .batch
+            .record(slice.index_in_batch + index - slice.index_in_result, slice.base_offset)
     }
 }

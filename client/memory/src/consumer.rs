@@ -72,20 +72,20 @@ impl Position {
         identity.topic_id = identity.topic_id.or(id);
         if identity.topic_id != id {
             let message = format!("topic {topic} was deleted and recreated");
-            return Err(INCONSISTENT_TOPIC_ID.on(key, message));
+            return Err(INCONSISTENT_TOPIC_ID.error_at(key, message));
         }
-        let unseen = log
+        let new_truncations = log
             .truncations()
             .iter()
             .skip(identity.truncations.unwrap_or(usize::MAX));
-        identity.truncated_at = unseen
+        identity.truncated_at = new_truncations
             .copied()
             .chain(identity.truncations.map(|_| log.end_offset(Isolation::ReadUncommitted)))
             .min()
             .filter(|end| *end < from && self.next == StartOffset::At(from));
         if let Some(end) = identity.truncated_at {
             let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
-            return Err(LOG_TRUNCATED.on(key, message));
+            return Err(LOG_TRUNCATED.error_at(key, message));
         }
         let read = log.read(from, max_records, isolation).map_err(|mut error| {
             error.message = format!("{topic}-{partition}: {}", error.message);
@@ -99,7 +99,7 @@ impl Position {
 impl MemoryConsumer {
     pub(crate) fn new(cluster: MemoryCluster, isolation: Isolation, waker: Arc<dyn Waker>) -> Self {
         MemoryConsumer {
-            consumer_id: cluster.client_number(),
+            consumer_id: cluster.allocate_client_id(),
             cluster,
             isolation,
             waker,
@@ -134,7 +134,7 @@ impl Consumer for MemoryConsumer {
                 "{}-{} is not assigned to this consumer",
                 partition.topic, partition.partition
             );
-            return Err(INVALID_REQUEST.on(partition, message));
+            return Err(INVALID_REQUEST.error_at(partition, message));
         };
         let topic_id = position.log_identity.topic_id;
         *position = Position::new(StartOffset::At(offset));

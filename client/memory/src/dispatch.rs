@@ -96,7 +96,7 @@ impl MemoryCluster {
     /// Returns the partition count of a topic, as one admin request.
     pub(crate) fn request_partition_count(&self, topic: &str) -> Result<usize> {
         self.dispatch(RequestKind::Admin, |broker| {
-            Ok(broker.topics.existing(topic)?.partitions.len())
+            Ok(broker.topics.require_topic(topic)?.partitions.len())
         })
     }
 
@@ -139,7 +139,7 @@ impl MemoryCluster {
     }
 
     /// Returns a weak handle, which does not keep the cluster alive.
-    pub(crate) fn weak(&self) -> impl Fn() -> Option<MemoryCluster> + Send + 'static {
+    pub(crate) fn downgrade(&self) -> impl Fn() -> Option<MemoryCluster> + Send + 'static {
         let shared = Arc::downgrade(&self.shared);
         move || {
             Some(MemoryCluster {
@@ -150,7 +150,7 @@ impl MemoryCluster {
     }
 
     /// Returns a client number that is unique in this cluster.
-    pub(crate) fn client_number(&self) -> u64 {
+    pub(crate) fn allocate_client_id(&self) -> u64 {
         self.with_broker(Broker::next_client_id)
     }
 

@@ -5,7 +5,7 @@ pub(crate) trait ToError: Sized {
     /// Builds an error, classified by what the caller must do next.
     fn error(self, message: impl Into<String>) -> ClusterError;
 
-    fn on(self, partition: &TopicPartition, message: impl Into<String>) -> ClusterError {
+    fn error_at(self, partition: &TopicPartition, message: impl Into<String>) -> ClusterError {
         self.error(message).at(partition.clone())
     }
 }
@@ -58,14 +58,14 @@ fn suffix(code: ErrorCode) -> &'static str {
 }
 
 /// Returns the message without the error name, as a broker would send it.
-pub(crate) fn detail(error: &ClusterError) -> String {
+pub(crate) fn broker_message(error: &ClusterError) -> String {
     let message = error.message.as_str();
     message.strip_suffix(suffix(error.code)).unwrap_or(message).to_owned()
 }
 
 /// The error for a partition that does not exist.
 pub(crate) fn unknown_partition(partition: &TopicPartition) -> ClusterError {
-    UNKNOWN_TOPIC_OR_PARTITION.on(
+    UNKNOWN_TOPIC_OR_PARTITION.error_at(
         partition,
         format!("topic {} has no partition {}", partition.topic, partition.partition),
     )

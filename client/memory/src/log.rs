@@ -75,7 +75,7 @@ impl PartitionLog {
 
     /// Returns the offset of the first record with a timestamp at or after `since_ms`. As in Kafka, this includes open
     /// and aborted transactions.
-    pub(crate) fn first_since(&self, since_ms: i64) -> Option<i64> {
+    pub(crate) fn first_offset_since(&self, since_ms: i64) -> Option<i64> {
         let records = self.entries.iter().filter(|entry| entry.kind != EntryKind::Marker);
         let offsets = records.flat_map(|entry| {
             let times = entry.batch.offsets_and_timestamps();

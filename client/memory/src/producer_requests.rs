@@ -78,7 +78,7 @@ impl Request for Produce {
     fn apply(mut self, broker: &mut Broker, now_ms: i64) -> Result<i64> {
         let (log, config) = broker.topics.log_mut(&self.partition)?;
         if config.compact && self.batch.has_null_key() {
-            return Err(INVALID_RECORD.on(
+            return Err(INVALID_RECORD.error_at(
                 &self.partition,
                 format!("a record without key in the compacted topic {}", self.partition.topic),
             ));
@@ -86,7 +86,7 @@ impl Request for Produce {
         let limit = config.max_message_bytes;
         if limit != i64::MAX && self.batch.largest_record() as i64 > limit {
             let message = format!("a record is larger than the {limit} bytes of `max.message.bytes`");
-            return Err(MESSAGE_TOO_LARGE.on(&self.partition, message));
+            return Err(MESSAGE_TOO_LARGE.error_at(&self.partition, message));
         }
         if config.log_append_time {
             self.batch = Arc::new(self.batch.with_timestamp(now_ms));

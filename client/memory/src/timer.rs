@@ -23,7 +23,7 @@ impl MemoryCluster {
         if !is_needed {
             return;
         }
-        let cluster = self.weak();
+        let cluster = self.downgrade();
         let started = std::thread::Builder::new()
             .name("millstream-memory-cluster".into())
             .spawn(move || {

@@ -134,7 +134,7 @@ impl Topics {
     }
 
     /// Returns a topic, or UNKNOWN_TOPIC_OR_PARTITION if there is none with this name.
-    pub(crate) fn existing(&mut self, name: &str) -> Result<&mut Topic> {
+    pub(crate) fn require_topic(&mut self, name: &str) -> Result<&mut Topic> {
         let unknown = || UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist"));
         self.by_name.get_mut(name).ok_or_else(unknown)
     }
@@ -200,7 +200,7 @@ impl Topics {
 
     /// Changes the given settings of a topic and keeps the others.
     pub(crate) fn configure(&mut self, name: &str, configs: &[(String, String)]) -> Result<()> {
-        let topic = self.existing(name)?;
+        let topic = self.require_topic(name)?;
         let all = topic.config.raw.clone().into_iter().chain(configs.iter().cloned());
         topic.config = TopicConfig::parse(&all.collect::<Vec<_>>())?;
         Ok(())
@@ -208,7 +208,7 @@ impl Topics {
 
     /// Adds partitions to a topic. Fails if `count` is below the current count.
     pub(crate) fn add_partitions(&mut self, name: &str, count: i32) -> Result<()> {
-        let topic = self.existing(name)?;
+        let topic = self.require_topic(name)?;
         let new_count = usize::try_from(count).unwrap_or(0);
         if new_count < topic.partitions.len() {
             return Err(INVALID_PARTITIONS.error(format!("topic {name} cannot lose partitions")));
@@ -218,7 +218,7 @@ impl Topics {
     }
 
     pub(crate) fn delete(&mut self, name: &str) -> Result<()> {
-        self.existing(name)?;
+        self.require_topic(name)?;
         self.by_name.remove(name);
         Ok(())
     }

@@ -136,7 +136,7 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(cluster: MemoryCluster, waker: Arc<dyn Waker>) -> Self {
-        let client = cluster.client_number();
+        let client = cluster.allocate_client_id();
         Link {
             cluster,
             waker,

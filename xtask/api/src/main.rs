@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn modules_are_left_out_and_types_stay() {
+    fn module_paths_are_stripped_but_type_names_are_kept() {
         let line = "pub fn x::y::Shop::open<T: core::fmt::Debug>(&str) -> alloc::vec::Vec<T::Item>";
         assert_eq!(
             without_modules(line),

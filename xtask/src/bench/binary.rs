@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::criterion::{self, Id};
 use crate::paths;
-use crate::run::{Result, cargo_on_workspace, output, quietly};
+use crate::run::{Result, cargo_on_workspace, output, run_quietly};
 
 /// A benchmark binary and its label in tables.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ impl Binary {
     pub(crate) fn list(&self, filter: &str) -> Result<Vec<Id>> {
         let mut list = Command::new(&self.path);
         let text = output(list.args(["--bench", "--list", "--", filter]))?;
-        Ok(criterion::listed(&text))
+        Ok(criterion::parse_list(&text))
     }
 
     /// Runs a benchmark and returns thousands of records per CPU second, or `None` if this binary does not have it.
@@ -59,8 +59,8 @@ impl Binary {
         }
         let mut run = Command::new(&self.path);
         run.env("CRITERION_HOME", &home);
-        quietly(run.args(["--bench", "--quick", "--noplot", "--exact", &id.full]))?;
-        criterion::saved(&home, id)
+        run_quietly(run.args(["--bench", "--quick", "--noplot", "--exact", &id.full]))?;
+        criterion::read_saved_rate(&home, id)
     }
 }
 

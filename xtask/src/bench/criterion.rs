@@ -32,13 +32,13 @@ impl Id {
 }
 
 /// Parses criterion's list of benchmarks.
-pub(crate) fn listed(text: &str) -> Vec<Id> {
+pub(crate) fn parse_list(text: &str) -> Vec<Id> {
     let names = text.lines().filter_map(|line| line.strip_suffix(": benchmark"));
     names.filter_map(Id::parse).collect()
 }
 
 /// Reads thousands of records per second from a run's directory, or `None` if the benchmark did not run.
-pub(crate) fn saved(home: &Path, id: &Id) -> Result<Option<f64>> {
+pub(crate) fn read_saved_rate(home: &Path, id: &Id) -> Result<Option<f64>> {
     let saved = home.join(&id.full).join("new");
     if !saved.exists() {
         return Ok(None);
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn benchmarks_are_listed_with_their_parts() {
-        let ids = listed("self-join, one store/memory/10: benchmark\n\nto/stateless/10000: benchmark\n2 tests\n");
+        let ids = parse_list("self-join, one store/memory/10: benchmark\n\nto/stateless/10000: benchmark\n2 tests\n");
         let parts: Vec<_> = ids.iter().map(|i| (&*i.operator, &*i.engine, i.keys)).collect();
         assert_eq!(
             parts,

@@ -8,7 +8,7 @@ use super::criterion::Id;
 use super::statistics::format_number;
 use crate::paths;
 use crate::prerequisites::{self, Need};
-use crate::run::{Result, quietly};
+use crate::run::{Result, run_quietly};
 
 /// Options of `bench instructions`.
 #[derive(Args)]
@@ -60,7 +60,7 @@ fn count(binary: &Binary, id: &Id, seconds: u32) -> Result<ProfileTotals> {
         .arg(format!("--callgrind-out-file={}", file.display()))
         .arg(&binary.path)
         .args(["--bench", "--profile-time", &seconds.to_string(), "--exact", &id.full]);
-    quietly(&mut valgrind)?;
+    run_quietly(&mut valgrind)?;
     let profile = std::fs::read_to_string(&file).map_err(|e| format!("{}: {e}", file.display()))?;
     parse(&profile).ok_or_else(|| format!("{}: no calls of the driver in {}", id.full, file.display()))
 }
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_may_come_before_the_first_call() {
+    fn function_name_may_be_defined_before_its_first_call() {
         let profile = "fn=(3) <a::TopologyTestDriver>::pipe_bytes\n1 1\nfn=(1) b\ncfn=(3)\ncalls=4 0\n1 1\ntotals: 8\n";
         let (instructions, records) = (8, 4);
         assert_eq!(parse(profile), Some(ProfileTotals { instructions, records }));

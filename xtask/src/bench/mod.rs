@@ -26,7 +26,7 @@ const WITH_KAFKA_STREAMS: &[Need] = &[
 #[derive(Args)]
 pub(crate) struct Options {
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<Benchmark>,
     /// Passed on to criterion.
     #[arg(last = true)]
     arguments: Vec<String>,
@@ -34,18 +34,18 @@ pub(crate) struct Options {
 
 #[derive(Args)]
 #[command(disable_help_flag = true)]
-struct Forwarded {
+struct ForwardedArguments {
     /// Passed on to the benchmark; `--help` lists them.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum Benchmark {
     /// Records lost in back-fills, with and without ordering and on Kafka Streams, and the cost of ordering.
-    Backfill(Forwarded),
+    Backfill(ForwardedArguments),
     /// The same workloads on Kafka Streams and on Millstream, run in turn with the same broker and data.
-    Peer(Forwarded),
+    Peer(ForwardedArguments),
     /// Each source and sink through the runtime, compared with a bare loop on the same client.
     Connectors {
         /// Only the adapters with this in their name, such as `redis`.
@@ -55,11 +55,11 @@ enum What {
         messages: Option<usize>,
     },
     /// The native consumer compared with librdkafka.
-    Consume(Forwarded),
+    Consume(ForwardedArguments),
     /// The time until reads and tasks resume after an instance is killed or frozen.
-    Failover(Forwarded),
+    Failover(ForwardedArguments),
     /// The time from a request to its committed reply, with `commit_when_idle` and on Kafka Streams.
-    Latency(Forwarded),
+    Latency(ForwardedArguments),
     /// Interactive queries and their effect on processing.
     Queries {
         /// Passed on to the benchmark; `-- --help` lists its options.
@@ -67,7 +67,7 @@ enum What {
         arguments: Vec<String>,
     },
     /// A replay of rolling features compared with DuckDB's window functions, from Parquet to Parquet.
-    Replay(Forwarded),
+    Replay(ForwardedArguments),
     /// The best and median time of each kind of operator.
     Operators(operators::Options),
     /// Instructions per record of operators, counted by valgrind.
@@ -78,28 +78,28 @@ enum What {
 
 pub(crate) fn run(options: &Options) -> Result {
     match &options.what {
-        Some(What::Backfill(forwarded)) => with_kafka_streams("backfill", None, forwarded),
-        Some(What::Latency(forwarded)) => with_kafka_streams("compare", Some("latency"), forwarded),
-        Some(What::Peer(forwarded)) => with_kafka_streams("compare", None, forwarded),
-        Some(What::Connectors { filter, messages }) => crate::connectors::bench(filter.as_deref(), *messages),
-        Some(What::Consume(forwarded)) => with_kafka_streams("compare", Some("consume"), forwarded),
-        Some(What::Failover(Forwarded { arguments })) => {
+        Some(Benchmark::Backfill(forwarded)) => with_kafka_streams("backfill", None, forwarded),
+        Some(Benchmark::Latency(forwarded)) => with_kafka_streams("compare", Some("latency"), forwarded),
+        Some(Benchmark::Peer(forwarded)) => with_kafka_streams("compare", None, forwarded),
+        Some(Benchmark::Connectors { filter, messages }) => crate::connectors::bench(filter.as_deref(), *messages),
+        Some(Benchmark::Consume(forwarded)) => with_kafka_streams("compare", Some("consume"), forwarded),
+        Some(Benchmark::Failover(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
             run::run(program("failover")?.args(arguments))
         }
-        Some(What::Queries { arguments }) => {
+        Some(Benchmark::Queries { arguments }) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;
             run::run(program("queries")?.args(arguments))
         }
-        Some(What::Replay(Forwarded { arguments })) => replay::run(arguments),
-        Some(What::Operators(options)) => operators::run(options),
-        Some(What::Instructions(options)) => instructions::run(options),
-        Some(What::Ordering(options)) => ordering::run(options),
-        None => micro(&options.arguments),
+        Some(Benchmark::Replay(ForwardedArguments { arguments })) => replay::run(arguments),
+        Some(Benchmark::Operators(options)) => operators::run(options),
+        Some(Benchmark::Instructions(options)) => instructions::run(options),
+        Some(Benchmark::Ordering(options)) => ordering::run(options),
+        None => run_criterion(&options.arguments),
     }
 }
 
-fn with_kafka_streams(name: &str, suite: Option<&str>, forwarded: &Forwarded) -> Result {
+fn with_kafka_streams(name: &str, suite: Option<&str>, forwarded: &ForwardedArguments) -> Result {
     prerequisites::ensure(WITH_KAFKA_STREAMS)?;
     run::run(
         run::program_for_comparisons(name)?
@@ -108,7 +108,7 @@ fn with_kafka_streams(name: &str, suite: Option<&str>, forwarded: &Forwarded) ->
     )
 }
 
-fn micro(arguments: &[String]) -> Result {
+fn run_criterion(arguments: &[String]) -> Result {
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;
     // Select by pattern, because `--benches` would also run the test harness of every library.
     run::run(cargo_on_workspace("bench").args(["--bench", "*", "--"]).args(arguments))

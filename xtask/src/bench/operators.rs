@@ -37,10 +37,10 @@ pub(crate) fn run(options: &Options) -> Result {
     let rows = measure(&binaries, &ids, options.runs)?;
     println!();
     if options.compare.is_empty() {
-        print!("{}", tables::all(&rows));
+        print!("{}", tables::format_all(&rows));
     } else {
         let names: Vec<&str> = binaries.iter().map(|b| &*b.name).collect();
-        print!("{}", tables::compared(&names, &rows));
+        print!("{}", tables::format_comparison(&names, &rows));
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::statistics::median;
 use crate::prerequisites::{self, Need};
-use crate::run::{self, Result, captured, cargo, quietly, runnable};
+use crate::run::{self, Result, capture_output, cargo, command_for, run_quietly};
 use crate::{paths, rocksdb};
 
 const RECORDS: u32 = 100_000;
@@ -60,13 +60,13 @@ fn io_error_at(path: &Path) -> impl Fn(std::io::Error) -> String {
 fn extract(home: &Path, commit: &str) -> Result<PathBuf> {
     let mut git = Command::new("git");
     git.current_dir(paths::root());
-    let id = captured(git.args(["rev-parse", "--verify", "--end-of-options", commit]))?;
+    let id = capture_output(git.args(["rev-parse", "--verify", "--end-of-options", commit]))?;
     let (sources, archive) = (home.join(id.trim()), home.join("sources.tar"));
     fs::create_dir_all(&sources).map_err(io_error_at(&sources))?;
     let mut git = Command::new("git");
     git.current_dir(paths::root());
-    quietly(git.args(["archive", id.trim(), "-o"]).arg(&archive))?;
-    quietly(Command::new("tar").current_dir(&sources).arg("-xf").arg(&archive))?;
+    run_quietly(git.args(["archive", id.trim(), "-o"]).arg(&archive))?;
+    run_quietly(Command::new("tar").current_dir(&sources).arg("-xf").arg(&archive))?;
     Ok(sources)
 }
 
@@ -114,10 +114,10 @@ fn measure(home: &Path, program: &Path, arguments: [&str; 2], runs: u32) -> Resu
             fs::remove_dir_all(&profiles).map_err(io_error_at(&profiles))?;
         }
         fs::create_dir_all(&profiles).map_err(io_error_at(&profiles))?;
-        let mut valgrind = runnable("valgrind".as_ref());
+        let mut valgrind = command_for("valgrind".as_ref());
         valgrind.args(["--tool=callgrind", "--separate-threads=yes"]);
         valgrind.arg(format!("--callgrind-out-file={}/thread", profiles.display()));
-        output = captured(valgrind.arg(program).args(arguments).arg(RECORDS.to_string()))?;
+        output = capture_output(valgrind.arg(program).args(arguments).arg(RECORDS.to_string()))?;
         let files = fs::read_dir(&profiles).map_err(io_error_at(&profiles))?;
         let mut texts = files.flatten().filter_map(|file| fs::read_to_string(file.path()).ok());
         let total = texts.find_map(|profile| stream_thread_total(&profile));

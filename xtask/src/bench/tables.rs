@@ -14,7 +14,7 @@ pub(crate) struct Row {
 type Statistic = fn(&[f64]) -> Option<f64>;
 
 /// Formats the best and median rates of stateless and stateful operators.
-pub(crate) fn all(rows: &[Row]) -> String {
+pub(crate) fn format_all(rows: &[Row]) -> String {
     let (without, with): (Vec<&Row>, Vec<&Row>) = rows.iter().partition(|row| row.id.is_stateless());
     let mut text = String::new();
     if !without.is_empty() {
@@ -74,7 +74,7 @@ fn title(keys: u64) -> String {
 }
 
 /// Formats the binaries side by side.
-pub(crate) fn compared(names: &[&str], rows: &[Row]) -> String {
+pub(crate) fn format_comparison(names: &[&str], rows: &[Row]) -> String {
     let mut text = "| |".to_owned();
     for name in names {
         let _ = write!(text, " {name}, best | {name}, median |");
@@ -113,14 +113,14 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_those_of_the_readme() {
+    fn tables_match_the_readme_format() {
         let rows = [
             row("to", "stateless", 10_000, &[&[4_400.0, 4_000.0]]),
             row("count", "memory", 10, &[&[3_000.0, 3_450.0, 1_000.0]]),
             row("count", "rocksdb", 10, &[&[3_620.0]]),
             row("count", "memory", 1_000_000, &[&[740.0]]),
         ];
-        let text = all(&rows);
+        let text = format_all(&rows);
         assert!(
             text.contains("|---|---|---|---|\n| `to` 4 400 / 4 200 | | | |\n"),
             "{text}"
@@ -140,6 +140,6 @@ mod tests {
         let rows = [row("count", "memory", 10, &[&[300.0, 100.0], &[]])];
         let expected = "| | a, best | a, median | b, best | b, median |\n|---|---|---|---|---|\n\
             | count/memory/10 | 300 | 200 | – | – |\n";
-        assert_eq!(compared(&["a", "b"], &rows), expected);
+        assert_eq!(format_comparison(&["a", "b"], &rows), expected);
     }
 }

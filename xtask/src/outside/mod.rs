@@ -48,7 +48,7 @@ fn check_in(folder: &Path) -> Result {
     let run_with = |dependency: String| {
         println!("{dependency}");
         write(&manifest, &with_dependency(&from_path, &dependency))?;
-        expect(cargo(&project).args(["run", "--quiet"]), &last)
+        expect_output(cargo(&project).args(["run", "--quiet"]), &last)
     };
     let url = format!("file://{}", paths::root().display());
     run_with(format!("millstream = {{ git = \"{url}\", default-features = false }}"))?;
@@ -61,13 +61,13 @@ fn check_in(folder: &Path) -> Result {
 
     let cli = folder.join(format!("{CLI}-{VERSION}"));
     // The packaged lock file expects the libraries on crates.io.
-    run::quietly(cargo(&cli).args(["update", "--workspace"]))?;
+    run::run_quietly(cargo(&cli).args(["update", "--workspace"]))?;
     run::run(
         cargo(&cli)
             .args(["install", "--quiet", "--debug", "--locked", "--path=.", "--root"])
             .arg(folder),
     )?;
-    expect(
+    expect_output(
         Command::new(folder.join("bin/millstream")).arg("--version"),
         &[format!("millstream {VERSION}")],
     )
@@ -86,7 +86,7 @@ fn follow_tutorial(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
                 match words.split_first() {
                     Some((cd, to)) if cd == "cd" => directory.extend(to),
                     Some((program, arguments)) if program == "cargo" => {
-                        expect(cargo(&directory).args(arguments), &output)?;
+                        expect_output(cargo(&directory).args(arguments), &output)?;
                         if words.get(1).is_some_and(|verb| verb == "new") {
                             // Use the tested dependency versions, which are already compiled.
                             let project = directory.join(words.last().map_or("", String::as_str));
@@ -121,7 +121,7 @@ fn unpack_packages(folder: &Path) -> Result {
         let mut tar = Command::new("tar");
         tar.arg("-xzf")
             .arg(target.join("package").join(format!("{unpacked}.crate")));
-        run::quietly(tar.arg("-C").arg(folder))?;
+        run::run_quietly(tar.arg("-C").arg(folder))?;
         let has = |file: &str| folder.join(&unpacked).join(file).is_file();
         if !["LICENSE-MIT", "LICENSE-APACHE", "README.md"].into_iter().all(has) {
             return Err(format!("the package {name} lacks a licence or its README"));
@@ -153,14 +153,14 @@ fn cargo(directory: &Path) -> Command {
     cargo
 }
 
-fn expect(command: &mut Command, lines: &[String]) -> Result {
+fn expect_output(command: &mut Command, lines: &[String]) -> Result {
     let printed = output(command)?;
     if lines.is_empty() || printed.lines().eq(lines) {
         return Ok(());
     }
     Err(format!(
         "`{}` printed\n{printed}instead of\n{}",
-        run::text(command),
+        run::command_line(command),
         lines.join("\n")
     ))
 }

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_method_without_a_scenario_is_named() {
+    fn trait_method_without_a_scenario_is_reported() {
         let file = |path: &str, text: &str| File {
             path: path.to_owned(),
             text: text.to_owned(),

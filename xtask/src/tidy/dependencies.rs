@@ -5,7 +5,7 @@ use super::Finding;
 use crate::run::{Result, cargo, output};
 
 /// Each entry is a crate and the workspace crates that it may depend on. A crate that is not listed, such as a test or
-/// benchmark crate, may depend on `LIBRARY` and `SUBJECTS`.
+/// benchmark crate, may depend on `LIBRARY` and `TEST_TARGETS`.
 const ALLOWED: [(&str, &[&str]); 16] = [
     ("millstream-record", &[]),
     ("millstream-cluster", &["millstream-record"]),
@@ -58,7 +58,7 @@ const LIBRARY: [&str; 6] = [
     "millstream-schemas",
 ];
 /// The applications under test and the test broker, which unlisted crates may also depend on.
-const SUBJECTS: [&str; 6] = [
+const TEST_TARGETS: [&str; 6] = [
     "millstream-cli",
     "millstream-examples",
     "millstream-examples-common",
@@ -77,13 +77,13 @@ pub(crate) fn check() -> Result<Vec<Finding>> {
 
 fn findings(metadata: &Value) -> Vec<Finding> {
     let packages: Vec<&Value> = metadata["packages"].as_array().into_iter().flatten().collect();
-    let ours: Vec<&str> = packages.iter().filter_map(|p| p["name"].as_str()).collect();
+    let workspace_crates: Vec<&str> = packages.iter().filter_map(|p| p["name"].as_str()).collect();
     let mut findings = Vec::new();
     for package in &packages {
         let name = package["name"].as_str().unwrap_or_default();
         for dependency in package["dependencies"].as_array().into_iter().flatten() {
             let other = dependency["name"].as_str().unwrap_or_default();
-            if ours.contains(&other) && other != name && !may_use(name, other) {
+            if workspace_crates.contains(&other) && other != name && !may_use(name, other) {
                 findings.push(format!("Cargo.toml of {name}: must not depend on {other}"));
             }
             if CLIENTS.contains(&other) && matches!(name, "millstream-state" | "millstream-dsl") {
@@ -99,7 +99,7 @@ fn findings(metadata: &Value) -> Vec<Finding> {
 fn may_use(name: &str, other: &str) -> bool {
     match ALLOWED.iter().find(|(package, _)| *package == name) {
         Some((_, allowed)) => allowed.contains(&other),
-        None => LIBRARY.contains(&other) || SUBJECTS.contains(&other),
+        None => LIBRARY.contains(&other) || TEST_TARGETS.contains(&other),
     }
 }
 
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn dependencies_against_the_direction_are_found() {
+    fn disallowed_crate_dependencies_are_reported() {
         let metadata = json!({"packages": [
             package("millstream-state", &["millstream-dsl"]),
             package("millstream-dsl", &["millstream-state", "rdkafka-sys"]),

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_method_without_an_asserted_example_is_named() {
+    fn method_without_an_asserting_example_is_reported() {
         let shown = "impl S {\n    /// Does.\n    ///\n    /// ```\n    /// assert!(true);\n    /// ```\n    #[must_use]\n    pub fn shown() {}\n";
         let text = format!(
             "{shown}    /// Hides.\n    pub fn hidden<T>() {{}}\n}}\nimpl Processing {{\n    pub fn named() {{}}\n}}\n"

@@ -19,7 +19,7 @@ impl File {
 }
 
 /// Returns the text files that are tracked, or untracked and not ignored.
-pub(crate) fn tracked() -> Result<Vec<File>> {
+pub(crate) fn read_all() -> Result<Vec<File>> {
     let root = paths::root();
     let mut git = Command::new("git");
     git.current_dir(&root)

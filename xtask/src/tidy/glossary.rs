@@ -154,13 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn a_term_in_the_manual_is_reported_with_its_line() {
+    fn forbidden_term_in_markdown_is_reported_with_its_line() {
         let found = findings("docs/a.md", "It applies in general.\nTime-outs");
         assert_eq!(found, ["docs/a.md:2: replace `time-out` with: timeout"]);
     }
 
     #[test]
-    fn comments_messages_and_identifiers_have_no_allowance() {
+    fn comments_messages_and_identifiers_are_checked() {
         assert_eq!(findings("a.rs", "// Nobody starts anew.").len(), 2);
         for line in [
             r#"warn!("nobody reads it");"#,

@@ -6,7 +6,7 @@ use super::sources::has_word;
 
 /// Each entry is a source directory and its modules, from the highest layer to the lowest. A module may use only the
 /// modules that are listed after it.
-const ORDERS: [(&str, &str); 4] = [
+const LAYER_ORDERS: [(&str, &str); 4] = [
     (
         "core/src/",
         "restore commit task membership assignor error clock mutants",
@@ -33,7 +33,7 @@ const ALLOWED_RE_EXPORTS: [(&str, &str); 2] = [
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (root, order) in ORDERS {
+    for (root, order) in LAYER_ORDERS {
         let lib = files.iter().find(|file| file.path.strip_prefix(root) == Some("lib.rs"));
         let exports = lib.map(|lib| code_of(&lib.text)).unwrap_or_default();
         findings.extend(files.iter().flat_map(|file| check_file(file, root, order, &exports)));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn uses_against_the_order_are_found() {
+    fn imports_from_a_higher_layer_are_reported() {
         let group = "use crate::{\n    engine::{Record, port},\n    operators::Processing,\n};";
         assert_eq!(
             findings("dsl/src/table/view.rs", group),
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_module_needs_a_place() {
+    fn module_without_a_layer_is_reported() {
         assert_eq!(findings("dsl/src/other.rs", "").len(), 1);
         assert_eq!(
             findings("dsl/src/lib.rs", "use crate::{engine::Record};"),

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn lifetimes_and_words_that_end_like_prefixes_stay() {
+    fn lifetimes_and_identifiers_are_not_mistaken_for_literals() {
         assert_eq!(
             words("fn f<'a>(x: &'a str) -> &'a str"),
             "fn f<'a>(x: &'a str) -> &'a str"
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_kept() {
+    fn line_numbers_are_preserved() {
         assert_eq!(code_of("a\n/*\n\n*/\n\"x\ny\"\nb").lines().count(), 7);
     }
 }

@@ -28,8 +28,8 @@ fn missing_chapters(files: &[File]) -> Vec<Finding> {
     let chapters: Vec<String> = summary.flat_map(|file| linked_paths(SUMMARY, &file.text)).collect();
     let listed = files.iter().filter(|file| chapters.contains(&file.path));
     let linked = listed.flat_map(|file| linked_paths(&file.path, &file.text));
-    let manual = files.iter().filter(|file| file.path.starts_with("docs/"));
-    let required_pages: BTreeSet<String> = linked.chain(manual.map(|file| file.path.clone())).collect();
+    let doc_pages = files.iter().filter(|file| file.path.starts_with("docs/"));
+    let required_pages: BTreeSet<String> = linked.chain(doc_pages.map(|file| file.path.clone())).collect();
     let missing = |path: &&String| path.ends_with(".md") && *path != SUMMARY && !chapters.contains(path);
     let finding = |path| format!("{SUMMARY}:1: lacks the chapter `{path}`");
     required_pages.iter().filter(missing).map(finding).collect()
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn unlisted_pages_of_the_manual_and_linked_pages_are_found() {
+    fn pages_missing_from_the_summary_are_reported() {
         let files = [
             (SUMMARY, "- [A](a.md)"),
             ("docs/a.md", "[top](#top) [b](../b.md#part) [code](../main.rs)"),

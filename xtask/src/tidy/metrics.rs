@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_metric_that_is_not_in_the_table_is_named() {
+    fn undocumented_metric_is_reported() {
         let file = |path: &str, text: &str| File {
             path: path.to_owned(),
             text: text.to_owned(),

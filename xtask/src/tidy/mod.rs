@@ -21,7 +21,7 @@ use crate::run::Result;
 pub(crate) type Finding = String;
 
 pub(crate) fn run() -> Result {
-    let files = files::tracked()?;
+    let files = files::read_all()?;
     let mut findings = dependencies::check()?;
     findings.extend(sources::check(&files));
     findings.extend(layers::check(&files));

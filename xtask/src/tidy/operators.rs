@@ -30,7 +30,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let generator = files.iter().filter(|file| file.path.starts_with(GENERATOR));
     let calls = generator.flat_map(|file| file.text.split('.').filter_map(|rest| Some(rest.split_once('(')?.0)));
     let listed = STATELESS.split(' ').chain(EXEMPT.map(|(name, _)| name));
-    let known: BTreeSet<&str> = calls.map(operator).chain(listed).collect();
+    let known: BTreeSet<&str> = calls.map(base_name).chain(listed).collect();
     let mut findings = Vec::new();
     for file in files.iter().filter(|file| file.path.starts_with(DSL)) {
         let (mut header, mut in_header) = (String::new(), false);
@@ -46,7 +46,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
                 .strip_prefix("    pub fn ")
                 .and_then(|rest| rest.split(['(', '<']).next());
             let method = method.filter(|_| TYPES.iter().any(|name| header.contains(name)));
-            if let Some(name) = method.filter(|name| !known.contains(operator(name))) {
+            if let Some(name) = method.filter(|name| !known.contains(base_name(name))) {
                 findings.push(format!(
                     "{}:{number}: {GENERATOR} never calls `{name}`; add it to the generator and the model, or list it as \
                      stateless in {}",
@@ -60,7 +60,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
 }
 
 /// Returns the base name of an operator's variants. For example, `try_join_with` becomes `join`.
-fn operator(method: &str) -> &str {
+fn base_name(method: &str) -> &str {
     let name = method.strip_prefix("try_").unwrap_or(method);
     let suffixes = ["_named", "_with_key", "_with", "_opt"];
     suffixes
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operator_that_is_not_generated_is_named() {
+    fn operator_missing_from_the_generator_is_reported() {
         let file = |directory: &str, text: &str| File {
             path: format!("{directory}a.rs"),
             text: text.to_owned(),

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn unsafe_is_found_outside_of_its_file_only() {
+    fn unsafe_is_reported_outside_the_ffi_module() {
         assert_eq!(findings("src/lib.rs", "unsafe { f() }").len(), 1);
         assert_eq!(findings(UNSAFE, "unsafe { f() }"), Vec::<String>::new());
         assert_eq!(
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_library_is_found_outside_of_its_folder_only() {
+    fn rdkafka_is_reported_outside_its_module() {
         assert_eq!(findings("dsl/src/lib.rs", "use rdkafka_sys::x;").len(), 1);
         assert_eq!(
             findings("client/kafka/src/rdkafka/consumer.rs", "use rdkafka_sys::x;"),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_found_in_the_cores_only() {
+    fn clock_use_is_reported_only_in_sans_io_code() {
         assert_eq!(findings("core/src/task/mod.rs", "let t = Instant::now();").len(), 1);
         assert_eq!(findings("core/src/commit.rs", "let t = Instant::now();").len(), 1);
         assert_eq!(
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_and_missing_descriptions_are_found() {
+    fn long_files_and_missing_module_docs_are_reported() {
         assert_eq!(findings("src/a.rs", &"x\n".repeat(1001)).len(), 1);
         assert_eq!(
             check_file(&File {

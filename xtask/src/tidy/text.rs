@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_one_machine_are_found() {
+    fn machine_specific_paths_are_reported() {
         let path = |folder: &str| format!("see /{folder}/user/notes");
         assert_eq!(findings(&path("home")), 1);
         assert_eq!(findings(&path("usr")), 0);

@@ -31,7 +31,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 
 /// An end offset to look up.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EndOf {
+pub(crate) enum EndOffsetQuery {
     Log(Isolation),
     /// The end of a leader epoch. The offset is negative if the leader does not know the epoch.
     Epoch(i32),
@@ -95,7 +95,7 @@ impl IdLookup {
         let (pool, topics) = (self.pool.clone(), topics(partitions.iter()));
         self.spawn(async move {
             let metadata = metadata(&mut *pool.lock().await, &topics).await;
-            let id = |topic: &str| topic_ids::of(metadata.as_ref().map_err(Clone::clone)?, topic);
+            let id = |topic: &str| topic_ids::find(metadata.as_ref().map_err(Clone::clone)?, topic);
             partitions
                 .iter()
                 .map(|partition| (partition.clone(), id(&partition.topic)))
@@ -104,10 +104,10 @@ impl IdLookup {
     }
 }
 
-pub(crate) type EndLookup = Lookup<(TopicPartition, EndOf), i64>;
+pub(crate) type EndLookup = Lookup<(TopicPartition, EndOffsetQuery), i64>;
 
 impl EndLookup {
-    pub(crate) fn start(&mut self, wanted: Vec<(TopicPartition, EndOf)>) {
+    pub(crate) fn start(&mut self, wanted: Vec<(TopicPartition, EndOffsetQuery)>) {
         if wanted.is_empty() {
             return;
         }
@@ -141,7 +141,7 @@ async fn metadata(pool: &mut Pool, topics: &BTreeSet<String>) -> Result<Metadata
 async fn end(
     pool: &mut Pool,
     metadata: &MetadataResponse,
-    (partition, of): &(TopicPartition, EndOf),
+    (partition, query): &(TopicPartition, EndOffsetQuery),
     unreachable: &mut BTreeMap<i32, ClusterError>,
 ) -> Result<i64> {
     let leader = by_leader(metadata, std::slice::from_ref(partition))?.into_keys().next();
@@ -149,7 +149,7 @@ async fn end(
     if let Some(error) = unreachable.get(&leader) {
         return Err(error.clone());
     }
-    match request_end(pool, leader, partition, *of).await {
+    match request_end(pool, leader, partition, *query).await {
         Ok(Some((0, end))) => Ok(end),
         Ok(Some((code, _))) => Err(broker_error(
             Call::DescribeTopics,
@@ -167,11 +167,11 @@ async fn request_end(
     pool: &mut Pool,
     leader: i32,
     partition: &TopicPartition,
-    of: EndOf,
+    query: EndOffsetQuery,
 ) -> Result<Option<(i16, i64)>> {
     let (address, name) = (pool.broker(leader)?, topic_name(&partition.topic));
-    match of {
-        EndOf::Log(isolation) => {
+    match query {
+        EndOffsetQuery::Log(isolation) => {
             let wanted = ListOffsetsPartition::default().with_partition_index(partition.partition);
             let topic = ListOffsetsTopic::default().with_name(name);
             let request = ListOffsetsRequest::default()
@@ -182,7 +182,7 @@ async fn request_end(
             let found = response.topics.first().and_then(|topic| topic.partitions.first());
             Ok(found.map(|found| (found.error_code, found.offset)))
         }
-        EndOf::Epoch(epoch) => {
+        EndOffsetQuery::Epoch(epoch) => {
             let wanted = OffsetForLeaderPartition::default().with_partition(partition.partition);
             let topic = OffsetForLeaderTopic::default().with_topic(name);
             let request = OffsetForLeaderEpochRequest::default()

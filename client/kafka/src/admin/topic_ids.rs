@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Returns the ID of a topic, or `None` if the broker has no IDs. Fails if the topic does not exist.
-pub(crate) fn of(metadata: &MetadataResponse, topic: &str) -> Result<Option<TopicId>> {
+pub(crate) fn find(metadata: &MetadataResponse, topic: &str) -> Result<Option<TopicId>> {
     let mut topics = metadata.topics.iter();
     let found = topics.find(|found| found.name.as_ref().is_some_and(|name| **name == *topic));
     let found = found.ok_or_else(|| malformed("Metadata"))?;
@@ -29,7 +29,7 @@ pub(crate) fn of(metadata: &MetadataResponse, topic: &str) -> Result<Option<Topi
 /// Returns the IDs in the order of `topics`, with `None` also for a topic that does not exist.
 pub(crate) async fn all(pool: &mut Pool, topics: &[String]) -> Result<Vec<Option<TopicId>>> {
     let metadata = pool.metadata(topics.iter().map(String::as_str)).await?;
-    let ids = topics.iter().map(|topic| match of(&metadata, topic) {
+    let ids = topics.iter().map(|topic| match find(&metadata, topic) {
         Err(error) if error.is_unknown_topic() => Ok(None),
         id => id,
     });

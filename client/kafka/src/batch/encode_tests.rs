@@ -16,7 +16,7 @@ fn decode(batch: &[u8]) -> RecordSet {
         &mut Bytes::copy_from_slice(batch),
         Some(|packed: &mut Bytes, codec: kafka_protocol::records::Compression| {
             let mut out = Vec::new();
-            let codec = Codec::of_attributes(codec as i16).unwrap();
+            let codec = Codec::from_attributes(codec as i16).unwrap();
             Decompressor::default()
                 .decompress(codec, packed, LIMIT, &mut out)
                 .unwrap();

@@ -339,7 +339,7 @@ impl Records {
     }
 
     #[inline(always)]
-    fn part(&self, at: u32, length: u32) -> Option<&[u8]> {
+    fn nullable_slice(&self, at: u32, length: u32) -> Option<&[u8]> {
         if length == NULL {
             return None;
         }
@@ -358,8 +358,8 @@ impl RecordBatch for Records {
         let location = &self.locations[index];
         RawRecord {
             topic: None,
-            key: self.part(location.key_at, location.key_len),
-            value: self.part(location.value_at, location.value_len),
+            key: self.nullable_slice(location.key_at, location.key_len),
+            value: self.nullable_slice(location.value_at, location.value_len),
             timestamp: location.timestamp,
             offset: self.base_offset + i64::from(location.offset_delta),
             headers: match self.headers.get(location.headers as usize) {

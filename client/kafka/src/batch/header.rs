@@ -56,25 +56,25 @@ impl Header {
         }
         let length =
             usize::try_from(i32::from_be_bytes(length)).map_err(|_| corruption("its length is negative", false))?;
-        let whole = length + LOG_OVERHEAD;
-        if whole < HEADER_BYTES {
+        let batch_bytes = length + LOG_OVERHEAD;
+        if batch_bytes < HEADER_BYTES {
             return Err(corruption("it is shorter than its header", false));
         }
-        if bytes.len() < whole {
+        if bytes.len() < batch_bytes {
             return Ok(None);
         }
-        let header =
-            Self::fields(bytes, base_offset, whole).ok_or_else(|| corruption("its header is truncated", false))?;
+        let header = Self::read_fields(bytes, base_offset, batch_bytes)
+            .ok_or_else(|| corruption("its header is truncated", false))?;
         if header.last_offset_delta < 0 || header.records < 0 || base_offset < 0 || header.next_offset() < 0 {
             return Err(corruption("its header is inconsistent", false));
         }
         Ok(Some(header))
     }
 
-    fn fields(bytes: &[u8], base_offset: i64, whole: usize) -> Option<Self> {
+    fn read_fields(bytes: &[u8], base_offset: i64, batch_bytes: usize) -> Option<Self> {
         Some(Self {
             base_offset,
-            bytes: whole,
+            bytes: batch_bytes,
             leader_epoch: i32::from_be_bytes(read_field(bytes, 12)?),
             checksum: u32::from_be_bytes(read_field(bytes, 17)?),
             attributes: i16::from_be_bytes(read_field(bytes, 21)?),
@@ -100,7 +100,7 @@ impl Header {
 
     /// Returns `None` if the codec is unknown.
     pub(crate) fn codec(&self) -> Option<Codec> {
-        Codec::of_attributes(self.attributes)
+        Codec::from_attributes(self.attributes)
     }
 
     /// Returns the timestamp of all records, if the broker set it (`LogAppendTime`).

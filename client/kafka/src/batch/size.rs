@@ -37,7 +37,7 @@ impl RecordSizer {
             request_bytes: last(&["message.max.bytes"])
                 .and_then(|bytes| bytes.parse().ok())
                 .unwrap_or(usize::MAX),
-            codec: Codec::named(codec).unwrap_or_default(),
+            codec: Codec::from_name(codec).unwrap_or_default(),
             level: None,
             is_exact: codec == "none",
         }

@@ -226,24 +226,24 @@ fn nulls_headers_and_log_append_time_are_decoded() {
 
 #[test]
 fn aborted_transactions_and_markers_are_skipped() {
-    let of = |base, producer, values: &[&str]| Batch {
+    let producer_batch = |base, producer, values: &[&str]| Batch {
         attributes: 16,
         producer,
         ..batch(base, values)
     };
     let marker = |base, producer| Batch {
         attributes: 48,
-        ..of(base, producer, &["marker"])
+        ..producer_batch(base, producer, &["marker"])
     };
     // Producer 1 aborts at 3 and commits at 7; producer 2 commits at 5.
     let batches = [
-        of(0, 1, &["a1"]),
-        of(1, 2, &["b1"]),
+        producer_batch(0, 1, &["a1"]),
+        producer_batch(1, 2, &["b1"]),
         batch(2, &["plain"]),
         marker(3, 1),
-        of(4, 2, &["b2"]),
+        producer_batch(4, 2, &["b2"]),
         marker(5, 2),
-        of(6, 1, &["a2"]),
+        producer_batch(6, 1, &["a2"]),
         marker(7, 1),
     ];
     let (seen, pieces) = read(chunk(&batches, 0, &[(1, 0)]), 100);

@@ -14,7 +14,7 @@ pub(crate) struct ApiVersions {
 }
 
 impl ApiVersions {
-    pub(super) fn of(response: ApiVersionsResponse) -> Self {
+    pub(super) fn from_response(response: ApiVersionsResponse) -> Self {
         let versions = response
             .api_keys
             .iter()
@@ -33,9 +33,9 @@ impl ApiVersions {
 
     /// Returns the highest version of an API that both sides support. `ours` is the client's `(min, max)` version.
     pub(crate) fn version(&self, key: i16, ours: (i16, i16)) -> Option<i16> {
-        let theirs = self.versions.get(&key)?;
-        let version = ours.1.min(theirs.1);
-        (version >= ours.0 && version >= theirs.0).then_some(version)
+        let broker_range = self.versions.get(&key)?;
+        let version = ours.1.min(broker_range.1);
+        (version >= ours.0 && version >= broker_range.0).then_some(version)
     }
 
     /// Like [`Self::version`], with an error that names the API and both ranges.
@@ -43,9 +43,9 @@ impl ApiVersions {
         self.version(key, ours).ok_or_else(|| {
             let api = ApiKey::try_from(key).map_or_else(|_| key.to_string(), |api| format!("{api:?}"));
             let range = |(min, max): (i16, i16)| format!("{min} to {max}");
-            let theirs = self.versions.get(&key).copied().map_or_else(|| "none".into(), range);
+            let broker_range = self.versions.get(&key).copied().map_or_else(|| "none".into(), range);
             let message = format!(
-                "no common version of the {api} API (UNSUPPORTED_VERSION): the broker at {address} supports {theirs}, \
+                "no common version of the {api} API (UNSUPPORTED_VERSION): the broker at {address} supports {broker_range}, \
                  and this client {}",
                 range(ours)
             );
@@ -61,7 +61,7 @@ impl ApiVersions {
     }
 
     /// Returns the finalized level of a feature, or `None` if it is not finalized or the broker does not know.
-    pub(crate) fn finalized(&self, name: &str) -> Option<i16> {
+    pub(crate) fn finalized_level(&self, name: &str) -> Option<i16> {
         self.finalized_features.as_ref()?.get(name).copied()
     }
 }

@@ -28,7 +28,7 @@ impl Backoff {
         }
     }
 
-    pub(crate) fn succeeded(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.failures = 0;
     }
 
@@ -39,7 +39,7 @@ impl Backoff {
     }
 
     /// Counts a failure and returns the delay with jitter: a random value from 50 % to 100 % of `next_delay`.
-    pub(crate) fn failed(&mut self) -> Duration {
+    pub(crate) fn record_failure(&mut self) -> Duration {
         let delay = self.next_delay();
         // Each `RandomState` has different keys, which makes the hash a random number.
         let random = RandomState::new().hash_one(self.failures) as u32;
@@ -58,12 +58,14 @@ mod tests {
         let ms = Duration::from_millis;
         let mut backoff = Backoff::new(ms(50), ms(300));
         for full in [50, 100, 200, 300, 300] {
-            let delay = backoff.failed();
+            let delay = backoff.record_failure();
             assert!(ms(full) / 2 <= delay && delay <= ms(full), "{delay:?} of {full} ms");
         }
-        backoff.succeeded();
-        assert!(backoff.failed() <= ms(50));
-        let delays: std::collections::BTreeSet<_> = (0..20).map(|_| Backoff::new(ms(50), ms(300)).failed()).collect();
+        backoff.reset();
+        assert!(backoff.record_failure() <= ms(50));
+        let delays: std::collections::BTreeSet<_> = (0..20)
+            .map(|_| Backoff::new(ms(50), ms(300)).record_failure())
+            .collect();
         assert!(
             delays.len() > 1,
             "clients that failed together do not come back together"

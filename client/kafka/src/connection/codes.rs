@@ -5,7 +5,7 @@ use kafka_protocol::ResponseError;
 use millstream_cluster::{ClusterError, ErrorClass, codes::*, log_throttle};
 
 /// How long an unexpected error is retried.
-const RETRY_FOR: Duration = Duration::from_secs(60);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns the name that Kafka's documentation and logs use, such as `NOT_COORDINATOR`.
 pub(crate) fn name(code: impl Into<ErrorCode>) -> String {
@@ -66,21 +66,22 @@ pub(crate) struct RetryBudget {
 }
 
 impl RetryBudget {
-    pub(crate) fn succeeded(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.failures = None;
     }
 
-    /// Logs the error, or makes it `Fatal` if requests have been failing for `RETRY_FOR`. The timer is reset by a
-    /// success, and also if no failure has occurred for `RETRY_FOR / 2`.
-    pub(crate) fn failed(&mut self, error: &mut ClusterError, now: Instant) {
-        let ongoing = self.failures.filter(|(_, latest)| now < *latest + RETRY_FOR / 2);
+    /// Logs the error, or makes it `Fatal` if requests have been failing for `RETRY_TIMEOUT`. The timer is reset by a
+    /// success, and also if no failure has occurred for `RETRY_TIMEOUT / 2`.
+    pub(crate) fn record_failure(&mut self, error: &mut ClusterError, now: Instant) {
+        let ongoing = self.failures.filter(|(_, latest)| now < *latest + RETRY_TIMEOUT / 2);
         let first = ongoing.map_or(now, |(first, _)| first);
         self.failures = Some((first, now));
-        if now < first + RETRY_FOR {
+        if now < first + RETRY_TIMEOUT {
             return warn_of_retry(&error.message);
         }
         error.class = ErrorClass::Fatal;
-        error.message += &format!("; still failing after {RETRY_FOR:?} of retries, see the broker's log for the cause");
+        error.message +=
+            &format!("; still failing after {RETRY_TIMEOUT:?} of retries, see the broker's log for the cause");
     }
 }
 
@@ -101,11 +102,11 @@ mod tests {
         let (mut budget, start) = (RetryBudget::default(), Instant::now());
         let is_fatal = |budget: &mut RetryBudget, second| {
             let mut error = retry(-1, "heartbeat".into());
-            budget.failed(&mut error, start + Duration::from_secs(second));
+            budget.record_failure(&mut error, start + Duration::from_secs(second));
             error.class == ErrorClass::Fatal
         };
         assert!(!(0..50).any(|second| is_fatal(&mut budget, second)));
-        budget.succeeded();
+        budget.reset();
         assert!(!(50..100).any(|second| is_fatal(&mut budget, second)));
         assert_eq!((200..300).find(|second| is_fatal(&mut budget, *second)), Some(260));
     }

@@ -9,16 +9,16 @@ pub fn open_connections() -> usize {
 }
 
 /// A guard that counts as one open connection until it is dropped.
-pub(crate) struct Counted(());
+pub(crate) struct ConnectionGuard(());
 
-impl Counted {
+impl ConnectionGuard {
     pub(super) fn new() -> Self {
         OPEN.fetch_add(1, Relaxed);
         Self(())
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         OPEN.fetch_sub(1, Relaxed);
     }

@@ -4,14 +4,20 @@
 //! separate connection, without sending credentials.
 use futures::{FutureExt, future::BoxFuture};
 
-use super::{Connection, Settings, Transport, counted::Counted, sasl, transport::dial};
+use super::{Connection, Settings, Transport, counted::ConnectionGuard, sasl, transport::dial};
 
 /// Returns whether the listener responds without TLS.
 pub(super) async fn accepts_plaintext(settings: &Settings, host: &str, port: u16) -> bool {
     let Ok(stream) = dial(settings, host, port).await else {
         return false;
     };
-    let mut connection = Connection::over(Transport::Plain(stream, Counted::new()), settings, "", host, port);
+    let mut connection = Connection::new(
+        Transport::Plain(stream, ConnectionGuard::new()),
+        settings,
+        "",
+        host,
+        port,
+    );
     connection.negotiate().await.is_ok()
 }
 
@@ -23,7 +29,7 @@ pub(super) fn required_sasl_mechanisms<'a>(
 ) -> BoxFuture<'a, Option<String>> {
     async move {
         let transport = Transport::connect(settings, host, port).await.ok()?;
-        let mut connection = Connection::over(transport, settings, "", host, port);
+        let mut connection = Connection::new(transport, settings, "", host, port);
         connection.negotiate().await.ok()?;
         sasl::offered_mechanisms(&mut connection).await.ok()?
     }

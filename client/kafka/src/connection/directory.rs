@@ -43,14 +43,14 @@ impl Directory {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, KnownBrokers> {
+    fn lock_brokers(&self) -> MutexGuard<'_, KnownBrokers> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the addresses to try for a request that any broker can serve. The last one that worked comes first, and
     /// the one that failed most recently comes last.
     pub(crate) fn candidates(&self) -> Vec<Address> {
-        let known = self.known();
+        let known = self.lock_brokers();
         let bootstrap = self.bootstrap.iter().filter(|address| !known.brokers.contains(address));
         let mut all: Vec<Address> = known.brokers.iter().chain(bootstrap).cloned().collect();
         all.sort_by_cached_key(|address| {
@@ -61,7 +61,7 @@ impl Directory {
     }
 
     pub(crate) fn knows_brokers(&self) -> bool {
-        !self.known().brokers.is_empty()
+        !self.lock_brokers().brokers.is_empty()
     }
 
     /// Returns how often the clients have returned to the bootstrap servers (KIP-1102). When the count increases,
@@ -71,13 +71,13 @@ impl Directory {
     }
 
     pub(super) fn mark_reachable(&self, address: Address) {
-        let mut known = self.known();
+        let mut known = self.lock_brokers();
         known.failed.retain(|failed| *failed != address);
         known.last_good = Some(address);
     }
 
-    pub(crate) fn failed(&self, address: Address) {
-        let mut known = self.known();
+    pub(crate) fn mark_unreachable(&self, address: Address) {
+        let mut known = self.lock_brokers();
         known.failed.retain(|failed| *failed != address);
         known.failed.push(address);
     }
@@ -87,7 +87,7 @@ impl Directory {
     /// # Errors
     /// `Retry` if the response does not describe the cluster. The caller must ignore its topics and try another broker.
     pub(crate) fn update(&self, response: &MetadataResponse) -> Result<()> {
-        let mut known = self.known();
+        let mut known = self.lock_brokers();
         let code = match i32::from(response.error_code) {
             // A broker that is starting knows no brokers, and reports every topic as unknown.
             0 if response.brokers.is_empty() => BROKER_NOT_AVAILABLE,

@@ -18,7 +18,7 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    pub(crate) fn of<R: Request>(version: i16) -> Self {
+    pub(crate) fn new<R: Request>(version: i16) -> Self {
         Self {
             key: R::KEY,
             version,
@@ -42,7 +42,7 @@ pub(crate) fn begin(frame: Frame, correlation_id: i32, client_id: &StrBytes) -> 
 }
 
 /// Encodes a request with its length prefix and header.
-pub(crate) fn framed(
+pub(crate) fn encode_frame(
     frame: Frame,
     correlation_id: i32,
     client_id: &StrBytes,

@@ -21,7 +21,7 @@ use tokio::{
 use super::{
     Address, ApiVersions, Frame, Request, Settings, Transport, codes, diagnosis,
     errors::{fatal, malformed, retry},
-    frame::{encode, framed},
+    frame::{encode, encode_frame},
     sasl,
     tls::explain_tls_error,
 };
@@ -82,12 +82,12 @@ impl Connection {
         let mut rejections = settings.rejections.lock().unwrap_or_else(PoisonError::into_inner);
         match opened {
             Ok(connection) => {
-                rejections.accepted(&broker);
+                rejections.record_success(&broker);
                 settings.directory.mark_reachable(broker);
                 Ok(connection)
             }
             Err(error) => {
-                settings.directory.failed(broker.clone());
+                settings.directory.mark_unreachable(broker.clone());
                 Err(rejections.classify(broker, error, Instant::now()))
             }
         }
@@ -97,7 +97,7 @@ impl Connection {
         // The semaphore is never closed, so this cannot fail.
         let _permit = settings.connect_permits.acquire().await;
         let transport = Transport::connect(settings, host, port).await?;
-        let mut connection = Self::over(transport, settings, client_id, host, port);
+        let mut connection = Self::new(transport, settings, client_id, host, port);
         // A failure during the handshake means that the caller's request was never sent.
         let prepared = connection.prepare().await;
         prepared.map_err(|mut error| {
@@ -110,7 +110,7 @@ impl Connection {
     }
 
     /// Wraps a transport on which no request has been sent.
-    pub(super) fn over(transport: Transport, settings: &Settings, client_id: &str, host: &str, port: u16) -> Self {
+    pub(super) fn new(transport: Transport, settings: &Settings, client_id: &str, host: &str, port: u16) -> Self {
         Self {
             transport,
             host: host.into(),
@@ -150,7 +150,7 @@ impl Connection {
         // Use the connect timeout, so that a broker that accepts connections but never responds is detected as quickly.
         let limit = self.settings.connect_timeout;
         let mut bytes = self
-            .exchange_within(limit, Frame::of::<ApiVersionsRequest>(3), |body| {
+            .exchange_within(limit, Frame::new::<ApiVersionsRequest>(3), |body| {
                 encode(&request, body, 3)
             })
             .await?;
@@ -159,7 +159,7 @@ impl Connection {
         let response = if too_new {
             let request = ApiVersionsRequest::default();
             let mut bytes = self
-                .exchange(Frame::of::<ApiVersionsRequest>(0), |body| encode(&request, body, 0))
+                .exchange(Frame::new::<ApiVersionsRequest>(0), |body| encode(&request, body, 0))
                 .await?;
             ApiVersionsResponse::decode(&mut bytes, 0)
         } else {
@@ -176,7 +176,7 @@ impl Connection {
             let message = format!("{address} rejected the ApiVersions request: {}", codes::name(code));
             return Err(fatal(code, message));
         }
-        self.api_versions = ApiVersions::of(response);
+        self.api_versions = ApiVersions::from_response(response);
         Ok(())
     }
 
@@ -230,7 +230,7 @@ impl Connection {
         let version = self.version::<R>(ours)?;
         debug_assert!(R::VERSIONS.min <= version && version <= R::VERSIONS.max);
         let mut response = self
-            .exchange_within(limit, Frame::of::<R>(version), |body| encode(request, body, version))
+            .exchange_within(limit, Frame::new::<R>(version), |body| encode(request, body, version))
             .await?;
         R::Response::decode(&mut response, version).map_err(|_| malformed(&format!("API {}", R::KEY)))
     }
@@ -254,11 +254,11 @@ impl Connection {
             sleep_until(until.into()).await;
         }
         self.correlation = self.correlation.wrapping_add(1);
-        let out = framed(frame, self.correlation, &self.client_id, body)?;
+        let out = encode_frame(frame, self.correlation, &self.client_id, body)?;
         let mut response = match self.round_trip(&out, limit).await {
             Ok(response) => response,
             Err(error) => {
-                self.settings.directory.failed((self.host.clone(), self.port));
+                self.settings.directory.mark_unreachable((self.host.clone(), self.port));
                 return Err(self.diagnose_missing_sasl(error).await);
             }
         };

@@ -25,7 +25,7 @@ pub enum Verdict {
 
 /// Classifies a property, named without its `consumer.` or `producer.` prefix. The result never contains the value.
 pub fn judge(name: &str, value: &str) -> Verdict {
-    match translated(name, value) {
+    match translate(name, value) {
         Ok(pairs) if pairs.is_empty() => Verdict::Needless("nothing: the clients handle this automatically".into()),
         Ok(_) => Verdict::Taken,
         Err(why) => match effect(name) {
@@ -65,7 +65,7 @@ impl Properties {
                 .find(|prefix| name.starts_with(prefix));
             let prefix = prefix.unwrap_or_default();
             let unprefixed = name.strip_prefix(prefix).unwrap_or(name);
-            match translated(unprefixed, value) {
+            match translate(unprefixed, value) {
                 Ok(pairs) => read.extend(
                     pairs
                         .into_iter()
@@ -108,12 +108,12 @@ impl Properties {
     }
 
     /// Returns a copy with its own, empty `used` set. Reading the copy does not mark names as used in `self`.
-    pub(crate) fn tracked(&self) -> Self {
+    pub(crate) fn tracking_copy(&self) -> Self {
         self.without(|_| false)
     }
 
     /// Returns the names that have a value and were never looked up.
-    pub(crate) fn unused(&self) -> BTreeSet<&str> {
+    pub(crate) fn unused_names(&self) -> BTreeSet<&str> {
         let used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         let unused = self
             .pairs
@@ -123,7 +123,7 @@ impl Properties {
     }
 
     /// Returns the value for one kind of client. A value under `prefix` (`consumer.` or `producer.`) takes precedence.
-    pub(crate) fn of(&self, prefix: &str, name: &str) -> Option<&str> {
+    pub(crate) fn get_scoped(&self, prefix: &str, name: &str) -> Option<&str> {
         let own = self
             .pairs
             .iter()
@@ -153,7 +153,7 @@ impl std::fmt::Debug for Properties {
 
 type Pairs = Vec<(String, String)>;
 
-fn translated(name: &str, value: &str) -> std::result::Result<Pairs, String> {
+fn translate(name: &str, value: &str) -> std::result::Result<Pairs, String> {
     let single_pair = |name: &str, value: &str| Ok(vec![(name.to_owned(), value.to_owned())]);
     let row = find(name).ok_or_else(|| match closest(name) {
         Some(meant) => format!("is not known; did you mean {meant}?"),
@@ -225,8 +225,8 @@ mod tests {
             assert_eq!(java.get(name), Some(value), "{name}");
         }
         assert_eq!(java.get("fetch.wait.max.ms"), None);
-        assert_eq!(java.of("consumer.", "fetch.wait.max.ms"), Some("7"));
-        assert_eq!(java.of("producer.", "ssl.ca.location"), Some("/ca.pem"));
+        assert_eq!(java.get_scoped("consumer.", "fetch.wait.max.ms"), Some("7"));
+        assert_eq!(java.get_scoped("producer.", "ssl.ca.location"), Some("/ca.pem"));
         assert_eq!(java.get("ssl.truststore.type"), None);
     }
 

@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 
 use super::{Address, errors::retry};
 
-const RETRY_FOR: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct Rejections {
@@ -24,7 +24,7 @@ pub(super) struct Rejections {
 }
 
 impl Rejections {
-    pub(super) fn accepted(&mut self, broker: &Address) {
+    pub(super) fn record_success(&mut self, broker: &Address) {
         self.has_worked = true;
         self.rejection_spans.remove(broker);
     }
@@ -36,17 +36,18 @@ impl Rejections {
         }
         // Throttle the warning by broker, not by message. A message may contain a request ID, and then never repeats.
         let key = format!("rejected by {broker:?}");
-        self.rejection_spans.retain(|_, (_, latest)| now - *latest < RETRY_FOR);
+        self.rejection_spans
+            .retain(|_, (_, latest)| now - *latest < RETRY_TIMEOUT);
         let (first, latest) = self.rejection_spans.entry(broker).or_insert((now, now));
         *latest = now;
-        if now - *first >= RETRY_FOR {
+        if now - *first >= RETRY_TIMEOUT {
             return error;
         }
         if let Some(left_out) = log_throttle::left_out(&key) {
             let message = &error.message;
             tracing::warn!(
                 left_out,
-                "{message}; retrying for up to {RETRY_FOR:?}, because it has worked before"
+                "{message}; retrying for up to {RETRY_TIMEOUT:?}, because it has worked before"
             );
         }
         retry(NOT_SENT, error.message)
@@ -71,10 +72,10 @@ mod tests {
             };
             assert!(!is_retried(&mut rejections, 0));
             for (second, expected) in [(1, true), (300, true), (301, false), (900, true), (1_199, true)] {
-                rejections.accepted(&("b".into(), 1));
+                rejections.record_success(&("b".into(), 1));
                 assert_eq!(is_retried(&mut rejections, second), expected, "{second}");
             }
-            rejections.accepted(&("a".into(), 1));
+            rejections.record_success(&("a".into(), 1));
             assert!(is_retried(&mut rejections, 1_201));
         }
     }

@@ -19,7 +19,7 @@ macro_rules! requests {
         })*
 
         #[test]
-        fn keys_and_responses_are_those_of_kafka_protocol() {
+        fn api_keys_and_response_types_match_kafka_protocol() {
             fn key<R>() -> i16
             where
                 R: Request + kafka_protocol::protocol::Request<Response = <R as Request>::Response>,

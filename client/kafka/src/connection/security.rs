@@ -109,7 +109,7 @@ pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, a
 /// Warns of security settings that the TLS and SASL setup did not read. They are not errors, because one file often
 /// serves several environments that differ only in the protocol or mechanism.
 pub(super) fn warn_of_unused(properties: &Properties) {
-    for name in properties.unused().into_iter().filter(|name| is_security(name)) {
+    for name in properties.unused_names().into_iter().filter(|name| is_security(name)) {
         let shown = name_with_java_source(name);
         tracing::warn!("{shown} has no effect with this security.protocol and the other security settings");
     }

@@ -69,9 +69,9 @@ impl Settings {
     }
 
     pub(crate) fn new(bootstrap: &str, properties: &Properties, tokens: Option<SaslTokens>) -> Result<Self> {
-        let properties = &properties.tracked();
+        let properties = &properties.tracking_copy();
         let (encrypted, authenticated) = protocol(properties.get("security.protocol").unwrap_or("PLAINTEXT"))?;
-        security::check(bootstrap, &properties.tracked(), encrypted, authenticated)?;
+        security::check(bootstrap, &properties.tracking_copy(), encrypted, authenticated)?;
         let addresses = bootstrap.split(',').map(str::trim).filter(|a| !a.is_empty());
         let bootstrap: Vec<_> = addresses.map(address).collect::<Result<_>>()?;
         let Some((host, _)) = bootstrap.first() else {
@@ -119,7 +119,7 @@ impl Settings {
 }
 
 fn request_timeout(properties: &Properties, prefix: &str) -> Result<Option<Duration>> {
-    let value = properties.of(prefix, "request.timeout.ms");
+    let value = properties.get_scoped(prefix, "request.timeout.ms");
     match value.map(|text| text.trim().parse::<u32>()) {
         None => Ok(None),
         Some(Ok(ms @ 1..)) => Ok(Some(Duration::from_millis(ms.into()))),
@@ -265,7 +265,7 @@ mod tests {
 
     #[cfg(not(feature = "kerberos"))]
     #[test]
-    fn kerberos_needs_a_feature() {
+    fn kerberos_requires_its_cargo_feature() {
         let sasl = [("security.protocol", "sasl_ssl"), ("sasl.mechanism", "GSSAPI")];
         let message = settings("a:1", &sasl).expect_err("it is not in this build");
         assert!(message.contains("feature `kerberos`"), "{message}");

@@ -185,7 +185,7 @@ mod tests {
     use crate::connection::{Properties, Settings};
 
     /// Returns the native client's settings, except security, as text after setting one property.
-    fn applied(name: &str, value: &str) -> millstream_cluster::Result<String> {
+    fn settings_with(name: &str, value: &str) -> millstream_cluster::Result<String> {
         let codec = if name.ends_with("level") { "gzip" } else { "none" };
         let set = [("compression.codec", codec), (name, value)];
         let properties = Properties::read(&set.map(|(name, value)| (name.into(), value.into())))?;
@@ -198,24 +198,24 @@ mod tests {
     }
 
     #[test]
-    fn the_native_client_reads_exactly_what_the_table_says() {
-        let unset = applied("retries", "1").ok();
+    fn native_client_settings_match_the_property_table() {
+        let unset = settings_with("retries", "1").ok();
         for name in names() {
             assert_eq!(names().filter(|other| *other == name).count(), 1, "{name}");
             let is_read = |prefix: &str| {
                 ["none", "x"]
                     .iter()
-                    .any(|value| applied(&format!("{prefix}{name}"), value).ok() != unset)
+                    .any(|value| settings_with(&format!("{prefix}{name}"), value).ok() != unset)
             };
             match effect(name).unwrap() {
                 Native(prefixes, default, _) => {
                     assert!(is_read("") && prefixes.iter().all(|prefix| is_read(prefix)), "{name}");
                     if default.starts_with('`') {
-                        assert_eq!(applied(name, default.trim_matches('`')).ok(), unset, "{name}");
+                        assert_eq!(settings_with(name, default.trim_matches('`')).ok(), unset, "{name}");
                     }
                 }
                 // A prefixed security setting would not apply to every connection.
-                Security => assert!(applied(&format!("consumer.{name}"), "x").is_err(), "{name}"),
+                Security => assert!(settings_with(&format!("consumer.{name}"), "x").is_err(), "{name}"),
                 Librdkafka | JavaOnly => assert!(!is_read(""), "{name}"),
                 _ => {}
             }

@@ -19,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::{
     Settings,
-    counted::Counted,
+    counted::ConnectionGuard,
     diagnosis,
     errors::{fatal, retry},
     tls::{Tls, explain_tls_error},
@@ -33,8 +33,8 @@ const HEAD_START: Duration = Duration::from_millis(250);
 
 /// A connected byte stream. Any thread may poll it, with any waker. Writes may be buffered until `poll_flush`.
 pub(crate) enum Transport {
-    Plain(TcpStream, Counted),
-    Tls(Box<TlsStream<TcpStream>>, Counted),
+    Plain(TcpStream, ConnectionGuard),
+    Tls(Box<TlsStream<TcpStream>>, ConnectionGuard),
 }
 
 impl Transport {
@@ -42,14 +42,20 @@ impl Transport {
     pub(super) async fn connect(settings: &Settings, host: &str, port: u16) -> cluster::Result<Self> {
         let stream = dial(settings, host, port).await?;
         match &settings.tls {
-            None => Ok(Self::Plain(stream, Counted::new())),
-            Some(tls) => Self::secure(settings, tls, stream, host, port).await,
+            None => Ok(Self::Plain(stream, ConnectionGuard::new())),
+            Some(tls) => Self::start_tls(settings, tls, stream, host, port).await,
         }
     }
 
-    async fn secure(settings: &Settings, tls: &Tls, stream: TcpStream, host: &str, port: u16) -> cluster::Result<Self> {
-        let handshake_error = match timeout(settings.connect_timeout, tls.secure(host, stream)).await {
-            Ok(Ok(stream)) => return Ok(Self::Tls(Box::new(stream), Counted::new())),
+    async fn start_tls(
+        settings: &Settings,
+        tls: &Tls,
+        stream: TcpStream,
+        host: &str,
+        port: u16,
+    ) -> cluster::Result<Self> {
+        let handshake_error = match timeout(settings.connect_timeout, tls.handshake(host, stream)).await {
+            Ok(Ok(stream)) => return Ok(Self::Tls(Box::new(stream), ConnectionGuard::new())),
             Ok(Err(error)) => error,
             Err(_) => {
                 let limit = settings.connect_timeout;
@@ -97,7 +103,7 @@ pub(super) async fn dial(settings: &Settings, host: &str, port: u16) -> cluster:
     };
     let limit = settings.connect_timeout;
     let stream = async {
-        let addresses = within(limit, lookup_host((host, port))).await?;
+        let addresses = with_timeout(limit, lookup_host((host, port))).await?;
         let attempts: Vec<_> = addresses.map(TcpStream::connect).collect();
         first_success(attempts, limit).await
     };
@@ -112,7 +118,7 @@ pub(super) async fn dial(settings: &Settings, host: &str, port: u16) -> cluster:
     Ok(stream)
 }
 
-async fn within<T>(limit: Duration, operation: impl Future<Output = Result<T>>) -> Result<T> {
+async fn with_timeout<T>(limit: Duration, operation: impl Future<Output = Result<T>>) -> Result<T> {
     let timed_out = |_| Error::new(ErrorKind::TimedOut, format!("no response within {limit:?}"));
     timeout(limit, operation).await.map_err(timed_out)?
 }
@@ -124,7 +130,7 @@ async fn first_success<T>(attempts: Vec<impl Future<Output = Result<T>>>, limit:
     let mut last = Error::new(ErrorKind::NotFound, "the host has no address");
     loop {
         if let Some(attempt) = waiting.next() {
-            running.push(within(limit, attempt));
+            running.push(with_timeout(limit, attempt));
         }
         match timeout(HEAD_START, running.next()).await {
             Ok(Some(Ok(connected))) => return Ok(connected),

@@ -70,7 +70,7 @@ pub(crate) struct NativeConsumer {
 impl NativeConsumer {
     pub(crate) fn new(shared: Arc<Shared>, config: &ConsumerConfig, settings: Settings, waker: Arc<dyn Waker>) -> Self {
         Self {
-            admin: Box::new(WireClient::on(shared.clone()).admin(&config.client_id)),
+            admin: Box::new(WireClient::from_shared(shared.clone()).admin(&config.client_id)),
             failures: ReadFailures::default(),
             report_at: Instant::now(),
             brokers: Brokers::new(shared, &config.client_id, waker.clone()),
@@ -209,7 +209,7 @@ impl Consumer for NativeConsumer {
     }
 
     fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
-        self.partitions.get(partition)?.epochs.below(position)
+        self.partitions.get(partition)?.epochs.epoch_before(position)
     }
 
     fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {

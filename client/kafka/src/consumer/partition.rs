@@ -32,7 +32,7 @@ const MAX_CORRUPT_FETCHES: u32 = 3;
 const READ_REPLICA_TTL: Duration = Duration::from_secs(300);
 /// How long to read from the leader after a follower has failed. Without this delay, the leader would immediately name
 /// the same follower as the preferred read replica again, as long as the follower is in sync.
-const LEADER_ONLY_FOR: Duration = Duration::from_secs(15);
+const LEADER_ONLY_DURATION: Duration = Duration::from_secs(15);
 /// How long a new topic may take to propagate to all brokers.
 const TOPIC_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a partition waits for a connection before its broker counts as unreachable.
@@ -175,14 +175,14 @@ impl AssignedPartition {
     /// Retries with the leader after a backoff.
     pub(super) fn retry(&mut self, error: String, now: Instant) {
         self.is_in_flight = false;
-        self.not_before = Some(now + self.backoff.failed());
+        self.not_before = Some(now + self.backoff.record_failure());
         self.return_to_leader(error, now);
     }
 
     fn return_to_leader(&mut self, error: String, now: Instant) {
         self.last_error = Some(error);
         if self.replica.take().is_some() {
-            self.leader_only_until = Some(now + LEADER_ONLY_FOR);
+            self.leader_only_until = Some(now + LEADER_ONLY_DURATION);
         }
     }
 
@@ -304,7 +304,7 @@ impl AssignedPartition {
             self.replica = Some((node, now + READ_REPLICA_TTL));
             return false;
         }
-        self.backoff.succeeded();
+        self.backoff.reset();
         self.waiting_since = None;
         self.last_error = None;
         let summary = summarize(&response.records);

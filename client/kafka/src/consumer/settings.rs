@@ -54,7 +54,7 @@ impl Settings {
     /// `Fatal` for a value that is not a number or is out of range.
     pub(crate) fn from_properties(properties: &Properties) -> Result<Self> {
         let number = |name: &str, min: usize, default: usize| {
-            let Some(value) = properties.of("consumer.", name) else {
+            let Some(value) = properties.get_scoped("consumer.", name) else {
                 return Ok(default);
             };
             let parsed = value.trim().parse::<usize>().ok();
@@ -75,7 +75,7 @@ impl Settings {
             response_bytes: number("fetch.max.bytes", 1024, default.response_bytes)?,
             max_buffered_bytes: number("queued.max.messages.kbytes", 1, default.max_buffered_bytes >> 10)? << 10,
             rack: properties
-                .of("consumer.", "client.rack")
+                .get_scoped("consumer.", "client.rack")
                 .map_or_else(StrBytes::default, |rack| StrBytes::from_string(rack.to_owned())),
         })
     }

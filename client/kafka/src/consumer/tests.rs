@@ -366,6 +366,6 @@ fn out_of_range_error_is_retried_without_the_leader_epoch() {
     }
     reader.handle_response(partition_response(&[batch(7, &["a"])], 9));
     reader.handle_response(partition_response(&[batch(8, &["b"])], 9));
-    let epochs = [6, 7, 8, 9, 10].map(|position| reader.assigned.epochs.below(position));
+    let epochs = [6, 7, 8, 9, 10].map(|position| reader.assigned.epochs.epoch_before(position));
     assert_eq!(epochs, [None, Some(4), Some(5), Some(5), None]);
 }

@@ -99,7 +99,7 @@ impl<T> Channel<T> {
     /// Returns the number of bytes not yet written to the socket.
     #[cfg(test)]
     pub(crate) fn waiting_bytes(&self) -> usize {
-        self.outgoing.waiting()
+        self.outgoing.unwritten_bytes()
     }
 
     /// Returns whether the connection is lost. [`Self::poll`] then fails the requests in flight.
@@ -132,7 +132,7 @@ impl<T> Channel<T> {
     /// Returns the framing for the highest version in `ours` that the broker supports.
     pub(crate) fn frame<R: Request>(&self, ours: (i16, i16)) -> Result<Frame> {
         let version = self.parts.api_versions.require(R::KEY, ours, &self.parts.address)?;
-        Ok(Frame::of::<R>(version))
+        Ok(Frame::new::<R>(version))
     }
 
     /// Queues a request whose body the caller encodes. The deadline is extended while the connection makes progress.
@@ -194,7 +194,7 @@ impl<T> Channel<T> {
 
     /// Returns when the channel must be polled even if nothing arrives.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        let throttle_end = self.throttled_until.filter(|_| self.outgoing.waiting() > 0);
+        let throttle_end = self.throttled_until.filter(|_| self.outgoing.unwritten_bytes() > 0);
         let next_read = self.incoming.is_coalescing().then(|| self.polled + COALESCE_INTERVAL);
         [self.deadline(), throttle_end, next_read].into_iter().flatten().min()
     }

@@ -160,7 +160,7 @@ impl Control {
     fn forget_coordinators_if(&mut self, should_forget: impl Fn(&Coordinator) -> bool, now: Instant) {
         for known in self.coordinators.iter_mut().filter(|known| should_forget(known)) {
             if known.node.take().is_some() {
-                known.not_before = Some(now + known.backoff.failed());
+                known.not_before = Some(now + known.backoff.record_failure());
             }
         }
     }
@@ -191,7 +191,7 @@ impl Control {
                 None if !was_open && self.link.channel().is_some() => {}
                 None => break,
                 Some(LinkEvent::Response(response)) => self.handle_response(response, now),
-                Some(LinkEvent::Failed(error)) => self.failed(error),
+                Some(LinkEvent::Failed(error)) => self.handle_failure(error),
             }
         }
     }
@@ -243,10 +243,10 @@ impl Control {
                 let complete = known.as_ref().is_ok_and(|response| self.metadata.update(response, now));
                 self.metadata_version += u64::from(known.is_ok());
                 let delay = if complete {
-                    self.backoff.succeeded();
+                    self.backoff.reset();
                     MAX_METADATA_AGE
                 } else {
-                    self.backoff.failed()
+                    self.backoff.record_failure()
                 };
                 // `track_topic` may have scheduled an earlier refresh while this request was in flight. Keep it.
                 self.refresh_at = Some(self.refresh_at.map_or(now + delay, |at| at.min(now + delay)));
@@ -255,7 +255,7 @@ impl Control {
             RequestTag::Coordinator(key_type, key) => {
                 let found = body.and_then(|mut body| {
                     let response = coordinator::Response::decode(&mut body, version);
-                    let found = response.map(|response| coordinator::found(version, response));
+                    let found = response.map(|response| coordinator::from_response(version, response));
                     found.map_err(|_| malformed("FindCoordinator"))
                 });
                 self.handle_find_coordinator(key_type, &key, found, now)
@@ -263,7 +263,7 @@ impl Control {
         };
         match outcome {
             Ok(()) => self.failures = 0,
-            Err(error) => self.failed(error),
+            Err(error) => self.handle_failure(error),
         }
     }
 
@@ -280,20 +280,20 @@ impl Control {
             .find(|known| known.key_type == key_type && *known.key == *key);
         let Some(known) = known else { return Ok(()) };
         known.in_flight = false;
-        let response = response.inspect_err(|_| known.not_before = Some(now + known.backoff.failed()))?;
+        let response = response.inspect_err(|_| known.not_before = Some(now + known.backoff.record_failure()))?;
         match response {
             Some(found) if found.error_code == 0 => {
                 known.node = Some(found.node_id.0);
-                known.backoff.succeeded();
-                self.retry_budget.succeeded();
+                known.backoff.reset();
+                self.retry_budget.reset();
                 self.metadata.add_node(found.node_id.0, &found.host, found.port);
             }
             found => {
-                known.not_before = Some(now + known.backoff.failed());
+                known.not_before = Some(now + known.backoff.record_failure());
                 let code = found.map_or(-1, |found| found.error_code);
                 let mut error = lookup_error(key_type, key, code);
                 if i32::from(code) == UNKNOWN_SERVER_ERROR {
-                    self.retry_budget.failed(&mut error, now);
+                    self.retry_budget.record_failure(&mut error, now);
                 }
                 if error.class == ErrorClass::Fatal {
                     self.rejected_lookup = Some(error);
@@ -311,9 +311,9 @@ impl Control {
     }
 
     /// Closes the connection, so that the next request goes to another broker.
-    fn failed(&mut self, error: ClusterError) {
+    fn handle_failure(&mut self, error: ClusterError) {
         if let Some(address) = self.address.take() {
-            self.directory.failed(address);
+            self.directory.mark_unreachable(address);
         }
         self.link.close();
         self.failures += 1;

@@ -82,7 +82,7 @@ impl Incoming {
                 self.begin_frame()?;
             }
         }
-        let mut quiet = Context::from_waker(Waker::noop());
+        let mut noop = Context::from_waker(Waker::noop());
         self.is_coalescing = false;
         while self.frame.len() < self.length {
             let missing = self.length - self.frame.len();
@@ -96,7 +96,7 @@ impl Incoming {
             }
             // A reused buffer may be larger than the frame.
             let mut buffer = bytes::BufMut::limit(&mut self.frame, missing);
-            let context = if self.is_coalescing { &mut quiet } else { &mut *context };
+            let context = if self.is_coalescing { &mut noop } else { &mut *context };
             let Some(last_read_bytes) = poll_read_once(transport.read_buf(&mut buffer), context)? else {
                 return Ok(None);
             };

@@ -98,7 +98,7 @@ impl<T> Link<T> {
                 }
                 // The receiver itself fails only if the I/O thread has stopped.
                 Poll::Ready(failed) => {
-                    let until = Some(now + self.backoff.failed());
+                    let until = Some(now + self.backoff.record_failure());
                     self.state = State::Closed { until };
                     return failed.ok().and_then(Result::err).map(LinkEvent::Failed);
                 }
@@ -114,12 +114,12 @@ impl<T> Link<T> {
         };
         if let Some(response) = channel.poll(now, context) {
             if response.body.is_ok() {
-                self.backoff.succeeded();
+                self.backoff.reset();
             }
             return Some(LinkEvent::Response(response));
         }
         if channel.is_lost() {
-            let until = Some(now + self.backoff.failed());
+            let until = Some(now + self.backoff.record_failure());
             self.state = State::Closed { until };
         }
         None

@@ -64,7 +64,7 @@ pub(crate) struct Outgoing {
 
 impl Outgoing {
     /// Returns the number of bytes not yet written.
-    pub(crate) fn waiting(&self) -> usize {
+    pub(crate) fn unwritten_bytes(&self) -> usize {
         self.waiting
     }
 

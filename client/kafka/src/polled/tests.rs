@@ -123,7 +123,10 @@ impl Client {
     }
 
     /// Polls until `found` returns a value. It parks between polls, so a missing wake-up fails the test.
-    fn until<R>(&mut self, mut found: impl FnMut(&mut Brokers<u32>, Option<BrokerResponse<u32>>) -> Option<R>) -> R {
+    fn poll_until<R>(
+        &mut self,
+        mut found: impl FnMut(&mut Brokers<u32>, Option<BrokerResponse<u32>>) -> Option<R>,
+    ) -> R {
         let start = Instant::now();
         loop {
             let event = self.brokers.poll(Instant::now());
@@ -139,13 +142,13 @@ impl Client {
     }
 
     fn leader(&mut self) -> i32 {
-        self.until(|brokers, _| brokers.leader("t", 0)?.node)
+        self.poll_until(|brokers, _| brokers.leader("t", 0)?.node)
     }
 
     /// Pipelines one request per timeout (in milliseconds), and returns the length or error code of each response.
     fn send_requests(&mut self, timeouts_ms: &[u64]) -> Vec<(u32, Result<usize, i32>)> {
         let node = self.leader();
-        self.until(|brokers, _| {
+        self.poll_until(|brokers, _| {
             let now = Instant::now();
             let channel = brokers.channel(node, Purpose::ListOffsets, now)?;
             let frame = channel.frame::<ListOffsetsRequest>((6, 7)).unwrap();
@@ -164,7 +167,7 @@ impl Client {
             Some(())
         });
         let mut responses = Vec::new();
-        self.until(|_, event| {
+        self.poll_until(|_, event| {
             if let Some(event) = event {
                 assert_eq!((event.node, event.purpose), (7, Purpose::ListOffsets));
                 let body = event.response.body.map(|body| body.len()).map_err(|error| error.code);
@@ -213,7 +216,7 @@ fn dead_bootstrap_server_is_reported_only_if_there_is_no_other() {
     assert_eq!(client.leader(), 7);
     assert!(client.brokers.take_error().is_none());
     let closed_port = closed_port();
-    let error = Client::new(&[closed_port]).until(|brokers, _| brokers.take_error());
+    let error = Client::new(&[closed_port]).poll_until(|brokers, _| brokers.take_error());
     assert!(error.message.contains(&closed_port.to_string()), "{error}");
 }
 
@@ -221,10 +224,10 @@ fn dead_bootstrap_server_is_reported_only_if_there_is_no_other() {
 fn a_coordinator_is_found_and_looked_up_again_after_it_moved() {
     let mut client = Client::new(&[broker(|_| Reply::Bytes(0))]);
     let find = |brokers: &mut Brokers<u32>, _| brokers.coordinator(CoordinatorType::Transaction, "id");
-    assert_eq!(client.until(find), 7);
+    assert_eq!(client.poll_until(find), 7);
     client
         .brokers
         .forget_coordinator(CoordinatorType::Transaction, "id", Instant::now());
     assert_eq!(client.brokers.coordinator(CoordinatorType::Transaction, "id"), None);
-    assert_eq!(client.until(find), 7);
+    assert_eq!(client.poll_until(find), 7);
 }

@@ -73,7 +73,7 @@ impl Coordinator {
         if let Err(error) = response
             && (error.class, error.code) == (ErrorClass::Retry, UNKNOWN_SERVER_ERROR)
         {
-            self.retry_budget.failed(error, Instant::now().into_std());
+            self.retry_budget.record_failure(error, Instant::now().into_std());
         }
     }
 
@@ -83,8 +83,8 @@ impl Coordinator {
         self.limit_retries(response);
         let code = match response {
             Ok(_) => {
-                self.backoff.succeeded();
-                self.retry_budget.succeeded();
+                self.backoff.reset();
+                self.retry_budget.reset();
                 return;
             }
             Err(error) => error.code,
@@ -137,5 +137,5 @@ async fn request_coordinator(connection: &mut Connection, group_id: &str) -> Res
     let version = connection.version::<coordinator::Request>(coordinator::VERSIONS)?;
     let request = coordinator::request(version, coordinator::GROUP, group_id);
     let response = connection.request(&request, (version, version)).await?;
-    coordinator::found(version, response).ok_or_else(|| malformed("FindCoordinator"))
+    coordinator::from_response(version, response).ok_or_else(|| malformed("FindCoordinator"))
 }

@@ -122,7 +122,7 @@ impl Pool {
         let response = self.request(&address, &request, METADATA).await?;
         if let Err(error) = self.directory().update(&response) {
             self.close_connection(&address);
-            self.directory().failed(address);
+            self.directory().mark_unreachable(address);
             return Err(error);
         }
         self.brokers.update_nodes(&response);

@@ -147,8 +147,8 @@ impl NativeProducer {
         let Some(channel) = self.brokers.channel(node, Purpose::Produce, now) else {
             return Ok(false);
         };
-        let request = requests::initialise(None, self.transaction_timeout_ms, None);
-        channel.request(&request, requests::INITIALISE_IDEMPOTENT, Tag::InitProducerId, now)?;
+        let request = requests::init_producer_id(None, self.transaction_timeout_ms, None);
+        channel.request(&request, requests::INIT_IDEMPOTENT, Tag::InitProducerId, now)?;
         self.is_requesting_producer_id = true;
         Ok(true)
     }
@@ -191,7 +191,7 @@ impl NativeProducer {
             })?;
             if let Some(transaction) = &mut self.transaction {
                 transaction.batch_sent();
-                self.first_send_delay.sent(now);
+                self.first_send_delay.record_send(now);
             }
             queued = true;
         }
@@ -221,15 +221,15 @@ impl NativeProducer {
             let versions = api_versions.version(0, requests::PRODUCE_IMPLICIT).is_some()
                 && api_versions.version(26, requests::END_IMPLICIT).is_some()
                 && api_versions.version(28, requests::COMMIT_OFFSETS_IMPLICIT).is_some();
-            transaction.set_implicit(versions && api_versions.finalized("transaction.version") >= Some(2));
+            transaction.set_implicit(versions && api_versions.finalized_level("transaction.version") >= Some(2));
         }
         let (implicit, tag) = (transaction.is_implicit(), Tag::Coordinator(call, transaction.number()));
         let choose_versions = |new, old| if implicit { new } else { old };
         let identity = transaction.identity();
         match (call, identity) {
             (Call::Initialise, current_identity) => {
-                let request = requests::initialise(Some(id), self.transaction_timeout_ms, current_identity);
-                channel.request(&request, requests::INITIALISE, tag, now)?;
+                let request = requests::init_producer_id(Some(id), self.transaction_timeout_ms, current_identity);
+                channel.request(&request, requests::INIT_PRODUCER_ID, tag, now)?;
             }
             (Call::AddPartitions, Some(producer)) => {
                 let names = &self.topic_names;

@@ -33,7 +33,7 @@ impl FirstSendDelay {
         now + self.delay
     }
 
-    pub(super) fn sent(&mut self, now: Instant) {
+    pub(super) fn record_send(&mut self, now: Instant) {
         self.first_sent.get_or_insert(now);
     }
 
@@ -61,9 +61,9 @@ mod tests {
         let (start, ms) = (Instant::now(), Duration::from_millis);
         let mut send_delay = FirstSendDelay::new();
         let mut delay_after = |latency_ms: u64| {
-            send_delay.sent(start);
+            send_delay.record_send(start);
             // Later requests are ignored.
-            send_delay.sent(start + ms(500));
+            send_delay.record_send(start + ms(500));
             send_delay.handle_response(start + ms(latency_ms));
             send_delay.handle_response(start + ms(900));
             send_delay.transaction_ended(start) - start

@@ -162,22 +162,22 @@ impl NativeProducer {
                 3 => unknown_since.is_some_and(|since| now >= since + UNKNOWN_TOPIC_TIMEOUT),
                 _ => errors::is_fatal_for_topic(*code),
             });
-            let (class, code, why) = match (topic_error, self.brokers.take_error()) {
+            let (class, code, cause) = match (topic_error, self.brokers.take_error()) {
                 (Some((code, _)), _) => (ErrorClass::Fatal, i32::from(code), describe(code.into())),
                 (None, Some(failure)) if failure.class == ErrorClass::Fatal => {
                     (failure.class, failure.code, failure.message)
                 }
                 (None, failure) if now >= start + METADATA_TIMEOUT => {
-                    let why = failure.map(|failure| failure.message).or(transient_code.map(describe));
-                    let why = why.unwrap_or_else(|| "no broker has responded".into());
-                    (ErrorClass::Retry, DELIVERY_TIMED_OUT, why)
+                    let cause = failure.map(|failure| failure.message).or(transient_code.map(describe));
+                    let cause = cause.unwrap_or_else(|| "no broker has responded".into());
+                    (ErrorClass::Retry, DELIVERY_TIMED_OUT, cause)
                 }
                 _ => {
                     std::thread::sleep(Duration::from_millis(1));
                     continue;
                 }
             };
-            let message = format!("topic {name} to write to: {why}; create it, or check its name and the ACLs");
+            let message = format!("topic {name} to write to: {cause}; create it, or check its name and the ACLs");
             return Err(ClusterError::new(class, code, message));
         }
     }
@@ -186,14 +186,16 @@ impl NativeProducer {
     #[cold]
     fn rejection_error(&self, record: &ProducerRecord<'_>, pushed: PushResult) -> ClusterError {
         let partition = self.partition(record.topic.0, record.partition);
-        let to = format!("{}-{}", partition.topic, partition.partition);
+        let destination = format!("{}-{}", partition.topic, partition.partition);
         let (code, message) = match pushed {
             PushResult::TooLarge(bytes) => {
                 let limit = self.request_bytes;
-                let what = format!("a record of {bytes} bytes for {to} is larger than max.request.size, {limit} bytes");
+                let what = format!(
+                    "a record of {bytes} bytes for {destination} is larger than max.request.size, {limit} bytes"
+                );
                 (MESSAGE_TOO_LARGE, what)
             }
-            _ => (3, format!("{to}: the topic has no such partition")),
+            _ => (3, format!("{destination}: the topic has no such partition")),
         };
         ClusterError::new(ErrorClass::Refused, code, message).at(partition)
     }
@@ -203,7 +205,7 @@ fn state_error(message: &str) -> ClusterError {
     ClusterError::new(ErrorClass::Fatal, INVALID_TXN_STATE, message)
 }
 
-fn wall_ms() -> i64 {
+fn wall_clock_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
@@ -242,7 +244,7 @@ impl Producer for NativeProducer {
             // an old arrival time and could exceed the delivery timeout immediately.
             self.accumulator.set_now(Instant::now());
         }
-        let timestamp = record.timestamp.unwrap_or_else(wall_ms);
+        let timestamp = record.timestamp.unwrap_or_else(wall_clock_ms);
         match self.accumulator.push(record, timestamp) {
             PushResult::Appended => Ok(Sent::Queued),
             PushResult::BatchReady => {

@@ -37,9 +37,9 @@ pub(super) const PRODUCE_EXPLICIT: (i16, i16) = (7, 11);
 /// The first Produce version with compact lengths and tagged fields.
 const FIRST_FLEXIBLE_VERSION: i16 = 9;
 /// Versions of InitProducerId. From version 3, the request may include the current producer ID and epoch.
-pub(super) const INITIALISE: (i16, i16) = (3, 5);
+pub(super) const INIT_PRODUCER_ID: (i16, i16) = (3, 5);
 /// Versions of InitProducerId for a non-transactional producer, which always requests a new identity.
-pub(super) const INITIALISE_IDEMPOTENT: (i16, i16) = (0, 5);
+pub(super) const INIT_IDEMPOTENT: (i16, i16) = (0, 5);
 /// Versions of AddPartitionsToTxn. Later versions are only for brokers.
 pub(super) const ADD_PARTITIONS: (i16, i16) = (1, 3);
 pub(super) const ADD_OFFSETS: (i16, i16) = (1, 4);
@@ -156,7 +156,11 @@ pub(super) fn decode_produce<'a>(
     Ok(response.throttle_time_ms)
 }
 
-pub(super) fn initialise(id: Option<&str>, timeout_ms: i32, known: Option<ProducerIdentity>) -> InitProducerIdRequest {
+pub(super) fn init_producer_id(
+    id: Option<&str>,
+    timeout_ms: i32,
+    known: Option<ProducerIdentity>,
+) -> InitProducerIdRequest {
     let known = known.unwrap_or(ProducerIdentity { id: -1, epoch: -1 });
     InitProducerIdRequest::default()
         .with_transactional_id(id.map(|id| TransactionalId(text(id))))
@@ -289,7 +293,7 @@ mod tests {
     use super::*;
     use crate::{connection::Frame, polled::outgoing::Outgoing};
 
-    fn flight(topic: u32, partition: i32) -> InFlightBatch {
+    fn batch(topic: u32, partition: i32) -> InFlightBatch {
         let mut flight = InFlightBatch::default();
         (flight.topic, flight.partition) = (topic, partition);
         flight
@@ -297,15 +301,11 @@ mod tests {
 
     #[test]
     fn batches_are_written_in_each_version() {
-        let batches = [
-            (flight(0, 1), "first"),
-            (flight(0, 2), "second"),
-            (flight(1, 0), "third"),
-        ];
+        let batches = [(batch(0, 1), "first"), (batch(0, 2), "second"), (batch(1, 0), "third")];
         let batches = batches.map(|(flight, batch)| (flight, Bytes::from_static(batch.as_bytes())));
         for version in PRODUCE.0..=PRODUCE.1 {
             for id in [None, Some("id")] {
-                let frame = Frame::of::<ProduceRequest>(version);
+                let frame = Frame::new::<ProduceRequest>(version);
                 let mut body = Body::begin(frame, 1, &text("client")).unwrap();
                 produce(&mut body, version, id, 7, &batches, |topic| ["a", "b"][topic as usize]);
                 let (mut out, mut written) = (Outgoing::default(), Vec::new());
@@ -332,7 +332,7 @@ mod tests {
     #[test]
     fn responses_are_matched_to_batches_in_any_order() {
         let names = ["b", "a"];
-        let flights = [flight(0, 1), flight(0, 2), flight(0, 10), flight(1, 0), flight(1, 7)];
+        let sent_batches = [batch(0, 1), batch(0, 2), batch(0, 10), batch(1, 0), batch(1, 7)];
         let partition = |index: i32| {
             let partition = PartitionProduceResponse::default().with_index(index);
             partition.with_base_offset(100 + i64::from(index))
@@ -352,7 +352,7 @@ mod tests {
         let throttled = decode_produce(
             body.freeze(),
             PRODUCE.1,
-            &flights,
+            &sent_batches,
             |topic| names[topic as usize],
             |flight, reply, _| replies.push((flight.partition, reply)),
         );

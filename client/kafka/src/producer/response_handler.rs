@@ -59,12 +59,12 @@ impl NativeProducer {
     /// persists.
     fn limit_retries(&mut self, call: Call, code: i16, now: Instant) {
         if code == 0 {
-            self.retry_budget.succeeded();
+            self.retry_budget.reset();
         } else if error_action(call, code) == ErrorAction::Retry && !is_retriable(code) {
             let id = self.transactional_id.as_deref().unwrap_or("an idempotent producer");
             let message = format!("{} of {id}: {}", call.activity(), describe(code.into()));
             let mut error = ClusterError::new(ErrorClass::Retry, code.into(), message);
-            self.retry_budget.failed(&mut error, now);
+            self.retry_budget.record_failure(&mut error, now);
             if error.class == ErrorClass::Fatal {
                 self.failed.get_or_insert(error);
             }
@@ -149,10 +149,12 @@ impl NativeProducer {
             return;
         };
         let partition = self.partition(failure.topic, failure.partition);
-        let to = format!("{}-{}", partition.topic, partition.partition);
+        let destination = format!("{}-{}", partition.topic, partition.partition);
         let ErrorDetail { message, records } = detail.unwrap_or_default();
         let message = match failure.record_bytes {
-            Some(bytes) => format!("a record of {bytes} bytes for {to} is larger than the topic's max.message.bytes"),
+            Some(bytes) => {
+                format!("a record of {bytes} bytes for {destination} is larger than the topic's max.message.bytes")
+            }
             None => {
                 let last = match failure.last_error_code.filter(|_| failure.code == DELIVERY_TIMED_OUT) {
                     Some(0) => "; the connection was lost".to_owned(),
@@ -161,8 +163,8 @@ impl NativeProducer {
                 };
                 let count = failure.records;
                 let detail = message.map_or_else(String::new, |message| format!(": {message}"));
-                let why = describe(failure.code);
-                format!("{count} record(s) for {to} could not be delivered: {why}{last}{detail}")
+                let cause = describe(failure.code);
+                format!("{count} record(s) for {destination} could not be delivered: {cause}{last}{detail}")
             }
         };
         if is_record_error(failure.code) {

@@ -27,7 +27,7 @@ impl<'a> PropertyReader<'a> {
     fn text(&self, names: &[&'static str]) -> Option<(&'static str, &'a str)> {
         let reader = names
             .iter()
-            .find_map(|name| Some((*name, self.0.of("producer.", name)?)));
+            .find_map(|name| Some((*name, self.0.get_scoped("producer.", name)?)));
         reader.map(|(name, text)| (name, text.trim()))
     }
 
@@ -76,7 +76,7 @@ impl<'a> PropertyReader<'a> {
                 format!("invalid {name}: expected `none`, `gzip`, `snappy`, `lz4` or `zstd`"),
             )
         };
-        let codec = Codec::named(text).ok_or_else(invalid_value)?;
+        let codec = Codec::from_name(text).ok_or_else(invalid_value)?;
         let levels = match codec {
             Codec::Gzip => 1..=9,
             Codec::Zstd => -7..=22,
@@ -170,13 +170,13 @@ mod tests {
     use super::Settings;
     use crate::{batch::compression::Codec, connection::Properties};
 
-    fn of(properties: &[(&str, &str)]) -> Result<Settings> {
+    fn parse_settings(properties: &[(&str, &str)]) -> Result<Settings> {
         Settings::from_properties(&Properties::read(&crate::tests::owned(properties))?)
     }
 
     #[test]
     fn java_and_librdkafka_names_are_equivalent() {
-        let java = of(&[
+        let java = parse_settings(&[
             ("max.request.size", "2000000"),
             ("buffer.memory", "4194304"),
             ("delivery.timeout.ms", "5000"),
@@ -186,7 +186,7 @@ mod tests {
             ("producer.batch.size", "16384"),
             ("linger.ms", "0"),
         ]);
-        let librdkafka = of(&[
+        let librdkafka = parse_settings(&[
             ("message.max.bytes", "2000000"),
             ("queue.buffering.max.kbytes", "4096"),
             ("message.timeout.ms", "5000"),
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn size_limit_matches_java_and_transaction_timeout_caps_delivery() {
-        let limits = of(&[]).unwrap().limits(Some(Duration::from_secs(10)));
+        let limits = parse_settings(&[]).unwrap().limits(Some(Duration::from_secs(10)));
         assert_eq!(limits.request_bytes, 1_048_576);
         assert_eq!(limits.delivery_timeout, Duration::from_secs(10));
     }
@@ -223,7 +223,7 @@ mod tests {
             "delivery.timeout.ms",
             "max.request.size",
         ] {
-            let error = of(&[(name, "hunter2")]).unwrap_err().message;
+            let error = parse_settings(&[(name, "hunter2")]).unwrap_err().message;
             assert!(error.contains(name) && !error.contains("hunter2"), "{error}");
         }
     }

@@ -20,7 +20,7 @@ pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
 }
 
 /// Returns the coordinator in a response of any version, or `None` if it lists none.
-pub(crate) fn found(version: i16, response: Response) -> Option<CoordinatorInfo> {
+pub(crate) fn from_response(version: i16, response: Response) -> Option<CoordinatorInfo> {
     if version >= FIRST_VERSION_WITH_LISTS {
         return response.coordinators.into_iter().next();
     }
@@ -57,14 +57,14 @@ mod tests {
                     .with_port(here.port),
                 _ => Response::default().with_coordinators(vec![here.clone()]),
             };
-            let read = found(version, round_trip(&response, version));
+            let read = from_response(version, round_trip(&response, version));
             assert_eq!(
                 read.map(|c| (c.node_id, c.host, c.port)),
                 Some((here.node_id, here.host, here.port))
             );
         }
-        assert_eq!(found(4, Response::default()), None);
-        let refused = found(3, Response::default().with_error_code(15));
+        assert_eq!(from_response(4, Response::default()), None);
+        let refused = from_response(3, Response::default().with_error_code(15));
         assert_eq!(refused.map(|c| c.error_code), Some(15));
     }
 }

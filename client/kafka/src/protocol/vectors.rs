@@ -13,7 +13,7 @@ use super::{
     heartbeat::{FRAME, Response, decode_response, encode_request},
     primitives::Decoded,
 };
-use crate::{connection::frame::framed, tests::from_hex};
+use crate::{connection::frame::encode_frame, tests::from_hex};
 
 const JOIN: &str = "0058000000000001000163000267026d00000000ffffffff0000000493e001000000000202300204696e3401010101010000 \
      0101010270ff0100000000";
@@ -57,7 +57,7 @@ const DESCRIPTION: &str = "00000002 00 00000000 02 0000 00 0267 07537461626c65 0
 #[track_caller]
 fn check_request(correlation: i32, client: &'static str, group: &str, request: &HeartbeatRequest, hex: &str) {
     let client = StrBytes::from_static_str(client);
-    let encoded = framed(FRAME, correlation, &client, |body| {
+    let encoded = encode_frame(FRAME, correlation, &client, |body| {
         encode_request(group, request, body);
         Ok(())
     });
@@ -174,10 +174,10 @@ fn steady_state_heartbeat_reports_no_changes() {
 fn second_leave_gets_unknown_member_id() {
     check_request(4, "c", "g", &minimal_request(-1), LEAVE);
     assert_eq!(decode(4, LEAVE_RESPONSE).heartbeat.member_epoch, -1);
-    let twice = decode(5, UNKNOWN_MEMBER_RESPONSE);
-    assert_eq!(twice.error_code, 25);
+    let second_leave = decode(5, UNKNOWN_MEMBER_RESPONSE);
+    assert_eq!(second_leave.error_code, 25);
     assert_eq!(
-        twice.error_message.as_deref(),
+        second_leave.error_message.as_deref(),
         Some("Member m is not a member of group g.")
     );
 }
@@ -265,9 +265,9 @@ fn tasks_are_grouped_by_subtopology_in_order() {
 }
 
 #[test]
-fn a_described_group_names_the_tasks_of_its_members() {
+fn describe_response_lists_the_tasks_of_each_member() {
     let client = StrBytes::from_static_str("probe-admin");
-    let encoded = framed(describe::FRAME, 2, &client, |body| {
+    let encoded = encode_frame(describe::FRAME, 2, &client, |body| {
         describe::encode_request("g", body);
         Ok(())
     });

@@ -62,8 +62,8 @@ impl AssignedPartition {
     /// is dropped.
     fn refill(&mut self, max: usize, spare: &mut Vec<Message>) -> std::result::Result<bool, RawError> {
         self.queue.take(max, spare)?;
-        let any = !spare.is_empty();
-        if any && spare.iter().all(|message| message.code() == 0) {
+        let has_messages = !spare.is_empty();
+        if has_messages && spare.iter().all(|message| message.code() == 0) {
             self.end = None;
             self.next = spare.last().map_or(self.next, |last| last.offset() + 1);
             self.undelivered.push_back(QueueItem::Records(std::mem::take(spare)));
@@ -90,7 +90,7 @@ impl AssignedPartition {
                 _ => self.undelivered.push_back(QueueItem::Failed(message.error())),
             }
         }
-        Ok(any)
+        Ok(has_messages)
     }
 
     /// Keeps only the records of the first leader epoch in `records`, and stores that epoch in `unvalidated_epoch`. The
@@ -287,7 +287,7 @@ impl Consumer for RdConsumer {
     }
 
     fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32> {
-        self.partitions.get(partition)?.epochs.below(position)
+        self.partitions.get(partition)?.epochs.epoch_before(position)
     }
 
     fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {

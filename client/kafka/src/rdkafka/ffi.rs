@@ -355,7 +355,7 @@ extern "C" fn on_request_sent(
     opaque: *mut c_void,
 ) -> sys::rd_kafka_resp_err_t {
     // SAFETY: as in `on_error`; only `Sync` state is touched.
-    unsafe { &*opaque.cast::<Shared>() }.outstanding.sent(api_key);
+    unsafe { &*opaque.cast::<Shared>() }.outstanding.record_request(api_key);
     NO_ERROR
 }
 
@@ -376,7 +376,7 @@ extern "C" fn on_response_received(
     if size > 0 {
         // SAFETY: as in `on_error`; only `Sync` state is touched.
         let shared = unsafe { &*opaque.cast::<Shared>() };
-        shared.outstanding.received(api_key);
+        shared.outstanding.record_response(api_key);
         if api_key == METADATA {
             shared.metadata_responses.fetch_add(1, SeqCst);
         }

@@ -23,7 +23,7 @@ use millstream_cluster::{
 use rustc_hash::FxHashMap;
 
 use crate::{
-    admin::lookup::{EndLookup, EndOf, IdLookup},
+    admin::lookup::{EndLookup, EndOffsetQuery, IdLookup},
     consumer::errors::{recreated, truncated},
     wire::WireClient,
 };
@@ -218,7 +218,8 @@ impl LogChecks {
         }
         if self.has_unvalidated && self.epoch_lookup.is_idle() {
             let logs = self.logs.iter();
-            let epoch_ends = logs.filter_map(|(key, log)| Some((key.clone(), EndOf::Epoch(log.epoch_to_validate?))));
+            let epoch_ends =
+                logs.filter_map(|(key, log)| Some((key.clone(), EndOffsetQuery::Epoch(log.epoch_to_validate?))));
             self.epoch_lookup_generation = generation;
             self.epoch_lookup.start(epoch_ends.collect());
             self.has_unvalidated = !self.epoch_lookup.is_idle();
@@ -257,7 +258,7 @@ impl LogChecks {
                     std::mem::take(&mut log.was_polled),
                     std::mem::take(&mut log.has_delivered),
                 ) {
-                    (true, false) => partitions_to_probe.push((partition.clone(), EndOf::Log(self.isolation))),
+                    (true, false) => partitions_to_probe.push((partition.clone(), EndOffsetQuery::Log(self.isolation))),
                     _ => log.stalled = None,
                 }
             }

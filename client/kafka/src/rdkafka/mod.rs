@@ -31,7 +31,7 @@ impl Librdkafka {
     pub(crate) fn new(bootstrap: &str, properties: &[(String, String)]) -> Result<Self> {
         Ok(Self {
             bootstrap: bootstrap.into(),
-            properties: Properties::checked(properties)?,
+            properties: Properties::validate(properties)?,
         })
     }
 

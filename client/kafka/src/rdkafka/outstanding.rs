@@ -28,14 +28,14 @@ pub(super) struct OutstandingRequests {
 }
 
 impl OutstandingRequests {
-    pub(super) fn sent(&self, api_key: i16) {
+    pub(super) fn record_request(&self, api_key: i16) {
         IS_BROKER_THREAD.set(true);
         if TRANSACTION_APIS.contains(&api_key) {
             self.sent.fetch_add(1, Ordering::AcqRel);
         }
     }
 
-    pub(super) fn received(&self, api_key: i16) {
+    pub(super) fn record_response(&self, api_key: i16) {
         if TRANSACTION_APIS.contains(&api_key) && IS_BROKER_THREAD.get() {
             self.received.fetch_add(1, Ordering::AcqRel);
         }
@@ -56,9 +56,9 @@ mod tests {
     fn retried_request_with_one_response_stays_outstanding() {
         let outstanding = OutstandingRequests::default();
         for (sent, received, expected) in [(26, Some(26), 0), (26, None, 1), (26, Some(26), 1), (28, None, 2)] {
-            outstanding.sent(sent);
+            outstanding.record_request(sent);
             if let Some(api_key) = received {
-                outstanding.received(api_key);
+                outstanding.record_response(api_key);
             }
             assert_eq!(outstanding.count(), expected);
         }
@@ -67,11 +67,11 @@ mod tests {
     #[test]
     fn response_reported_by_two_threads_counts_once() {
         let outstanding = OutstandingRequests::default();
-        outstanding.sent(26);
-        outstanding.sent(26);
-        outstanding.received(26);
+        outstanding.record_request(26);
+        outstanding.record_request(26);
+        outstanding.record_response(26);
         std::thread::scope(|s| {
-            s.spawn(|| outstanding.received(26));
+            s.spawn(|| outstanding.record_response(26));
         });
         assert_eq!(outstanding.count(), 1);
     }
@@ -80,7 +80,7 @@ mod tests {
     fn records_and_metadata_do_not_count() {
         let outstanding = OutstandingRequests::default();
         for api_key in [0, 3, 10, 22] {
-            outstanding.sent(api_key);
+            outstanding.record_request(api_key);
         }
         assert_eq!(outstanding.count(), 0);
     }

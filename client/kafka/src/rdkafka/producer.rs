@@ -341,7 +341,7 @@ fn nonzero_timestamp(timestamp: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn only_time_zero_is_replaced() {
+    fn only_timestamp_zero_is_replaced() {
         assert_eq!(
             [-1, 0, 1, 1_700_000_000_000].map(super::nonzero_timestamp),
             [-1, 1, 1, 1_700_000_000_000]

@@ -10,7 +10,7 @@ pub(super) struct Properties(Vec<(String, String)>);
 
 impl Properties {
     /// Rejects the properties that librdkafka does not accept, listing all of them in one error.
-    pub(super) fn checked(properties: &[(String, String)]) -> Result<Self, ClusterError> {
+    pub(super) fn validate(properties: &[(String, String)]) -> Result<Self, ClusterError> {
         if let Some(why) = unsupported_security(properties) {
             return Err(fatal(0, why.into()));
         }
@@ -167,9 +167,9 @@ mod tests {
     use super::{Properties, consumer, owned};
 
     #[test]
-    fn security_that_the_build_lacks_names_the_feature() {
+    fn unsupported_security_error_names_the_cargo_feature() {
         for properties in [("security.protocol", "sasl_ssl"), ("sasl.mechanism", "SCRAM-SHA-256")] {
-            let refused = Properties::checked(&owned(&[properties])).err();
+            let refused = Properties::validate(&owned(&[properties])).err();
             assert_eq!(refused.is_none(), cfg!(feature = "tls"));
             assert!(refused.is_none_or(|error| error.message.contains("the feature `tls`")));
         }
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn a_prefixed_property_reaches_only_its_client_and_wins_over_defaults() {
-        let properties = Properties::checked(&owned(&[
+        let properties = Properties::validate(&owned(&[
             ("producer.linger.ms", "1"),
             ("consumer.fetch.wait.max.ms", "10"),
             ("fetch.wait.max.ms", "50"),

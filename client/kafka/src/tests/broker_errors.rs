@@ -20,10 +20,10 @@ fn with_fault(api: ApiKey, fault: Fault) -> (Mock, KafkaCluster) {
 fn transact(cluster: &KafkaCluster) -> Result<Box<dyn Producer>> {
     let mut producer = producer(cluster, Some("id"));
     producer.topic("t")?;
-    finish(|| producer.poll_init_transactions())?;
+    poll_until_done(|| producer.poll_init_transactions())?;
     producer.begin_transaction()?;
     write(&mut *producer, 8)?;
-    finish(|| producer.poll_commit(&offsets(), &GroupIdentity::non_member("g")))?;
+    poll_until_done(|| producer.poll_commit(&offsets(), &GroupIdentity::non_member("g")))?;
     Ok(producer)
 }
 
@@ -59,7 +59,7 @@ fn group_requests_can_be_retried_after_an_unknown_server_error() {
     let (_, cluster) = with_fault(ApiKey::Heartbeat, Fault::Code(-1));
     let mut member = cluster.classic_member("c", "g", Arc::new(NoopWaker)).unwrap();
     member.send(ClassicRequest::Beat(ClassicIdentity::default()));
-    assert_eq!(wait(|| member.poll()).unwrap_err().class, ErrorClass::Retry);
+    assert_eq!(wait_for(|| member.poll()).unwrap_err().class, ErrorClass::Retry);
 }
 
 #[test]
@@ -116,12 +116,12 @@ fn the_records_of_a_short_transaction_wait_for_its_offsets() {
         let (mock, cluster) = with_fault(TxnOffsetCommit, Fault::Code(code));
         let mut producer = producer(&cluster, Some("id"));
         let topic = producer.topic("t").unwrap();
-        finish(|| producer.poll_init_transactions()).unwrap();
+        poll_until_done(|| producer.poll_init_transactions()).unwrap();
         producer.begin_transaction().unwrap();
         let record = ProducerRecord::new(topic, 0, None, None).with_timestamp(1);
         assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
-        if finish(|| producer.poll_commit(&offsets(), &GroupIdentity::non_member("g"))).is_err() {
-            finish(|| producer.poll_abort()).unwrap();
+        if poll_until_done(|| producer.poll_commit(&offsets(), &GroupIdentity::non_member("g"))).is_err() {
+            poll_until_done(|| producer.poll_abort()).unwrap();
         }
         let mut sent: Vec<_> = mock.state().requests.iter().map(|(_, api)| *api).collect();
         sent.retain(|api| [TxnOffsetCommit, Produce, EndTxn].contains(api));

@@ -56,12 +56,15 @@ const OLD_EPOCH: Difference = (&[47], Fenced, Resolve, "a timed-out transaction 
 
 #[track_caller]
 fn compare(ours: impl Fn(i16) -> Action, java: &[Rule], differences: &[Difference]) {
-    let has = |codes: &[i16], code| codes.is_empty() || codes.contains(&code);
+    let covers = |codes: &[i16], code| codes.is_empty() || codes.contains(&code);
     let (mut unused, mut mismatches) = (differences.to_vec(), Vec::new());
     // 133 is the highest code that this Java client knows.
     for code in (-1..=140).filter(|code| *code != 0) {
-        let java = java.iter().find(|rule| has(rule.0, code)).map_or(Fail, |rule| rule.1);
-        let difference = differences.iter().find(|d| has(d.0, code) && d.1 == java);
+        let java = java
+            .iter()
+            .find(|rule| covers(rule.0, code))
+            .map_or(Fail, |rule| rule.1);
+        let difference = differences.iter().find(|d| covers(d.0, code) && d.1 == java);
         unused.retain(|other| Some(other) != difference);
         if ours(code) != difference.map_or(java, |d| d.2) {
             mismatches.push((code, java, ours(code)));
@@ -71,7 +74,7 @@ fn compare(ours: impl Fn(i16) -> Action, java: &[Rule], differences: &[Differenc
     assert_eq!(unused, [], "differences that do not exist");
 }
 
-fn of_class(class: ErrorClass) -> Action {
+fn class_action(class: ErrorClass) -> Action {
     match class {
         ErrorClass::Retry => Retry,
         ErrorClass::AbortTransaction => Abort,
@@ -81,24 +84,24 @@ fn of_class(class: ErrorClass) -> Action {
     }
 }
 
-fn of_producer(call: producer::Call) -> impl Fn(i16) -> Action {
+fn producer_action(call: producer::Call) -> impl Fn(i16) -> Action {
     move |code| match producer::error_action(call, code) {
         ErrorAction::Done => Done,
         ErrorAction::Retry => Retry,
         ErrorAction::Rediscover => Reroute,
         ErrorAction::Split => Split,
         ErrorAction::Ambiguous => Resolve,
-        ErrorAction::Failed(class) => of_class(class),
+        ErrorAction::Failed(class) => class_action(class),
     }
 }
 
 /// Returns the action of an admin request. Every attempt looks up its broker, so `Retry` includes `Reroute`.
-fn of_admin(call: Call) -> impl Fn(i16) -> Action {
-    move |code| of_class(wire::classify(call, code))
+fn admin_action(call: Call) -> impl Fn(i16) -> Action {
+    move |code| class_action(wire::classify(call, code))
 }
 
-fn of_member(call: Call) -> impl Fn(i16) -> Action {
-    move |code| match of_admin(call)(code) {
+fn member_action(call: Call) -> impl Fn(i16) -> Action {
+    move |code| match admin_action(call)(code) {
         Retry if wire::coordinator_may_have_moved(code.into()) => Reroute,
         other => other,
     }
@@ -110,7 +113,7 @@ fn of_member(call: Call) -> impl Fn(i16) -> Action {
 #[test]
 fn produce() {
     compare(
-        of_producer(producer::Call::Produce),
+        producer_action(producer::Call::Produce),
         &[
             (&[46], Done),
             (&[10], Split),
@@ -145,7 +148,7 @@ fn transactions() {
     );
     let retry_reason = "no transaction is open; retried for a limited time";
     compare(
-        of_producer(Initialise),
+        producer_action(Initialise),
         &java(&[(&[31, 53], Abort)]),
         &[
             EXPIRED_ID,
@@ -156,7 +159,7 @@ fn transactions() {
         ],
     );
     compare(
-        of_producer(AddPartitions),
+        producer_action(AddPartitions),
         &[java(&[(&[48, 49, 53], Fail)]), vec![(OTHERS, Abort)]].concat(),
         &[
             (&[-1, 8, 55], Abort, Retry, TRANSIENT),
@@ -168,12 +171,12 @@ fn transactions() {
         ],
     );
     compare(
-        of_producer(AddOffsets),
+        producer_action(AddOffsets),
         &java(&[(&[30, 59], Abort)]),
         &[SERVER_ERROR, OLD_EPOCH, EXPIRED_ID, FAIL_FAST, both_fail, reprocess],
     );
     compare(
-        of_producer(CommitOffsets),
+        producer_action(CommitOffsets),
         &java(&[(&[7], Reroute), (&[22, 25], Fenced), (&[30, 82], Abort)]),
         &[
             (&[82], Abort, Fenced, "another member has the tasks"),
@@ -189,7 +192,7 @@ fn transactions() {
     );
     let in_doubt = "this request or an earlier copy may have committed";
     compare(
-        of_producer(End),
+        producer_action(End),
         &java(&[(&[59], Abort)]),
         &[
             SERVER_ERROR,
@@ -205,12 +208,16 @@ fn transactions() {
 fn find_coordinator() {
     // `TransactionManager`
     compare(
-        |code| of_class(control::lookup_error(CoordinatorType::Transaction, "id", code).class),
+        |code| class_action(control::lookup_error(CoordinatorType::Transaction, "id", code).class),
         &[(RETRIABLE, Retry), (&[30, 120], Abort)],
         &[SERVER_ERROR, (OTHERS, Abort, Fail, FAIL_FAST.3)],
     );
     // `AbstractCoordinator`
-    compare(of_admin(Call::FindCoordinator), &[(RETRIABLE, Retry)], &[SERVER_ERROR]);
+    compare(
+        admin_action(Call::FindCoordinator),
+        &[(RETRIABLE, Retry)],
+        &[SERVER_ERROR],
+    );
 }
 
 /// Compares the topic-level errors.
@@ -234,7 +241,7 @@ fn metadata() {
     );
     // `PartitionLeaderStrategy`
     compare(
-        of_admin(Call::DescribeTopics),
+        admin_action(Call::DescribeTopics),
         &[(&[3, 5, 8], Retry)],
         &[
             (&[3], Retry, Fail, "callers decide how long to wait for a topic"),
@@ -250,7 +257,7 @@ fn groups_and_offsets() {
     let rejoin_reason = "the member rejoins instead of ending the application";
     // `StreamsGroupHeartbeatRequestManager`. The membership state machines also rejoin after GROUP_ID_NOT_FOUND.
     compare(
-        of_member(Call::Heartbeat),
+        member_action(Call::Heartbeat),
         &[MOVED, (&[14], Retry), (&[25, 110], Fenced)],
         &[ours(&[]), vec![ANY_RETRIABLE]].concat(),
     );
@@ -261,14 +268,14 @@ fn groups_and_offsets() {
         (&[23], Fail, Retry, "members of another kind may be about to expire"),
     ]);
     compare(
-        of_member(Call::Membership),
+        member_action(Call::Membership),
         &[MOVED, (&[14, 27], Retry), (&[22, 25], Fenced)],
         &[classic, vec![ANY_RETRIABLE]].concat(),
     );
     // `CommitRequestManager`. The rules for the codes 22, 27 and 82 are from `ConsumerCoordinator`. The callers retry
     // STALE_MEMBER_EPOCH (113) if the member epoch has changed since the request was sent.
     compare(
-        of_member(Call::CommitOffsets),
+        member_action(Call::CommitOffsets),
         &[
             MOVED,
             (&[7], Reroute),
@@ -278,7 +285,7 @@ fn groups_and_offsets() {
         &ours(&[(&[69, 82, 110], Fail, Fenced, rejoin_reason), ANY_RETRIABLE]),
     );
     compare(
-        of_member(Call::FetchOffsets),
+        member_action(Call::FetchOffsets),
         &[MOVED, (RETRIABLE, Retry), (&[25, 113], Fenced)],
         &ours(&[
             (&[22, 69, 82, 110], Fail, Fenced, rejoin_reason),
@@ -291,12 +298,12 @@ fn groups_and_offsets() {
 fn admin() {
     // `ListOffsetsHandler` and `DeleteRecordsHandler`
     for call in [Call::ListOffsets, Call::DeleteRecords] {
-        compare(of_admin(call), &[(RETRIABLE, Retry)], &[SERVER_ERROR]);
+        compare(admin_action(call), &[(RETRIABLE, Retry)], &[SERVER_ERROR]);
     }
     // `DescribeStreamsGroupsHandler`, `DescribeClassicGroupsHandler` and `DeleteGroupsHandler`
     for call in [Call::DescribeGroup, Call::DeleteGroup] {
         compare(
-            of_admin(call),
+            admin_action(call),
             &[(&[14, 15, 16], Retry)],
             &[SERVER_ERROR, ANY_RETRIABLE],
         );
@@ -308,8 +315,8 @@ fn admin() {
         ANY_RETRIABLE,
     ];
     for call in [Call::CreateTopics, Call::DeleteTopics] {
-        compare(of_admin(call), &[(&[41, 89], Retry)], &differences);
+        compare(admin_action(call), &[(&[41, 89], Retry)], &differences);
     }
-    compare(of_admin(Call::AlterTopics), &[(&[41], Retry)], &differences);
-    compare(of_admin(Call::DescribeTopics), &[], &differences);
+    compare(admin_action(Call::AlterTopics), &[(&[41], Retry)], &differences);
+    compare(admin_action(Call::DescribeTopics), &[], &differences);
 }

@@ -38,7 +38,7 @@ pub(crate) fn from_hex(hex: &str) -> Vec<u8> {
 }
 
 /// Polls until there is a result.
-pub(crate) fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn wait_for<T>(mut poll: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         if let Some(found) = poll() {
@@ -77,8 +77,8 @@ pub(crate) fn round_trip<T: Encodable + Decodable>(message: &T, version: i16) ->
     T::decode(&mut bytes.freeze(), version).unwrap()
 }
 
-fn finish(mut step: impl FnMut() -> Result<Step<()>>) -> Result<()> {
-    wait(|| match step() {
+fn poll_until_done(mut step: impl FnMut() -> Result<Step<()>>) -> Result<()> {
+    wait_for(|| match step() {
         Ok(Step::Pending) => None,
         other => Some(other.map(drop)),
     })
@@ -96,7 +96,7 @@ fn write(producer: &mut dyn Producer, records: i32) -> Result<()> {
         let record = ProducerRecord::new(topic, number % mock::PARTITIONS, None, Some(&[0; 1_000])).with_timestamp(1);
         assert!(matches!(producer.send(&record)?, Sent::Queued));
     }
-    finish(|| producer.poll_flush())
+    poll_until_done(|| producer.poll_flush())
 }
 
 fn partition() -> TopicPartition {
@@ -116,5 +116,5 @@ fn commit(group: &mut dyn GroupClient) -> Result<()> {
         identity: GroupIdentity::non_member("g"),
         offsets: offsets(),
     });
-    wait(|| group.poll()).1.map(drop)
+    wait_for(|| group.poll()).1.map(drop)
 }

@@ -31,7 +31,7 @@ fn existing_and_new_clients_work_after_the_only_bootstrap_server_dies() {
     commit(&mut *group).unwrap();
     mock.state().dead = Some(0);
     mock.state().leader = 1;
-    wait(|| commit(&mut *group).ok());
+    wait_for(|| commit(&mut *group).ok());
     write(&mut *producer(&cluster, None), 8).unwrap();
     cluster.admin("c").unwrap().topics(LIMIT).unwrap();
 }

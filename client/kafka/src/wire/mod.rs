@@ -27,7 +27,7 @@ impl WireClient {
     /// # Errors
     /// `Fatal` if the thread cannot be spawned.
     pub fn new(config: WireConfig) -> Result<Self> {
-        Ok(Self::on(Shared::start(config)?))
+        Ok(Self::from_shared(Shared::start(config)?))
     }
 
     /// Like [`Self::new`], with a token provider for `sasl.mechanism=OAUTHBEARER`.
@@ -43,7 +43,7 @@ impl WireClient {
     }
 
     /// Creates a client that shares an existing I/O thread.
-    pub(crate) fn on(shared: Arc<Shared>) -> Self {
+    pub(crate) fn from_shared(shared: Arc<Shared>) -> Self {
         Self { shared }
     }
 

@@ -23,7 +23,7 @@ use millstream_cluster::{
 };
 
 use super::{WireClient, WireConfig};
-use crate::tests::{listen, read_request, wait};
+use crate::tests::{listen, read_request, wait_for};
 
 /// Starts a broker and returns its port. It offers `apis` in versions 0 to 9, coordinates every group, accepts
 /// LeaveGroup, never responds to JoinGroup, and closes the connection on any other request. The API keys in these tests
@@ -90,13 +90,13 @@ fn heartbeat(group: &mut impl GroupClient) -> Result<GroupResponse> {
         ..HeartbeatRequest::default()
     };
     let id = group.send(GroupRequest::Heartbeat(request));
-    let (completed, response) = wait(|| group.poll());
+    let (completed, response) = wait_for(|| group.poll());
     assert_eq!(completed, id);
     response
 }
 
 #[test]
-fn a_broker_without_streams_groups_is_fatal_and_says_which_version_is_needed() {
+fn missing_streams_groups_error_is_fatal_and_names_the_required_version() {
     for (apis, streams) in [(&[10, 18][..], true), (&[10, 18, 88], false)] {
         let error = heartbeat(&mut group(broker(apis, streams))).expect_err("refused");
         assert_eq!((error.class, error.code), (ErrorClass::Fatal, 35));
@@ -141,7 +141,7 @@ fn leave_cancels_a_pending_join() {
     assert!(member.poll().is_none());
     member.send(ClassicRequest::Leave(identity.clone()));
     assert_eq!(
-        wait(|| member.poll()).map_err(|error| error.message),
+        wait_for(|| member.poll()).map_err(|error| error.message),
         Ok(ClassicResponse::Left)
     );
     assert!(member.poll().is_none());
@@ -150,10 +150,10 @@ fn leave_cancels_a_pending_join() {
     let mut member = client(broker(&[10, 12, 18], false)).classic_member("c", "g", Arc::new(NoopWaker));
     for _ in 0..2 {
         member.send(ClassicRequest::Beat(identity.clone()));
-        let error = wait(|| member.poll()).expect_err("hangs up");
+        let error = wait_for(|| member.poll()).expect_err("hangs up");
         assert_eq!((error.class, error.code), (ErrorClass::Retry, LOST), "{error}");
     }
     member.send(join());
-    let error = wait(|| member.poll()).expect_err("not offered");
+    let error = wait_for(|| member.poll()).expect_err("not offered");
     assert_eq!((error.class, error.code), (ErrorClass::Fatal, 35), "{error}");
 }

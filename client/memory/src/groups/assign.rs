@@ -84,14 +84,14 @@ impl Assignor<'_> {
         unassigned: &mut BTreeSet<&TaskId>,
         earlier: impl Fn(&TaskLists) -> &Vec<TaskId>,
     ) -> bool {
-        let mut any = false;
+        let mut has_assigned = false;
         for task in earlier(&self.candidates[at].previous) {
             if self.assigned[at].active.len() < limit && unassigned.remove(task) {
                 self.assigned[at].active.push(*task);
-                any = true;
+                has_assigned = true;
             }
         }
-        any
+        has_assigned
     }
 
     /// Returns the sort key for the next task: the per-member load of the process, the member's load, and its position.

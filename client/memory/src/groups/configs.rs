@@ -36,7 +36,7 @@ impl Groups {
     }
 
     /// Returns the effective settings of a streams group.
-    pub(super) fn config_of(&self, group: &str, cluster: &MemoryClusterConfig) -> MemoryClusterConfig {
+    pub(super) fn effective_config(&self, group: &str, cluster: &MemoryClusterConfig) -> MemoryClusterConfig {
         let mut config = cluster.clone();
         if let Some(overrides) = self.configs.get(group) {
             config.num_standby_replicas = overrides.standby_replicas.unwrap_or(config.num_standby_replicas);

@@ -27,7 +27,7 @@ impl Broker {
         let Broker {
             config, topics, groups, ..
         } = self;
-        let config = &groups.config_of(group_id, config);
+        let config = &groups.effective_config(group_id, config);
         if request.member_epoch == 0 {
             let topology = validate::join(request)?;
             let streams = groups.streams_to_join(group_id, topology)?;
@@ -173,7 +173,7 @@ impl StreamsGroup {
         let layout = configure(&topology, |name| Some(topics.get(name)?.partitions.len() as i32));
         let mut status = Vec::new();
         if self.epoch > self.target_epoch {
-            match self.reason_to_wait(config, now_ms) {
+            match self.assignment_delay_reason(config, now_ms) {
                 Some(reason) => status.push((ASSIGNMENT_DELAYED, reason)),
                 None => self.assign(&layout, config, now_ms),
             }
@@ -206,7 +206,7 @@ impl StreamsGroup {
             .collect()
     }
 
-    fn reason_to_wait(&self, config: &MemoryClusterConfig, now_ms: i64) -> Option<String> {
+    fn assignment_delay_reason(&self, config: &MemoryClusterConfig, now_ms: i64) -> Option<String> {
         if now_ms < self.delay_until_ms {
             return Some("Assignment delayed due to the configured initial rebalance delay.".to_owned());
         }
@@ -278,7 +278,7 @@ impl StreamsGroup {
         for topic in missing {
             if let Err(error) = topics.create(topic, topic.partitions) {
                 self.creation_failures
-                    .insert(topic.name.clone(), crate::errors::detail(&error));
+                    .insert(topic.name.clone(), crate::errors::broker_message(&error));
             }
         }
     }

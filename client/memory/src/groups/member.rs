@@ -131,7 +131,7 @@ impl Member {
         }
         let (keep_active, lose_active) = split(&self.assigned.active, &target.active);
         let (keep_standby, lose_standby) = split(&self.assigned.standby, &target.standby);
-        let lose = OwnedTasks {
+        let to_revoke = OwnedTasks {
             active: lose_active,
             standby: lose_standby,
         };
@@ -139,8 +139,8 @@ impl Member {
             active: keep_active,
             standby: keep_standby,
         };
-        if !lose.is_empty() {
-            self.revoking = lose;
+        if !to_revoke.is_empty() {
+            self.revoking = to_revoke;
             self.state = State::Unrevoked;
             self.revoke_deadline_ms = Some(now_ms.saturating_add(self.rebalance_timeout_ms));
             return;

@@ -257,7 +257,7 @@ impl Groups {
         }
         self.check_commit(identity, offsets).map_err(|error| {
             if error.code == STALE_MEMBER_EPOCH {
-                ILLEGAL_GENERATION.error(crate::errors::detail(&error))
+                ILLEGAL_GENERATION.error(crate::errors::broker_message(&error))
             } else {
                 error
             }
@@ -300,7 +300,7 @@ pub(crate) fn check_sizes(group: &str, offsets: &[OffsetToCommit]) -> Result<()>
     if let Some(offset) = offsets.iter().find(|o| o.metadata.len() > MAX_METADATA_BYTES) {
         let TopicPartition { topic, partition } = &offset.partition;
         let message = format!("the offset metadata for {topic}-{partition} is too large");
-        return Err(OFFSET_METADATA_TOO_LARGE.on(&offset.partition, message));
+        return Err(OFFSET_METADATA_TOO_LARGE.error_at(&offset.partition, message));
     }
     let record = |o: &OffsetToCommit| RECORD_OVERHEAD + group.len() + o.partition.topic.len() + o.metadata.len();
     let bytes = BATCH_OVERHEAD + offsets.iter().map(record).sum::<usize>();

@@ -60,7 +60,7 @@ impl Offsets {
             .iter()
             .find(|p| self.pending.values().any(|pending| pending.contains_key(p)));
         if let Some(partition) = unstable.filter(|_| require_stable) {
-            return Err(UNSTABLE_OFFSET_COMMIT.on(
+            return Err(UNSTABLE_OFFSET_COMMIT.error_at(
                 partition,
                 format!(
                     "{}-{}: an open transaction holds an offset",

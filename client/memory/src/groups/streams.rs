@@ -86,7 +86,7 @@ impl StreamsGroup {
         match self.members.get(&identity.member_id) {
             None => Err(unknown_member(identity)),
             Some(member) if member.epoch == identity.member_epoch => Ok(()),
-            Some(member) => Err(stale(identity, member.epoch)),
+            Some(member) => Err(stale_epoch(identity, member.epoch)),
         }
     }
 
@@ -106,7 +106,7 @@ impl StreamsGroup {
         if identity.member_epoch < member.epoch && offsets.iter().all(old_but_owned) {
             return Ok(());
         }
-        Err(stale(identity, member.epoch))
+        Err(stale_epoch(identity, member.epoch))
     }
 
     /// Returns the query endpoints of the members, with their partitions.
@@ -147,7 +147,7 @@ impl StreamsGroup {
     }
 }
 
-fn stale(identity: &GroupIdentity, current: i32) -> millstream_cluster::ClusterError {
+fn stale_epoch(identity: &GroupIdentity, current: i32) -> millstream_cluster::ClusterError {
     STALE_MEMBER_EPOCH.error(format!(
         "Member {} of group {} sent epoch {}, but the current epoch is {current}.",
         identity.member_id, identity.group_id, identity.member_epoch

@@ -24,9 +24,9 @@ use crate::{
 };
 
 #[derive(Default)]
-struct Wakes(AtomicU64);
+struct WakeCounter(AtomicU64);
 
-impl Waker for Wakes {
+impl Waker for WakeCounter {
     fn wake(&self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
@@ -35,7 +35,7 @@ impl Waker for Wakes {
 struct World {
     cluster: MemoryCluster,
     clock: Arc<ManualClock>,
-    wakes: Arc<Wakes>,
+    wakes: Arc<WakeCounter>,
 }
 
 impl World {

@@ -93,7 +93,7 @@ fn a_standby_becomes_active_in_two_steps() {
 }
 
 #[test]
-fn a_task_without_owner_goes_to_its_standby() {
+fn unowned_task_is_assigned_to_its_standby() {
     let world = with_standbys(3);
     let stateful = topology(true, &[]);
     let mut a = Member::new(&world, "a", "p", &stateful);

@@ -29,7 +29,7 @@ pub(crate) enum Codec {
 
 impl Codec {
     /// Parses a value of `compression.type`.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "none" => Self::None,
             "gzip" => Self::Gzip,
@@ -41,7 +41,7 @@ impl Codec {
     }
 
     /// Extracts the codec from batch attributes. Returns `None` if it is unknown.
-    pub(crate) fn of_attributes(attributes: i16) -> Option<Self> {
+    pub(crate) fn from_attributes(attributes: i16) -> Option<Self> {
         Some(match attributes & 7 {
             0 => Self::None,
             1 => Self::Gzip,

@@ -23,56 +23,56 @@ impl Login {
     /// # Errors
     /// A description of the syntax error that quotes none of the input.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
-        let mut words = Words(text.chars().peekable());
-        let Some(Word::Text(module)) = words.next()? else {
+        let mut tokens = Tokenizer(text.chars().peekable());
+        let Some(Token::Text(module)) = tokens.next()? else {
             return Err("the login module is missing");
         };
         let module = module.rsplit('.').next().unwrap_or_default().to_owned();
         let flags = ["required", "requisite", "sufficient", "optional"];
-        match words.next()? {
-            Some(Word::Text(flag)) if flags.contains(&flag.to_ascii_lowercase().as_str()) => {}
+        match tokens.next()? {
+            Some(Token::Text(flag)) if flags.contains(&flag.to_ascii_lowercase().as_str()) => {}
             _ => return Err("the word `required` is missing after the login module"),
         }
         let mut options = Vec::new();
         loop {
-            match words.next()? {
-                Some(Word::Text(name)) => match (words.next()?, words.next()?) {
-                    (Some(Word::Equals), Some(Word::Text(value))) => options.push((name, value)),
+            match tokens.next()? {
+                Some(Token::Text(name)) => match (tokens.next()?, tokens.next()?) {
+                    (Some(Token::Equals), Some(Token::Text(value))) => options.push((name, value)),
                     _ => {
                         return Err(
                             "an option has no value; values with special characters or spaces need double quotes",
                         );
                     }
                 },
-                Some(Word::Equals) => return Err("an option has no name"),
-                Some(Word::End) | None => break,
+                Some(Token::Equals) => return Err("an option has no name"),
+                Some(Token::End) | None => break,
             }
         }
-        match words.next()? {
+        match tokens.next()? {
             None => Ok(Self { module, options }),
             Some(_) => Err("there is more than one login module, or a semicolon in a value without quotes"),
         }
     }
 }
 
-enum Word {
+enum Token {
     Text(String),
     Equals,
     End,
 }
 
 /// A tokenizer for words, quoted strings, `=` and `;`.
-struct Words<'a>(Peekable<Chars<'a>>);
+struct Tokenizer<'a>(Peekable<Chars<'a>>);
 
-impl Words<'_> {
-    fn next(&mut self) -> Result<Option<Word>, &'static str> {
+impl Tokenizer<'_> {
+    fn next(&mut self) -> Result<Option<Token>, &'static str> {
         // A backslash outside quotes is a line continuation from a properties file.
         while self.0.next_if(|c| c.is_whitespace() || *c == '\\').is_some() {}
         match self.0.next() {
             None => Ok(None),
-            Some('=') => Ok(Some(Word::Equals)),
-            Some(';') => Ok(Some(Word::End)),
-            Some(quote @ ('"' | '\'')) => self.quoted(quote).map(|text| Some(Word::Text(text))),
+            Some('=') => Ok(Some(Token::Equals)),
+            Some(';') => Ok(Some(Token::End)),
+            Some(quote @ ('"' | '\'')) => self.read_quoted(quote).map(|text| Some(Token::Text(text))),
             Some(first) => {
                 let mut word = String::from(first);
                 while let Some(next) = self
@@ -81,23 +81,23 @@ impl Words<'_> {
                 {
                     word.push(next);
                 }
-                Ok(Some(Word::Text(word)))
+                Ok(Some(Token::Text(word)))
             }
         }
     }
 
-    fn quoted(&mut self, quote: char) -> Result<String, &'static str> {
+    fn read_quoted(&mut self, quote: char) -> Result<String, &'static str> {
         let mut text = String::new();
         loop {
             match self.0.next().ok_or("a quote is not closed")? {
-                '\\' => text.push(self.escaped()?),
+                '\\' => text.push(self.read_escape()?),
                 c if c == quote => return Ok(text),
                 c => text.push(c),
             }
         }
     }
 
-    fn escaped(&mut self) -> Result<char, &'static str> {
+    fn read_escape(&mut self) -> Result<char, &'static str> {
         Ok(match self.0.next().ok_or("a quote is not closed")? {
             'n' => '\n',
             't' => '\t',

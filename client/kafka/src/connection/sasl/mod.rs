@@ -79,7 +79,7 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
             last
         }
         Mechanism::OauthBearer(tokens) => {
-            let token = tokens.current().await;
+            let token = tokens.valid_token().await;
             let token = token.map_err(|why| match why.starts_with(oauth::REJECTED) {
                 true => fatal(AUTHENTICATION, why),
                 false => credentials_unavailable(format!("no token for SASL OAUTHBEARER: {why}")),
@@ -169,7 +169,7 @@ async fn exchange(
         "the broker at {address} refused {credential} (SASL {}, {}){}",
         mechanism.name(),
         super::codes::name(response.error_code),
-        reason::quoted(reason, &[secret])
+        reason::quote(reason, &[secret])
     );
     Err(fatal(AUTHENTICATION, message))
 }

@@ -8,7 +8,7 @@ const MAX_CHARS: usize = 400;
 
 /// Returns `: "reason"` on one line, or an empty string if the reason is blank or contains part of a secret. The whole
 /// reason is omitted in that case, because the text around a masked secret could reveal what was masked.
-pub(super) fn quoted(reason: &str, secrets: &[&str]) -> String {
+pub(super) fn quote(reason: &str, secrets: &[&str]) -> String {
     let reason: String = reason.chars().take(MAX_CHARS + MAX_WORD).collect();
     let repeats = |secret: &&str| {
         let length = secret.len().clamp(1, SECRET_FRAGMENT_BYTES);
@@ -31,14 +31,14 @@ pub(super) fn quoted(reason: &str, secrets: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::quoted;
+    use super::quote;
 
     #[test]
     fn a_reason_is_one_bounded_line_without_secrets() {
-        assert_eq!(quoted("Access\r\ndenied", &["pw", ""]), ": \"Access denied\"");
-        assert_eq!(quoted("wrong: p w", &["p w"]), "");
-        assert_eq!(quoted("bad token 3456789abcdef...", &["0123456789abcdefghij"]), "");
-        assert_eq!(quoted(&format!("signed {}", "x".repeat(900)), &[]), ": \"signed ...\"");
-        assert!(quoted(&"ä ".repeat(9_000), &[]).len() < 700);
+        assert_eq!(quote("Access\r\ndenied", &["pw", ""]), ": \"Access denied\"");
+        assert_eq!(quote("wrong: p w", &["p w"]), "");
+        assert_eq!(quote("bad token 3456789abcdef...", &["0123456789abcdefghij"]), "");
+        assert_eq!(quote(&format!("signed {}", "x".repeat(900)), &[]), ": \"signed ...\"");
+        assert!(quote(&"ä ".repeat(9_000), &[]).len() < 700);
     }
 }

@@ -40,7 +40,7 @@ impl Hash {
         })
     }
 
-    fn salted(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
+    fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         match self {
             Self::Sha256 => pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password, salt, iterations).to_vec(),
             Self::Sha512 => pbkdf2::pbkdf2_hmac_array::<Sha512, 64>(password, salt, iterations).to_vec(),
@@ -71,11 +71,11 @@ impl Credentials {
         }
     }
 
-    fn salted(&self, salt: Salt) -> Vec<u8> {
+    fn salted_password(&self, salt: Salt) -> Vec<u8> {
         let mut last = self.last_salted.lock().unwrap_or_else(PoisonError::into_inner);
         last.take_if(|(known, _)| *known != salt);
         let (_, salted) = last.get_or_insert_with(|| {
-            let salted = self.hash.salted(self.password.as_bytes(), &salt.0, salt.1);
+            let salted = self.hash.salted_password(self.password.as_bytes(), &salt.0, salt.1);
             (salt, salted)
         });
         salted.clone()
@@ -131,7 +131,7 @@ impl<'a> Scram<'a> {
         }
         let last_bare = format!("c=biws,r={nonce}");
         let signed = format!("{},{challenge},{last_bare}", self.first_bare);
-        let salted = self.credentials.salted((salt, iterations));
+        let salted = self.credentials.salted_password((salt, iterations));
         self.signatures(&salted, signed.as_bytes())
             .map(|(proof, expected)| (format!("{last_bare},p={}", BASE64.encode(proof)), expected))
             .ok_or_else(|| "no proof".into())
@@ -209,10 +209,10 @@ mod tests {
     fn the_salted_password_is_reused_until_the_salt_or_the_iterations_change() {
         let mut credentials = Credentials::new(Hash::Sha256, "user", "");
         for (salt, iterations) in [(b"a", 2), (b"b", 2), (b"b", 3)] {
-            let expected = credentials.hash.salted(b"pencil", salt, iterations);
+            let expected = credentials.hash.salted_password(b"pencil", salt, iterations);
             for password in ["pencil", "not read"] {
                 credentials.password = password.to_owned();
-                assert_eq!(credentials.salted((salt.into(), iterations)), expected);
+                assert_eq!(credentials.salted_password((salt.into(), iterations)), expected);
             }
         }
     }

@@ -46,7 +46,7 @@ impl Tokens {
     ///
     /// # Errors
     /// The provider's error message, which must not contain secrets.
-    pub(super) async fn current(&self) -> Result<SaslToken, String> {
+    pub(super) async fn valid_token(&self) -> Result<SaslToken, String> {
         let mut state = self.state.lock().await;
         if let Some((token, renew)) = &state.token
             && SystemTime::now() < *renew
@@ -108,7 +108,7 @@ mod tests {
     use super::Tokens;
     use crate::connection::token::{SaslToken, SaslTokens};
 
-    fn counted(lifetime: Duration) -> (Tokens, Arc<AtomicUsize>) {
+    fn counting_provider(lifetime: Duration) -> (Tokens, Arc<AtomicUsize>) {
         let calls = Arc::new(AtomicUsize::new(0));
         let count = calls.clone();
         let source = SaslTokens::new(move || {
@@ -124,39 +124,39 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_is_used_until_it_is_about_to_expire_and_a_failure_is_not_kept() {
-        let (long, calls) = counted(Duration::from_secs(900));
+    async fn token_is_cached_until_near_expiry_but_errors_are_not() {
+        let (long, calls) = counting_provider(Duration::from_secs(900));
         for _ in 0..3 {
-            assert_eq!(long.current().await.expect("a token").value, "token 0");
+            assert_eq!(long.valid_token().await.expect("a token").value, "token 0");
         }
         assert_eq!(calls.load(Ordering::SeqCst), 1);
         long.invalidate().await;
-        assert_eq!(long.current().await.expect_err("none"), "the second one is missing");
-        assert_eq!(long.current().await.expect("a token").value, "token 2");
+        assert_eq!(long.valid_token().await.expect_err("none"), "the second one is missing");
+        assert_eq!(long.valid_token().await.expect("a token").value, "token 2");
 
-        let (short, calls) = counted(Duration::ZERO);
-        assert!(short.current().await.expect_err("old").contains("expired already"));
+        let (short, calls) = counting_provider(Duration::ZERO);
+        assert!(short.valid_token().await.expect_err("old").contains("expired already"));
         assert_eq!(calls.load(Ordering::SeqCst), 1);
     }
 
     #[tokio::test]
     async fn a_valid_token_outlasts_a_failed_renewal() {
-        let (tokens, _) = counted(Duration::from_secs(900));
+        let (tokens, _) = counting_provider(Duration::from_secs(900));
         for expected in ["token 0", "token 0", "token 2"] {
-            assert_eq!(tokens.current().await.unwrap().value, expected);
+            assert_eq!(tokens.valid_token().await.unwrap().value, expected);
             tokens.state.lock().await.token.as_mut().unwrap().1 = SystemTime::UNIX_EPOCH;
         }
     }
 
     #[tokio::test]
-    async fn a_provider_may_block_and_may_panic() {
+    async fn blocking_or_panicking_provider_is_handled() {
         let blocking = Tokens::new(SaslTokens::new(|| async {
             std::thread::sleep(Duration::from_millis(20));
             Ok(SaslToken::new("x", SystemTime::now() + Duration::from_secs(9)))
         }));
-        let (a, b) = tokio::join!(blocking.current(), blocking.current());
+        let (a, b) = tokio::join!(blocking.valid_token(), blocking.valid_token());
         assert!(a.is_ok() && b.is_ok());
         let panicking = Tokens::new(SaslTokens::new(|| async { panic!("a fault of the application") }));
-        assert!(panicking.current().await.expect_err("none").contains("panicked"));
+        assert!(panicking.valid_token().await.expect_err("none").contains("panicked"));
     }
 }

@@ -87,7 +87,8 @@ fn client_cert_resolver((chain, key): Identity, provider: &CryptoProvider) -> Re
 
 fn trust_anchors(properties: &Properties) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), String> {
     let mut roots = RootCertStore::empty();
-    let Some(trusted) = files::trusted(properties, ["ssl.ca.pem", "ssl.ca.location", "ssl.truststore.password"])?
+    let Some(trusted) =
+        files::read_ca_certificates(properties, ["ssl.ca.pem", "ssl.ca.location", "ssl.truststore.password"])?
     else {
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if roots.is_empty() {

@@ -29,7 +29,7 @@ enum Content {
 }
 
 impl<'a> Source<'a> {
-    fn of(properties: &'a Properties, text: &'static str, file: &'static str) -> Option<Self> {
+    fn from_properties(properties: &'a Properties, text: &'static str, file: &'static str) -> Option<Self> {
         let text = properties.non_empty(text).map(|value| Self::Text(text, value));
         text.or_else(|| properties.non_empty(file).map(|path| Self::File(file, path)))
     }
@@ -72,11 +72,11 @@ pub(crate) fn binary_store(properties: &Properties) -> Option<String> {
 
 /// Reads CA certificates, or returns `None` if the system's certificates should be used. The array holds the names of
 /// three properties: the one for inline PEM text, the one for a path, and the one for the truststore password.
-pub(crate) fn trusted(
+pub(crate) fn read_ca_certificates(
     properties: &Properties,
     [text, file, name]: [&'static str; 3],
 ) -> Result<Option<Certificates>, String> {
-    let source = match Source::of(properties, text, file) {
+    let source = match Source::from_properties(properties, text, file) {
         // `probe` is librdkafka's name for the default.
         None | Some(Source::File(_, "probe")) => return Ok(None),
         Some(Source::File(_, path)) if Path::new(path).is_dir() => return read_directory(file, path).map(Some),
@@ -94,8 +94,8 @@ pub(crate) fn trusted(
 /// Reads the client's certificate chain and key.
 pub(super) fn identity(properties: &Properties) -> Result<Option<Identity>, String> {
     let (chain, key) = match (
-        Source::of(properties, "ssl.certificate.pem", "ssl.certificate.location"),
-        Source::of(properties, "ssl.key.pem", "ssl.key.location"),
+        Source::from_properties(properties, "ssl.certificate.pem", "ssl.certificate.location"),
+        Source::from_properties(properties, "ssl.key.pem", "ssl.key.location"),
     ) {
         (Some(chain), Some(key)) => (chain, key),
         (None, None) => return Ok(None),
@@ -158,7 +158,7 @@ fn private_key(pem: &str, password: Password<'_>) -> Result<PrivateKeyDer<'stati
             "PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs8(block.der.into())),
             "RSA PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs1(block.der.into())),
             "EC PRIVATE KEY" => Ok(PrivateKeyDer::Sec1(block.der.into())),
-            "ENCRYPTED PRIVATE KEY" => decrypted(
+            "ENCRYPTED PRIVATE KEY" => decrypt_key(
                 &block.der,
                 password.get().ok_or("an encrypted key: set ssl.key.password")?,
             ),
@@ -168,7 +168,7 @@ fn private_key(pem: &str, password: Password<'_>) -> Result<PrivateKeyDer<'stati
     Err("no private key".into())
 }
 
-fn decrypted(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
+fn decrypt_key(der: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, String> {
     const CONVERT: &str = "`openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW`";
     let encrypted = pkcs8::EncryptedPrivateKeyInfoRef::try_from(der).map_err(|_| {
         format!("a key with an unsupported encryption, such as PBE-SHA1-3DES; convert it with {CONVERT}")

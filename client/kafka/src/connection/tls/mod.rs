@@ -44,7 +44,7 @@ pub(super) struct Tls {
 impl Tls {
     pub(super) fn new(properties: &Properties) -> Result<Self> {
         // Read the versions first, so that a file that changes during the load is loaded again.
-        let versions = file_versions(&properties.tracked());
+        let versions = file_versions(&properties.tracking_copy());
         let config = config::load(properties).map_err(|message| fatal(TLS, message))?;
         Ok(Self {
             properties: properties.clone(),
@@ -52,7 +52,7 @@ impl Tls {
         })
     }
 
-    fn current(&self) -> Arc<ClientConfig> {
+    fn current_config(&self) -> Arc<ClientConfig> {
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
         let versions = file_versions(&self.properties);
         if versions != loaded.0 {
@@ -72,9 +72,9 @@ impl Tls {
         loaded.1.clone()
     }
 
-    pub(super) async fn secure(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub(super) async fn handshake(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        TlsConnector::from(self.current()).connect(name, stream).await
+        TlsConnector::from(self.current_config()).connect(name, stream).await
     }
 }
 

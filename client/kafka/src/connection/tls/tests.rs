@@ -44,7 +44,7 @@ fn rejection(tls: &Tls, name: &str) -> Option<String> {
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
     let mut server = ServerConnection::new(Arc::new(server)).unwrap();
-    let mut client = ClientConnection::new(tls.current(), "localhost".try_into().unwrap()).unwrap();
+    let mut client = ClientConnection::new(tls.current_config(), "localhost".try_into().unwrap()).unwrap();
     let mut wire = std::collections::VecDeque::new();
     client.write_tls(&mut wire).unwrap();
     server.read_tls(&mut wire).unwrap();
@@ -88,7 +88,7 @@ fn a_legacy_client_certificate_is_accepted_and_a_legacy_key_names_its_conversion
 }
 
 #[test]
-fn a_replaced_file_is_used_and_a_half_written_one_is_not() {
+fn replaced_file_is_reloaded_unless_partially_written() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("ca.pem");
     for location in [file.as_path(), dir.path()] {
@@ -97,7 +97,7 @@ fn a_replaced_file_is_used_and_a_half_written_one_is_not() {
         assert!(rejection(&tls, "broker.pem").is_some());
         fs::copy("testdata/ca.pem", &file).unwrap();
         assert_eq!(rejection(&tls, "broker.pem"), None);
-        assert!(Arc::ptr_eq(&tls.current(), &tls.current()));
+        assert!(Arc::ptr_eq(&tls.current_config(), &tls.current_config()));
         fs::write(&file, "-----BEGIN CERT").unwrap();
         assert_eq!(rejection(&tls, "broker.pem"), None);
     }
@@ -105,7 +105,7 @@ fn a_replaced_file_is_used_and_a_half_written_one_is_not() {
 
 #[cfg(not(feature = "keystores"))]
 #[test]
-fn a_store_needs_a_feature() {
+fn keystore_requires_its_cargo_feature() {
     assert!(error(&[("ssl.keystore.location", "keytool.jks")]).contains("feature `keystores`"));
 }
 
@@ -131,7 +131,7 @@ fn stores_yield_their_keys_and_certificates() {
         ("openssl.p12", "changeit", "client.pem"),
     ] {
         let set = properties(&[("ssl.truststore.location", name), ("ssl.truststore.password", password)]);
-        let found = files::trusted(&set, ["ssl.ca.pem", "ssl.ca.location", "ssl.truststore.password"]);
+        let found = files::read_ca_certificates(&set, ["ssl.ca.pem", "ssl.ca.location", "ssl.truststore.password"]);
         assert_eq!(found, Ok(Some(vec![certificate(expected)])), "{name}");
     }
 }

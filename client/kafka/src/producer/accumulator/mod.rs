@@ -563,7 +563,7 @@ impl RecordAccumulator {
     /// Fails a partition whose oldest record has exceeded the delivery timeout.
     pub(super) fn expire(&mut self, now: Instant) {
         let expired_partition = self.non_empty.iter().copied().find(|&(topic, partition)| {
-            let oldest = self.queue(topic, partition).and_then(PartitionQueue::oldest);
+            let oldest = self.queue(topic, partition).and_then(PartitionQueue::oldest_at);
             oldest.is_some_and(|since| now >= since + self.limits.delivery_timeout)
         });
         if let Some((topic, partition)) = expired_partition {
@@ -577,7 +577,7 @@ impl RecordAccumulator {
         let times = self.non_empty.iter().flat_map(|&(topic, partition)| {
             self.queue(topic, partition).map_or([None; 3], |queue| {
                 let linger_end = queue.open.as_ref().map(|(_, since)| *since + self.limits.linger);
-                let delivery_deadline = queue.oldest().map(|since| since + self.limits.delivery_timeout);
+                let delivery_deadline = queue.oldest_at().map(|since| since + self.limits.delivery_timeout);
                 [linger_end, delivery_deadline, queue.resumes_at()]
             })
         });

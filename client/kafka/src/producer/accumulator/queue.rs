@@ -272,7 +272,7 @@ impl PartitionQueue {
     }
 
     /// Returns when the oldest unacknowledged record arrived.
-    pub(super) fn oldest(&self) -> Option<Instant> {
+    pub(super) fn oldest_at(&self) -> Option<Instant> {
         let waiting = self.batches.front().map(|batch| batch.since);
         waiting.or(self.open.as_ref().map(|(_, since)| *since))
     }

@@ -31,7 +31,7 @@ fn limits() -> Limits {
 struct Rng(u64);
 
 impl Rng {
-    fn below(&mut self, bound: u64) -> u64 {
+    fn pick(&mut self, bound: u64) -> u64 {
         self.0 = self
             .0
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -40,7 +40,7 @@ impl Rng {
     }
 
     fn one_in(&mut self, bound: u64) -> bool {
-        self.below(bound) == 0
+        self.pick(bound) == 0
     }
 }
 
@@ -88,7 +88,7 @@ struct Connection {
     broken: bool,
 }
 
-struct World {
+struct Simulation {
     rng: Rng,
     accumulator: RecordAccumulator,
     now: Instant,
@@ -99,7 +99,7 @@ struct World {
     max_batch_bytes: usize,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let now = Instant::now();
         let mut accumulator = RecordAccumulator::new(limits(), false, now);
@@ -125,9 +125,9 @@ impl World {
     }
 
     fn push(&mut self, number: u64) {
-        let partition = self.rng.below(PARTITIONS as u64) as i32;
+        let partition = self.rng.pick(PARTITIONS as u64) as i32;
         let mut value = number.to_be_bytes().to_vec();
-        value.resize(8 + self.rng.below(120) as usize, 0);
+        value.resize(8 + self.rng.pick(120) as usize, 0);
         let record = ProducerRecord::new(TopicHandle(0), partition, None, Some(&value));
         match self.accumulator.push(&record, 1) {
             PushResult::Appended | PushResult::BatchReady => self.pushed[partition as usize].push(number),
@@ -144,7 +144,7 @@ impl World {
     fn deliver(&mut self, records: u64, steps: u64) {
         for number in 0..records {
             self.push(number);
-            for _ in 0..self.rng.below(steps) {
+            for _ in 0..self.rng.pick(steps) {
                 self.step();
             }
         }
@@ -186,7 +186,7 @@ impl World {
         let mut response = Vec::new();
         for (flight, batch) in request {
             let log = &mut self.logs[flight.partition as usize];
-            let fault = if self.injects_faults { self.rng.below(20) } else { 99 };
+            let fault = if self.injects_faults { self.rng.pick(20) } else { 99 };
             let reply = match fault {
                 _ if log.leader != connection.node => Reply::Code(6, -1),
                 0 => Reply::Code(19, -1),
@@ -238,18 +238,18 @@ impl World {
     }
 
     fn step(&mut self) {
-        self.now += Duration::from_millis(self.rng.below(4));
+        self.now += Duration::from_millis(self.rng.pick(4));
         self.accumulator.set_now(self.now);
         self.send();
         if self.connections.is_empty() {
             return;
         }
-        let at = self.rng.below(self.connections.len() as u64) as usize;
-        match self.rng.below(40) {
+        let at = self.rng.pick(self.connections.len() as u64) as usize;
+        match self.rng.pick(40) {
             0 if self.injects_faults => self.disconnect(at),
             1 if self.injects_faults => {
-                let moved = self.rng.below(PARTITIONS as u64) as usize;
-                self.logs[moved].leader = self.rng.below(NODES as u64) as i32;
+                let moved = self.rng.pick(PARTITIONS as u64) as usize;
+                self.logs[moved].leader = self.rng.pick(NODES as u64) as i32;
             }
             // Metadata updates arrive late.
             2 | 3 => self.update_leaders(),
@@ -283,7 +283,7 @@ impl World {
 fn records_are_written_once_and_in_order_despite_faults() {
     let mut total = 0;
     for seed in 0..400 {
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         world.deliver(300, 5);
         assert_eq!(world.accumulator.failure(), None, "seed {seed}");
         assert_eq!(world.written(), world.pushed, "seed {seed}");
@@ -304,7 +304,7 @@ fn records_are_written_once_and_in_order_despite_faults() {
 #[test]
 fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reported() {
     for seed in 0..100 {
-        let mut world = World::new(seed);
+        let mut world = Simulation::new(seed);
         // The limit allows a batch header of 61 bytes and any single record.
         world.max_batch_bytes = 61 + 140;
         world.deliver(100, 6);
@@ -330,7 +330,7 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
 
 #[test]
 fn delivery_timeout_is_reported_as_one_failure() {
-    let mut world = World::new(1);
+    let mut world = Simulation::new(1);
     world.push_all(10);
     world.now += limits().delivery_timeout - Duration::from_millis(1);
     world.accumulator.expire(world.now);
@@ -353,7 +353,7 @@ fn delivery_timeout_is_reported_as_one_failure() {
 
 #[test]
 fn full_buffer_rejects_records_and_skips_the_linger() {
-    let mut world = World::new(3);
+    let mut world = Simulation::new(3);
     world.push_all(10_000);
     let taken: usize = world.pushed.iter().map(Vec::len).sum();
     assert!((40..120).contains(&taken), "{taken}");
@@ -367,7 +367,7 @@ fn full_buffer_rejects_records_and_skips_the_linger() {
 
 #[test]
 fn flushed_records_share_a_batch_until_a_request_is_possible() {
-    let mut world = World::new(5);
+    let mut world = Simulation::new(5);
     for number in 0..5 {
         world.push(number);
         world.accumulator.flush();
@@ -385,7 +385,7 @@ fn flushed_records_share_a_batch_until_a_request_is_possible() {
 
 #[test]
 fn one_batch_is_in_flight_until_the_first_acknowledgement() {
-    let mut world = World::new(5);
+    let mut world = Simulation::new(5);
     world.push_all(40);
     world.accumulator.close_all();
     let first = world.next_request().unwrap();
@@ -404,7 +404,7 @@ fn one_batch_is_in_flight_until_the_first_acknowledgement() {
 
 #[test]
 fn new_epoch_restarts_sequence_numbers() {
-    let mut world = World::new(5);
+    let mut world = Simulation::new(5);
     let mut sequences = Vec::new();
     for (epoch, number) in [(1, 0), (1, 1), (2, 2)] {
         world.accumulator.set_identity(ProducerIdentity { id: 7, epoch });

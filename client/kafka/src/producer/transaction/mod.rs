@@ -342,7 +342,7 @@ impl Transaction {
             return None;
         }
         match response {
-            RequestOutcome::Succeeded(identity) => return self.succeeded(call, identity),
+            RequestOutcome::Succeeded(identity) => return self.handle_success(call, identity),
             RequestOutcome::Rejected(ErrorAction::Failed(class)) => {
                 *self.progress(call) = Progress::Due;
                 if is_final_request {
@@ -364,7 +364,7 @@ impl Transaction {
         None
     }
 
-    fn succeeded(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<OperationResult> {
+    fn handle_success(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<OperationResult> {
         self.failures = 0;
         match call {
             Call::Initialise | Call::End => {

@@ -1,7 +1,7 @@
 //! Validates offset commits in a classic group.
 use millstream_cluster::{GroupIdentity, Result, codes::ILLEGAL_GENERATION};
 
-use super::{ClassicGroup, State, rebalancing, unknown_member};
+use super::{ClassicGroup, State, rebalance_in_progress, unknown_member};
 use crate::errors::ToError;
 
 impl ClassicGroup {
@@ -26,7 +26,7 @@ impl ClassicGroup {
         // transactional commit is safe, because that read fails with UNSTABLE_OFFSET_COMMIT until the transaction has
         // ended.
         if self.state == State::CompletingRebalance && !in_transaction {
-            return Err(rebalancing());
+            return Err(rebalance_in_progress());
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use millstream_cluster::{
 };
 
 use super::{
-    ClassicGroup, DelayedResponse, State, fenced,
+    ClassicGroup, DelayedResponse, State, fenced_instance,
     member::{Member, Waiting},
 };
 use crate::{config::MemoryClusterConfig, errors::ToError};
@@ -78,7 +78,7 @@ impl ClassicGroup {
             None if self.pending_member_ids.remove(member_id).is_some() => {
                 self.add(member_id.clone(), join, context.config, promise, now_ms)
             }
-            _ => self.join_again(join, promise, now_ms)?,
+            _ => self.rejoin(join, promise, now_ms)?,
         };
         self.try_complete_rebalance(now_ms);
         Ok(outcome)
@@ -124,12 +124,7 @@ impl ClassicGroup {
     }
 
     /// Handles a join by an existing member.
-    fn join_again(
-        &mut self,
-        join: &JoinGroup,
-        promise: &DelayedResponse,
-        now_ms: i64,
-    ) -> Result<Option<ClassicResponse>> {
+    fn rejoin(&mut self, join: &JoinGroup, promise: &DelayedResponse, now_ms: i64) -> Result<Option<ClassicResponse>> {
         let member_id = &join.identity.member_id;
         let has_same_protocols = self.member_mut(&join.identity)?.protocols == join.protocols;
         let is_unchanged = match self.state {
@@ -159,7 +154,7 @@ impl ClassicGroup {
     ) -> Option<ClassicResponse> {
         let mut member = self.members.remove(old_id)?;
         let instance_id = member.instance_id.as_deref().unwrap_or_default();
-        let fenced_error = fenced(instance_id);
+        let fenced_error = fenced_instance(instance_id);
         self.to_wake.extend(member.respond(Err(fenced_error)));
         member.update(join);
         member.renew_session(now_ms);
@@ -181,7 +176,7 @@ impl ClassicGroup {
     fn wait_for_generation(&mut self, member_id: &str, join: &JoinGroup, promise: &DelayedResponse) {
         if let Some(member) = self.members.get_mut(member_id) {
             member.update(join);
-            self.to_wake.extend(member.wait(Waiting::Join(promise.clone())));
+            self.to_wake.extend(member.set_pending(Waiting::Join(promise.clone())));
         }
     }
 

@@ -6,7 +6,7 @@ use millstream_cluster::{
     classic::{ClassicResponse, JoinGroup},
 };
 
-use super::{DelayedResponse, rebalancing};
+use super::{DelayedResponse, rebalance_in_progress};
 use crate::errors::NetworkError;
 
 /// How long a new member may wait for its first generation. It sends no heartbeats meanwhile, so it may be dead.
@@ -87,9 +87,9 @@ impl Member {
 
     /// Makes `waiting` the member's pending request. An earlier pending request fails with a timeout, because a broker
     /// would never respond to it. A SyncGroup that a JoinGroup replaces fails with REBALANCE_IN_PROGRESS instead.
-    pub(super) fn wait(&mut self, waiting: Waiting) -> Option<Arc<dyn Waker>> {
+    pub(super) fn set_pending(&mut self, waiting: Waiting) -> Option<Arc<dyn Waker>> {
         let replaced_request_error = match self.waiting {
-            Waiting::Sync(_) if matches!(waiting, Waiting::Join(_)) => rebalancing(),
+            Waiting::Sync(_) if matches!(waiting, Waiting::Join(_)) => rebalance_in_progress(),
             _ => NetworkError::TimedOut.error(ErrorClass::Retry),
         };
         let waker = self.respond(Err(replaced_request_error));

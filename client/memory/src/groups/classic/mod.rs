@@ -103,7 +103,7 @@ impl ClassicGroup {
         if let Some(instance_id) = &identity.instance_id {
             match self.member_id_of_instance(instance_id) {
                 None => return Err(unknown_member(&identity.member_id)),
-                Some(member_id) if *member_id != identity.member_id => return Err(fenced(instance_id)),
+                Some(member_id) if *member_id != identity.member_id => return Err(fenced_instance(instance_id)),
                 Some(_) => {}
             }
         }
@@ -136,10 +136,10 @@ fn unknown_member(member_id: &str) -> ClusterError {
     UNKNOWN_MEMBER_ID.error(format!("The group has no member {member_id:?}."))
 }
 
-fn fenced(instance_id: &str) -> ClusterError {
+fn fenced_instance(instance_id: &str) -> ClusterError {
     FENCED_INSTANCE_ID.error(format!("Another member has joined as instance {instance_id}."))
 }
 
-fn rebalancing() -> ClusterError {
+fn rebalance_in_progress() -> ClusterError {
     REBALANCE_IN_PROGRESS.error("The group is rebalancing: join again.")
 }

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use millstream_cluster::classic::ClassicResponse;
 
-use super::{ClassicGroup, FirstRebalance, State, member::Waiting, rebalancing};
+use super::{ClassicGroup, FirstRebalance, State, member::Waiting, rebalance_in_progress};
 
 impl ClassicGroup {
     fn rebalance_timeout_ms(&self) -> i64 {
@@ -31,7 +31,7 @@ impl ClassicGroup {
         for member in self.members.values_mut() {
             if matches!(member.waiting, Waiting::Sync(_)) {
                 member.renew_session(now_ms);
-                self.to_wake.extend(member.respond(Err(rebalancing())));
+                self.to_wake.extend(member.respond(Err(rebalance_in_progress())));
             }
         }
         self.state = State::PreparingRebalance {

@@ -36,20 +36,20 @@ impl Broker {
                 group.join(request, context, promise, now_ms)
             }
             ClassicRequest::Sync(request) => {
-                let group = groups.classic_of(group_id, &request.identity.member_id)?;
+                let group = groups.classic_group_mut(group_id, &request.identity.member_id)?;
                 group.sync(request, promise, now_ms)
             }
             ClassicRequest::Beat(identity) => {
-                let group = groups.classic_of(group_id, &identity.member_id)?;
+                let group = groups.classic_group_mut(group_id, &identity.member_id)?;
                 group.heartbeat(identity, now_ms).map(Some)
             }
             ClassicRequest::Leave(identity) => {
-                let group = groups.classic_of(group_id, &identity.member_id)?;
+                let group = groups.classic_group_mut(group_id, &identity.member_id)?;
                 group.leave(identity, now_ms).map(Some)
             }
             _ => Err(INVALID_REQUEST.error("unsupported classic group request")),
         };
-        if let Ok(group) = groups.classic_of(group_id, "") {
+        if let Ok(group) = groups.classic_group_mut(group_id, "") {
             self.to_wake.extend(group.take_wakers());
         }
         outcome
@@ -57,7 +57,7 @@ impl Broker {
 }
 
 impl Groups {
-    fn classic_of(&mut self, group_id: &str, member_id: &str) -> Result<&mut ClassicGroup> {
+    fn classic_group_mut(&mut self, group_id: &str, member_id: &str) -> Result<&mut ClassicGroup> {
         match self.by_id.get_mut(group_id).map(|g| &mut g.membership) {
             Some(Membership::Classic(group)) => Ok(group),
             _ => Err(unknown_member(member_id)),
@@ -77,6 +77,6 @@ impl Groups {
             let group = self.by_id.entry(group_id.to_owned()).or_default();
             group.membership = Membership::Classic(ClassicGroup::default());
         }
-        self.classic_of(group_id, member_id)
+        self.classic_group_mut(group_id, member_id)
     }
 }

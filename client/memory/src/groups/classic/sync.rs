@@ -8,7 +8,7 @@ use millstream_cluster::{
     codes::INCONSISTENT_GROUP_PROTOCOL,
 };
 
-use super::{ClassicGroup, DelayedResponse, State, member::Waiting, rebalancing, unknown_member};
+use super::{ClassicGroup, DelayedResponse, State, member::Waiting, rebalance_in_progress, unknown_member};
 use crate::errors::ToError;
 
 impl ClassicGroup {
@@ -29,10 +29,10 @@ impl ClassicGroup {
         let member = self.member_mut(&sync.identity)?;
         match state {
             State::Empty => Err(unknown_member(member_id)),
-            State::PreparingRebalance { .. } => Err(rebalancing()),
+            State::PreparingRebalance { .. } => Err(rebalance_in_progress()),
             State::CompletingRebalance => {
                 member.synced = true;
-                let replaced_request_waker = member.wait(Waiting::Sync(promise.clone()));
+                let replaced_request_waker = member.set_pending(Waiting::Sync(promise.clone()));
                 self.to_wake.extend(replaced_request_waker);
                 if self.is_leader(member_id) {
                     self.assign(&sync.assignments, now_ms);
@@ -67,7 +67,7 @@ impl ClassicGroup {
         self.check_generation(identity.generation)?;
         self.member_mut(identity)?.renew_session(now_ms);
         match self.state {
-            State::PreparingRebalance { .. } => Err(rebalancing()),
+            State::PreparingRebalance { .. } => Err(rebalance_in_progress()),
             State::Empty | State::CompletingRebalance | State::Stable => Ok(ClassicResponse::Beaten),
         }
     }

@@ -24,7 +24,7 @@ fn only_the_current_generation_of_a_member_commits() {
 }
 
 #[test]
-fn a_commit_keeps_a_member_alive() {
+fn commit_renews_the_member_session() {
     let world = world();
     let mut peer = Peer::new(&world);
     settle(&mut [&mut peer]);

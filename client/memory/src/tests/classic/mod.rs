@@ -71,7 +71,7 @@ fn preparing_rebalance_notifies_members_and_allows_commits() {
     assert_eq!(b.commit(&world), (0, 0));
     let generation = joined(b.join()).generation;
     assert_eq!(generation, 3);
-    assert_eq!((a.joined().generation, late.joined().generation), (3, 3));
+    assert_eq!((a.expect_joined().generation, late.expect_joined().generation), (3, 3));
 }
 
 #[test]
@@ -95,8 +95,8 @@ fn followers_wait_for_the_assignment_of_the_leader() {
     let group = joined(a.join());
     let subscriptions: Vec<&[u8]> = group.members.iter().map(|m| &*m.subscription).collect();
     assert_eq!((group.generation, subscriptions), (3, vec![&b"1"[..], b"1", b"2"]));
-    b.joined();
-    c.joined();
+    b.expect_joined();
+    c.expect_joined();
     assert_eq!(b.sync(), None);
     let assignments = vec![(a.id(), b"x".to_vec()), (b.id(), b"y".to_vec())];
     assert_eq!(a.sync_as("p", assignments), synced(b"x"));
@@ -112,7 +112,7 @@ fn stable_group_rebalances_only_for_the_leader_or_a_new_subscription() {
     assert_eq!((a.commit(&world), b.commit(&world)), ((0, 0), (0, 0)));
     assert_eq!(a.join(), None, "the leader starts a rebalance");
     assert_eq!(joined(b.join()).generation, 3);
-    a.joined();
+    a.expect_joined();
     let assignments = vec![(b.id(), b"b".to_vec())];
     assert_eq!(a.sync_as("p", assignments), synced(b""));
     assert_eq!(b.sync(), synced(b"b"));
@@ -143,7 +143,7 @@ fn preferred_common_protocol_is_selected() {
     b.obtain_member_id();
     assert_eq!(b.join(), None);
     assert_eq!(joined(a.join()).protocol, "stream");
-    b.joined();
+    b.expect_joined();
     assert_eq!(other.join(), Some(Err(23)));
     other.protocols.clear();
     assert_eq!(other.join(), Some(Err(23)));

@@ -42,7 +42,7 @@ impl ManualNetwork {
     }
 
     /// Delivers the next request and its response.
-    fn pass(&self) {
+    fn deliver_next(&self) {
         let (_, mut message) = self.next();
         let _ = message.arrive();
         message.answer();
@@ -54,9 +54,9 @@ impl ManualNetwork {
 }
 
 /// Sends a request, and delivers it and its response.
-fn through(network: &ManualNetwork, peer: &mut Peer, send: impl FnOnce(&mut Peer) -> Polled) -> Polled {
+fn round_trip(network: &ManualNetwork, peer: &mut Peer, send: impl FnOnce(&mut Peer) -> Polled) -> Polled {
     assert_eq!(send(peer), None);
-    network.pass();
+    network.deliver_next();
     peer.poll()
 }
 
@@ -65,19 +65,19 @@ fn delayed_response_is_a_separate_message() {
     let world = world();
     let network = Arc::new(ManualNetwork::default());
     let mut direct = Peer::new(&world);
-    let mut remote = Peer::on(&world.cluster.through(network.clone()), &world);
+    let mut remote = Peer::with_cluster(&world.cluster.through(network.clone()), &world);
     settle(&mut [&mut direct]);
-    through(&network, &mut remote, Peer::join);
-    assert_eq!(through(&network, &mut remote, Peer::join), None);
+    round_trip(&network, &mut remote, Peer::join);
+    assert_eq!(round_trip(&network, &mut remote, Peer::join), None);
     assert!(network.is_empty(), "it waits in the cluster, not on the way");
     let wakes = world.wakes();
     joined(direct.join());
     assert!(world.wakes() > wakes);
     assert_eq!(remote.poll(), None, "the response is in flight");
-    network.pass();
-    assert_eq!(remote.joined().generation, 2);
+    network.deliver_next();
+    assert_eq!(remote.expect_joined().generation, 2);
     direct.sync();
-    assert_eq!(through(&network, &mut remote, Peer::sync), synced(b""));
+    assert_eq!(round_trip(&network, &mut remote, Peer::sync), synced(b""));
 }
 
 #[test]
@@ -85,10 +85,10 @@ fn lost_delayed_response_is_recovered_by_rejoining() {
     let world = world();
     let network = Arc::new(ManualNetwork::default());
     let mut direct = Peer::new(&world);
-    let mut remote = Peer::on(&world.cluster.through(network.clone()), &world);
+    let mut remote = Peer::with_cluster(&world.cluster.through(network.clone()), &world);
     settle(&mut [&mut direct]);
-    through(&network, &mut remote, Peer::join);
-    through(&network, &mut remote, Peer::join);
+    round_trip(&network, &mut remote, Peer::join);
+    round_trip(&network, &mut remote, Peer::join);
     joined(direct.join());
     assert_eq!(remote.poll(), None);
     let (before, mut response) = network.next();
@@ -99,15 +99,15 @@ fn lost_delayed_response_is_recovered_by_rejoining() {
     assert_eq!(after.number, before.number + 1);
     again.arrive().unwrap();
     again.answer();
-    assert_eq!(remote.joined().generation, 2);
+    assert_eq!(remote.expect_joined().generation, 2);
 }
 
 #[test]
 fn leave_uses_a_new_connection() {
     let world = world();
     let network = Arc::new(ManualNetwork::default());
-    let mut remote = Peer::on(&world.cluster.through(network.clone()), &world);
-    through(&network, &mut remote, Peer::join);
+    let mut remote = Peer::with_cluster(&world.cluster.through(network.clone()), &world);
+    round_trip(&network, &mut remote, Peer::join);
     assert_eq!(remote.join(), None);
     assert_eq!(remote.leave(), None);
     let (first, mut join) = network.next();

@@ -23,10 +23,10 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn new(world: &World) -> Self {
-        Self::on(&world.cluster, world)
+        Self::with_cluster(&world.cluster, world)
     }
 
-    pub(super) fn on(cluster: &dyn Cluster, world: &World) -> Self {
+    pub(super) fn with_cluster(cluster: &dyn Cluster, world: &World) -> Self {
         Peer {
             client: cluster.classic_member("client", "g", world.wakes.clone()).unwrap(),
             identity: ClassicIdentity {
@@ -39,7 +39,7 @@ impl Peer {
         }
     }
 
-    pub(super) fn instance(world: &World, instance_id: &str) -> Self {
+    pub(super) fn new_static(world: &World, instance_id: &str) -> Self {
         let mut peer = Self::new(world);
         peer.identity.instance_id = Some(instance_id.into());
         peer
@@ -80,7 +80,7 @@ impl Peer {
         }
     }
 
-    pub(super) fn joined(&mut self) -> JoinedGroup {
+    pub(super) fn expect_joined(&mut self) -> JoinedGroup {
         joined(self.poll())
     }
 
@@ -172,7 +172,7 @@ pub(super) fn join_all(peers: &mut [&mut Peer]) {
         assert_eq!((group.leader, group.members.len()), (first.id(), rest.len() + 1));
     }
     for peer in rest {
-        assert_eq!(peer.joined().members, []);
+        assert_eq!(peer.expect_joined().members, []);
     }
 }
 

@@ -50,7 +50,7 @@ fn unused_member_id_blocks_the_rebalance_until_it_expires() {
     let wakes = world.wakes();
     world.cluster.run_timers();
     assert_eq!(world.wakes(), wakes + 1, "the timer wakes the waiting member");
-    assert_eq!(a.joined().members.len(), 1);
+    assert_eq!(a.expect_joined().members.len(), 1);
     assert_eq!(never_joins.join(), Some(Err(25)));
 }
 
@@ -62,7 +62,7 @@ fn leave_releases_an_unused_member_id() {
     leaver.obtain_member_id();
     assert_eq!(a.join(), None);
     assert_eq!(leaver.leave(), LEFT);
-    assert_eq!(a.joined().members.len(), 1);
+    assert_eq!(a.expect_joined().members.len(), 1);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn join_on_a_new_connection_replaces_the_pending_one() {
     };
     assert_eq!(forgotten.poll(), Some(Err(-185)), "the first request times out");
     joined(b.join());
-    a.joined();
+    a.expect_joined();
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn dead_member_blocks_the_rebalance_until_its_session_expires() {
     world.clock.advance(9_999);
     assert_eq!(a.poll(), None);
     world.clock.advance(1);
-    assert_eq!(a.joined().members.len(), 1);
+    assert_eq!(a.expect_joined().members.len(), 1);
 }
 
 #[test]

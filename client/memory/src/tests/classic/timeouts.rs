@@ -26,9 +26,9 @@ fn initial_delay_is_extended_when_another_member_joins() {
     world.clock.advance(1);
     assert_eq!(a.poll(), None, "a second member extends the delay");
     world.clock.advance(3_000);
-    let group = a.joined();
+    let group = a.expect_joined();
     assert_eq!((group.generation, group.members.len(), group.leader), (1, 2, a.id()));
-    assert_eq!(b.joined().generation, 1);
+    assert_eq!(b.expect_joined().generation, 1);
 }
 
 #[test]
@@ -49,7 +49,7 @@ fn first_rebalance_ends_within_the_rebalance_timeout() {
     last.obtain_member_id();
     assert_eq!(last.join(), None);
     world.clock.advance(1_000);
-    assert_eq!(first.joined().members.len(), 8);
+    assert_eq!(first.expect_joined().members.len(), 8);
 }
 
 #[test]
@@ -65,7 +65,7 @@ fn member_that_does_not_rejoin_is_removed_despite_heartbeats() {
         world.clock.advance(5_000);
     }
     assert_eq!(b.heartbeat(), Some(Err(25)));
-    assert_eq!(a.joined().members.len(), 1);
+    assert_eq!(a.expect_joined().members.len(), 1);
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn session_expires_exactly_at_its_timeout() {
 #[test]
 fn new_member_expires_while_waiting_to_join() {
     let world = world();
-    let (mut a, mut b) = (Peer::instance(&world, "a"), Peer::new(&world));
+    let (mut a, mut b) = (Peer::new_static(&world, "a"), Peer::new(&world));
     a.rebalance_timeout_ms = 1_000_000;
     a.session_timeout_ms = 1_000_000;
     settle(&mut [&mut a]);
@@ -119,7 +119,7 @@ fn real_clock_fires_timeouts_without_requests() {
     };
     let manual_world = world();
     let cluster = MemoryCluster::with(config, std::sync::Arc::new(crate::SystemClock::new()));
-    let mut peer = Peer::on(&cluster as &dyn Cluster, &manual_world);
+    let mut peer = Peer::with_cluster(&cluster as &dyn Cluster, &manual_world);
     peer.obtain_member_id();
     assert_eq!(peer.join(), None);
     let (wakes, began) = (manual_world.wakes(), Instant::now());
@@ -127,5 +127,5 @@ fn real_clock_fires_timeouts_without_requests() {
         assert!(began.elapsed() < Duration::from_secs(30), "the member was not woken");
         std::thread::sleep(Duration::from_millis(1));
     }
-    assert_eq!(peer.joined().generation, 1);
+    assert_eq!(peer.expect_joined().generation, 1);
 }

@@ -15,7 +15,7 @@ use crate::connection::Properties;
 #[derive(Debug)]
 pub(super) struct System;
 
-pub(super) fn of_process(properties: &Properties) -> std::result::Result<Context, String> {
+pub(super) fn process_context(properties: &Properties) -> std::result::Result<Context, String> {
     let context = Context::new().with_env(OsEnv).with_http_send(Http::new(properties)?);
     Ok(context
         .with_file_read(System)
@@ -28,7 +28,7 @@ pub(super) fn of_process(properties: &Properties) -> std::result::Result<Context
 /// # Errors
 /// If the HTTP client cannot be set up.
 pub fn aws_context() -> std::result::Result<Context, String> {
-    of_process(&Properties::default())
+    process_context(&Properties::default())
 }
 
 impl HttpSend for Http {

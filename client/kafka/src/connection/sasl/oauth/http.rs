@@ -21,12 +21,12 @@ pub(super) struct Http(Properties);
 impl Http {
     pub(super) fn new(properties: &Properties) -> Result<Self, String> {
         let http = Self(properties.clone());
-        http.trusted()?;
+        http.read_ca_certificates()?;
         Ok(http)
     }
 
-    fn trusted(&self) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
-        files::trusted(&self.0, ["https.ca.pem", "https.ca.location", "https.ca.password"])
+    fn read_ca_certificates(&self) -> Result<Option<Vec<CertificateDer<'static>>>, String> {
+        files::read_ca_certificates(&self.0, ["https.ca.pem", "https.ca.location", "https.ca.password"])
     }
 
     /// Sends a request. Requests are minutes apart, so each opens a connection and rereads the CA certificates.
@@ -45,7 +45,7 @@ impl Http {
         }
         if is_https {
             let trusted = self
-                .trusted()?
+                .read_ca_certificates()?
                 .unwrap_or_else(|| rustls_native_certs::load_native_certs().certs);
             let trusted = trusted.iter().map(|der| Certificate::from_der(der).to_owned());
             let tls = TlsConfig::builder()
@@ -74,7 +74,7 @@ pub(super) fn is_loopback(url: &Uri) -> bool {
 }
 
 /// Percent-encodes all but the unreserved characters of RFC 3986.
-pub(super) fn encoded(text: &str) -> String {
+pub(super) fn percent_encode(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     utf8_percent_encode(text, RESERVED).to_string()
 }

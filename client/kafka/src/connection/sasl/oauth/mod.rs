@@ -32,7 +32,7 @@ const SHORT_LIFETIME: Duration = Duration::from_secs(60);
 /// Returns the token source. `host` is a bootstrap server's host. `custom` takes precedence over the properties.
 pub(crate) fn source(properties: &Properties, host: &str, custom: Option<SaslTokens>) -> Result<SaslTokens, String> {
     let extensions = extensions(properties.get(EXTENSIONS).unwrap_or_default())?;
-    let source = custom.map_or_else(|| configured(properties, host), Ok)?;
+    let source = custom.map_or_else(|| source_from_properties(properties, host), Ok)?;
     Ok(SaslTokens::new(move || {
         let (token, mut extensions) = (source.provide(), extensions.clone());
         async move {
@@ -48,7 +48,7 @@ pub(crate) fn source(properties: &Properties, host: &str, custom: Option<SaslTok
     not(feature = "msk-iam"),
     expect(unused_variables, reason = "only MSK needs the host")
 )]
-fn configured(properties: &Properties, host: &str) -> Result<SaslTokens, String> {
+fn source_from_properties(properties: &Properties, host: &str) -> Result<SaslTokens, String> {
     match properties
         .get(METHOD)
         .unwrap_or_default()
@@ -57,7 +57,7 @@ fn configured(properties: &Properties, host: &str) -> Result<SaslTokens, String>
         .as_str()
     {
         #[cfg(feature = "msk-iam")]
-        MSK_IAM => return msk::source(properties, host, aws_context::of_process(properties)?),
+        MSK_IAM => return msk::source(properties, host, aws_context::process_context(properties)?),
         #[cfg(not(feature = "msk-iam"))]
         MSK_IAM => return Err("IAM authentication needs the feature `msk-iam` of the crate `millstream`".into()),
         "" | "default" | "oidc" => {}

@@ -13,7 +13,7 @@ use reqsign_core::{
     time::Timestamp,
 };
 
-use super::{aws_context::System, http::encoded};
+use super::{aws_context::System, http::percent_encode};
 use crate::connection::{
     Properties,
     token::{SaslToken, SaslTokens},
@@ -26,7 +26,7 @@ type Credentials = Arc<dyn ProvideCredentialDyn<Credential = Credential>>;
 pub(super) fn source(properties: &Properties, host: &str, context: Context) -> Result<SaslTokens, String> {
     let region = properties
         .non_empty("sasl.aws.region")
-        .or(region_of(host))
+        .or(region_from_host(host))
         .map(str::to_owned);
     let region = region
         .or_else(|| context.env_var("AWS_REGION"))
@@ -42,7 +42,7 @@ pub(super) fn source(properties: &Properties, host: &str, context: Context) -> R
 
 /// Extracts the region from a host that ends in `.kafka.REGION.amazonaws.com` or
 /// `.kafka-serverless.REGION.amazonaws.com`.
-fn region_of(host: &str) -> Option<&str> {
+fn region_from_host(host: &str) -> Option<&str> {
     let mut labels = host.trim_end_matches(".cn").strip_suffix(".amazonaws.com")?.rsplit('.');
     let region = labels.next()?;
     labels.next()?.starts_with("kafka").then_some(region)
@@ -104,10 +104,10 @@ pub(super) fn presign(credential: &Credential, region: &str, now: Timestamp) -> 
     let query = format!(
         "Action=kafka-cluster%3AConnect&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Date={time}\
          &X-Amz-Expires={}{}&X-Amz-SignedHeaders=host",
-        encoded(&format!("{}/{scope}", credential.access_key_id)),
+        percent_encode(&format!("{}/{scope}", credential.access_key_id)),
         LIFETIME.as_secs(),
         session
-            .map(|token| format!("&X-Amz-Security-Token={}", encoded(token)))
+            .map(|token| format!("&X-Amz-Security-Token={}", percent_encode(token)))
             .unwrap_or_default(),
     );
     let request = format!("GET\n/\n{query}\nhost:{host}\n\nhost\n{EMPTY_STRING_SHA256}");

@@ -10,12 +10,12 @@ use ureq::http::{Request, Uri};
 
 use super::{
     REJECTED, URL, blocking,
-    http::{Http, encoded, is_loopback},
+    http::{Http, is_loopback, percent_encode},
     seconds, token,
 };
 use crate::connection::{
     Properties,
-    sasl::reason::quoted,
+    sasl::reason::quote,
     token::{SaslToken, SaslTokens},
 };
 
@@ -46,12 +46,12 @@ pub(super) fn source(properties: &Properties, url: &str) -> Result<SaslTokens, S
         ));
     };
     let credentials = match properties.is_set_to_other("sasl.oauthbearer.header.urlencode", "false", "true") {
-        true => format!("{}:{}", encoded(id), encoded(secret)),
+        true => format!("{}:{}", percent_encode(id), percent_encode(secret)),
         false => format!("{id}:{secret}"),
     };
     let mut form = String::from("grant_type=client_credentials");
     for name in ["scope", "audience"] {
-        form.extend(get(name).map(|value| format!("&{name}={}", encoded(value.trim()))));
+        form.extend(get(name).map(|value| format!("&{name}={}", percent_encode(value.trim()))));
     }
     let endpoint = Endpoint {
         http: Http::new(properties)?,
@@ -92,7 +92,7 @@ impl Endpoint {
         let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         let host = self.url.host().unwrap_or_default();
         let reason = ["error", "error_description"].map(|field| body[field].as_str().unwrap_or_default());
-        let reason = quoted(&reason.join(" "), &[&self.secret, &self.credentials]);
+        let reason = quote(&reason.join(" "), &[&self.secret, &self.credentials]);
         match response.status().as_u16() {
             200..300 => body["access_token"]
                 .as_str()

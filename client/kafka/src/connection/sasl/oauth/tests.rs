@@ -86,7 +86,7 @@ proptest! {
 
 #[cfg(feature = "oidc")]
 #[test]
-fn the_response_of_a_token_endpoint_is_a_token_a_rejection_or_a_temporary_failure() {
+fn token_endpoint_responses_are_classified() {
     use std::io::{Read, Write};
     let exchange = |status: u16, body: &'static str| {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
