@@ -117,8 +117,8 @@ pub(super) fn topic(id: u128, error: i16) -> Topic {
 fn compare(table: &[Row], next: NextFetch, respond: impl Fn(&mut AssignedPartition, i16, Instant) -> bool) {
     let now = Instant::now();
     for code in (-1..200).filter(|code| *code != 0) {
-        let covers = |row: &&Row| row.0.is_empty() || row.0.iter().any(|error| error.code() == code);
-        let (_, java, ours) = table.iter().find(covers).unwrap();
+        let matches_code = |row: &&Row| row.0.is_empty() || row.0.iter().any(|error| error.code() == code);
+        let (_, java, ours) = table.iter().find(matches_code).unwrap();
         let (expected, why) = ours.unwrap_or((*java, "as in Java"));
         let mut assigned = AssignedPartition::new(1, next);
         assigned.waiting_since = Some(now);
