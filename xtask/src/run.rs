@@ -80,7 +80,6 @@ pub(crate) fn published_crates() -> Result<Vec<(String, Vec<String>)>> {
     Ok(published.collect())
 }
 
-/// Returns a copy of the command that runs at the lowest CPU priority.
 pub(crate) fn with_low_priority(command: &Command) -> Command {
     let mut nice = Command::new("nice");
     nice.arg("-n19").arg(command.get_program()).args(command.get_args());
@@ -129,7 +128,6 @@ pub(crate) fn task_arguments() -> impl Iterator<Item = OsString> {
     std::env::args_os().skip(2)
 }
 
-/// Returns a command that runs a program that is already built.
 pub(crate) fn built_program(name: &str) -> Command {
     command_for(&paths::target().join("release").join(name))
 }
@@ -142,7 +140,6 @@ pub(crate) fn command_for(program: &Path) -> Command {
     command
 }
 
-/// Formats the command as it would be typed.
 pub(crate) fn command_line(command: &Command) -> String {
     let program = command.get_program().to_string_lossy();
     let mut text = program.rsplit('/').next().unwrap_or(&program).to_owned();

@@ -138,7 +138,6 @@ impl MemoryCluster {
         self.shared.clock.is_real()
     }
 
-    /// Returns a weak handle, which does not keep the cluster alive.
     pub(crate) fn downgrade(&self) -> impl Fn() -> Option<MemoryCluster> + Send + 'static {
         let shared = Arc::downgrade(&self.shared);
         move || {
@@ -149,7 +148,6 @@ impl MemoryCluster {
         }
     }
 
-    /// Returns a client number that is unique in this cluster.
     pub(crate) fn allocate_client_id(&self) -> u64 {
         self.with_broker(Broker::next_client_id)
     }

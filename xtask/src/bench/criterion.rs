@@ -31,7 +31,6 @@ impl Id {
     }
 }
 
-/// Parses criterion's list of benchmarks.
 pub(crate) fn parse_list(text: &str) -> Vec<Id> {
     let names = text.lines().filter_map(|line| line.strip_suffix(": benchmark"));
     names.filter_map(Id::parse).collect()

@@ -73,7 +73,6 @@ fn title(keys: u64) -> String {
     }
 }
 
-/// Formats the binaries side by side.
 pub(crate) fn format_comparison(names: &[&str], rows: &[Row]) -> String {
     let mut text = "| |".to_owned();
     for name in names {

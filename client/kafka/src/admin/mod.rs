@@ -210,7 +210,6 @@ fn millis(limit: Duration) -> i32 {
 /// Partition numbers by topic.
 type Partitions = BTreeMap<Arc<str>, Vec<i32>>;
 
-/// Groups partitions by their leader.
 pub(crate) fn by_leader(
     metadata: &MetadataResponse,
     partitions: &[TopicPartition],

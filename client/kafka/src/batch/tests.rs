@@ -268,7 +268,7 @@ fn aborted_transactions_and_markers_are_skipped() {
     assert_eq!(
         summarize(&bytes[..bytes.len() - 1]).next,
         Some(7),
-        "the last one may be cut"
+        "a truncated last batch is ignored"
     );
 }
 

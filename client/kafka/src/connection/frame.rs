@@ -41,7 +41,6 @@ pub(crate) fn begin(frame: Frame, correlation_id: i32, client_id: &StrBytes) -> 
     Ok(out)
 }
 
-/// Encodes a request with its length prefix and header.
 pub(crate) fn encode_frame(
     frame: Frame,
     correlation_id: i32,

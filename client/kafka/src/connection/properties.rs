@@ -212,7 +212,7 @@ mod tests {
             ),
             ("consumer.fetch.max.wait.ms", "7"),
         ])
-        .expect("legal");
+        .expect("valid input");
         for (name, value) in [
             ("ssl.ca.location", "/ca.pem"),
             ("ssl.certificate.location", "/me.pem"),
@@ -234,7 +234,7 @@ mod tests {
     fn kerberos_jaas_options_are_translated() {
         let jaas = r#"com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true
             keyTab="/etc/ada.keytab" principal="ada@EXAMPLE.COM";"#;
-        let read = read(&[("sasl.jaas.config", jaas), ("sasl.kerberos.service.name", "streams")]).expect("legal");
+        let read = read(&[("sasl.jaas.config", jaas), ("sasl.kerberos.service.name", "streams")]).expect("valid input");
         assert_eq!(read.get("sasl.kerberos.principal"), Some("ada@EXAMPLE.COM"));
         assert_eq!(read.get("sasl.kerberos.keytab"), Some("/etc/ada.keytab"));
         assert_eq!(read.get("sasl.kerberos.service.name"), Some("streams"));

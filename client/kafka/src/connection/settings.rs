@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn addresses_are_host_and_port() {
-        let parsed = settings("a:1, [::1]:9092,PLAINTEXT://b:2", &[]).expect("legal");
+        let parsed = settings("a:1, [::1]:9092,PLAINTEXT://b:2", &[]).expect("valid input");
         assert_eq!(
             parsed.bootstrap,
             [("a".into(), 1), ("::1".into(), 9092), ("b".into(), 2)]
@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn keytab_must_be_set_in_the_environment() {
         let sasl = [("security.protocol", "sasl_ssl"), ("sasl.mechanism", "gssapi")];
-        let shown = format!("{:?}", settings("a:1", &sasl).expect("legal"));
+        let shown = format!("{:?}", settings("a:1", &sasl).expect("valid input"));
         assert!(shown.contains("GSSAPI"), "{shown}");
         let keytab = [&sasl[..], &[("sasl.kerberos.keytab", "canary")]].concat();
         let message = settings("a:1", &keytab).expect_err("the property is never read");
@@ -297,7 +297,7 @@ mod tests {
                     ("sasl.password", "hunter2"),
                 ],
             )
-            .expect("legal");
+            .expect("valid input");
             let shown = format!("{parsed:?}");
             assert!(shown.contains(mechanism) && !shown.contains("hunter2"), "{shown}");
         }

@@ -94,7 +94,7 @@ fn end_is_reported_once_and_after_the_records() {
     assert_eq!(
         (reader.take(10).unwrap(), reader.take(10).unwrap()),
         (Some(1), None),
-        "there is more"
+        "the end of the log has not been reached"
     );
     reader.handle_response(partition_response(&[batch(4, &["e"])], 5));
     assert_eq!(
@@ -150,7 +150,7 @@ fn corrupt_batch_is_refetched_and_never_skipped() {
     assert_eq!(
         (reader.take(10).unwrap(), reader.take(10).unwrap()),
         (Some(1), Some(-2)),
-        "it is whole again"
+        "the refetched batch is intact"
     );
 }
 
@@ -190,11 +190,11 @@ fn preferred_replica_is_used_until_it_fails() {
     assert_eq!(
         reader.assigned.replica(reader.now + Duration::from_secs(301)),
         None,
-        "the leader is asked for a better one"
+        "the preferred replica expires"
     );
     reader.handle_response(error_response(1));
     assert_eq!(reader.assigned.replica(reader.now), None);
-    assert_eq!(reader.take(10).unwrap(), None, "it may only have been behind");
+    assert_eq!(reader.take(10).unwrap(), None, "the follower may only be lagging");
     assert!(reader.handle_response(error_response(6)), "the leader has changed");
 }
 

@@ -174,7 +174,6 @@ impl<T> Brokers<T> {
         }
     }
 
-    /// Schedules a wake-up of the client.
     pub(crate) fn wake_at(&mut self, at: Instant, now: Instant) {
         self.timer.set(at, now);
     }

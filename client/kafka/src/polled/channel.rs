@@ -112,7 +112,6 @@ impl<T> Channel<T> {
         self.retire_at.is_some_and(|retire_at| retire_at <= now)
     }
 
-    /// Sends nothing before `until`.
     pub(crate) fn throttle_until(&mut self, until: Instant) {
         self.throttled_until = self.throttled_until.max(Some(until));
         self.timeouts_from = self.timeouts_from.max(until);

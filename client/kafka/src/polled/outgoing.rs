@@ -63,7 +63,6 @@ pub(crate) struct Outgoing {
 }
 
 impl Outgoing {
-    /// Returns the number of bytes not yet written.
     pub(crate) fn unwritten_bytes(&self) -> usize {
         self.waiting
     }

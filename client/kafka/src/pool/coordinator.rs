@@ -115,7 +115,6 @@ fn as_not_sent(error: ClusterError) -> ClusterError {
     }
 }
 
-/// Returns the address of a group's coordinator.
 pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<Address> {
     let broker_address = pool.any_broker().await?;
     let response = request_coordinator(pool.connection_to(&broker_address).await?, group_id).await;

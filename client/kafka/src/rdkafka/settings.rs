@@ -183,7 +183,7 @@ mod tests {
             ("fetch.wait.max.ms", "50"),
             ("socket.keepalive.enable", "true"),
         ]))
-        .expect("legal");
+        .expect("valid input");
         let config = ConsumerConfig::new("c", Isolation::ReadCommitted);
         let settings = consumer("b", "g", &config, &properties);
         let last = |name: &str| settings.iter().rev().find(|(n, _)| n == name).map(|(_, v)| v.as_str());

@@ -42,7 +42,6 @@ impl WireClient {
         )?)
     }
 
-    /// Creates a client that shares an existing I/O thread.
     pub(crate) fn from_shared(shared: Arc<Shared>) -> Self {
         Self { shared }
     }

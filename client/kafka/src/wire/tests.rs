@@ -76,7 +76,7 @@ fn serve(mut stream: TcpStream, apis: &[i16], streams: bool, port: u16) -> std::
 }
 
 fn client(port: u16) -> WireClient {
-    let config = WireConfig::from_properties(&format!("127.0.0.1:{port}"), &[]).expect("legal");
+    let config = WireConfig::from_properties(&format!("127.0.0.1:{port}"), &[]).expect("valid input");
     WireClient::new(config).expect("a client")
 }
 
@@ -111,7 +111,7 @@ fn missing_streams_groups_error_is_fatal_and_names_the_required_version() {
 fn lost_connection_is_distinguished_from_a_failed_connect() {
     let mut disconnected_group = group(broker(&[10, 18, 88], true));
     for _ in 0..3 {
-        let error = heartbeat(&mut disconnected_group).expect_err("hangs up");
+        let error = heartbeat(&mut disconnected_group).expect_err("connection lost");
         assert_eq!((error.class, error.code), (ErrorClass::Retry, LOST), "{error}");
     }
     let closed = TcpListener::bind("127.0.0.1:0")
@@ -150,7 +150,7 @@ fn leave_cancels_a_pending_join() {
     let mut member = client(broker(&[10, 12, 18], false)).classic_member("c", "g", Arc::new(NoopWaker));
     for _ in 0..2 {
         member.send(ClassicRequest::Beat(identity.clone()));
-        let error = wait_for(|| member.poll()).expect_err("hangs up");
+        let error = wait_for(|| member.poll()).expect_err("connection lost");
         assert_eq!((error.class, error.code), (ErrorClass::Retry, LOST), "{error}");
     }
     member.send(join());

@@ -35,7 +35,6 @@ impl Groups {
         Ok(())
     }
 
-    /// Returns the effective settings of a streams group.
     pub(super) fn effective_config(&self, group: &str, cluster: &MemoryClusterConfig) -> MemoryClusterConfig {
         let mut config = cluster.clone();
         if let Some(overrides) = self.configs.get(group) {

@@ -123,7 +123,7 @@ fn retention_deletes_old_batches_from_the_start() {
     assert_eq!(
         records(&world),
         [row(2, "c", Some("v")), row(3, "d", Some("v"))],
-        "only from the front"
+        "only batches at the start of the log are deleted"
     );
 }
 

@@ -121,7 +121,7 @@ fn no_tasks_are_assigned_during_the_initial_delay() {
     assert_eq!(
         (a.partitions().0, b.partitions().0),
         (vec![0, 2], vec![1, 3]),
-        "one assignment, no move"
+        "the first assignment includes both members"
     );
     assert!(a.status.is_empty());
 }
@@ -262,7 +262,7 @@ fn shutdown_status_is_reported_until_the_group_is_empty() {
     assert_eq!(
         a.status.first().map(|s| s.0),
         Some(4),
-        "still, although the one who asked has gone"
+        "the status remains after the requesting member has left"
     );
     a.leave();
     a.epoch = 0;

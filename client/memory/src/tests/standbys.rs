@@ -58,7 +58,7 @@ fn standbys_are_assigned_only_while_a_second_process_exists() {
     let stateful = topology(true, &[]);
     let mut a = Member::new(&world, "a", "p", &stateful);
     a.heartbeat();
-    assert_eq!(a.partitions(), (vec![0, 1, 2, 3], vec![]), "nowhere to put them");
+    assert_eq!(a.partitions(), (vec![0, 1, 2, 3], vec![]), "no second process");
     let mut b = Member::new(&world, "b", "q", &stateful);
     settle(&mut [&mut a, &mut b]);
     assert_eq!(a.partitions(), (vec![0, 1], vec![2, 3]));
@@ -69,7 +69,7 @@ fn standbys_are_assigned_only_while_a_second_process_exists() {
     let of_p = a.partitions().0;
     assert!(
         of_q.iter().all(|t| of_p.contains(t)),
-        "a second member of a process is the same process"
+        "a standby is never in the process of its active task"
     );
     b.leave();
     twin.leave();

@@ -61,7 +61,6 @@ enum Token {
     End,
 }
 
-/// A tokenizer for words, quoted strings, `=` and `;`.
 struct Tokenizer<'a>(Peekable<Chars<'a>>);
 
 impl Tokenizer<'_> {

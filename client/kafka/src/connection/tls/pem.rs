@@ -57,11 +57,11 @@ mod tests {
             r"-----BEGIN X-----\nAQID\nBA==\n-----END X-----\n",
             "Alias name: a\r\n-----BEGIN X-----\r\nAQIDBA\r\n-----END X-----\r\n\r\n******",
         ] {
-            let found = blocks(text).expect("legal");
+            let found = blocks(text).expect("valid input");
             assert_eq!(found.len(), 1, "{text}");
             assert_eq!((found[0].label, &found[0].der[..]), ("X", &[1, 2, 3, 4][..]), "{text}");
         }
-        assert!(blocks("nothing").expect("legal").is_empty());
+        assert!(blocks("nothing").expect("valid input").is_empty());
         for corrupt in [
             "-----BEGIN X-----\nAQ",
             "-----BEGIN X-----\n!-----END X-----",

@@ -345,7 +345,7 @@ fn delivery_timeout_is_reported_as_one_failure() {
     }
     world.accumulator.expire(world.now);
     let failure = world.accumulator.failure().unwrap().clone();
-    assert_eq!(failure.last_error_code, Some(19), "why it took so long");
+    assert_eq!(failure.last_error_code, Some(19), "the last error is kept");
     assert_eq!(failure.code, DELIVERY_TIMED_OUT);
     assert_eq!(failure.records, world.pushed[failure.partition as usize].len() as u64);
     assert!(world.next_request().is_none());

@@ -123,7 +123,6 @@ impl ClassicGroup {
         None
     }
 
-    /// Handles a join by an existing member.
     fn rejoin(&mut self, join: &JoinGroup, promise: &DelayedResponse, now_ms: i64) -> Result<Option<ClassicResponse>> {
         let member_id = &join.identity.member_id;
         let has_same_protocols = self.member_mut(&join.identity)?.protocols == join.protocols;

@@ -35,11 +35,7 @@ fn empty_classic_group_without_offsets_is_deleted() {
     let mut peer = Peer::new(&world);
     peer.obtain_member_id();
     world.cluster.clean_logs();
-    assert_eq!(
-        joined(peer.join()).generation,
-        1,
-        "an id that was handed out is remembered"
-    );
+    assert_eq!(joined(peer.join()).generation, 1, "an issued member ID stays valid");
     peer.leave();
     world.cluster.clean_logs();
     assert_eq!(world.cluster.delete_group("g").unwrap_err().code, 69);

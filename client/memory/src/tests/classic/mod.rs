@@ -23,7 +23,7 @@ fn a_member_gets_an_id_then_a_generation_then_an_assignment() {
     let world = world();
     let mut peer = Peer::new(&world);
     let Some(Ok(ClassicResponse::Named(member_id))) = peer.join() else {
-        panic!("no id");
+        panic!("the join returned no member ID");
     };
     assert!(member_id.starts_with("client-"));
     let group = joined(peer.join());
@@ -108,7 +108,7 @@ fn stable_group_rebalances_only_for_the_leader_or_a_new_subscription() {
     let (world, mut a, mut b) = stable_pair();
     assert_eq!(joined(b.join()).generation, 2, "same subscription: no rebalance");
     assert_eq!((a.heartbeat(), b.heartbeat()), (HEARTBEAT_OK, HEARTBEAT_OK));
-    assert_eq!((b.sync(), b.sync()), (synced(b"b"), synced(b"b")), "as often as asked");
+    assert_eq!((b.sync(), b.sync()), (synced(b"b"), synced(b"b")), "sync is idempotent");
     assert_eq!((a.commit(&world), b.commit(&world)), ((0, 0), (0, 0)));
     assert_eq!(a.join(), None, "the leader starts a rebalance");
     assert_eq!(joined(b.join()).generation, 3);
@@ -117,7 +117,7 @@ fn stable_group_rebalances_only_for_the_leader_or_a_new_subscription() {
     assert_eq!(a.sync_as("p", assignments), synced(b""));
     assert_eq!(b.sync(), synced(b"b"));
     b.protocols = offers(&["p"], b"2");
-    assert_eq!(b.join(), None, "so does a new subscription");
+    assert_eq!(b.join(), None, "a new subscription starts a rebalance");
     assert_eq!(a.heartbeat(), Some(Err(27)));
 }
 

@@ -53,7 +53,6 @@ impl ManualNetwork {
     }
 }
 
-/// Sends a request, and delivers it and its response.
 fn round_trip(network: &ManualNetwork, peer: &mut Peer, send: impl FnOnce(&mut Peer) -> Polled) -> Polled {
     assert_eq!(send(peer), None);
     network.deliver_next();
@@ -69,7 +68,7 @@ fn delayed_response_is_a_separate_message() {
     settle(&mut [&mut direct]);
     round_trip(&network, &mut remote, Peer::join);
     assert_eq!(round_trip(&network, &mut remote, Peer::join), None);
-    assert!(network.is_empty(), "it waits in the cluster, not on the way");
+    assert!(network.is_empty(), "the join waits at the coordinator");
     let wakes = world.wakes();
     joined(direct.join());
     assert!(world.wakes() > wakes);
@@ -116,7 +115,7 @@ fn leave_uses_a_new_connection() {
     leave.arrive().unwrap();
     leave.answer();
     assert_eq!(remote.poll(), LEFT);
-    assert_eq!(join.arrive().unwrap_err().code, 25, "too late");
+    assert_eq!(join.arrive().unwrap_err().code, 25, "the member has already left");
     join.answer();
     assert_eq!(remote.poll(), None);
 }

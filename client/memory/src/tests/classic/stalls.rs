@@ -33,7 +33,7 @@ fn two_members_on_one_connection_block_each_other() {
     world.clock.advance(1);
     let group = joined(shared.poll());
     assert_eq!((group.member_id, group.members.len()), (second, 1));
-    assert_eq!(shared.poll(), Some(Err(25)), "the other one was thrown out");
+    assert_eq!(shared.poll(), Some(Err(25)), "the blocked member was removed");
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn member_that_disconnects_while_joining_stays_in_the_generation() {
     assert_eq!(b.join(), None);
     b.client = Peer::new(&world).client;
     assert_eq!(joined(a.join()).members.len(), 2);
-    assert_eq!(joined(b.join()).generation, 2, "the same id, the same bytes");
+    assert_eq!(joined(b.join()).generation, 2, "an unchanged rejoin succeeds");
 }
 
 #[test]

@@ -17,11 +17,7 @@ fn static_member_restart_causes_no_rebalance() {
     let group = joined(next.join());
     assert_eq!((group.generation, group.skip_assignment), (2, false));
     assert_ne!(next.id(), b.id());
-    assert_eq!(
-        next.sync(),
-        synced(b"b"),
-        "the old assignment, whatever the subscription says"
-    );
+    assert_eq!(next.sync(), synced(b"b"), "the restarted member keeps its assignment");
     assert_eq!((a.heartbeat(), next.heartbeat()), (HEARTBEAT_OK, HEARTBEAT_OK));
 }
 
@@ -100,10 +96,10 @@ fn late_static_member_stays_until_its_session_expires() {
     assert_eq!(
         (group.generation, group.members.len()),
         (3, 2),
-        "with what it said last"
+        "the late static member stays in the generation"
     );
     assert_eq!(b.heartbeat(), Some(Err(22)));
-    assert_eq!(joined(b.join()).generation, 3, "its old bytes are still good");
+    assert_eq!(joined(b.join()).generation, 3, "rejoining causes no rebalance");
     assert_eq!(a.sync(), synced(b""));
     assert_eq!(b.sync(), synced(b""));
 }
@@ -113,7 +109,7 @@ fn an_instance_leaves_by_its_instance_id_alone() {
     let (world, mut a, mut b) = static_pair();
     let mut operator = Peer::new_static(&world, "b");
     assert_eq!(operator.leave(), LEFT);
-    assert_eq!(operator.leave(), Some(Err(25)), "it has gone");
+    assert_eq!(operator.leave(), Some(Err(25)), "the member has already left");
     assert_eq!((a.heartbeat(), b.heartbeat()), (Some(Err(27)), Some(Err(25))));
     assert_eq!(joined(a.join()).members.len(), 1);
     assert_eq!(commit(&world, "", -1), (25, 0));

@@ -78,7 +78,7 @@ fn member_that_does_not_sync_is_removed_despite_heartbeats() {
         assert_eq!((a.heartbeat(), b.poll()), (HEARTBEAT_OK, None));
         world.clock.advance(5_000);
     }
-    assert_eq!(a.heartbeat(), Some(Err(25)), "a leader as well");
+    assert_eq!(a.heartbeat(), Some(Err(25)), "the leader is removed too");
     assert_eq!(b.poll(), Some(Err(27)));
     assert_eq!(joined(b.join()).leader, b.id());
     assert_eq!(b.sync(), synced(b""));
