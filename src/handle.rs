@@ -207,12 +207,12 @@ impl StreamsHandle {
         // updated afterwards, because live input would raise it forever.
         let mut target = None;
         loop {
-            self.until_open(timeout.saturating_sub(start.elapsed())).await?;
+            self.wait_until_open(timeout.saturating_sub(start.elapsed())).await?;
             // Check for unfinished historical input first, so that the lag includes all records that it has caused.
             let (progress, awaits_history) = (self.running()?.progress.clone(), self.awaits_history());
             let remaining = blocking(move || progress.remaining()).await?;
             let left = remaining.records.max(awaits_history.into());
-            target = target.or(remaining.seen.filter(|_| left == 0));
+            target = target.or(remaining.max_fetched_ms.filter(|_| left == 0));
             if left == 0 && remaining.next_due.zip(target).is_none_or(|(due, target)| due > target) {
                 self.until_state_is_visible().await?;
                 self.until_output_is_visible().await?;
@@ -233,7 +233,7 @@ impl StreamsHandle {
         }
     }
 
-    async fn until_open(&self, timeout: Duration) -> Result<()> {
+    async fn wait_until_open(&self, timeout: Duration) -> Result<()> {
         self.until_running(timeout).await?;
         match self.state().is_final() {
             true => Err(Error::new(ErrorKind::IllegalState, "the application has been closed")),
@@ -252,7 +252,7 @@ impl StreamsHandle {
         let (application, now_ms) = (running.progress.application(), running.clock.now().wall_ms);
         let mut wait = blocking(move || CatchUp::new(connectors, statuses, application, now_ms)).await?;
         loop {
-            self.until_open(timeout.saturating_sub(start.elapsed())).await?;
+            self.wait_until_open(timeout.saturating_sub(start.elapsed())).await?;
             let behind;
             (behind, wait) = blocking(move || Ok((wait.poll(role)?, wait))).await?;
             match behind {
@@ -298,7 +298,7 @@ impl StreamsHandle {
     pub(crate) async fn until_running(&self, timeout: Duration) -> Result<()> {
         let state = &self.running()?.state;
         let done = |s: &StateMachine| matches!(s.state(), State::Running | State::PendingError) || s.state().is_final();
-        let waited = tokio::time::timeout(timeout, state.until(done)).await;
+        let waited = tokio::time::timeout(timeout, state.wait_until(done)).await;
         match (waited, state.error()) {
             (_, Some(error)) => Err(error),
             (Ok(()), None) => Ok(()),

@@ -30,7 +30,7 @@ pub(super) struct MarkerReader {
 
 impl MarkerReader {
     /// Returns whether there are only markers in these ranges.
-    pub(super) fn only_markers(
+    pub(super) fn contains_only_markers(
         &mut self,
         cluster: &dyn Cluster,
         application_id: &str,

@@ -53,7 +53,7 @@ pub trait ClusterExt: Cluster {
     fn create_topics(&self, names: &[&str], partitions: i32) -> Result<()> {
         let topic_names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut admin = self.admin("millstream-topics")?;
-        let missing = missing(admin.as_mut(), &topic_names)?;
+        let missing = missing_topics(admin.as_mut(), &topic_names)?;
         if missing.is_empty() {
             return Ok(());
         }
@@ -62,9 +62,9 @@ pub trait ClusterExt: Cluster {
         admin.create_topics(&topics, TIMEOUT)?;
         // Brokers learn of a topic shortly after the controller has created it.
         let start = Instant::now();
-        while !self::missing(admin.as_mut(), &topic_names)?.is_empty() {
+        while !missing_topics(admin.as_mut(), &topic_names)?.is_empty() {
             if start.elapsed() > TIMEOUT {
-                return Err(timed_out(
+                return Err(timeout_error(
                     "has created the topics, but does not list them in its metadata",
                 ));
             }
@@ -166,17 +166,17 @@ pub trait ClusterExt: Cluster {
 
 impl<C: Cluster + ?Sized> ClusterExt for C {}
 
-fn missing(admin: &mut dyn Admin, topic_names: &[String]) -> Result<Vec<String>> {
+fn missing_topics(admin: &mut dyn Admin, topic_names: &[String]) -> Result<Vec<String>> {
     let present = admin.partition_counts(topic_names, TIMEOUT)?;
     let is_missing = |name: &&String| !present.iter().any(|(known, _)| known == *name);
     Ok(topic_names.iter().filter(is_missing).cloned().collect())
 }
 
-fn no_topic(topic: &str) -> Error {
+fn unknown_topic_error(topic: &str) -> Error {
     Error::new(ErrorKind::MissingSourceTopic, format!("there is no topic `{topic}`"))
 }
 
-fn timed_out(what: &str) -> Error {
+fn timeout_error(what: &str) -> Error {
     Error::new(ErrorKind::Timeout, format!("after {TIMEOUT:?} the cluster {what}"))
 }
 

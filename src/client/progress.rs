@@ -9,7 +9,7 @@ use std::{
     time::Instant,
 };
 
-use super::{POLL_INTERVAL, TIMEOUT, markers::MarkerReader, timed_out};
+use super::{POLL_INTERVAL, TIMEOUT, markers::MarkerReader, timeout_error};
 use crate::{
     clock::before,
     cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition},
@@ -211,12 +211,12 @@ impl Progress {
         if may_be_markers
             && clients
                 .markers
-                .only_markers(self.cluster.as_ref(), &self.application_id, &unread)?
+                .contains_only_markers(self.cluster.as_ref(), &self.application_id, &unread)?
         {
             lag = 0;
         }
         Ok(Remaining {
-            seen: offsets.iter().filter_map(|o| time_seen(&o.metadata)).max(),
+            max_fetched_ms: offsets.iter().filter_map(|o| time_seen(&o.metadata)).max(),
             next_due: offsets.iter().filter_map(|o| next_due_time(&o.metadata)).min(),
             records: (lag + held).max(pending.iter().any(|pending| pending.is_due).into()),
             open_stage: pending
@@ -264,7 +264,7 @@ pub(crate) struct Remaining {
     /// The lowest stage with an open window, or `u32::MAX`. A stage is the number of topics between input and operator.
     pub(crate) open_stage: u32,
     /// The highest input timestamp that any task has fetched, if the topology is ordered.
-    pub(crate) seen: Option<i64>,
+    pub(crate) max_fetched_ms: Option<i64>,
     /// A lower bound for the time of the next timer, expiry or window close, if the topology is ordered.
     pub(crate) next_due: Option<i64>,
 }
@@ -324,7 +324,7 @@ impl Clients {
         let position = |o: OffsetToCommit| {
             let topic = &o.partition.topic;
             let id = Lineage::of_offset(topic, o.offset, &o.metadata).and_then(|lineage| lineage.position(topic)?.id);
-            match LogId::differ(id, ids.of(topic)) {
+            match LogId::differ(id, ids.get(topic)) {
                 true => (o.partition, 0),
                 false => (o.partition, processed_below(o.offset, &o.metadata)),
             }
@@ -347,6 +347,6 @@ impl Clients {
                 None => self.waker.wait(POLL_INTERVAL),
             }
         }
-        Err(timed_out("has not returned the application's committed offsets"))
+        Err(timeout_error("has not returned the application's committed offsets"))
     }
 }

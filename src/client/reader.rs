@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{POLL_INTERVAL, TIMEOUT, decode, no_topic, timed_out};
+use super::{POLL_INTERVAL, TIMEOUT, decode, timeout_error, unknown_topic_error};
 use crate::{
     cluster::{Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition},
     dsl::{
@@ -68,7 +68,7 @@ impl<K, V> Reader<K, V> {
         let mut admin = cluster.admin(&config.client_id)?;
         let partitions = admin.partitions(&[topic.to_owned()], TIMEOUT)?;
         if partitions.is_empty() {
-            return Err(no_topic(topic));
+            return Err(unknown_topic_error(topic));
         }
         let mut positions = vec![-1; partitions.len()];
         // Resolve the end offsets now. Otherwise records written before the consumer's first fetch would be skipped.
@@ -148,7 +148,7 @@ impl<K, V> Reader<K, V> {
             if self.positions != before {
                 progressed_at = Instant::now();
             } else if progressed_at.elapsed() > TIMEOUT {
-                return Err(timed_out("has not delivered the remaining records"));
+                return Err(timeout_error("has not delivered the remaining records"));
             } else {
                 self.waker.wait(POLL_INTERVAL);
             }
@@ -165,7 +165,7 @@ impl<K, V> Reader<K, V> {
                 for index in 0..batch.len() {
                     let record = batch.get(index);
                     *next = record.offset + 1;
-                    let received = received(&self.key, &self.value, partition, &record);
+                    let received = decode_record(&self.key, &self.value, partition, &record);
                     self.fetched_records.push_back(
                         received
                             .map_err(|e| e.at(partition.topic.clone(), partition.partition).offset(record.offset))?,
@@ -179,10 +179,10 @@ impl<K, V> Reader<K, V> {
     }
 }
 
-fn received<K, V>(
+fn decode_record<K, V>(
     key: &SharedSerde<K>,
     value: &SharedSerde<V>,
-    place: &TopicPartition,
+    partition: &TopicPartition,
     record: &RawRecord<'_>,
 ) -> Result<ReceivedRecord<K, V>> {
     let headers = Headers::new();
@@ -190,10 +190,10 @@ fn received<K, V>(
     let mut owned = Vec::new();
     headers.for_each(|name, value| owned.push((name.to_owned(), value.map(<[u8]>::to_vec))));
     Ok(ReceivedRecord {
-        key: decode(&**key, record.key, &SerdeContext::key(&place.topic, &headers))?,
-        value: decode(&**value, record.value, &SerdeContext::value(&place.topic, &headers))?,
+        key: decode(&**key, record.key, &SerdeContext::key(&partition.topic, &headers))?,
+        value: decode(&**value, record.value, &SerdeContext::value(&partition.topic, &headers))?,
         timestamp_ms: record.timestamp,
-        partition: place.partition,
+        partition: partition.partition,
         offset: record.offset,
         headers: owned,
     })

@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{POLL_INTERVAL, TIMEOUT, no_topic, timed_out};
+use super::{POLL_INTERVAL, TIMEOUT, timeout_error, unknown_topic_error};
 use crate::{
     cluster::{Cluster, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicHandle},
     dsl::{
@@ -100,7 +100,7 @@ impl<K, V> Writer<K, V> {
         let start = Instant::now();
         while let Step::Pending = self.producer.poll_flush()? {
             if start.elapsed() > TIMEOUT {
-                return Err(timed_out("has not acknowledged what was written"));
+                return Err(timeout_error("has not acknowledged what was written"));
             }
             self.waker.wait(POLL_INTERVAL);
         }
@@ -136,7 +136,7 @@ impl<K, V> Writer<K, V> {
         while let Sent::Full = self.producer.send(&record)? {
             self.producer.serve()?;
             if start.elapsed() > TIMEOUT {
-                return Err(timed_out("still accepts no more records"));
+                return Err(timeout_error("still accepts no more records"));
             }
             self.waker.wait(POLL_INTERVAL);
         }
@@ -163,7 +163,7 @@ pub(super) fn open_topic(producer: &mut dyn Producer, name: &str) -> Result<(Top
         .topic(name)
         .and_then(|topic| Ok((topic, producer.partition_count(topic)?)));
     found.map_err(|e| match e.is_unknown_topic() {
-        true => no_topic(name).caused_by(e),
+        true => unknown_topic_error(name).caused_by(e),
         false => e.into(),
     })
 }

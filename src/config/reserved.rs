@@ -33,7 +33,7 @@ const fn row(names: &'static str, instead: &'static str, accepts: ValueCheck) ->
 }
 
 /// Compares a value with a word or an unqualified Java class name, ignoring case.
-fn is(value: &str, default: &str) -> bool {
+fn is_word(value: &str, default: &str) -> bool {
     let class = value.rsplit(['.', '$']).next().unwrap_or(value);
     class.eq_ignore_ascii_case(default)
 }
@@ -48,10 +48,10 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("acks request.required.acks", "nothing: records count as written when all replicas in sync have them",
         ANY_VALUE),
     row("isolation.level", "read_committed(..)", |config, value| {
-        config.exactly_once() || is(value, if config.read_committed { "read_committed" } else { "read_uncommitted" })
+        config.exactly_once() || is_word(value, if config.read_committed { "read_committed" } else { "read_uncommitted" })
     }),
     row("enable.auto.commit auto.commit.interval.ms enable.auto.offset.store", "commit_interval(..)", ANY_VALUE),
-    row("auto.offset.reset", "the reset policy of the source", |_, value| is(value, "earliest")),
+    row("auto.offset.reset", "the reset policy of the source", |_, value| is_word(value, "earliest")),
     row("enable.partition.eof", "nothing: restoring relies on it", ANY_VALUE),
     row("partitioner", "a partitioner in Produced; the default is that of the Java client", NO_VALUE),
     row("partition.assignment.strategy", "group_protocol(..)", ANY_VALUE),
@@ -64,18 +64,18 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("default.windowed.key.serde.inner default.windowed.value.serde.inner windowed.inner.class.serde \
         window.size.ms", "the serde of the window, which knows its inner serde and its size", ANY_VALUE),
     row("default.timestamp.extractor", "a timestamp extractor in Consumed",
-        |_, value| is(value, "FailOnInvalidTimestamp")),
-    row("topology.optimization", "TopologyConfig::optimizations", |_, value| is(value, "none")),
+        |_, value| is_word(value, "FailOnInvalidTimestamp")),
+    row("topology.optimization", "TopologyConfig::optimizations", |_, value| is_word(value, "none")),
     row("ensure.explicit.internal.resource.naming", "TopologyConfig::require_explicit_names", ANY_VALUE),
-    row("default.dsl.store", "TopologyConfig::default_backend", |_, value| is(value, "rocksDB")),
+    row("default.dsl.store", "TopologyConfig::default_backend", |_, value| is_word(value, "rocksDB")),
     row("dsl.store.suppliers.class", "TopologyConfig::default_backend",
-        |_, value| is(value, "RocksDBDslStoreSuppliers")),
-    row("dsl.store.format", "TopologyConfig::store_format", |_, value| is(value, "default")),
+        |_, value| is_word(value, "RocksDBDslStoreSuppliers")),
+    row("dsl.store.format", "TopologyConfig::store_format", |_, value| is_word(value, "default")),
     row("upgrade.from", "TopologyConfig::upgrade_from", NO_VALUE),
     row("processor.wrapper.class", "a processor supplier that wraps the others",
-        |_, value| is(value, "NoOpProcessorWrapper")),
+        |_, value| is_word(value, "NoOpProcessorWrapper")),
     row("default.client.supplier", "nothing: Java classes cannot be loaded",
-        |_, value| is(value, "DefaultKafkaClientSupplier")),
+        |_, value| is_word(value, "DefaultKafkaClientSupplier")),
     row("config.providers", "${NAME} or ${env:NAME} in a value, which read the environment",
         |_, value| value == "env"),
     row("windowstore.changelog.additional.retention.ms", "topic_config(\"retention.ms\", ..) of the store",
@@ -114,7 +114,7 @@ pub(super) fn is_input_isolation(key: &str) -> bool {
 }
 
 /// Returns the alternative to a reserved property, with or without a client prefix.
-pub(crate) fn instead_of(key: &str) -> Option<&'static str> {
+pub(crate) fn alternative_to(key: &str) -> Option<&'static str> {
     let unprefixed = PREFIXES.iter().find_map(|p| key.strip_prefix(p)).unwrap_or(key);
     // This name is both a setting and a separate client property, so it is not reserved.
     if unprefixed == "metadata.max.age.ms" {
@@ -137,14 +137,17 @@ mod tests {
 
     #[test]
     fn reserved_properties_name_an_alternative_with_or_without_prefix() {
-        assert_eq!(instead_of("producer.transactional.id"), instead_of("transactional.id"));
         assert_eq!(
-            instead_of("main.consumer.session.timeout.ms"),
+            alternative_to("producer.transactional.id"),
+            alternative_to("transactional.id")
+        );
+        assert_eq!(
+            alternative_to("main.consumer.session.timeout.ms"),
             Some("session_timeout(..)")
         );
-        assert!(instead_of("isolation.level").is_some());
-        assert!(instead_of("linger.ms").is_none());
-        assert!(instead_of("metadata.max.age.ms").is_none());
+        assert!(alternative_to("isolation.level").is_some());
+        assert!(alternative_to("linger.ms").is_none());
+        assert!(alternative_to("metadata.max.age.ms").is_none());
     }
 
     #[test]

@@ -230,7 +230,7 @@ pub(super) fn check(config: &StreamsConfig, needs_bootstrap: bool) -> Result<()>
         if property.key.is_empty() {
             violated.push("a property must have a name".into());
         }
-        if let Some(instead) = reserved::instead_of(&property.key) {
+        if let Some(instead) = reserved::alternative_to(&property.key) {
             violated.push(format!("property {} is reserved: use {instead}", property.key));
         }
     }
@@ -255,10 +255,10 @@ impl StreamsConfig {
             .origins
             .iter()
             .filter(|(name, _)| words().any(|word| without_client_prefix(word) == **name));
-        let places: Vec<&str> = named.map(|(_, place)| place.as_str()).collect();
-        match places.is_empty() {
+        let locations: Vec<&str> = named.map(|(_, location)| location.as_str()).collect();
+        match locations.is_empty() {
             true => message,
-            false => format!("{message} (loaded from {})", places.join(", ")),
+            false => format!("{message} (loaded from {})", locations.join(", ")),
         }
     }
 
@@ -272,14 +272,14 @@ mod tests {
     use super::*;
     use crate::config::ProcessingGuarantee;
 
-    fn good() -> StreamsConfig {
+    fn valid_config() -> StreamsConfig {
         StreamsConfig::new("app").bootstrap_servers("localhost:9092")
     }
 
     #[test]
     fn the_defaults_are_valid() {
-        good().validate().unwrap();
-        good()
+        valid_config().validate().unwrap();
+        valid_config()
             .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
             .validate()
             .unwrap();
@@ -309,23 +309,26 @@ mod tests {
 
     #[test]
     fn an_error_never_shows_the_value_of_a_property() {
-        let e = good().property("transactional.id", "canary").validate().unwrap_err();
+        let e = valid_config()
+            .property("transactional.id", "canary")
+            .validate()
+            .unwrap_err();
         assert!(!format!("{e} {e:?}").contains("canary"));
-        let c = good().property("sasl.password", "canary");
+        let c = valid_config().property("sasl.password", "canary");
         c.validate().unwrap();
         assert!(!format!("{c:?}").contains("canary"));
     }
 
     #[test]
-    fn a_transaction_must_outlive_the_commit_interval() {
+    fn transaction_timeout_must_exceed_the_commit_interval() {
         let slow = |c: StreamsConfig| c.commit_interval(Duration::from_secs(20)).validate();
-        slow(good()).unwrap();
-        let e = slow(good().processing_guarantee(ProcessingGuarantee::ExactlyOnce)).unwrap_err();
+        slow(valid_config()).unwrap();
+        let e = slow(valid_config().processing_guarantee(ProcessingGuarantee::ExactlyOnce)).unwrap_err();
         assert!(e.message().contains("transaction_timeout"));
     }
 
     #[test]
-    fn addresses_may_be_ipv6_and_several() {
+    fn ipv6_and_multiple_addresses_are_accepted() {
         for ok in ["h:1", "a:1, b:2", "[::1]:9092", "SASL_SSL://broker-1:9093"] {
             StreamsConfig::new("app").bootstrap_servers(ok).validate().unwrap();
         }

@@ -52,7 +52,7 @@ impl PartitionOwners {
     /// Returns the instances that host `partition` of any of `topics`. The host of the active task comes first. If
     /// `standbys` is true, the hosts of standby replicas follow.
     #[cfg(any(feature = "http", test))]
-    pub(crate) fn of(&self, topics: &[String], partition: i32, standbys: bool) -> Vec<Address> {
+    pub(crate) fn hosts_for(&self, topics: &[String], partition: i32, standbys: bool) -> Vec<Address> {
         let is_wanted =
             |known: &TopicPartition| known.partition == partition && topics.iter().any(|t| **t == *known.topic);
         let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
@@ -86,10 +86,10 @@ mod tests {
             endpoint(2, vec![partition(0)], vec![]),
         ]);
         let ports = |standbys| -> Vec<u16> {
-            let found = owners.of(&["other".into(), "in".into()], 0, standbys);
+            let found = owners.hosts_for(&["other".into(), "in".into()], 0, standbys);
             found.into_iter().map(|(_, port)| port).collect()
         };
         assert_eq!((ports(false), ports(true)), (vec![2], vec![2, 1]));
-        assert!(owners.of(&["other".into()], 0, true).is_empty());
+        assert!(owners.hosts_for(&["other".into()], 0, true).is_empty());
     }
 }

@@ -83,7 +83,7 @@ impl Views {
         self.globals.get()
     }
 
-    pub(crate) fn of(&self, task: TaskId) -> Option<TaskView> {
+    pub(crate) fn for_task(&self, task: TaskId) -> Option<TaskView> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner);
         tasks.get(&task).filter(|entry| entry.view.is_open()).cloned()
     }

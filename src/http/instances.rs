@@ -44,7 +44,7 @@ pub(super) async fn rows(
         ErrorResponse(StatusCode::BAD_REQUEST, what.into())
     };
     let (query, window) = rpc::read(&params.ask, params.from, params.to).ok_or_else(unknown)?;
-    let mut source = Source::of(&shared.handle.running()?.queries, &store)?;
+    let mut source = Source::for_store(&shared.handle.running()?.queries, &store)?;
     source.allows_standbys = params.copies;
     source.max_staleness = params.max_staleness_ms.map(Duration::from_millis);
     let bytes = bytes.to_vec();

@@ -100,7 +100,7 @@ async fn scan_rows(
     shared.check_queries_enabled()?;
     let limit = limit.unwrap_or(DEFAULT_LIMIT).min(MAX_LIMIT);
     let queries = shared.handle.running()?.queries.clone();
-    let source = scope.apply(Source::of(&queries, &store)?)?;
+    let source = scope.apply(Source::for_store(&queries, &store)?)?;
     let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
     let read = move || -> Result<_, ErrorResponse> {
         let (mut scan, mut rows) = (RawScan::default(), Vec::new());
@@ -148,7 +148,7 @@ pub(super) async fn lookup_key(
 ) -> Result<Response, ErrorResponse> {
     shared.check_queries_enabled()?;
     let queries = shared.handle.running()?.queries.clone();
-    let source = scope.apply(Source::of(&queries, &store)?)?;
+    let source = scope.apply(Source::for_store(&queries, &store)?)?;
     let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
     let bytes = source.in_application(|| text.key_bytes(&key)).map_err(|error| {
         let what = format!("{key:?} is no key of store `{store}`: {error}");

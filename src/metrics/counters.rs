@@ -85,7 +85,7 @@ impl MetricsHandle {
 
 impl Metrics {
     /// Adds the numbers of timers that have fired and of rows that a TTL has deleted.
-    pub(crate) fn count_deadlines(&self, (fired, expired): (u64, u64)) {
+    pub(crate) fn add_fired_and_expired(&self, (fired, expired): (u64, u64)) {
         add(&self.timers_fired, fired);
         add(&self.rows_expired, expired);
     }

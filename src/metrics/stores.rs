@@ -17,7 +17,7 @@ pub(crate) struct RestoreProgress(Mutex<BTreeMap<(Arc<str>, StoreIndex), StorePr
 struct StoreProgress {
     report: StoreReport,
     /// The time and the changelog offset at which this restoration began. They give the restoration rate.
-    began: Duration,
+    started_at: Duration,
     start_offset: i64,
 }
 
@@ -68,14 +68,14 @@ impl StoreProgress {
         };
         Self {
             report,
-            began: now,
+            started_at: now,
             start_offset: store.position,
         }
     }
 
     fn update(&mut self, store: &StoreStanding<'_>, now: Duration) {
         let remaining = store.end.map(|end| u64::try_from(end - store.position).unwrap_or(0));
-        let took = now.saturating_sub(self.began).as_secs_f64();
+        let took = now.saturating_sub(self.started_at).as_secs_f64();
         let done = (store.position - self.start_offset) as f64;
         self.report.restored_records = store.restored;
         self.report.remaining_records = remaining;

@@ -48,7 +48,7 @@ impl Summary {
         }
         self.due = now.elapsed + SUMMARY_INTERVAL;
         let report = metrics.report(now.wall_ms);
-        if let Some(line) = line(&self.previous_report, &report) {
+        if let Some(line) = summarize(&self.previous_report, &report) {
             tracing::info!(
                 records = line.records,
                 per_second = line.per_second.round(),
@@ -74,7 +74,7 @@ fn log_assignment(report: &MetricsReport) {
     );
 }
 
-fn line(previous_report: &MetricsReport, report: &MetricsReport) -> Option<SummaryFields> {
+fn summarize(previous_report: &MetricsReport, report: &MetricsReport) -> Option<SummaryFields> {
     let (old, new) = (&previous_report.counters, &report.counters);
     let restored = new.records_restored - old.records_restored;
     let line = SummaryFields {
@@ -99,10 +99,15 @@ mod tests {
         let metrics = Metrics::default();
         metrics.records_processed.store(100, Relaxed);
         let first = metrics.report(1_000);
-        assert_eq!(line(&first, &metrics.report(121_000)), None, "nothing has happened");
+        assert_eq!(
+            summarize(&first, &metrics.report(121_000)),
+            None,
+            "nothing has happened"
+        );
         metrics.records_processed.store(340, Relaxed);
         metrics.commits.store(3, Relaxed);
-        let fields = line(&first, &metrics.report(121_000)).map(|line| (line.records, line.per_second, line.commits));
+        let fields =
+            summarize(&first, &metrics.report(121_000)).map(|line| (line.records, line.per_second, line.commits));
         assert_eq!(fields, Some((240, 2.0, 3)));
     }
 

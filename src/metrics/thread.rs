@@ -67,7 +67,7 @@ pub(crate) struct InputSnapshot {
 }
 
 impl InputSnapshot {
-    fn of(partition: TopicPartition) -> Self {
+    fn for_partition(partition: TopicPartition) -> Self {
         Self {
             partition,
             processed: 0,
@@ -116,7 +116,7 @@ impl TaskSnapshot {
     fn input(&mut self, partition: &TopicPartition) -> Option<&mut InputSnapshot> {
         let at = self.inputs.iter().position(|known| known.partition == *partition);
         let at = at.unwrap_or_else(|| {
-            self.inputs.push(InputSnapshot::of(partition.clone()));
+            self.inputs.push(InputSnapshot::for_partition(partition.clone()));
             self.inputs.len() - 1
         });
         self.inputs.get_mut(at)
@@ -204,16 +204,16 @@ impl MetricsRecorder {
         self.dropped.add(dropped);
     }
 
-    pub(crate) fn rebalance_begins(&mut self, thread: usize) -> Span {
+    pub(crate) fn record_rebalance_start(&mut self, thread: usize) -> Span {
         let begin = || tracing::info_span!("rebalance", thread);
         self.rebalance.get_or_insert_with(begin).clone()
     }
 
-    pub(crate) fn rebalance_ends(&mut self) {
+    pub(crate) fn record_rebalance_end(&mut self) {
         self.rebalance = None;
     }
 
-    pub(crate) fn commit_begins(&mut self, thread: usize, now: Now) -> Span {
+    pub(crate) fn record_commit_start(&mut self, thread: usize, now: Now) -> Span {
         self.commit_began = now.elapsed;
         self.commit_span = tracing::debug_span!("commit", thread);
         self.commit_span.clone()

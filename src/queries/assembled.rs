@@ -35,7 +35,7 @@ impl Source {
 }
 
 impl Assembled {
-    pub(super) fn of(source: &Source, store: &CommittedStore) -> Option<Self> {
+    pub(super) fn for_store(source: &Source, store: &CommittedStore) -> Option<Self> {
         let CommittedStore::KeyValue(rows) = store else {
             return None;
         };

@@ -37,18 +37,22 @@ pub(crate) fn find(store: &CommittedStore, key: &QueryKey, query: KeyQuery) -> O
         (CommittedStore::KeyValue(store), KeyQuery::Latest, None) => {
             let mut value = Vec::new();
             let found = store.get(bytes, &mut value);
-            found.map(|row| row.map(|from_ms| at(from_ms, None, value)).into_iter().collect())
+            found.map(|row| row.map(|from_ms| new_row(from_ms, None, value)).into_iter().collect())
         }
         (CommittedStore::Window(store), KeyQuery::Latest, Some(window)) => {
             let mut value = Vec::new();
             let found = store.get(bytes, window.start, &mut value);
             let end = window.start.saturating_add(store.window_size_ms());
-            found.map(|row| row.map(|_| at(window.start, Some(end), value)).into_iter().collect())
+            found.map(|row| {
+                row.map(|_| new_row(window.start, Some(end), value))
+                    .into_iter()
+                    .collect()
+            })
         }
         (CommittedStore::Session(store), KeyQuery::Latest, Some(window)) => {
             let mut value = Vec::new();
             let found = store.get(bytes, window.start, window.end, &mut value);
-            let row = || at(window.start, Some(window.end), value);
+            let row = || new_row(window.start, Some(window.end), value);
             found.map(|found| found.then(row).into_iter().collect())
         }
         (CommittedStore::Versioned(store), KeyQuery::Latest, None) => store.get(bytes).map(versions),
@@ -60,23 +64,23 @@ pub(crate) fn find(store: &CommittedStore, key: &QueryKey, query: KeyQuery) -> O
             let size = store.window_size_ms();
             let rows = store
                 .fetch(bytes, from, to, false)
-                .map(|row| row.map(|row| at(row.start, Some(row.start.saturating_add(size)), row.value.to_vec())));
+                .map(|row| row.map(|row| new_row(row.start, Some(row.start.saturating_add(size)), row.value.to_vec())));
             rows.collect()
         }
         (CommittedStore::Session(store), KeyQuery::Windows(from, to), None) => {
             let rows = store.find(Some(bytes), Some(bytes), from, to, false);
-            rows.map(|row| row.map(|row| at(row.start, Some(row.end), row.value.to_vec())))
+            rows.map(|row| row.map(|row| new_row(row.start, Some(row.end), row.value.to_vec())))
                 .collect()
         }
         _ => return None,
     })
 }
 
-fn at(from_ms: i64, to_ms: Option<i64>, value: Vec<u8>) -> FoundRow {
+fn new_row(from_ms: i64, to_ms: Option<i64>, value: Vec<u8>) -> FoundRow {
     FoundRow { from_ms, to_ms, value }
 }
 
 fn versions(rows: impl IntoIterator<Item = crate::state::VersionedRow>) -> Vec<FoundRow> {
-    let row = |row: crate::state::VersionedRow| at(row.valid_from, row.valid_to, row.value.to_vec());
+    let row = |row: crate::state::VersionedRow| new_row(row.valid_from, row.valid_to, row.value.to_vec());
     rows.into_iter().map(row).collect()
 }

@@ -92,7 +92,7 @@ impl Queries {
         let format = store.format(&self.topology).map_err(|what| {
             Error::new(ErrorKind::Topology, what).advised("use the handle from the table's `queryable()`")
         })?;
-        let source = Source::of(self, store.store_name())?;
+        let source = Source::for_store(self, store.store_name())?;
         Ok(Local { source, format })
     }
 

@@ -38,7 +38,7 @@ impl SlowHosts {
         slow.extend(hosts.iter().map(|host| (host.clone(), Instant::now())));
     }
 
-    fn put_last(&self, mut hosts: Vec<Address>) -> VecDeque<Address> {
+    fn move_to_end(&self, mut hosts: Vec<Address>) -> VecDeque<Address> {
         let mut slow = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         slow.retain(|_, at| at.elapsed() < SLOW_HOST_PENALTY);
         hosts.sort_by_key(|host| slow.contains_key(host));
@@ -77,7 +77,7 @@ impl Source {
             (address, require_conclusive(&self.store, partition, result))
         };
         let slow = &self.queries.slow_hosts;
-        let hosts = || slow.put_last(self.queries.owners.of(inputs, partition, self.reads_standbys()));
+        let hosts = || slow.move_to_end(self.queries.owners.hosts_for(inputs, partition, self.reads_standbys()));
         let (mut untried, mut awaited, mut requests) = (hosts(), Vec::new(), FuturesUnordered::new());
         loop {
             if let Some(address) = untried.pop_front() {

@@ -143,7 +143,7 @@ impl RawScan {
 }
 
 fn open_rows(source: &Source, store: &CommittedStore, range: &Range, order: Order) -> Result<CheckedRows> {
-    if let Some(assembled) = super::assembled::Assembled::of(source, store) {
+    if let Some(assembled) = super::assembled::Assembled::for_store(source, store) {
         return Ok(Box::new(assembled.scan(range, order)));
     }
     let (rows, source) = (

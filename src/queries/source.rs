@@ -67,7 +67,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    pub(crate) fn of(queries: &Arc<Queries>, store: &str) -> Result<Self> {
+    pub(crate) fn for_store(queries: &Arc<Queries>, store: &str) -> Result<Self> {
         let topology = &queries.topology;
         let location = match topology.store_origin(store) {
             None => return Err(no_store_error(queries, store)),
@@ -179,7 +179,7 @@ impl Source {
     /// Looks a key up in one partition on this instance.
     pub(crate) fn find_in(&self, partition: i32, key: &QueryKey, query: KeyQuery) -> Result<Found> {
         let open = self.open(partition)?;
-        if let Some(assembled) = super::assembled::Assembled::of(self, &open.store) {
+        if let Some(assembled) = super::assembled::Assembled::for_store(self, &open.store) {
             let rows = assembled.find(&key.bytes, query);
             return self.check_intact(&open).and(rows).map(|rows| (rows, open.freshness));
         }
@@ -207,7 +207,11 @@ impl Source {
             }
             StoreLocation::Tasks { subtopology, .. } => {
                 let task = TaskId { subtopology, partition };
-                let rows = self.queries.views.of(task).ok_or_else(|| self.unreadable_error(task))?;
+                let rows = self
+                    .queries
+                    .views
+                    .for_task(task)
+                    .ok_or_else(|| self.unreadable_error(task))?;
                 let freshness = self
                     .freshness(task, rows.role)
                     .ok_or_else(|| self.unreadable_error(task))?;

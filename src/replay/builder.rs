@@ -285,7 +285,10 @@ impl Replay {
             handlers: Arc::new(self.handlers.clone()),
             calls,
             engine,
-            spool: Spool::new(directory.path().into(), MemoryShare::Batches.of(self.memory_bytes)),
+            spool: Spool::new(
+                directory.path().into(),
+                MemoryShare::Batches.bytes_of(self.memory_bytes),
+            ),
             memory_bytes: self.memory_bytes,
             databases,
             is_on_disk: is_on_disk && cfg!(feature = "rocksdb"),
@@ -302,10 +305,10 @@ impl Replay {
         sinks: Vec<(Arc<str>, Box<dyn Sink>)>,
         progress: &Progress,
     ) -> Result<Outcome> {
-        let sort_bytes = MemoryShare::Sorting.of(self.memory_bytes) / sources.len().max(1);
+        let sort_bytes = MemoryShare::Sorting.bytes_of(self.memory_bytes) / sources.len().max(1);
         let settings = |source: &Source| SourceSettings {
             application_id: self.application_id.clone(),
-            partitions: self.partitions.of(&source.topic),
+            partitions: self.partitions.count_for(&source.topic),
             rank: resources.plan.topic(&source.topic).unwrap_or_default(),
             handlers: resources.handlers.clone(),
             sort_bytes,

@@ -28,8 +28,12 @@ pub(super) fn raw_serdes() -> TopicSerdes {
 /// both `Vec<u8>`, they match any topic.
 pub(super) fn codecs<K: 'static, V: 'static>(topic: &str, declared: &[TopicSerdes]) -> Result<(Codec<K>, Codec<V>)> {
     let no_key = || (TypeId::of::<K>() == TypeId::of::<()>()).then_some(Codec::NoKey);
-    let matching_codecs =
-        |serdes: &TopicSerdes| Some((Codec::of(&serdes.key).or_else(no_key)?, Codec::of(&serdes.value)?));
+    let matching_codecs = |serdes: &TopicSerdes| {
+        Some((
+            Codec::for_serde(&serdes.key).or_else(no_key)?,
+            Codec::for_serde(&serdes.value)?,
+        ))
+    };
     declared
         .iter()
         .find_map(matching_codecs)
@@ -47,7 +51,7 @@ pub(super) fn codecs<K: 'static, V: 'static>(topic: &str, declared: &[TopicSerde
 }
 
 impl<T: 'static> Codec<T> {
-    fn of(serde: &AnyTypeSerde) -> Option<Self> {
+    fn for_serde(serde: &AnyTypeSerde) -> Option<Self> {
         serde.of().map(Self::Plain).or_else(|| serde.of().map(Self::Nullable))
     }
 

@@ -69,8 +69,8 @@ impl<'a> Globals<'a> {
         let processed = self
             .graph
             .process_next(SourceIndex(source.unwrap_or(0) as u32), &mut record, *time);
-        let place = || TopicPartition::new(name.clone(), row.partition());
-        let timestamp = processed.map_err(|e| at_record(*e, &place(), *offset, &Arc::from(TASK)))?;
+        let topic_partition = || TopicPartition::new(name.clone(), row.partition());
+        let timestamp = processed.map_err(|e| at_record(*e, &topic_partition(), *offset, &Arc::from(TASK)))?;
         (*offset, *time, self.has_changes) = (*offset + 1, timestamp.max(*time), true);
         match self.resources.must_commit(&self.graph, self.resources.databases) {
             true => self.publish(),

@@ -177,7 +177,10 @@ impl Target {
         let topic = plan.topic(name);
         Self {
             topic,
-            partitions: topic.map_or_else(|| plan.partitions.of(name), |index| plan.topics[index].partitions),
+            partitions: topic.map_or_else(
+                || plan.partitions.count_for(name),
+                |index| plan.topics[index].partitions,
+            ),
             writers: Vec::new(),
             sticky: Cell::new(Sticky::starting_at(task_partition)),
         }

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_sustained_reads_make_the_rounds_long() {
+    fn long_rounds_start_only_after_sustained_database_reads() {
         let (mut paging, mut reads) = (Paging::new(256 << 20), 0);
         let mut is_long_after = |rounds, each| {
             for _ in 0..rounds {

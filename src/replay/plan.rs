@@ -29,7 +29,7 @@ pub(super) struct Partitions {
 }
 
 impl Partitions {
-    pub(super) fn of(&self, topic: &str) -> i32 {
+    pub(super) fn count_for(&self, topic: &str) -> i32 {
         self.of_topic.get(topic).copied().unwrap_or(self.default)
     }
 }
@@ -89,12 +89,12 @@ impl Plan {
             partitions,
             topics: Vec::new(),
             by_name: FxHashMap::default(),
-            lanes: ordered.map(|lane| Lane::of(lane.subtopology)).collect(),
+            lanes: ordered.map(|lane| Lane::for_subtopology(lane.subtopology)).collect(),
             tasks: Vec::new(),
             steps: Vec::new(),
             has_cycle: false,
         };
-        let patterns = Patterns::of(topology, &plan.application_id)?;
+        let patterns = Patterns::new(topology, &plan.application_id)?;
         plan.add_sources(&patterns, inputs)?;
         for sink in topology.subtopologies().iter().flat_map(|part| &part.sinks) {
             plan.add_topic(&sink.full_name(&plan.application_id));
@@ -140,7 +140,7 @@ impl Plan {
         if index == self.topics.len() {
             self.topics.push(Topic {
                 name: name.into(),
-                partitions: self.partitions.of(name),
+                partitions: self.partitions.count_for(name),
                 reader: None,
                 output: None,
                 round_sharing: RoundSharing::Anywhere,
@@ -189,7 +189,7 @@ impl Plan {
     fn lane(&mut self, subtopology: u32, topic: &TopicRef) -> usize {
         let own = self.lanes.iter().position(|lane| lane.subtopology == subtopology);
         self.topology.order_plan().lane_of(topic).or(own).unwrap_or_else(|| {
-            self.lanes.push(Lane::of(subtopology));
+            self.lanes.push(Lane::for_subtopology(subtopology));
             self.lanes.len() - 1
         })
     }
@@ -323,7 +323,7 @@ impl Plan {
 }
 
 impl Lane {
-    fn of(subtopology: u32) -> Self {
+    fn for_subtopology(subtopology: u32) -> Self {
         Self {
             subtopology,
             tasks: 0..0,

@@ -27,7 +27,7 @@ pub(super) enum MemoryShare {
 }
 
 impl MemoryShare {
-    pub(super) fn of(self, memory_bytes: usize) -> usize {
+    pub(super) fn bytes_of(self, memory_bytes: usize) -> usize {
         let sixteenths = match self {
             Self::Databases | Self::RowCaches => 4,
             Self::Uncommitted | Self::Sorting => 3,
@@ -57,7 +57,7 @@ pub(super) struct Resources {
 impl Resources {
     /// Returns the part of a budget for the stores of one task.
     pub(super) fn per_database(&self, share: MemoryShare) -> usize {
-        share.of(self.memory_bytes) / self.databases.max(1)
+        share.bytes_of(self.memory_bytes) / self.databases.max(1)
     }
 
     pub(super) fn environment(
@@ -86,7 +86,7 @@ impl Resources {
         // makes. These copies may exceed the budget, but they exist only during the commit.
         self.always_evicts
             || (graph.state().uncommitted_bytes() / 2).saturating_mul(tasks)
-                > MemoryShare::Uncommitted.of(self.memory_bytes)
+                > MemoryShare::Uncommitted.bytes_of(self.memory_bytes)
     }
 }
 
@@ -110,12 +110,12 @@ impl TemporaryDirectory {
 
     #[cfg(feature = "rocksdb")]
     pub(super) fn engine(&self, memory_bytes: usize) -> Result<StateEngine> {
-        StateEngine::rocksdb(&self.0, "state", MemoryShare::Databases.of(memory_bytes)).map_err(state_failed)
+        StateEngine::rocksdb(&self.0, "state", MemoryShare::Databases.bytes_of(memory_bytes)).map_err(state_failed)
     }
 
     #[cfg(not(feature = "rocksdb"))]
     pub(super) fn engine(&self, memory_bytes: usize) -> Result<StateEngine> {
-        let unused = MemoryShare::Databases.of(memory_bytes);
+        let unused = MemoryShare::Databases.bytes_of(memory_bytes);
         tracing::info!(
             unused,
             "the memory budget does not limit the stores without the feature `rocksdb`"

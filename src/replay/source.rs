@@ -83,7 +83,7 @@ impl Source {
     pub(crate) fn new<I: Input>(topology: &Topology, topic: &str, input: I) -> Result<Self> {
         let mut sources = topology.source_topics();
         sources.retain(|source| source.serdes.is_some());
-        let pattern = Patterns::of(topology, "")?
+        let pattern = Patterns::new(topology, "")?
             .matching_source(topic)
             .and_then(|(id, source)| {
                 let part = topology.subtopologies().iter().find(|part| part.id == id)?;

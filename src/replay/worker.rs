@@ -85,7 +85,7 @@ fn commit(task: &ReplayTask) -> Result<()> {
 
 impl<'a> Worker<'a> {
     pub(super) fn new(resources: &'a Resources, globals: Option<GlobalReader>, threads: usize) -> Self {
-        let held_bytes = MemoryShare::Held.of(resources.memory_bytes) / threads;
+        let held_bytes = MemoryShare::Held.bytes_of(resources.memory_bytes) / threads;
         Self {
             resources,
             globals,
@@ -130,8 +130,8 @@ impl<'a> Worker<'a> {
         let (resources, threads) = (self.resources, self.threads);
         if job.is_long {
             // A row cache also holds the uncommitted rows, so the task receives both budgets.
-            let bytes =
-                MemoryShare::RowCaches.of(resources.memory_bytes) + MemoryShare::Uncommitted.of(resources.memory_bytes);
+            let bytes = MemoryShare::RowCaches.bytes_of(resources.memory_bytes)
+                + MemoryShare::Uncommitted.bytes_of(resources.memory_bytes);
             task.graph().state().lend_row_cache(bytes / threads);
         }
         let after_step = |task: &ReplayTask| match job.is_long && resources.must_commit(task.graph(), threads) {

@@ -138,7 +138,7 @@ impl Assembly {
                 (Control::Classic(Box::new(classic)), Some(leader))
             }
         };
-        let globals = Globals::of(&blueprint);
+        let globals = Globals::from_blueprint(&blueprint);
         let (updater_machine, updater) =
             StateUpdater::new(&blueprint, &client_id, wakers.updater, positions, globals.clone())?;
         let assembly = Self {
@@ -387,7 +387,7 @@ impl StreamThreadFactory {
         let (state, clock, index) = (self.blueprint.state.clone(), self.blueprint.clock.clone(), self.index);
         Box::new(move || {
             state.mark_responsive(index, clock.now());
-            state.waits_for(index, "brokers to acknowledge records");
+            state.set_wait_reason(index, "brokers to acknowledge records");
             waker.wait(Duration::from_millis(1));
             !stop.is_kill_requested()
         })

@@ -44,7 +44,7 @@ pub(crate) struct Globals {
 }
 
 impl Globals {
-    pub(super) fn of(b: &Blueprint) -> Arc<Self> {
+    pub(super) fn from_blueprint(b: &Blueprint) -> Arc<Self> {
         let has_global_stores = !b.topology.global_stores().is_empty();
         if !has_global_stores {
             b.state.set_globals_ready();

@@ -33,7 +33,7 @@ pub(crate) struct Patterns {
 
 impl Patterns {
     /// Compiles the patterns of a topology. Fails with `ErrorKind::Topology` if one is invalid.
-    pub(crate) fn of(topology: &Topology, application_id: &str) -> Result<Self> {
+    pub(crate) fn new(topology: &Topology, application_id: &str) -> Result<Self> {
         let mut patterns = Vec::new();
         let mut excluded_topics: BTreeSet<String> = KAFKA_INTERNAL_TOPICS.map(str::to_owned).into();
         excluded_topics.insert(crate::dsl::topology::manifest::topic(application_id));
@@ -115,7 +115,7 @@ mod tests {
         let logs = Consumed::<Option<String>, String>::pattern("log-.*|app-.*|__.*");
         builder.stream(logs).to("out");
         builder.stream::<Option<String>, String>("log-errors").to("errors");
-        let patterns = Patterns::of(&builder.build().unwrap(), "app").unwrap();
+        let patterns = Patterns::new(&builder.build().unwrap(), "app").unwrap();
         let read = |topic: &&str| patterns.matching_source(topic).is_some();
         let topics = [
             "log-web",

@@ -35,16 +35,16 @@ struct KnownPositions {
 }
 
 impl Positions {
-    fn known(&self) -> MutexGuard<'_, KnownPositions> {
+    fn lock(&self) -> MutexGuard<'_, KnownPositions> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn set(&self, task: TaskId, sum: i64) {
-        self.known().on_disk.insert(task, sum);
+        self.lock().on_disk.insert(task, sum);
     }
 
     pub(crate) fn forget(&self, task: TaskId) {
-        self.known().on_disk.remove(&task);
+        self.lock().on_disk.remove(&task);
     }
 
     /// Returns whether the initial scan of the state directory is complete.
@@ -57,12 +57,12 @@ impl Positions {
     }
 
     pub(crate) fn set_active(&self, member: u64, tasks: Vec<TaskId>) {
-        self.known().running.insert(member, tasks);
+        self.lock().running.insert(member, tasks);
     }
 
     /// Returns the positions for a member's subscription. Tasks that are active on another local member are omitted.
     pub(crate) fn reported_by(&self, member: u64) -> Vec<(TaskId, Position)> {
-        let known = self.known();
+        let known = self.lock();
         let mut reported: BTreeMap<TaskId, Position> = known
             .on_disk
             .iter()

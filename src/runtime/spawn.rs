@@ -74,8 +74,8 @@ impl ThreadControls {
         self.request_commit();
     }
 
-    pub(crate) fn pause(&self, yes: bool) {
-        self.stop.pause(yes);
+    pub(crate) fn pause(&self, is_paused: bool) {
+        self.stop.pause(is_paused);
         self.wake();
     }
 

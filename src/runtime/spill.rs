@@ -28,7 +28,7 @@ struct Blocks {
 }
 
 impl Blocks {
-    fn at(&mut self, block: usize) -> io::Result<&mut File> {
+    fn seek_to_block(&mut self, block: usize) -> io::Result<&mut File> {
         self.file.seek(SeekFrom::Start(block as u64 * CHUNK_BYTES as u64))?;
         Ok(&mut self.file)
     }
@@ -69,7 +69,7 @@ impl Spill {
             let block = blocks.free.pop().unwrap_or(blocks.count);
             blocks.count = blocks.count.max(block + 1);
             used.push(block);
-            blocks.at(block)?.write_all(part)?;
+            blocks.seek_to_block(block)?.write_all(part)?;
         }
         Ok(())
     }
@@ -126,7 +126,7 @@ impl StoredChunk for OnDisk {
         let blocks = file.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let mut bytes = vec![0; self.length];
         for (part, block) in bytes.chunks_mut(CHUNK_BYTES).zip(&self.blocks) {
-            blocks.at(*block)?.read_exact(part)?;
+            blocks.seek_to_block(*block)?.read_exact(part)?;
         }
         Ok(bytes)
     }

@@ -56,14 +56,14 @@ impl Stall {
 
     /// Returns the instance's stall, if any. Combines `commits`, a stream thread's stall, with the causes in `metrics`.
     pub(crate) fn of_instance(commits: Option<Self>, metrics: &Metrics, now: Duration) -> Option<Self> {
-        let stall = Self::of(commits, metrics.unreadable());
+        let stall = Self::combine(commits, metrics.unreadable());
         let stall = Self::with_blocked_tasks(stall, metrics.blocked_tasks());
         let stall = stall.or_else(|| Self::of_pause(metrics.longest_pause()));
         Self::with_connectors(stall, &metrics.registry.connectors, now)
     }
 
     /// Combines stalled commits, if there are any, with the partitions that have been unreadable for too long.
-    fn of(commits: Option<Self>, mut unreadable: Vec<UnreadablePartition>) -> Option<Self> {
+    fn combine(commits: Option<Self>, mut unreadable: Vec<UnreadablePartition>) -> Option<Self> {
         unreadable.retain(|partition| partition.lasting > STALL_THRESHOLD);
         unreadable.sort_by_key(|partition| std::cmp::Reverse(partition.lasting));
         let (lasting, waits_for) = match commits {
@@ -148,14 +148,14 @@ pub(crate) struct ThreadProgress {
 }
 
 /// The default reason for a stall.
-const WORK: &str = "a function of the topology to return";
+const USER_CODE: &str = "a function of the topology to return";
 
 impl Default for ThreadProgress {
     fn default() -> Self {
         Self {
             clean_ms: AtomicU64::new(u64::MAX),
             responded_ms: AtomicU64::new(u64::MAX),
-            waits_for: Mutex::new(WORK),
+            waits_for: Mutex::new(USER_CODE),
         }
     }
 }
@@ -173,17 +173,17 @@ impl ThreadProgress {
 
     pub(crate) fn mark_progress(&self, now: Duration) {
         self.clean_ms.store(millis(now), Relaxed);
-        self.waits_for(WORK);
+        self.set_wait_reason(USER_CODE);
     }
 
-    pub(crate) fn waits_for(&self, what: &'static str) {
+    pub(crate) fn set_wait_reason(&self, what: &'static str) {
         *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = what;
     }
 
     pub(crate) fn stall(&self, now: Duration, commit_interval: Duration) -> Option<Stall> {
         let lasting = now.saturating_sub(Duration::from_millis(self.clean_ms.load(Relaxed)));
         let waits_for = || match self.is_stuck(now, commit_interval) {
-            true => WORK,
+            true => USER_CODE,
             false => *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner),
         };
         (lasting > commit_interval + STALL_THRESHOLD).then(|| Stall::new(lasting, waits_for()))
@@ -207,14 +207,14 @@ mod tests {
             failures.failed(&partition, "no leader", since, now);
             failures.unreadable(now).remove(0)
         };
-        assert_eq!(Stall::of(None, vec![unreadable(0, 20)]), None);
-        let stall = Stall::of(None, vec![unreadable(0, 20), unreadable(1, 40), unreadable(2, 50)]).unwrap();
+        assert_eq!(Stall::combine(None, vec![unreadable(0, 20)]), None);
+        let stall = Stall::combine(None, vec![unreadable(0, 20), unreadable(1, 40), unreadable(2, 50)]).unwrap();
         let expected = "partition orders-2 could not be read for 50 s (2 partitions are unreadable): no leader";
         assert_eq!((&*stall.to_string(), stall.blocks_commits()), (expected, false));
         let progress = ThreadProgress::default();
         progress.mark_progress(Duration::ZERO);
-        let both = Stall::of(progress.stall(STALL_THRESHOLD * 2, Duration::ZERO), stall.unreadable).unwrap();
-        assert!(both.blocks_commits() && both.to_string().ends_with(&format!("{WORK}; {expected}")));
+        let both = Stall::combine(progress.stall(STALL_THRESHOLD * 2, Duration::ZERO), stall.unreadable).unwrap();
+        assert!(both.blocks_commits() && both.to_string().ends_with(&format!("{USER_CODE}; {expected}")));
     }
 
     #[test]
@@ -252,7 +252,7 @@ mod tests {
         let at = Duration::from_secs;
         assert_eq!(progress.stall(at(99), interval), None, "not begun");
         progress.mark_progress(at(100));
-        progress.waits_for("somebody");
+        progress.set_wait_reason("somebody");
         assert_eq!(progress.stall(at(135), interval), None);
         let stall = progress.stall(at(140), interval).unwrap();
         assert_eq!(
@@ -261,6 +261,6 @@ mod tests {
         );
         progress.mark_progress(at(141));
         assert_eq!(progress.stall(at(142), interval), None);
-        assert_eq!(progress.stall(at(200), interval).unwrap().waits_for, WORK);
+        assert_eq!(progress.stall(at(200), interval).unwrap().waits_for, USER_CODE);
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    control::takeover::{members_named, remove_member},
+    control::takeover::{find_members_by_name, remove_member},
     deployment::{ClusterAdmin, Deployment},
     history::WarmStart,
     topology::external_names,
@@ -130,7 +130,7 @@ impl Startup<'_> {
             if deployment.found_previous_version
                 && remover.is_none()
                 && let Some(name) = &config.group.instance_name
-                && let Ok((members, _)) = members_named(groups, group_id, name)
+                && let Ok((members, _)) = find_members_by_name(groups, group_id, name)
             {
                 let group = remover.insert(cluster.group(&client_id, group_id, Arc::new(ThreadWaker::default()))?);
                 for member in &members {

@@ -149,9 +149,9 @@ impl StateMachine {
         }
     }
 
-    pub(crate) fn waits_for(&self, thread: usize, what: &'static str) {
+    pub(crate) fn set_wait_reason(&self, thread: usize, what: &'static str) {
         if let Some(progress) = self.thread_progress().get(thread) {
-            progress.waits_for(what);
+            progress.set_wait_reason(what);
         }
     }
 
@@ -309,7 +309,7 @@ impl StateMachine {
     }
 
     /// Waits until `condition` holds, checking it after every change.
-    pub(crate) async fn until(&self, condition: impl Fn(&Self) -> bool) {
+    pub(crate) async fn wait_until(&self, condition: impl Fn(&Self) -> bool) {
         loop {
             // Register before checking, so that a change between the check and the wait is not missed.
             let notified = self.changed.notified();
@@ -332,7 +332,7 @@ mod tests {
     fn only_a_thread_that_stops_polling_is_stuck() {
         let (m, at) = (StateMachine::new("app", 1), Duration::from_secs);
         m.mark_progress(0, at(0));
-        m.waits_for(0, "brokers");
+        m.set_wait_reason(0, "brokers");
         m.mark_responsive(0, at(99));
         assert_eq!(m.stall(at(100), at(1)).unwrap().waits_for, "brokers");
         assert_eq!(m.stuck_thread(at(100), at(1)), None);
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn running_requires_all_threads() {
+    fn instance_is_running_only_when_all_threads_are() {
         let m = StateMachine::new("app", 2);
         assert!(m.transition_to(State::Rebalancing));
         m.set_thread_state(0, ThreadState::Running);

@@ -25,7 +25,7 @@ pub(crate) struct TombstoneRetention(BTreeMap<Arc<str>, i64>);
 
 impl TombstoneRetention {
     /// Returns a topic's retention in milliseconds, or Kafka's default if it is unavailable.
-    pub(super) fn of(&mut self, topic: &Arc<str>, admin: &mut dyn Admin) -> i64 {
+    pub(super) fn get(&mut self, topic: &Arc<str>, admin: &mut dyn Admin) -> i64 {
         if let Some(kept) = self.0.get(topic) {
             return *kept;
         }
@@ -67,7 +67,7 @@ impl UpdaterParts {
             let topic = &changelog.partition.topic;
             if whole_at_ms.is_some()
                 && changelog.may_have_gaps(stored)
-                && is_too_old(age_ms, retention.of(topic, admin))
+                && is_too_old(age_ms, retention.get(topic, admin))
             {
                 repeats::warn(
                     "the local state is so old that tombstones may have been compacted out of its changelog; it is \

@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn another_thread_ends_the_wait() {
+    fn wake_from_another_thread_ends_the_wait() {
         let waker = Arc::new(ThreadWaker::default());
         let other = waker.clone();
         let thread = std::thread::spawn(move || other.wake());

@@ -61,8 +61,8 @@ impl KafkaStreamsBuilder {
 
     async fn launch(self, cluster: Arc<dyn Cluster>, topology: Topology) -> Result<KafkaStreams> {
         let app = self.create(cluster, topology, Arc::default()).await?;
-        let in_time = app.until_joined().await;
-        app.started(in_time).await
+        let in_time = app.wait_until_joined().await;
+        app.check_started(in_time).await
     }
 
     /// Checks the setup and starts the threads.
@@ -95,7 +95,7 @@ impl KafkaStreamsBuilder {
         let engine = open_state_dir(&config, &topology)?;
         let clock = Clock::new();
         let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;
-        let patterns = Arc::new(Patterns::of(&topology, &config.application_id)?);
+        let patterns = Arc::new(Patterns::new(&topology, &config.application_id)?);
         let mut check = StartupCheck::new(&topology, config.startup_timeout, config.missing_topic_timeout)?;
         let startup = Startup { clock, cancelled };
         startup.repeat(|now| check.step(admin.as_mut(), now))?;
@@ -187,19 +187,19 @@ impl KafkaStreams {
     }
 
     /// Waits until the instance has joined the group or has failed. Returns false after a timeout.
-    pub(super) async fn until_joined(&self) -> bool {
+    pub(super) async fn wait_until_joined(&self) -> bool {
         let has_ended = |s: &StateMachine| s.error().is_some() || s.state().is_final();
         // No timeout, because loading time depends on the size of the global topics. The global thread detects a
         // stalled load.
-        self.state.until(|s| s.are_globals_ready() || has_ended(s)).await;
+        self.state.wait_until(|s| s.are_globals_ready() || has_ended(s)).await;
         let has_joined_or_ended = |s: &StateMachine| s.all_joined() || has_ended(s);
-        tokio::time::timeout(self.join_timeout, self.state.until(has_joined_or_ended))
+        tokio::time::timeout(self.join_timeout, self.state.wait_until(has_joined_or_ended))
             .await
             .is_ok()
     }
 
-    /// Returns the instance, or closes it if its start has failed. `in_time` is the result of `until_joined`.
-    pub(super) async fn started(self, in_time: bool) -> Result<Self> {
+    /// Returns the instance, or closes it if its start has failed. `in_time` is the result of `wait_until_joined`.
+    pub(super) async fn check_started(self, in_time: bool) -> Result<Self> {
         let limit = self.join_timeout;
         match self.state.error() {
             // A stream thread joined the group and then failed on a record. Return the instance anyway, so that the

@@ -217,7 +217,7 @@ impl KafkaStreams {
     /// Like `until_stopped`, with close options. A service that a supervisor restarts can
     /// [remain in the group](CloseOptions::remain_in_group).
     pub async fn until_stopped_with(self, options: CloseOptions) -> Result<()> {
-        let has_ended = self.state.until(|s| s.state().is_final());
+        let has_ended = self.state.wait_until(|s| s.state().is_final());
         tokio::select! {
             () = has_ended => {}
             signal = stop_signal() => {
@@ -241,7 +241,7 @@ impl KafkaStreams {
         let in_time = !options.timeout.is_zero() && {
             self.instance.request_stop(options.remains_in_group);
             let clean_stop_timeout = options.timeout - forced_stop_timeout;
-            tokio::time::timeout(clean_stop_timeout, self.state.until(has_ended))
+            tokio::time::timeout(clean_stop_timeout, self.state.wait_until(has_ended))
                 .await
                 .is_ok()
         };
@@ -253,7 +253,7 @@ impl KafkaStreams {
             true => Duration::from_secs(5),
             false => forced_stop_timeout.max(Duration::from_millis(200)),
         };
-        let stopped = tokio::time::timeout(forced_stop_timeout, self.state.until(has_ended))
+        let stopped = tokio::time::timeout(forced_stop_timeout, self.state.wait_until(has_ended))
             .await
             .is_ok();
         self.instance.detach();

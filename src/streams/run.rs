@@ -69,11 +69,11 @@ impl KafkaStreamsBuilder {
         };
         let app = tokio::select! {
             () = &mut signal => return app.close(options).await,
-            in_time = app.until_joined() => app.started(in_time).await?,
+            in_time = app.wait_until_joined() => app.check_started(in_time).await?,
         };
         tokio::select! {
             () = signal => app.close(options).await,
-            () = app.state.until(|s| s.state().is_final()) => app.error().map_or(Ok(()), Err),
+            () = app.state.wait_until(|s| s.state().is_final()) => app.error().map_or(Ok(()), Err),
         }
     }
 }

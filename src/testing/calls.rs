@@ -31,7 +31,7 @@ pub(super) fn executor(instance: usize, world: &SharedWorld, plan: &Plan, starte
         executor: stepped.spawner(),
         world: world.clone(),
         started_us,
-        faults_end_us: micros(plan.lasting),
+        faults_end_us: micros(plan.fault_period),
         loses_responses: plan.faults.losses,
     });
     (
@@ -63,7 +63,7 @@ impl Spawn for SimulatedExecutor {
         } else {
             (50, 20_000)
         };
-        let latency = Duration::from_micros(world.random.spread(shortest, longest));
+        let latency = Duration::from_micros(world.random.log_uniform(shortest, longest));
         Some((latency, has_faults && self.loses_responses && world.random.chance(50)))
     }
 }

@@ -77,7 +77,7 @@ pub(super) struct Changes {
 impl Changes {
     pub(super) fn draw(plan: &Plan, seed: u64) -> Self {
         let mut random = Random::new(seed ^ SEED_SALT);
-        let lasting = micros(plan.lasting);
+        let fault_period_us = micros(plan.fault_period);
         let mut pending = Vec::new();
         for name in &plan.growing {
             let partitions = plan.topics.iter().find(|(topic, _)| topic == name).map_or(0, |t| t.1);
@@ -86,21 +86,21 @@ impl Changes {
                 topic: name.clone(),
                 partitions: partitions + more,
             };
-            pending.push((random.between(0, lasting), change));
+            pending.push((random.between(0, fault_period_us), change));
         }
         for _ in 0..if plan.denials { random.between(1, 2) } else { 0 } {
-            let at = random.between(0, lasting);
+            let at = random.between(0, fault_period_us);
             if let Some(permission) = random.pick(&Permission::ALL).copied() {
-                let until_us = at + random.spread(20 * MS, 10 * SECOND);
+                let until_us = at + random.log_uniform(20 * MS, 10 * SECOND);
                 pending.push((at, Change::Deny { permission, until_us }));
             }
         }
         if plan.cut_off_commits {
-            let instance = random.below(plan.instances);
+            let instance = random.next_below(plan.instances);
             // Long enough for the transaction to time out and another instance to repeat the work.
             let for_us = random.between(12 * SECOND, 25 * SECOND);
             pending.push((
-                random.between(0, lasting / 2),
+                random.between(0, fault_period_us / 2),
                 Change::CutOffCommit { instance, for_us },
             ));
         }

@@ -39,7 +39,7 @@ impl Feed {
         let mut aborting = cluster.producer(&config(Some("feed-aborting")), Arc::new(NoopWaker))?;
         let _done: Step<()> = aborting.poll_init_transactions()?;
         let mut input = plan.input.clone();
-        let mut times = send_times(input.len(), micros(plan.lasting), random);
+        let mut times = send_times(input.len(), micros(plan.fault_period), random);
         times.sort_unstable();
         if plan.sorted {
             input.sort_by_key(|record| record.timestamp);
@@ -114,7 +114,9 @@ fn send_times(records: usize, lasting_us: u64, random: &mut Random) -> Vec<u64> 
     if random.chance(667) {
         return (0..records).map(|_| random.between(0, lasting_us)).collect();
     }
-    let bursts: Vec<u64> = (0..=random.below(4)).map(|_| random.between(0, lasting_us)).collect();
+    let bursts: Vec<u64> = (0..=random.next_below(4))
+        .map(|_| random.between(0, lasting_us))
+        .collect();
     let time = |_| random.pick(&bursts).copied().unwrap_or(0) + random.between(0, lasting_us / 50);
     (0..records).map(time).collect()
 }

@@ -155,7 +155,7 @@ impl Instance {
     /// Returns whether it has opened the stores of an active task.
     pub(super) fn has_active(&self, task: TaskId) -> bool {
         let Some(machines) = self.machines() else { return false };
-        let rows = machines.assembly.blueprint.views.of(task);
+        let rows = machines.assembly.blueprint.views.for_task(task);
         rows.is_some_and(|rows| matches!(rows.role, Role::Active(_)))
     }
 
@@ -287,7 +287,7 @@ impl Instance {
             description,
             unrecorded,
             compact_offsets,
-            patterns: Arc::new(Patterns::of(&self.topology, &self.config.application_id)?),
+            patterns: Arc::new(Patterns::new(&self.topology, &self.config.application_id)?),
             cluster: clients(&self.cluster),
             engine: StateEngine::on_memory_disk(&self.disk),
             on_error: plan.on_error.clone(),

@@ -2,7 +2,7 @@
 
 use super::{
     changes::is_denied,
-    world::{InFlight, Leg, SharedWorld, World, lock},
+    world::{DeliveryStage, InFlight, SharedWorld, World, lock},
 };
 use crate::{
     cluster::{
@@ -28,7 +28,7 @@ pub(super) struct InstanceNetwork {
 
 impl InstanceNetwork {
     /// Decides what happens to a request. Returns the stages of its delivery with their times, in chronological order.
-    fn route(&self, world: &mut World, connection: Connection, kind: RequestKind) -> Vec<(u64, Leg)> {
+    fn route(&self, world: &mut World, connection: Connection, kind: RequestKind) -> Vec<(u64, DeliveryStage)> {
         let now = world.now_us;
         if kind == RequestKind::EndTransaction {
             world.on_end_transaction(self.instance);
@@ -36,8 +36,8 @@ impl InstanceNetwork {
         if world.is_cut_off(self.instance) {
             world.count_event("request of a cut-off instance");
             return match world.random.chance(500) {
-                true => vec![(now + 1_000, Leg::Lose(NetworkError::NotSent))],
-                false => vec![(now + REQUEST_TIMEOUT_US, Leg::Lose(NetworkError::TimedOut))],
+                true => vec![(now + 1_000, DeliveryStage::Lose(NetworkError::NotSent))],
+                false => vec![(now + REQUEST_TIMEOUT_US, DeliveryStage::Lose(NetworkError::TimedOut))],
             };
         }
         let (request_latency_us, response_latency_us) = (world.latency_us(), world.latency_us());
@@ -45,7 +45,10 @@ impl InstanceNetwork {
         if let Some((event, code)) = self.rejection(world, kind) {
             world.count_event(event);
             let response_us = world.response_arrival(connection, arrival, response_latency_us);
-            return vec![(arrival, Leg::Refuse(code)), (response_us, Leg::Respond)];
+            return vec![
+                (arrival, DeliveryStage::Refuse(code)),
+                (response_us, DeliveryStage::Respond),
+            ];
         }
         let storm = now < world.network.storm_until_us;
         let per_mille = world.network.failure_per_mille * if storm { 20 } else { 1 };
@@ -53,7 +56,7 @@ impl InstanceNetwork {
             return request_failure(world, kind, arrival, response_latency_us);
         }
         let response_us = world.response_arrival(connection, arrival, response_latency_us);
-        vec![(arrival, Leg::Arrive), (response_us, Leg::Respond)]
+        vec![(arrival, DeliveryStage::Arrive), (response_us, DeliveryStage::Respond)]
     }
 
     /// Returns the reason and error code if the broker rejects the request.
@@ -74,14 +77,19 @@ impl InstanceNetwork {
 }
 
 /// Picks how a request fails: it is lost, its response is lost, or it arrives late. The client cannot tell which.
-fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, response_latency_us: u64) -> Vec<(u64, Leg)> {
+fn request_failure(
+    world: &mut World,
+    kind: RequestKind,
+    arrival: u64,
+    response_latency_us: u64,
+) -> Vec<(u64, DeliveryStage)> {
     let now = world.now_us;
     let broken = world.random.chance(500);
     let end = |at: u64| match broken {
-        true => (at, Leg::Lose(NetworkError::Broken)),
-        false => (now + REQUEST_TIMEOUT_US, Leg::Lose(NetworkError::TimedOut)),
+        true => (at, DeliveryStage::Lose(NetworkError::Broken)),
+        false => (now + REQUEST_TIMEOUT_US, DeliveryStage::Lose(NetworkError::TimedOut)),
     };
-    match world.random.below(3) {
+    match world.random.next_below(3) {
         0 => {
             world.count_event("request lost");
             vec![end(arrival)]
@@ -93,7 +101,7 @@ fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, response_
                 RequestKind::Produce => "answer of Produce lost",
                 _ => "answer lost",
             });
-            vec![(arrival, Leg::Arrive), end(arrival + response_latency_us)]
+            vec![(arrival, DeliveryStage::Arrive), end(arrival + response_latency_us)]
         }
         _ => {
             world.count_event(match kind {
@@ -103,8 +111,8 @@ fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, response_
                 _ => "request arrives late",
             });
             let failure = end(arrival);
-            let late = failure.0 + world.random.spread(100, MAX_LATE_ARRIVAL_US);
-            vec![failure, (late, Leg::Arrive)]
+            let late = failure.0 + world.random.log_uniform(100, MAX_LATE_ARRIVAL_US);
+            vec![failure, (late, DeliveryStage::Arrive)]
         }
     }
 }
@@ -148,13 +156,13 @@ pub(super) fn refused(code: i32) -> ClusterError {
 impl Network for InstanceNetwork {
     fn send(&self, connection: Connection, message: Box<dyn Message>) {
         let mut world = lock(&self.world);
-        let mut legs = self.route(&mut world, connection, message.kind());
-        legs.reverse();
+        let mut stages = self.route(&mut world, connection, message.kind());
+        stages.reverse();
         world.schedule(InFlight {
             instance: self.instance,
             connection,
             message,
-            legs,
+            stages,
             is_abandoned: false,
         });
     }
@@ -192,7 +200,7 @@ impl Network for InstanceNetwork {
         if !world.network.small_fetches {
             return max_records;
         }
-        1 + world.random.below(max_records.min(20))
+        1 + world.random.next_below(max_records.min(20))
     }
 
     fn fetches_former_end(&self) -> bool {

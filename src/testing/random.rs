@@ -23,7 +23,7 @@ impl Random {
     }
 
     /// Returns a number in `0..end`, or 0 if `end` is 0.
-    pub(super) fn below(&mut self, end: usize) -> usize {
+    pub(super) fn next_below(&mut self, end: usize) -> usize {
         // The modulo bias is negligible for a simulation.
         usize::try_from(self.next() % (end.max(1) as u64)).unwrap_or(0)
     }
@@ -34,7 +34,7 @@ impl Random {
     }
 
     /// Returns a number from `low` to `high`, with each order of magnitude equally likely.
-    pub(super) fn spread(&mut self, low: u64, high: u64) -> u64 {
+    pub(super) fn log_uniform(&mut self, low: u64, high: u64) -> u64 {
         let low = low.max(1);
         let magnitudes = (high / low).max(1).ilog2();
         let of = low << self.between(0, u64::from(magnitudes)).min(62);
@@ -46,7 +46,7 @@ impl Random {
     }
 
     pub(super) fn pick<'a, T>(&mut self, of: &'a [T]) -> Option<&'a T> {
-        of.get(self.below(of.len()))
+        of.get(self.next_below(of.len()))
     }
 }
 
@@ -65,14 +65,14 @@ mod tests {
     }
 
     #[test]
-    fn bounds_hold() {
+    fn random_numbers_stay_within_their_bounds() {
         let mut random = Random::new(1);
         for _ in 0..1000 {
             assert!((3..=5).contains(&random.between(3, 5)));
-            assert!((10..=1_000_000).contains(&random.spread(10, 1_000_000)));
-            assert!(random.below(4) < 4);
+            assert!((10..=1_000_000).contains(&random.log_uniform(10, 1_000_000)));
+            assert!(random.next_below(4) < 4);
         }
-        assert_eq!(random.below(0), 0);
-        assert_eq!(random.spread(5, 5), 5);
+        assert_eq!(random.next_below(0), 0);
+        assert_eq!(random.log_uniform(5, 5), 5);
     }
 }

@@ -23,7 +23,7 @@ use super::{
     random::Random,
     report::{Failure, Records, Run},
     simulator::Plan,
-    world::{InFlight, Leg, SharedWorld, World, lock},
+    world::{DeliveryStage, InFlight, SharedWorld, World, lock},
 };
 use crate::{
     cluster::{
@@ -43,7 +43,7 @@ const STOP_TIMEOUT_US: u64 = 60 * SECOND;
 /// More steps than this within one simulated millisecond indicate a livelock.
 const MAX_STEPS_PER_MS: u64 = 20_000;
 
-type Step<T = ()> = Result<T, String>;
+type StepResult<T = ()> = Result<T, String>;
 
 pub(super) struct Simulation<'a> {
     plan: Cow<'a, Plan>,
@@ -69,7 +69,7 @@ pub(super) struct Simulation<'a> {
 }
 
 impl<'a> Simulation<'a> {
-    pub(super) fn new(plan: &'a Plan, seed: u64, keep_trace: bool) -> Step<Self> {
+    pub(super) fn new(plan: &'a Plan, seed: u64, keep_trace: bool) -> StepResult<Self> {
         let mut random = Random::new(seed);
         let faults = plan.faults.draw(&mut random);
         let clock = Arc::new(ManualClock::at(i64::try_from(EPOCH_MS).unwrap_or(i64::MAX)));
@@ -95,9 +95,9 @@ impl<'a> Simulation<'a> {
         let mut world = World::new(random, plan.instances, keep_trace);
         draw_network_conditions(&mut world, faults);
         world.network.slow_functions.fill((u64::MAX, micros(plan.record_cost)));
-        let first = world.random.spread(100 * MS, 4 * SECOND);
+        let first = world.random.log_uniform(100 * MS, 4 * SECOND);
         let starts: Vec<u64> = (0..plan.instances)
-            .map(|_| world.random.spread(1, 10 * SECOND) - 1)
+            .map(|_| world.random.log_uniform(1, 10 * SECOND) - 1)
             .collect();
         let world: SharedWorld = Arc::new(std::sync::Mutex::new(world));
         let checker = Checker::new(&cluster, plan, &world)?;
@@ -131,11 +131,11 @@ impl<'a> Simulation<'a> {
     }
 
     pub(super) fn run(mut self) -> Result<Run, Failure> {
-        let outcome = self.phases();
+        let outcome = self.run_phases();
         self.report(outcome)
     }
 
-    fn report(self, outcome: Step<(Records, u64)>) -> Result<Run, Failure> {
+    fn report(self, outcome: StepResult<(Records, u64)>) -> Result<Run, Failure> {
         let world = &mut *lock(&self.world);
         match outcome {
             Ok((records, recovery_ms)) => Ok(Run {
@@ -161,10 +161,10 @@ impl<'a> Simulation<'a> {
     }
 
     /// Returns the committed records and the recovery time.
-    fn phases(&mut self) -> Step<(Records, u64)> {
+    fn run_phases(&mut self) -> StepResult<(Records, u64)> {
         let mut rollouts = self.plan.rollouts.iter();
         if rollouts.any(|rollout| rollout.may_be_rejected() && rollout.grown.is_empty()) {
-            self.without_input(Self::until_started)?;
+            self.without_input(Self::wait_until_started)?;
         }
         for rollout in self.plan.rollouts.clone() {
             self.advance(micros(rollout.at) + self.feed.delay_us, |_| Ok(false))?;
@@ -172,7 +172,7 @@ impl<'a> Simulation<'a> {
                 break;
             }
         }
-        self.advance(micros(self.plan.lasting) + self.feed.delay_us, |_| Ok(false))?;
+        self.advance(micros(self.plan.fault_period) + self.feed.delay_us, |_| Ok(false))?;
         let faults_ended_at = self.end_faults();
         let within = faults_ended_at + self.plan.recovery_bound_us();
         let (mut left, mut idle_since) = (None, None);
@@ -205,7 +205,7 @@ impl<'a> Simulation<'a> {
         self.drain()?;
         let disks = self.instances.iter().map(|i| (i.index, &i.disk));
         let (records, rows) = self.checker.finish(&self.plan, disks, self.compacted)?;
-        self.count(rows)?;
+        self.record_totals(rows)?;
         if let Some(external) = &self.feed.external {
             external.finish(&self.checker)?;
         }
@@ -218,7 +218,7 @@ impl<'a> Simulation<'a> {
         Ok((records, recovery_ms))
     }
 
-    fn unfinished_work(&mut self) -> Step<Option<String>> {
+    fn unfinished_work(&mut self) -> StepResult<Option<String>> {
         let mut left = self.checker.unfinished_work(&self.plan, true)?;
         if let Some(external) = &self.feed.external {
             left = external.unfinished_work(&self.checker)?.or(left);
@@ -228,7 +228,7 @@ impl<'a> Simulation<'a> {
         if left.is_none() && !self.plan.config.exactly_once() && lock(&self.world).has_writes_in_flight() {
             left = Some("a produce request has not arrived".into());
         }
-        if left.is_none() && !self.plan.earlier.is_empty() {
+        if left.is_none() && !self.plan.earlier_versions.is_empty() {
             let task = self.unopened_task()?;
             left = task.map(|task| format!("task {} is not running", task_name(task)));
         }
@@ -237,7 +237,7 @@ impl<'a> Simulation<'a> {
 
     /// Returns a stateful task that no instance has opened. Such a task may still have to migrate its state, and its
     /// committed offsets do not show that.
-    fn unopened_task(&mut self) -> Step<Option<TaskId>> {
+    fn unopened_task(&mut self) -> StepResult<Option<TaskId>> {
         let stateful = self
             .plan
             .topology
@@ -261,7 +261,7 @@ impl<'a> Simulation<'a> {
     }
 
     /// Delivers the messages in flight, and waits for any transaction that they begin to time out.
-    fn drain(&mut self) -> Step {
+    fn drain(&mut self) -> StepResult {
         let within = self.now() + 30 * SECOND + micros(self.plan.config.transaction_timeout);
         self.advance(within, |sim| {
             let quiet = lock(&sim.world).next_message_us() == u64::MAX;
@@ -279,7 +279,7 @@ impl<'a> Simulation<'a> {
         let mut world = lock(&self.world);
         world.end_faults();
         let now = world.now_us;
-        world.note("world", "calm", String::new);
+        world.trace_event("world", "calm", String::new);
         world.observe(Observation::Cleared);
         drop(world);
         self.fault_kinds.clear();
@@ -303,7 +303,7 @@ impl<'a> Simulation<'a> {
     }
 
     /// Runs until `until_us`, or until `done` returns true at a periodic check. Returns whether `done` returned true.
-    fn advance(&mut self, until_us: u64, mut done: impl FnMut(&mut Self) -> Step<bool>) -> Step<bool> {
+    fn advance(&mut self, until_us: u64, mut done: impl FnMut(&mut Self) -> StepResult<bool>) -> StepResult<bool> {
         // The current simulated millisecond, and the number of steps within it.
         let mut in_this_ms = (0, 0);
         loop {
@@ -341,11 +341,11 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    fn write_input(&mut self, now: u64) -> Step {
+    fn write_input(&mut self, now: u64) -> StepResult {
         let mut world = lock(&self.world);
         let written = self.feed.write_due(now, &mut world.random);
         let (written, aborted) = written.map_err(|e| format!("the input cannot be written: {e}"))?;
-        world.note("feed", "wrote", || {
+        world.trace_event("feed", "wrote", || {
             format!("{} records, {aborted} aborted", written.len())
         });
         for record in written {
@@ -360,7 +360,7 @@ impl<'a> Simulation<'a> {
     fn inject_fault(&mut self) {
         let mut world = lock(&self.world);
         let consequence = inject_fault(&mut world, &mut self.instances, &self.cluster, &self.fault_kinds);
-        self.next_fault_us = world.now_us + world.random.spread(20 * MS, 8 * SECOND);
+        self.next_fault_us = world.now_us + world.random.log_uniform(20 * MS, 8 * SECOND);
         drop(world);
         match consequence {
             Consequence::None => {}
@@ -373,9 +373,9 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    fn change(&mut self, change: Change) -> Step {
+    fn change(&mut self, change: Change) -> StepResult {
         let mut world = lock(&self.world);
-        world.note("world", "change", || format!("{change:?}"));
+        world.trace_event("world", "change", || format!("{change:?}"));
         match change {
             Change::Deny { permission, until_us } => {
                 world.record_fault(None, "a right was taken away");
@@ -395,7 +395,7 @@ impl<'a> Simulation<'a> {
         Ok(())
     }
 
-    fn grow(&mut self, topic: &str, partitions: i32) -> Step {
+    fn grow(&mut self, topic: &str, partitions: i32) -> StepResult {
         let grown = self.cluster.add_partitions(topic, partitions);
         grown
             .and_then(|()| self.feed.on_partitions_added(topic))
@@ -405,30 +405,31 @@ impl<'a> Simulation<'a> {
 
     /// Executes the next due stage of a message in flight, such as its arrival or its response. Returns `false` if none
     /// is due.
-    fn deliver(&mut self) -> Step<bool> {
-        let Some((mut in_flight, leg)) = lock(&self.world).take_due() else {
+    fn deliver(&mut self) -> StepResult<bool> {
+        let Some((mut in_flight, stage)) = lock(&self.world).take_due() else {
             return Ok(false);
         };
         // The world must be unlocked here, because the cluster wakes clients when a message arrives.
-        let rejection = match leg {
-            Leg::Arrive => in_flight.message.arrive().err(),
-            Leg::Refuse(code) => {
+        let rejection = match stage {
+            DeliveryStage::Arrive => in_flight.message.arrive().err(),
+            DeliveryStage::Refuse(code) => {
                 in_flight.message.refuse(refused(code));
                 None
             }
-            Leg::Respond => {
+            DeliveryStage::Respond => {
                 in_flight.message.answer();
                 None
             }
-            Leg::Lose(failure) => {
+            DeliveryStage::Lose(failure) => {
                 in_flight.message.lose(failure);
                 in_flight.is_abandoned = true;
                 None
             }
         };
         let mut world = lock(&self.world);
-        note_leg(&mut world, &in_flight, leg, rejection.as_ref());
-        let committed = in_flight.message.kind() == RequestKind::CommitOffsets && matches!(leg, Leg::Arrive);
+        trace_delivery_stage(&mut world, &in_flight, stage, rejection.as_ref());
+        let committed =
+            in_flight.message.kind() == RequestKind::CommitOffsets && matches!(stage, DeliveryStage::Arrive);
         world.schedule(in_flight);
         drop(world);
         if committed && self.script_errors.is_none() {
@@ -439,14 +440,14 @@ impl<'a> Simulation<'a> {
     }
 
     /// Steps a random one of the simulated threads that are ready. Returns `false` if none is ready.
-    fn step_any_actor(&mut self, now: u64) -> Step<bool> {
+    fn step_any_actor(&mut self, now: u64) -> StepResult<bool> {
         let ready: Vec<usize> = self.instances.iter().map(|i| i.count_ready(now)).collect();
         let all: usize = ready.iter().sum();
         if all == 0 {
             return Ok(false);
         }
         let mut world = lock(&self.world);
-        let mut nth = world.random.below(all);
+        let mut nth = world.random.next_below(all);
         world.blocked_us = 0;
         drop(world);
         for (index, ready) in ready.into_iter().enumerate() {
@@ -459,7 +460,7 @@ impl<'a> Simulation<'a> {
         Ok(true)
     }
 
-    fn step_instance(&mut self, index: usize, nth: usize, now: u64) -> Step {
+    fn step_instance(&mut self, index: usize, nth: usize, now: u64) -> StepResult {
         let Some(instance) = self.instances.get_mut(index) else {
             return Ok(());
         };
@@ -470,8 +471,8 @@ impl<'a> Simulation<'a> {
         let (what, part, stepped) = instance.step(nth, now, &self.plan);
         let name = instance.actor_name(part);
         let mut world = lock(&self.world);
-        world.note(&name, what, String::new);
-        let cost = world.random.spread(5, 200);
+        world.trace_event(&name, what, String::new);
+        let cost = world.random.log_uniform(5, 200);
         // A blocking request inside a step delays only this actor.
         let blocked = std::mem::take(&mut world.blocked_us);
         if blocked > 0 {
@@ -480,9 +481,9 @@ impl<'a> Simulation<'a> {
         let error = match stepped {
             Ok(StepOutcome::Continued) => None,
             Ok(StepOutcome::Stopped) => {
-                world.note(&name, "stopped", String::new);
+                world.trace_event(&name, "stopped", String::new);
                 if self.restarting {
-                    instance.start_at_us = now + world.random.spread(10 * MS, 5 * SECOND);
+                    instance.start_at_us = now + world.random.log_uniform(10 * MS, 5 * SECOND);
                 }
                 None
             }
@@ -506,9 +507,9 @@ impl<'a> Simulation<'a> {
             } else if !is_tolerated && !restarts_after(&self.plan, &error, world.has_just_been_denied(index)) {
                 return Err(format!("instance {index} stopped because of an error: {error}"));
             }
-            world.note(&name, "failed", || error.to_string());
+            world.trace_event(&name, "failed", || error.to_string());
             world.record_fault(Some(index), "failed and was started again");
-            let again = now + world.random.spread(10 * MS, 5 * SECOND);
+            let again = now + world.random.log_uniform(10 * MS, 5 * SECOND);
             instance.kill(if self.restarting { again } else { u64::MAX });
         }
         drop(world);
@@ -552,7 +553,7 @@ impl<'a> Simulation<'a> {
     }
 
     /// Adds the totals of the run to its event counts, and checks standby takeovers.
-    fn count(&mut self, rows: u64) -> Step {
+    fn record_totals(&mut self, rows: u64) -> StepResult {
         let (sessions, transactions) = self.cluster.timed_out();
         let metrics: Vec<MetricsSnapshot> = self.instances.iter().flat_map(Instance::metrics).collect();
         let total = |count: fn(&MetricsSnapshot) -> u64| metrics.iter().map(count).sum::<u64>();
@@ -600,22 +601,27 @@ fn is_caused_by_added_partitions(error: &crate::Error) -> bool {
 
 fn draw_network_conditions(world: &mut World, faults: Faults) {
     if faults.losses {
-        world.network.failure_per_mille = u32::try_from(world.random.spread(1, 30)).unwrap_or(1);
+        world.network.failure_per_mille = u32::try_from(world.random.log_uniform(1, 30)).unwrap_or(1);
     }
     if world.random.chance(300) {
-        world.network.slow_per_mille = u32::try_from(world.random.spread(2, 100)).unwrap_or(2);
+        world.network.slow_per_mille = u32::try_from(world.random.log_uniform(2, 100)).unwrap_or(2);
     }
     world.network.small_fetches = world.random.chance(500);
     world.network.stale_end_offsets = world.random.chance(500);
     world.clients_retry = faults.losses && world.random.chance(500);
     if faults.refusals {
-        world.network.fenced_per_mille = u32::try_from(world.random.spread(1, 10)).unwrap_or(1);
+        world.network.fenced_per_mille = u32::try_from(world.random.log_uniform(1, 10)).unwrap_or(1);
     }
 }
 
-fn note_leg(world: &mut World, in_flight: &InFlight, leg: Leg, rejection: Option<&crate::cluster::ClusterError>) {
+fn trace_delivery_stage(
+    world: &mut World,
+    in_flight: &InFlight,
+    stage: DeliveryStage,
+    rejection: Option<&crate::cluster::ClusterError>,
+) {
     let kind = in_flight.message.kind();
-    if let (Leg::Arrive, Some(error)) = (leg, rejection) {
+    if let (DeliveryStage::Arrive, Some(error)) = (stage, rejection) {
         world.count_event(match error.code {
             47 | 49 | 90 => "producer fenced",
             22 | 25 | 110 | 113 => "member fenced",
@@ -628,18 +634,22 @@ fn note_leg(world: &mut World, in_flight: &InFlight, leg: Leg, rejection: Option
             _ => {}
         }
     }
-    if matches!(leg, Leg::Arrive) && rejection.is_none() && kind == RequestKind::Heartbeat && in_flight.is_abandoned {
+    if matches!(stage, DeliveryStage::Arrive)
+        && rejection.is_none()
+        && kind == RequestKind::Heartbeat
+        && in_flight.is_abandoned
+    {
         world.count_event("answer to a heartbeat that nobody waited for");
     }
     let name = format!("{}", in_flight.instance);
-    world.note(&name, "net", || {
+    world.trace_event(&name, "net", || {
         let client = in_flight.connection.client;
         let number = in_flight.connection.number;
         let outcome = rejection
             .map(|e| format!(" -> {} {}", e.code, e.message))
             .unwrap_or_default();
         format!(
-            "{client}/{number} {leg:?} {kind:?} {}{outcome}",
+            "{client}/{number} {stage:?} {kind:?} {}{outcome}",
             in_flight.message.describe()
         )
     });

@@ -39,7 +39,7 @@ pub(super) struct Plan {
     /// The deployed version.
     pub(super) topology: Topology,
     /// The versions that were deployed earlier.
-    pub(super) earlier: Vec<Topology>,
+    pub(super) earlier_versions: Vec<Topology>,
     pub(super) rollouts: Vec<Rollout>,
     pub(super) instances: usize,
     pub(super) standbys: usize,
@@ -47,7 +47,7 @@ pub(super) struct Plan {
     pub(super) input: Vec<Input>,
     pub(super) faults: Faults,
     /// The length of the fault period, in which input is produced and faults are injected.
-    pub(super) lasting: Duration,
+    pub(super) fault_period: Duration,
     pub(super) watches: Vec<(String, MakeWatch)>,
     pub(super) on_error: ErrorHandler,
     pub(super) restart_after: RestartAfter,
@@ -128,14 +128,14 @@ impl Simulator {
             plan: Plan {
                 config: Arc::new(config),
                 topology,
-                earlier: Vec::new(),
+                earlier_versions: Vec::new(),
                 rollouts: Vec::new(),
                 instances: 2,
                 standbys: 0,
                 topics: Vec::new(),
                 input: Vec::new(),
                 faults: Faults::all(),
-                lasting: Duration::from_secs(20),
+                fault_period: Duration::from_secs(20),
                 watches: Vec::new(),
                 on_error: Arc::new(|_| UncaughtAction::default()),
                 restart_after: Arc::new(|_| false),
@@ -333,7 +333,7 @@ impl Simulator {
     /// Sets the length of the fault period, in simulated time. Default: 20 s.
     #[must_use]
     pub fn lasting(mut self, lasting: Duration) -> Self {
-        self.plan.lasting = lasting;
+        self.plan.fault_period = lasting;
         self
     }
 
@@ -520,7 +520,7 @@ impl Plan {
             .rollouts
             .iter()
             .map(|rollout| rollout.at)
-            .chain([self.lasting])
+            .chain([self.fault_period])
             .is_sorted()
         {
             return Err("deployments must be in order of time, and within `lasting`".into());
@@ -541,7 +541,7 @@ impl Plan {
                 self.instances, self.standbys
             ));
         }
-        if self.lasting.is_zero() {
+        if self.fault_period.is_zero() {
             return Err("faults must last for a while: `lasting` is zero".into());
         }
         if let Some((name, _)) = self.topics.iter().find(|(_, partitions)| *partitions < 1) {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{checks::Check, report::Records, simulator::Plan};
+use super::{checks::CheckResult, report::Records, simulator::Plan};
 use crate::{
     dsl::{driver::TopologyTestDriver, engine::Subtopology},
     state::Headers,
@@ -12,7 +12,7 @@ use crate::{
 type Output<'a> = (Option<&'a [u8]>, Option<&'a [u8]>, i64);
 
 /// Returns the number of results that were compared.
-pub(super) fn compare(plan: &Plan, records: &Records) -> Check<u64> {
+pub(super) fn compare(plan: &Plan, records: &Records) -> CheckResult<u64> {
     let failed = |error| format!("the test driver failed on the sorted input: {error}");
     let driver = TopologyTestDriver::builder(&plan.topology)
         .application_id(plan.config.application_id.clone())

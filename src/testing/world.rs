@@ -17,31 +17,34 @@ use crate::cluster::memory::{
 };
 
 /// The count of each kind of event, which shows whether a fault was exercised.
-pub(super) type Happened = BTreeMap<&'static str, u64>;
+pub(super) type EventCounts = BTreeMap<&'static str, u64>;
 
 /// A stage in the delivery of a message: the broker receives or rejects the request, and the client gets the response
 /// or a network error.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Leg {
+pub(super) enum DeliveryStage {
     Arrive,
     Refuse(i32),
     Respond,
     Lose(NetworkError),
 }
 
-/// An in-flight message. `legs` has its remaining stages with their due times, and the next stage is last.
+/// An in-flight message. `stages` has its remaining stages with their due times, and the next stage is last.
 pub(super) struct InFlight {
     pub(super) instance: usize,
     pub(super) connection: Connection,
     pub(super) message: Box<dyn Message>,
-    pub(super) legs: Vec<(u64, Leg)>,
+    pub(super) stages: Vec<(u64, DeliveryStage)>,
     /// Whether the client has timed out.
     pub(super) is_abandoned: bool,
 }
 
 impl InFlight {
     fn is_write_in_flight(&self) -> bool {
-        self.legs.iter().any(|(_, leg)| matches!(leg, Leg::Arrive)) && self.message.kind() == RequestKind::Produce
+        self.stages
+            .iter()
+            .any(|(_, stage)| matches!(stage, DeliveryStage::Arrive))
+            && self.message.kind() == RequestKind::Produce
     }
 }
 
@@ -89,7 +92,7 @@ impl NetworkConditions {
 pub(super) struct World {
     pub(super) now_us: u64,
     pub(super) random: Random,
-    pub(super) happened: Happened,
+    pub(super) happened: EventCounts,
     pub(super) network: NetworkConditions,
     pub(super) trace: Trace,
     pub(super) observed: Vec<Observed>,
@@ -117,7 +120,7 @@ impl World {
         Self {
             now_us: 0,
             random,
-            happened: Happened::new(),
+            happened: EventCounts::new(),
             network: NetworkConditions::healthy(instances),
             trace: Trace::new(keep_trace),
             observed: Vec::new(),
@@ -171,9 +174,9 @@ impl World {
         // The producer retries a lost request.
         let is_open = |in_flight: &InFlight| {
             in_flight
-                .legs
+                .stages
                 .iter()
-                .any(|(_, leg)| matches!(leg, Leg::Arrive | Leg::Lose(_)))
+                .any(|(_, stage)| matches!(stage, DeliveryStage::Arrive | DeliveryStage::Lose(_)))
         };
         (self.messages.values()).any(|in_flight| in_flight.message.kind() == RequestKind::Produce && is_open(in_flight))
     }
@@ -185,15 +188,15 @@ impl World {
     }
 
     /// Removes the message whose next leg is due.
-    pub(super) fn take_due(&mut self) -> Option<(InFlight, Leg)> {
+    pub(super) fn take_due(&mut self) -> Option<(InFlight, DeliveryStage)> {
         let first = self.messages.first_entry().filter(|e| e.key().0 <= self.now_us)?;
         let mut in_flight = first.remove();
-        let (_, leg) = in_flight.legs.pop()?;
-        Some((in_flight, leg))
+        let (_, stage) = in_flight.stages.pop()?;
+        Some((in_flight, stage))
     }
 
     pub(super) fn schedule(&mut self, in_flight: InFlight) {
-        if let Some((at, _)) = in_flight.legs.last() {
+        if let Some((at, _)) = in_flight.stages.last() {
             self.sent += 1;
             self.messages.insert((*at, self.sent), in_flight);
         }
@@ -217,9 +220,9 @@ impl World {
         let slow = self.network.slow_per_mille;
         if self.random.chance(slow) {
             self.count_event("slow message");
-            self.random.spread(5_000, 1_000_000)
+            self.random.log_uniform(5_000, 1_000_000)
         } else {
-            self.random.spread(100, 3_000)
+            self.random.log_uniform(100, 3_000)
         }
     }
 
@@ -275,7 +278,7 @@ impl World {
     }
 
     /// Adds a line to the trace.
-    pub(super) fn note(&mut self, actor: &str, what: &str, detail: impl FnOnce() -> String) {
+    pub(super) fn trace_event(&mut self, actor: &str, what: &str, detail: impl FnOnce() -> String) {
         self.trace.add(self.now_us, actor, what, detail);
     }
 }

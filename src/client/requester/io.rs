@@ -10,7 +10,7 @@ use super::{
     pending::{Message, Pending},
 };
 use crate::{
-    client::{POLL_INTERVAL, TIMEOUT, no_topic, writer::open_topic},
+    client::{POLL_INTERVAL, TIMEOUT, unknown_topic_error, writer::open_topic},
     cluster::{
         Cluster, Consumer, ConsumerConfig, ErrorClass, Fetched, Headers, Isolation, Producer, ProducerConfig,
         ProducerRecord, RecordPrint, Result as Polled, Sent, StartOffset, Step, TopicHandle, TopicPartition,
@@ -168,7 +168,7 @@ impl ReplyConsumer {
         let (mut admin, topic) = (cluster.admin(&config.client_id)?, [name.to_owned()]);
         let partitions = admin.partitions(&topic, TIMEOUT)?;
         if partitions.is_empty() {
-            return Err(no_topic(name));
+            return Err(unknown_topic_error(name));
         }
         // Resolve the end offsets before the first request is sent, so that no reply is skipped.
         let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, TIMEOUT)?;

@@ -48,7 +48,7 @@ impl Message {
     }
 }
 
-type Outcome = Result<Message, RequestError>;
+type ReplyResult = Result<Message, RequestError>;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -59,13 +59,13 @@ pub(super) struct Limits {
 
 struct Attempt {
     bytes: usize,
-    caller: oneshot::Sender<Outcome>,
+    caller: oneshot::Sender<ReplyResult>,
     /// The hash of the record, which matches a rejection to this attempt. Set once the producer accepts the record.
     fingerprint: Option<RecordPrint>,
 }
 
 #[derive(Default)]
-pub(super) struct Table {
+pub(super) struct AttemptTable {
     next_attempt_number: u64,
     /// The attempts that await a reply, by attempt number.
     waiting: FxHashMap<u64, Attempt>,
@@ -80,7 +80,7 @@ pub(super) struct Table {
     pub(super) is_flush_scheduled: bool,
 }
 
-impl Table {
+impl AttemptTable {
     fn remove(&mut self, number: u64) -> Option<Attempt> {
         self.waiting
             .remove(&number)
@@ -106,7 +106,7 @@ impl Table {
         }
     }
 
-    pub(super) fn complete(&mut self, number: u64, outcome: Outcome) {
+    pub(super) fn complete(&mut self, number: u64, outcome: ReplyResult) {
         if let Some(attempt) = self.remove(number) {
             // The caller may have stopped waiting.
             let _ = attempt.caller.send(outcome);
@@ -118,7 +118,7 @@ impl Table {
 pub(super) struct Pending {
     /// A random client ID. A correlation ID is this ID followed by the attempt number.
     client: [u8; 16],
-    table: Mutex<Table>,
+    table: Mutex<AttemptTable>,
     pub(super) waker: Arc<ThreadWaker>,
     pub(super) request_partitions: PartitionCount,
     pub(super) reply_partitions: PartitionCount,
@@ -133,7 +133,7 @@ impl Pending {
         }
     }
 
-    pub(super) fn table(&self) -> MutexGuard<'_, Table> {
+    pub(super) fn table(&self) -> MutexGuard<'_, AttemptTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -157,7 +157,7 @@ impl Pending {
     }
 
     /// Queues a request and waits for its reply. Dropping the future withdraws the request if it is still unsent.
-    pub(super) async fn call(&self, partition: i32, request: Message, limits: Limits) -> Outcome {
+    pub(super) async fn call(&self, partition: i32, request: Message, limits: Limits) -> ReplyResult {
         let (caller, mut reply) = oneshot::channel();
         let guard = self.queue(partition, request, limits, caller)?;
         if let Ok(Ok(outcome)) = tokio::time::timeout(limits.timeout, &mut reply).await {
@@ -173,7 +173,7 @@ impl Pending {
         partition: i32,
         request: Message,
         limits: Limits,
-        caller: oneshot::Sender<Outcome>,
+        caller: oneshot::Sender<ReplyResult>,
     ) -> Result<AttemptGuard<'_>, RequestError> {
         let bytes = request.bytes();
         if bytes > limits.bytes {

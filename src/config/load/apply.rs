@@ -24,7 +24,7 @@ pub(super) struct Entry {
     /// The line number in the file, or 0 for an environment variable.
     pub(super) line: usize,
     /// The location for messages, such as `shop.properties:3: poll.ms`. The name is omitted if it could be a secret.
-    pub(super) place: String,
+    pub(super) location: String,
     pub(super) name: String,
     /// The value, or the error message if a `${NAME}` reference in it cannot be expanded.
     pub(super) value: std::result::Result<String, String>,
@@ -56,8 +56,8 @@ pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<Streams
     let mut notes = Vec::new();
     for (entry, meaning) in entries {
         match apply_entry(&mut config, entry, meaning, &source) {
-            Ok(note) => notes.extend(note.map(|what| (entry.line, format!("{}: {what}", entry.place)))),
-            Err(what) => errors.push((entry.line, format!("{}: {what}", entry.place))),
+            Ok(note) => notes.extend(note.map(|what| (entry.line, format!("{}: {what}", entry.location)))),
+            Err(what) => errors.push((entry.line, format!("{}: {what}", entry.location))),
         }
     }
     if !errors.is_empty() {
@@ -94,7 +94,7 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
             let mut default_config = StreamsConfig::new("application");
             (setting.apply)(&mut default_config, &raw_value);
             let canonical_name = setting.names.first().copied().unwrap_or(name);
-            config.origins.insert(canonical_name, entry.place.clone());
+            config.origins.insert(canonical_name, entry.location.clone());
             rules::first_violation(&default_config, canonical_name).map_or(Ok(None), |must| Err(must.into()))
         }
         Meaning::Tag(tag) => {
@@ -116,7 +116,7 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
         }
         Meaning::Client(prefix, name) => match judge(name, text) {
             Verdict::Taken => {
-                config.origins.insert(name, entry.place.clone());
+                config.origins.insert(name, entry.location.clone());
                 config.properties.push(Property {
                     key: format!("{prefix}{name}"),
                     value: text.into(),

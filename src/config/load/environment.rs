@@ -23,7 +23,7 @@ pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsSt
             Some("") if !setting_name.eq_ignore_ascii_case(HTTP_TOKEN) => {}
             Some(value) => entries.push(Entry {
                 line: 0,
-                place: name.to_owned(),
+                location: name.to_owned(),
                 name: setting_name.to_ascii_lowercase(),
                 value: match super::unquoted(value) {
                     value if references::is_unexpanded(value) => Err(UNEXPANDED.into()),
@@ -33,7 +33,7 @@ pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsSt
             None => errors.push((0, format!("{name}: is not UTF-8"))),
         }
     }
-    entries.sort_by(|a, b| a.place.cmp(&b.place));
+    entries.sort_by(|a, b| a.location.cmp(&b.location));
     let prefix = prefix.to_owned();
     Source {
         entries,

@@ -11,8 +11,8 @@ use super::{
 /// Reads a `.toml` file as TOML, and any other as Java properties. An error message starts with the path.
 pub(super) fn read(path: &Path) -> Result<Source, String> {
     let is_toml = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("toml"));
-    let place = path.display();
-    let text = text::read(path, !is_toml).map_err(|what| format!("{place} {what}"))?;
+    let location = path.display();
+    let text = text::read(path, !is_toml).map_err(|what| format!("{location} {what}"))?;
     let found = if is_toml {
         read_toml(&text)
     } else {
@@ -21,15 +21,15 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
     let errors = found
         .errors
         .iter()
-        .map(|(line, what)| (*line, format!("{place}:{line}: {what}")));
+        .map(|(line, what)| (*line, format!("{location}:{line}: {what}")));
     // Variables are trimmed, because a secret often ends in a line break.
     let variable = |name: &str| Some(std::env::var(name).ok()?.trim().to_owned());
     let pairs = found.pairs.into_iter();
     let entries = pairs.map(|(line, name, value)| Entry {
         line,
-        place: match can_be_shown(&name) {
-            true => format!("{place}:{line}: {name}"),
-            false => format!("{place}:{line}"),
+        location: match can_be_shown(&name) {
+            true => format!("{location}:{line}: {name}"),
+            false => format!("{location}:{line}"),
         },
         value: references::expand(if is_toml { &value } else { super::unquoted(&value) }, variable),
         name,

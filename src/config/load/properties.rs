@@ -44,7 +44,7 @@ fn is_continued(line: &str) -> bool {
 
 fn parse_entry(line: &str) -> Result<(String, String), &'static str> {
     let mut rest = line.chars().peekable();
-    let name = unescaped(&mut rest, |c| matches!(c, '=' | ':') || BLANKS.contains(&c))?;
+    let name = read_unescaped(&mut rest, |c| matches!(c, '=' | ':') || BLANKS.contains(&c))?;
     let skip_blanks = |rest: &mut Peekable<Chars<'_>>| while rest.next_if(|c| BLANKS.contains(c)).is_some() {};
     skip_blanks(&mut rest);
     let separated = rest.next_if(|c| matches!(c, '=' | ':')).is_some();
@@ -52,12 +52,12 @@ fn parse_entry(line: &str) -> Result<(String, String), &'static str> {
     if rest.peek().is_none() && !separated {
         return Err("is no name with a value; if it continues the line before, that must end in `\\`");
     }
-    let value = unescaped(&mut rest, |_| false)?;
+    let value = read_unescaped(&mut rest, |_| false)?;
     Ok((name, value.trim().to_owned()))
 }
 
 /// Reads and unescapes text until `ends` is true for an unescaped character. That character is not consumed.
-fn unescaped(rest: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Result<String, &'static str> {
+fn read_unescaped(rest: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Result<String, &'static str> {
     // A `\uXXXX` escape is one UTF-16 code unit, so a surrogate pair of two escapes forms one character.
     let mut units = Vec::new();
     while let Some(c) = rest.next_if(|c| !ends(*c)) {
@@ -65,7 +65,8 @@ fn unescaped(rest: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Result<S
             '\\' => match rest.next() {
                 Some('u') => {
                     units.push(
-                        unit(rest).ok_or("has a \\u without four hexadecimal digits; for a backslash write \\\\")?,
+                        read_code_unit(rest)
+                            .ok_or("has a \\u without four hexadecimal digits; for a backslash write \\\\")?,
                     );
                     continue;
                 }
@@ -83,7 +84,7 @@ fn unescaped(rest: &mut Peekable<Chars<'_>>, ends: fn(char) -> bool) -> Result<S
     String::from_utf16(&units).map_err(|_| "has an unpaired \\u surrogate: the other half must follow")
 }
 
-fn unit(rest: &mut Peekable<Chars<'_>>) -> Option<u16> {
+fn read_code_unit(rest: &mut Peekable<Chars<'_>>) -> Option<u16> {
     (0..4).try_fold(0, |unit: u16, _| {
         let digit = rest.next()?.to_digit(16)?;
         Some((unit << 4) | u16::try_from(digit).ok()?)
@@ -97,7 +98,7 @@ mod tests {
     use super::read;
 
     #[test]
-    fn a_line_is_read_as_java_reads_it() {
+    fn lines_are_parsed_like_java_properties() {
         for (text, name, value) in [
             ("a=b", "a", "b"),
             ("  a : b  ", "a", "b"),

@@ -106,7 +106,7 @@ settings! { |c, v|
         /// future](cluster-events.md#recover-from-a-bad-timestamp).
         rewind_stream_time [] = "none", NUMBER => c.rewind_stream_time = Some(v.number()?);
         /// The ID of a stopped application whose state this one continues with [more partitions](more-partitions.md).
-        move_state_from [] = "none", "a name" => c.move_state_from = v.unless_empty();
+        move_state_from [] = "none", "a name" => c.move_state_from = v.non_empty();
         /// Only checks whether that state can move, and stops.
         move_dry_run [] = "`false`", YES_OR_NO => c.move_dry_run = v.yes_or_no()?;
         /// Longest sleep of an idle thread.
@@ -119,7 +119,7 @@ settings! { |c, v|
     }
     "Group membership" {
         /// A unique name, such as that of the pod, for [immediate replacement](operations.md#named-instances).
-        instance_name ["group.instance.id"] = "none", "a name" => c.group.instance_name = v.unless_empty();
+        instance_name ["group.instance.id"] = "none", "a name" => c.group.instance_name = v.non_empty();
         /// Standby replicas per stateful task.
         standby_replicas ["num.standby.replicas"] = "0, or the group's setting", NUMBER
             => c.group.standby_replicas = Some(v.number()?);
@@ -152,7 +152,7 @@ settings! { |c, v|
         client [] = "native", "native or rdkafka"
             => c.client = Some(v.one_of(&[("native", Client::Native), ("rdkafka", Client::Rdkafka)])?);
         /// Prefix of the client IDs.
-        client_id ["client.id"] = "application ID, and instance name or process ID", "a name" => c.client_id = v.unless_empty();
+        client_id ["client.id"] = "application ID, and instance name or process ID", "a name" => c.client_id = v.non_empty();
         /// Time for `start` to reach the brokers and join the group.
         startup_timeout [] = "`25s`", DURATION => c.startup_timeout = v.duration()?;
         /// Wait for a missing source topic.
@@ -169,20 +169,20 @@ settings! { |c, v|
         /// `continue` skips input that cannot be deserialized.
         deserialization_handler ["deserialization.exception.handler", "default.deserialization.exception.handler"]
             in "handlers(..)" = "`fail`", HANDLER
-            => handlers(c).deserialization = if continues(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
+            => handlers(c).deserialization = if parse_continue_on_error(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
         /// `continue` skips a record on which an operator fails.
         processing_handler ["processing.exception.handler"] in "handlers(..)" = "`fail`", HANDLER
-            => handlers(c).processing = if continues(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
+            => handlers(c).processing = if parse_continue_on_error(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
         /// `continue` skips output that cannot be written.
         production_handler ["production.exception.handler", "default.production.exception.handler"] in "handlers(..)"
             = "`fail`", HANDLER
-            => handlers(c).production = if continues(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
+            => handlers(c).production = if parse_continue_on_error(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
         /// Applies the processing handler to global tables too.
         processing_handler_of_global_tables ["processing.exception.handler.global.enabled"] in "handlers(..)"
             = "`false`", YES_OR_NO => handlers(c).processing_of_global_tables = v.yes_or_no()?;
         /// Topic that receives failed records.
         dead_letter_topic ["errors.dead.letter.queue.topic.name"] in "handlers(..)" = "none", "the name of a topic"
-            => handlers(c).dead_letter_topic = v.unless_empty();
+            => handlers(c).dead_letter_topic = v.non_empty();
     }
 }
 
@@ -191,7 +191,7 @@ fn handlers(config: &mut StreamsConfig) -> &mut Handlers {
 }
 
 /// Parses a handler setting, and returns whether failed records are logged and skipped.
-fn continues(given: &RawValue<'_>) -> Option<bool> {
+fn parse_continue_on_error(given: &RawValue<'_>) -> Option<bool> {
     match given.class() {
         "continue" | "LogAndContinueExceptionHandler" | "LogAndContinueProcessingExceptionHandler" => Some(true),
         "fail"

@@ -3,7 +3,7 @@ use std::{fs, sync::Arc};
 
 use super::{
     SETTINGS,
-    tests::{from, from_variables, shown},
+    tests::{describe, from, from_variables},
 };
 use crate::{
     Client, StreamsConfig,
@@ -47,7 +47,7 @@ fn the_configuration_reference_is_current() {
 
 #[test]
 fn every_setting_has_its_default_and_an_effect_from_a_file_and_the_environment() {
-    let state = |config: StreamsConfig| format!("{} {:?}", shown(&config), config.http_token);
+    let state = |config: StreamsConfig| format!("{} {:?}", describe(&config), config.http_token);
     let unset = Some(state(StreamsConfig::new("app")));
     for setting in SETTINGS {
         for name in setting.names {
@@ -80,7 +80,7 @@ fn every_setting_has_its_default_and_an_effect_from_a_file_and_the_environment()
 }
 
 #[test]
-fn every_other_name_is_rejected_or_logged_as_a_warning() {
+fn unsupported_names_are_rejected_or_logged_as_warnings() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
     // With a single subscriber, `tracing` could cache a call site as disabled when a concurrent test reaches it.

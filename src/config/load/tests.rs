@@ -30,7 +30,7 @@ pub(super) fn from_variables(prefix: &str, variables: &[(&str, &str)]) -> crate:
 }
 
 /// Formats every loadable setting.
-pub(super) fn shown(c: &StreamsConfig) -> String {
+pub(super) fn describe(c: &StreamsConfig) -> String {
     let handlers = (c.handlers.processing_of_global_tables, &c.handlers.dead_letter_topic);
     format!(
         "{c:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {handlers:?}",
@@ -117,7 +117,7 @@ const JAVA: &str = "# Shop\n\
     security.protocol=SASL_SSL\n";
 
 #[test]
-fn a_java_file_means_the_same_as_code_in_every_encoding() {
+fn java_properties_file_matches_the_builder_in_every_encoding() {
     let marked = |mark: &[u8], bytes: Vec<u8>| [mark, &bytes].concat();
     let latin1: Vec<u8> = JAVA.chars().map(|c| u8::try_from(c).unwrap()).collect();
     let little = JAVA.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -133,7 +133,7 @@ fn a_java_file_means_the_same_as_code_in_every_encoding() {
         ("escapes", JAVA.replace('\u{fc}', "\\u00fc").into_bytes()),
     ] {
         let config = from("shop.properties", content).unwrap();
-        assert_eq!(shown(&config), shown(&java_config()), "{encoding}");
+        assert_eq!(describe(&config), describe(&java_config()), "{encoding}");
         assert!(config.notes().is_empty(), "{encoding}: {:?}", config.notes());
         config.validate().unwrap();
     }
@@ -189,30 +189,30 @@ fn native_config() -> StreamsConfig {
 }
 
 #[test]
-fn our_names_mean_the_same_in_files_and_variables() {
+fn native_names_are_equivalent_in_files_and_environment_variables() {
     let lines: String = NATIVE_SETTINGS
         .iter()
         .map(|(name, value)| format!("{name} = \"{value}\"\n"))
         .collect();
     let file = from("shop.conf", format!("application_id = 'shop'\n{lines}")).unwrap();
-    assert_eq!(shown(&file), shown(&native_config()));
+    assert_eq!(describe(&file), describe(&native_config()));
 
     let variable = |name: &str| format!("SHOP_{}", name.replace('.', "_").to_uppercase());
     let owned = NATIVE_SETTINGS.map(|(name, value)| (variable(name), value));
     let variables: Vec<(&str, &str)> = owned.iter().map(|(name, value)| (name.as_str(), *value)).collect();
     let environment = from_variables("SHOP_", &variables).unwrap().application_id("shop");
-    assert_eq!(shown(&environment), shown(&native_config()));
+    assert_eq!(describe(&environment), describe(&native_config()));
 }
 
 #[cfg(feature = "toml")]
 #[test]
-fn our_names_mean_the_same_in_toml() {
+fn native_names_are_equivalent_in_toml() {
     let lines: String = NATIVE_SETTINGS
         .iter()
         .map(|(name, value)| format!("{name} = \"{value}\"\n"))
         .collect();
     let text = format!("[other]\nthing = 1\n[millstream]\napplication_id = 'shop'\n{lines}");
-    assert_eq!(shown(&from("shop.TOML", text).unwrap()), shown(&native_config()));
+    assert_eq!(describe(&from("shop.TOML", text).unwrap()), describe(&native_config()));
     let error = from("shop.toml", "stream_threads = 4\nthreads = 4\n").unwrap_err();
     assert!(
         error.message().contains("shop.toml:2") && error.message().contains("is not known"),
@@ -379,7 +379,7 @@ fn every_kafka_streams_name_is_known() {
 }
 
 #[test]
-fn java_only_settings_become_notes() {
+fn java_only_settings_produce_warnings() {
     let text = "default.key.serde=org.apache.kafka.common.serialization.Serdes$StringSerde\n\
         metrics.recording.level=DEBUG\n\
         topology.optimization=none\n\
@@ -424,7 +424,7 @@ fn registry_settings_are_read_from_every_source_and_never_shown() {
             found,
             [("schema.registry.url", "u"), ("basic.auth.user.info", "canary")]
         );
-        assert!(!shown(&config).contains("canary") && config.properties.is_empty());
+        assert!(!describe(&config).contains("canary") && config.properties.is_empty());
     }
 }
 
@@ -438,7 +438,7 @@ fn the_http_token_is_read_from_every_source_and_never_shown() {
     ] {
         let config = config.unwrap();
         assert_eq!(config.http_token.as_deref(), Some("canary"));
-        assert!(config.notes().is_empty() && !shown(&config).contains("canary"));
+        assert!(config.notes().is_empty() && !describe(&config).contains("canary"));
     }
 }
 

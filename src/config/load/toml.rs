@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_joined_and_lines_kept() {
+    fn nested_tables_become_dotted_names_with_line_numbers() {
         let text = "stream_threads = 0x10\n\n[sasl]\nmechanism = 'PLAIN'\n[rack.aware]\nassignment.tags = [\"zone\", \"rack\"]\n";
         let expected = [
             (1, "stream_threads", "16"),

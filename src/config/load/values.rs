@@ -52,7 +52,7 @@ impl RawValue<'_> {
         parts.map(str::to_owned).collect()
     }
 
-    pub(super) fn unless_empty<T: for<'t> From<&'t str>>(&self) -> Option<T> {
+    pub(super) fn non_empty<T: for<'t> From<&'t str>>(&self) -> Option<T> {
         (!self.text.is_empty()).then(|| self.text.into())
     }
 

@@ -65,7 +65,7 @@ pub(super) async fn get(shared: Shared, clients: Arc<OverviewClients>) -> Result
     )
     .await;
     let overview = json!({
-        "local": status::of(&shared.handle)?,
+        "local": status::status_json(&shared.handle)?,
         "others": others,
         "brokers": brokers.unwrap_or_else(|error| json!({ "error": error })),
     });

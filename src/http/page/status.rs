@@ -16,10 +16,10 @@ use crate::{
 };
 
 pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
-    Ok(json_text(json::text(&of(&shared.handle)?)?))
+    Ok(json_text(json::text(&status_json(&shared.handle)?)?))
 }
 
-pub(super) fn of(handle: &StreamsHandle) -> Result<Value, ErrorResponse> {
+pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse> {
     let running = handle.running()?;
     let (queries, registry) = (&running.queries, &running.metrics.registry);
     let (report, uptime) = (handle.metrics()?.report(), running.clock.now().elapsed);

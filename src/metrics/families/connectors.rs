@@ -1,6 +1,6 @@
 //! Metrics of sources and sinks.
 
-use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, whole};
+use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, integer};
 use crate::{
     connect::status::Activity,
     metrics::{ConnectorReport, MetricsReport},
@@ -9,24 +9,26 @@ use crate::{
 pub(super) fn connectors(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let metrics: [Metric<ConnectorReport>; 6] = [
         gauge("connector_lag", "records", "Messages or offsets left to copy.", |c| {
-            whole(c.lag_records?)
+            integer(c.lag_records?)
         }),
         counter("connector_copied", "records", "Records that were copied.", |c| {
-            whole(c.records)
+            integer(c.records)
         }),
         counter(
             "connector_rejected",
             "records",
             "Dead letters of a source, or records that a sink has skipped.",
-            |c| whole(c.rejected),
+            |c| integer(c.rejected),
         ),
         counter(
             "connector_duplicate",
             "records",
             "Redelivered messages that a source has dropped.",
-            |c| whole(c.duplicates),
+            |c| integer(c.duplicates),
         ),
-        counter("connector_errors", "", "Errors that were retried.", |c| whole(c.errors)),
+        counter("connector_errors", "", "Errors that were retried.", |c| {
+            integer(c.errors)
+        }),
         gauge(
             "connector_watermark_timestamp",
             "seconds",
@@ -39,7 +41,7 @@ pub(super) fn connectors(families: &mut Vec<MetricFamily>, report: &MetricsRepor
         all.map(|(name, value)| (name, value.into())).into()
     };
     let labelled: Vec<_> = report.connectors.iter().map(|c| (labels(c), c)).collect();
-    families.extend(metrics.iter().map(|metric| metric.of(&labelled)));
+    families.extend(metrics.iter().map(|metric| metric.to_family(&labelled)));
 
     let states = labelled.iter().flat_map(|(labels, c)| {
         Activity::ALL.map(Activity::name).map(|state| {
@@ -48,7 +50,7 @@ pub(super) fn connectors(families: &mut Vec<MetricFamily>, report: &MetricsRepor
         })
     });
     let state: Metric<bool> = gauge("connector_state", "", "1 for the current state.", |is| {
-        whole((*is).into())
+        integer((*is).into())
     });
-    families.push(state.of(&states.collect::<Vec<(Labels, bool)>>()));
+    families.push(state.to_family(&states.collect::<Vec<(Labels, bool)>>()));
 }

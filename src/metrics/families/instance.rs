@@ -1,74 +1,76 @@
 //! Metrics of the instance as a whole, and of its threads.
 
-use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, histogram, whole};
+use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, histogram, integer};
 use crate::metrics::{MetricsReport, MetricsSnapshot, ThreadReport};
 
 pub(super) fn counters(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let metrics: [Metric<MetricsSnapshot>; 14] = [
         counter("processed", "records", "Records that went through the topology.", |c| {
-            whole(c.records_processed)
+            integer(c.records_processed)
         }),
         counter(
             "sent",
             "records",
             "Records handed to the producers, changelogs included.",
-            |c| whole(c.records_sent),
+            |c| integer(c.records_sent),
         ),
         counter("dead_letters", "", "Records sent to the dead letter topic.", |c| {
-            whole(c.dead_letters)
+            integer(c.dead_letters)
         }),
-        counter("commits", "", "Commits that succeeded.", |c| whole(c.commits)),
+        counter("commits", "", "Commits that succeeded.", |c| integer(c.commits)),
         counter(
             "aborts",
             "",
             "Commits and transactions that were aborted and retried.",
-            |c| whole(c.aborts),
+            |c| integer(c.aborts),
         ),
         counter(
             "forced_commits",
             "",
             "Commits made early because of too many uncommitted bytes.",
-            |c| whole(c.forced_commits),
+            |c| integer(c.forced_commits),
         ),
-        counter("fired_timers", "", "Timers that have fired.", |c| whole(c.timers_fired)),
+        counter("fired_timers", "", "Timers that have fired.", |c| {
+            integer(c.timers_fired)
+        }),
         counter("expired_rows", "", "Rows that a TTL has deleted.", |c| {
-            whole(c.rows_expired)
+            integer(c.rows_expired)
         }),
         counter("restored", "records", "Changelog records read to restore state.", |c| {
-            whole(c.records_restored)
+            integer(c.records_restored)
         }),
         counter("restored_tasks", "", "Tasks whose state was brought up to date.", |c| {
-            whole(c.tasks_restored)
+            integer(c.tasks_restored)
         }),
         counter(
             "standby",
             "records",
             "Changelog records read by standby replicas.",
-            |c| whole(c.standby_records),
+            |c| integer(c.standby_records),
         ),
         counter(
             "standby_takeovers",
             "",
             "Standby replicas promoted to active tasks.",
-            |c| whole(c.standby_takeovers),
+            |c| integer(c.standby_takeovers),
         ),
         counter(
             "standby_misfits",
             "",
             "Promoted standby replicas that had to be restored again.",
-            |c| whole(c.standby_misfits),
+            |c| integer(c.standby_misfits),
         ),
         counter("failed_threads", "", "Stream threads that ended with an error.", |c| {
-            whole(c.failed_threads)
+            integer(c.failed_threads)
         }),
     ];
     let instance = [(Labels::new(), report.counters)];
-    families.extend(metrics.iter().map(|metric| metric.of(&instance)));
+    families.extend(metrics.iter().map(|metric| metric.to_family(&instance)));
 
     let by_reason = report.dropped.iter();
     let by_reason: Vec<(Labels, u64)> = by_reason.map(|(r, n)| (vec![("reason", r.name().into())], n)).collect();
-    let dropped = counter("dropped", "records", "Records that operators dropped.", |n| whole(*n));
-    families.push(dropped.of(&by_reason));
+    let dropped = counter("dropped", "records", "Records that operators dropped.", |n| integer(*n));
+    families.push(dropped.to_family(&by_reason));
 }
 
 pub(super) fn memory(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
@@ -84,18 +86,18 @@ pub(super) fn memory(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
         "memory_limit",
         "bytes",
         "Memory that the state may take, by budget.",
-        |n| whole(*n),
+        |n| integer(*n),
     );
-    families.push(limit.of(&budgets));
+    families.push(limit.to_family(&budgets));
 
     let connections = [(Labels::new(), report.broker_connections as u64)];
     let open = gauge(
         "broker_connections",
         "",
         "Open connections of the process to brokers.",
-        |n| whole(*n),
+        |n| integer(*n),
     );
-    families.push(open.of(&connections));
+    families.push(open.to_family(&connections));
 }
 
 pub(super) fn unreadable(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
@@ -109,7 +111,7 @@ pub(super) fn unreadable(families: &mut Vec<MetricFamily>, report: &MetricsRepor
     let partitions: Vec<(Labels, f64)> = partitions.collect();
     let help = "For how long a partition could not be read.";
     let lasting = gauge("partition_unreadable", "seconds", help, |s| Some(MetricValue::Real(*s)));
-    families.push(lasting.of(&partitions));
+    families.push(lasting.to_family(&partitions));
 }
 
 pub(super) fn threads(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
@@ -118,7 +120,7 @@ pub(super) fn threads(families: &mut Vec<MetricFamily>, report: &MetricsReport) 
             "thread_processed",
             "records",
             "Records that the thread has processed.",
-            |t| whole(t.records_processed),
+            |t| integer(t.records_processed),
         ),
         gauge(
             "thread_last_commit_timestamp",
@@ -134,5 +136,5 @@ pub(super) fn threads(families: &mut Vec<MetricFamily>, report: &MetricsReport) 
     let threads: Vec<(Labels, &ThreadReport)> = threads
         .map(|thread| (vec![("thread", thread.thread.to_string().into())], thread))
         .collect();
-    families.extend(metrics.iter().map(|metric| metric.of(&threads)));
+    families.extend(metrics.iter().map(|metric| metric.to_family(&threads)));
 }

@@ -93,7 +93,7 @@ struct Metric<T> {
 }
 
 impl<T> Metric<T> {
-    fn of<P: Borrow<T>>(&self, parts: &[(Labels, P)]) -> MetricFamily {
+    fn to_family<P: Borrow<T>>(&self, parts: &[(Labels, P)]) -> MetricFamily {
         let sample = |(labels, part): &(Labels, P)| {
             Some(MetricSample {
                 labels: labels.clone(),
@@ -147,6 +147,6 @@ fn histogram<T>(name: &'static str, help: &'static str, value: fn(&T) -> Option<
     }
 }
 
-fn whole(value: u64) -> Option<MetricValue> {
+fn integer(value: u64) -> Option<MetricValue> {
     Some(MetricValue::Whole(value))
 }

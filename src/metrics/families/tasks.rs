@@ -1,6 +1,6 @@
 //! Metrics of tasks, their input partitions and their stores. Labels stay the same when a task changes threads.
 
-use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, histogram, whole};
+use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, histogram, integer};
 use crate::metrics::{BlockedTask, MetricsReport, PartitionReport, StoreReport, TaskReport};
 
 pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
@@ -10,22 +10,22 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     };
     let threads: Vec<(Labels, u64)> = report.tasks.iter().map(with_thread).collect();
     let help = "1: the thread runs the task. 0: the state of the task is being restored.";
-    families.push(gauge("task_running", "", help, |n| whole(*n)).of(&threads));
+    families.push(gauge("task_running", "", help, |n| integer(*n)).to_family(&threads));
 
     let uncommitted = |task: &TaskReport| (vec![("task", task.task.clone())], task.uncommitted_bytes);
     let uncommitted: Vec<(Labels, u64)> = report.tasks.iter().map(uncommitted).collect();
     let help = "Uncommitted store writes.";
-    families.push(gauge("task_uncommitted", "bytes", help, |n| whole(*n)).of(&uncommitted));
+    families.push(gauge("task_uncommitted", "bytes", help, |n| integer(*n)).to_family(&uncommitted));
 
     let paused = |task: &TaskReport| (vec![("task", task.task.clone())], task.paused_seconds);
     let pauses: Vec<(Labels, f64)> = report.tasks.iter().map(paused).collect();
     let help = "How long the task has been waiting for flushes or compactions of its stores.";
-    families.push(gauge("task_paused", "seconds", help, |s| Some(MetricValue::Real(*s))).of(&pauses));
+    families.push(gauge("task_paused", "seconds", help, |s| Some(MetricValue::Real(*s))).to_family(&pauses));
 
     let stream_time = |task: &TaskReport| Some((vec![("task", task.task.clone())], task.stream_time_ms? as f64 / 1e3));
     let stream_times: Vec<(Labels, f64)> = report.tasks.iter().filter_map(stream_time).collect();
     let help = "Stream time of the task, since the epoch.";
-    families.push(gauge("task_stream_time", "seconds", help, |s| Some(MetricValue::Real(*s))).of(&stream_times));
+    families.push(gauge("task_stream_time", "seconds", help, |s| Some(MetricValue::Real(*s))).to_family(&stream_times));
 
     let waits = report.tasks.iter().filter_map(|task| task.holdup.as_ref()).map(|wait| {
         let writer = wait.writer.clone().unwrap_or_default();
@@ -40,10 +40,10 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     });
     let waits: Vec<(Labels, &BlockedTask)> = waits.collect();
     let help = "Records that wait for the slowest writer of an ordered topic.";
-    families.push(gauge("task_held", "records", help, |h: &BlockedTask| whole(h.records)).of(&waits));
+    families.push(gauge("task_held", "records", help, |h: &BlockedTask| integer(h.records)).to_family(&waits));
     let help = "How long the slowest writer has made no progress while records wait.";
     let lasting = |h: &BlockedTask| Some(MetricValue::Real(h.lasting.as_secs_f64()));
-    families.push(gauge("task_held", "seconds", help, lasting).of(&waits));
+    families.push(gauge("task_held", "seconds", help, lasting).to_family(&waits));
 
     let by_reason = report.tasks.iter().flat_map(|task| {
         let some = task.dropped.iter().filter(|(_, records)| *records > 0);
@@ -56,7 +56,7 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     });
     let by_reason: Vec<(Labels, u64)> = by_reason.collect();
     let help = "Records that operators of the task dropped since it was opened.";
-    families.push(counter("task_dropped", "records", help, |n| whole(*n)).of(&by_reason));
+    families.push(counter("task_dropped", "records", help, |n| integer(*n)).to_family(&by_reason));
 }
 
 pub(super) fn partitions<'a>(families: &mut Vec<MetricFamily>, report: &'a MetricsReport) {
@@ -65,7 +65,7 @@ pub(super) fn partitions<'a>(families: &mut Vec<MetricFamily>, report: &'a Metri
             "task_processed",
             "records",
             "Records of the partition that were processed since the task was opened.",
-            |p| whole(p.records_processed),
+            |p| integer(p.records_processed),
         ),
         gauge(
             "task_lag",
@@ -97,7 +97,7 @@ pub(super) fn partitions<'a>(families: &mut Vec<MetricFamily>, report: &'a Metri
         partitions.map(move |partition| (labelled(task, partition), partition))
     };
     let partitions: Vec<(Labels, &PartitionReport)> = report.tasks.iter().flat_map(of_task).collect();
-    families.extend(metrics.iter().map(|metric| metric.of(&partitions)));
+    families.extend(metrics.iter().map(|metric| metric.to_family(&partitions)));
 }
 
 pub(super) fn stores<'a>(families: &mut Vec<MetricFamily>, report: &'a MetricsReport) {
@@ -112,7 +112,7 @@ pub(super) fn stores<'a>(families: &mut Vec<MetricFamily>, report: &'a MetricsRe
             "store_restored",
             "records",
             "Changelog records read into the store since it was opened.",
-            |s| whole(s.restored_records),
+            |s| integer(s.restored_records),
         ),
         gauge(
             "store_remaining",
@@ -134,5 +134,5 @@ pub(super) fn stores<'a>(families: &mut Vec<MetricFamily>, report: &'a MetricsRe
         (labels, store)
     };
     let stores: Vec<(Labels, &StoreReport)> = report.stores.iter().map(labelled).collect();
-    families.extend(metrics.iter().map(|metric| metric.of(&stores)));
+    families.extend(metrics.iter().map(|metric| metric.to_family(&stores)));
 }

@@ -199,7 +199,7 @@ fn samples_are_unique_and_buckets_cumulative() {
 }
 
 #[test]
-fn the_manual_lists_exactly_these_names() {
+fn documentation_lists_exactly_the_exported_metrics() {
     let parsed = parse(&report().openmetrics());
     let total = |(name, kind): (&String, &String)| match &**kind {
         "counter" => format!("{name}_total"),

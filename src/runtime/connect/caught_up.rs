@@ -13,7 +13,7 @@ use crate::{
     error::Result,
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{Attempt, Failure},
+        deployment::{AttemptResult, Failure},
         sources::{PositionReader, pending},
         wake::{Park, ThreadWaker},
     },
@@ -62,8 +62,8 @@ impl CatchUp {
     /// Returns a description of what is still behind, or `None` if everything has caught up.
     pub(crate) fn poll(&mut self, role: Role) -> Result<Option<String>> {
         let polled = match role {
-            Role::Source => self.sources(),
-            Role::Sink => self.sinks(),
+            Role::Source => self.check_sources(),
+            Role::Sink => self.check_sinks(),
         };
         match polled {
             Ok(()) => Ok(None),
@@ -73,7 +73,7 @@ impl CatchUp {
         }
     }
 
-    fn sources(&mut self) -> Attempt {
+    fn check_sources(&mut self) -> AttemptResult {
         let connectors = self.connectors.clone();
         for source in &connectors.sources {
             for split in &source.splits {
@@ -91,7 +91,8 @@ impl CatchUp {
         // Brokers acknowledge a transaction's commit before its records are readable. A lag check that ran now could
         // miss these records, so wait until the last stable offsets have reached the end offsets.
         let topics = connectors.sources.iter().map(|source| source.endpoint.topic.clone());
-        let (partitions, ends): (Vec<_>, Vec<_>) = self.ends(topics, Isolation::ReadUncommitted)?.into_iter().unzip();
+        let (partitions, ends): (Vec<_>, Vec<_>) =
+            self.fetch_ends(topics, Isolation::ReadUncommitted)?.into_iter().unzip();
         let stable = self
             .admin
             .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
@@ -101,7 +102,7 @@ impl CatchUp {
         }
     }
 
-    fn stored_time(&mut self, key: &str) -> Attempt<Option<i64>> {
+    fn stored_time(&mut self, key: &str) -> AttemptResult<Option<i64>> {
         let known =
             |caught_up_times: &BTreeMap<Vec<u8>, Option<i64>>| caught_up_times.get(key.as_bytes()).copied().flatten();
         if known(&self.caught_up_times) <= Some(self.since_ms) {
@@ -115,10 +116,10 @@ impl CatchUp {
         Ok(known(&self.caught_up_times))
     }
 
-    fn sinks(&mut self) -> Attempt {
+    fn check_sinks(&mut self) -> AttemptResult {
         let connectors = self.connectors.clone();
         let topics = connectors.sinks.iter().map(|sink| sink.endpoint.topic.clone());
-        let ends = self.ends(topics, Isolation::ReadCommitted)?;
+        let ends = self.fetch_ends(topics, Isolation::ReadCommitted)?;
         for sink in &connectors.sinks {
             let topic = &sink.endpoint.topic;
             let own = || {
@@ -130,7 +131,7 @@ impl CatchUp {
                 .topic_ids(std::slice::from_ref(topic), REQUEST_TIMEOUT)?
                 .pop();
             let id = topic_id(id.flatten(), topic);
-            let committed = self.committed(&sink.group, own().map(|(p, _)| p.clone()).collect())?;
+            let committed = self.fetch_committed(&sink.group, own().map(|(p, _)| p.clone()).collect())?;
             for (partition, (_, end)) in own() {
                 if !committed
                     .get(partition)
@@ -144,11 +145,11 @@ impl CatchUp {
         Ok(())
     }
 
-    fn ends(
+    fn fetch_ends(
         &mut self,
         topics: impl Iterator<Item = String>,
         isolation: Isolation,
-    ) -> Attempt<Vec<(TopicPartition, (i64, i64))>> {
+    ) -> AttemptResult<Vec<(TopicPartition, (i64, i64))>> {
         if self.ends.is_none() {
             let topics = Vec::from_iter(std::collections::BTreeSet::from_iter(topics));
             let partitions = self.admin.partitions(&topics, REQUEST_TIMEOUT)?;
@@ -158,11 +159,11 @@ impl CatchUp {
         Ok(self.ends.clone().unwrap_or_default())
     }
 
-    fn committed(
+    fn fetch_committed(
         &mut self,
         group: &str,
         partitions: Vec<TopicPartition>,
-    ) -> Attempt<BTreeMap<TopicPartition, SinkOffset>> {
+    ) -> AttemptResult<BTreeMap<TopicPartition, SinkOffset>> {
         const POLL: Duration = Duration::from_millis(50);
         if partitions.is_empty() {
             return Ok(BTreeMap::new());
@@ -183,7 +184,7 @@ impl CatchUp {
                 Some(GroupResponse::FetchOffsets(offsets)) => {
                     return Ok(offsets
                         .iter()
-                        .map(|o| (o.partition.clone(), SinkOffset::of(o)))
+                        .map(|o| (o.partition.clone(), SinkOffset::from_committed(o)))
                         .collect());
                 }
                 _ => self.waker.wait(POLL),

@@ -13,7 +13,7 @@ use crate::{
     dsl::topology::HistoryPlan,
     error::Result,
     log_throttle,
-    runtime::deployment::{Attempt, Failure, retry_if_missing},
+    runtime::deployment::{AttemptResult, Failure, retry_if_missing},
 };
 
 const BATCH_RECORDS: usize = 1_000;
@@ -79,7 +79,7 @@ impl WatermarkTracker {
         Ok(has_more)
     }
 
-    fn read(&mut self, cx: &mut Context, now: Duration) -> Attempt<bool> {
+    fn read(&mut self, cx: &mut Context, now: Duration) -> AttemptResult<bool> {
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
         match self.assign_at {
             Some(at) if now < at => return Ok(false),

@@ -46,7 +46,7 @@ impl LagLimit {
         Ok(!self.allows_one_read && self.lag.is_none_or(|(lag, _)| lag > self.max))
     }
 
-    pub(super) fn note_read(&mut self) {
+    pub(super) fn record_read(&mut self) {
         self.allows_one_read = false;
     }
 

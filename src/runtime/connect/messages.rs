@@ -17,7 +17,7 @@ pub(super) struct TimeLimits {
 }
 
 impl TimeLimits {
-    pub(super) fn of(admin: &mut dyn Admin, topic: &str) -> cluster::Result<Self> {
+    pub(super) fn fetch(admin: &mut dyn Admin, topic: &str) -> cluster::Result<Self> {
         let mut setting = |name| match admin.topic_setting(&[topic.to_owned()], name, REQUEST_TIMEOUT) {
             Err(error) if error.class == ErrorClass::Fatal => {
                 if log_throttle::left_out(&format!("{topic} {error}")).is_some() {

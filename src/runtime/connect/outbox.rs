@@ -11,7 +11,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::{
-        deployment::{Attempt, Failure},
+        deployment::{AttemptResult, Failure},
         sources::{SourceRecord, pending, resolve},
     },
     task::partition_of,
@@ -153,7 +153,7 @@ impl Outbox {
     }
 
     /// Sends the remaining records. Succeeds once the producer has accepted all of them.
-    pub(super) fn poll(&mut self, producer: &mut dyn Producer) -> Attempt {
+    pub(super) fn poll(&mut self, producer: &mut dyn Producer) -> AttemptResult {
         let route = &self.route;
         if self.sent == 0 {
             // Divert invalid records before anything is sent, so that a failure leaves no transaction open.

@@ -2,7 +2,7 @@
 
 use crate::{
     error::{Error, ErrorKind},
-    runtime::deployment::{Attempt, Failure},
+    runtime::deployment::{AttemptResult, Failure},
 };
 
 const VERSION: u8 = 1;
@@ -48,7 +48,7 @@ impl Position {
     }
 }
 
-pub(super) fn require_decoded<T>(decoded: Option<T>) -> Attempt<T> {
+pub(super) fn require_decoded<T>(decoded: Option<T>) -> AttemptResult<T> {
     decoded.ok_or_else(|| {
         let error = Error::new(
             ErrorKind::TopologyChanged,

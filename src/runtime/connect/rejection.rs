@@ -3,7 +3,7 @@
 use super::{
     Endpoint,
     outbox::{Outbox, Route, Target},
-    runner::{Context, Turn},
+    runner::{Context, StepArgs},
 };
 use crate::{
     cluster::{Headers, Producer, ProducerConfig, Step, TopicPartition},
@@ -11,7 +11,7 @@ use crate::{
     dsl::engine::{ErrorContext, ProcessError, ProcessErrorKind, Response},
     error::{Error, ErrorKind},
     runtime::{
-        deployment::{Attempt, Failure},
+        deployment::{AttemptResult, Failure},
         sources::{SourceRecord, pending},
     },
     task::task_name,
@@ -28,7 +28,7 @@ pub(super) struct Rejection {
 impl Rejection {
     pub(super) fn handle(
         cx: &Context,
-        turn: Turn,
+        args: StepArgs,
         sink: &Endpoint,
         partition: &TopicPartition,
         record: SinkRecord,
@@ -37,7 +37,7 @@ impl Rejection {
         let (handlers, headers, offset) = (&cx.blueprint.config.handlers, Headers::new(), record.offset);
         (record.headers.iter()).for_each(|(name, value)| headers.add(name, value.as_deref()));
         let context = ErrorContext {
-            task_id: &task_name(turn.task),
+            task_id: &task_name(args.task),
             node: &sink.name,
             topic: Some(&sink.topic),
             partition: partition.partition,
@@ -64,7 +64,7 @@ impl Rejection {
                     ("offset", offset.to_string()),
                     ("sink", sink.name.clone()),
                 ],
-                now_ms: turn.now.wall_ms,
+                now_ms: args.now.wall_ms,
                 keyless_partition_seed: offset.cast_unsigned(),
                 partition: None,
             });
@@ -87,7 +87,7 @@ impl Rejection {
     }
 
     /// Writes the dead letter, if any. Then returns the offset of the record to skip, or `failure` if it is set.
-    pub(super) fn poll(&mut self, cx: &mut Context) -> Attempt<i64> {
+    pub(super) fn poll(&mut self, cx: &mut Context) -> AttemptResult<i64> {
         if let Some(outbox) = &mut self.dead_letter {
             let mut producer = match self.producer.take().or_else(|| cx.idle_producer.take()) {
                 Some(producer) => producer,

@@ -20,12 +20,12 @@ pub(super) struct Retry {
     /// The number of failures since the last progress.
     pub(super) failures: u32,
     /// When the next attempt is due.
-    pub(super) at: Duration,
+    pub(super) next_attempt_at: Duration,
 }
 
 impl Retry {
-    pub(super) fn failed(&mut self, status: &StatusEntry, error: &Error, now: Duration) {
-        self.at = now + (FIRST_BACKOFF * (1 << self.failures.min(8))).min(MAX_BACKOFF);
+    pub(super) fn record_failure(&mut self, status: &StatusEntry, error: &Error, now: Duration) {
+        self.next_attempt_at = now + (FIRST_BACKOFF * (1 << self.failures.min(8))).min(MAX_BACKOFF);
         self.failures = self.failures.saturating_add(1);
         report(status, error);
         status.update(|status| status.activity = Activity::Retrying);

@@ -33,7 +33,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A split of a source, or a partition of a sink.
 pub(super) trait Worker: Send {
     /// Returns `Next::Stopped` only if `turn.is_stopping` is set. An error stops the instance.
-    fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next>;
+    fn step(&mut self, cx: &mut Context, args: StepArgs) -> Result<Next>;
 
     /// Releases the worker's resources in the shared clients.
     fn release(&mut self, _cx: &mut Context) {}
@@ -41,7 +41,7 @@ pub(super) trait Worker: Send {
 
 /// The arguments for one step of a [`Worker`].
 #[derive(Clone, Copy)]
-pub(super) struct Turn {
+pub(super) struct StepArgs {
     pub(super) now: Now,
     /// The task whose assignment the worker follows.
     pub(super) task: TaskId,
@@ -203,12 +203,12 @@ impl ConnectorRunner {
             wake_at = now.elapsed;
         }
         self.slots.retain(|_, slot| {
-            let turn = Turn {
+            let args = StepArgs {
                 now,
                 task: slot.task,
                 is_stopping: slot.stop_deadline.is_some(),
             };
-            match slot.worker.step(cx, turn) {
+            match slot.worker.step(cx, args) {
                 Err(error) => errors.push(error),
                 Ok(Next::Stopped) => {}
                 Ok(_) if slot.stop_deadline.is_some_and(|at| now.elapsed >= at) => {

@@ -17,7 +17,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{Attempt, Failure},
+        deployment::{AttemptResult, Failure},
         sources::create_positions_topic,
         topology::repartition_topics,
         wake::ThreadWaker,
@@ -187,7 +187,7 @@ impl ConnectorSetup {
         Ok(None)
     }
 
-    fn try_create_topics(&self, admin: &mut dyn Admin) -> Attempt {
+    fn try_create_topics(&self, admin: &mut dyn Admin) -> AttemptResult {
         let dead_letters = self.sources.iter().filter_map(|s| s.options.dead_letter_topic.clone());
         let topics = self.endpoints().map(|endpoint| endpoint.topic.clone());
         let topics: BTreeSet<String> = topics.chain(dead_letters).collect();
@@ -210,7 +210,7 @@ impl ConnectorSetup {
 
     /// With `partition_per_split`, checks that the topic has a partition for each split. Without it, warns if the
     /// topology is ordered: splits that share a partition interleave their records, which ordering cannot undo.
-    fn check_splits(&self, admin: &mut dyn Admin, source: &SourcePlan) -> Attempt {
+    fn check_splits(&self, admin: &mut dyn Admin, source: &SourcePlan) -> AttemptResult {
         let (Endpoint { name, topic, .. }, splits) = (&source.endpoint, source.splits.len());
         if source.options.partition_per_split {
             let counts = admin.partition_counts(std::slice::from_ref(topic), REQUEST_TIMEOUT)?;

@@ -11,7 +11,7 @@ use super::{
     adapter::{self, AdapterTask, FromWriter},
     rejection::Rejection,
     retry::{Retry, adapter_failure, report},
-    runner::{Context, Turn, Worker},
+    runner::{Context, StepArgs, Worker},
     sink_offset::{SinkOffset, topic_id},
 };
 use crate::{
@@ -30,7 +30,7 @@ use crate::{
     failpoint::fail_point,
     runtime::{
         Next, REQUEST_TIMEOUT,
-        deployment::{Attempt, Failure, retry_if_missing},
+        deployment::{AttemptResult, Failure, retry_if_missing},
     },
 };
 
@@ -95,11 +95,11 @@ impl SinkWorker {
     }
 
     /// Advances the current stage. Returns whether there is more to do immediately.
-    fn advance(&mut self, cx: &mut Context, turn: Turn) -> Attempt<bool> {
+    fn advance(&mut self, cx: &mut Context, args: StepArgs) -> AttemptResult<bool> {
         match &mut self.stage {
-            Stage::Publishing(_) => return self.publish(cx, turn),
-            _ if turn.is_stopping => self.stage = Stage::Backoff,
-            Stage::Backoff if turn.now.elapsed < self.retry.at => {}
+            Stage::Publishing(_) => return self.publish(cx, args),
+            _ if args.is_stopping => self.stage = Stage::Backoff,
+            Stage::Backoff if args.now.elapsed < self.retry.next_attempt_at => {}
             Stage::Backoff => {
                 self.stage = Stage::Fetching(Some(
                     cx.group.send(GroupRequest::fetch_offsets(vec![self.partition.clone()])),
@@ -108,7 +108,7 @@ impl SinkWorker {
             }
             Stage::Fetching(request) => {
                 if let Some(GroupResponse::FetchOffsets(offsets)) = cx.response(request).transpose()? {
-                    self.open(cx, offsets.first().map(SinkOffset::of))?;
+                    self.open(cx, offsets.first().map(SinkOffset::from_committed))?;
                 }
             }
             Stage::Opening(writer, _) => {
@@ -122,7 +122,7 @@ impl SinkWorker {
         Ok(false)
     }
 
-    fn bounds(&self, cx: &mut Context) -> Attempt<(i64, i64)> {
+    fn fetch_bounds(&self, cx: &mut Context) -> AttemptResult<(i64, i64)> {
         let partitions = std::slice::from_ref(&self.partition);
         let bounds = cx
             .admin
@@ -130,8 +130,8 @@ impl SinkWorker {
         Ok(bounds.map_err(retry_if_missing)?.pop().unwrap_or_default())
     }
 
-    fn open(&mut self, cx: &mut Context, committed: Option<SinkOffset>) -> Attempt {
-        let (endpoint, (first, end)) = (&self.plan.endpoint, self.bounds(cx)?);
+    fn open(&mut self, cx: &mut Context, committed: Option<SinkOffset>) -> AttemptResult {
+        let (endpoint, (first, end)) = (&self.plan.endpoint, self.fetch_bounds(cx)?);
         let mut ids = cx
             .admin
             .topic_ids(std::slice::from_ref(&endpoint.topic), REQUEST_TIMEOUT)?;
@@ -157,11 +157,11 @@ impl SinkWorker {
         Ok(())
     }
 
-    fn resume(&mut self, cx: &mut Context, stored: Option<i64>) -> Attempt {
+    fn resume(&mut self, cx: &mut Context, stored: Option<i64>) -> AttemptResult {
         let Stage::Opening(writer, topic_id) = std::mem::replace(&mut self.stage, Stage::Backoff) else {
             return Ok(());
         };
-        let log = self.bounds(cx)?;
+        let log = self.fetch_bounds(cx)?;
         let offset = SinkOffset::resume(self.offset.as_ref(), stored, &topic_id, log).map_err(Failure::Fatal)?;
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
         (consumer.assign(&self.partition, StartOffset::At(offset.next))).map_err(retry_if_missing)?;
@@ -177,11 +177,11 @@ impl SinkWorker {
         Ok(())
     }
 
-    fn publish(&mut self, cx: &mut Context, turn: Turn) -> Attempt<bool> {
+    fn publish(&mut self, cx: &mut Context, args: StepArgs) -> AttemptResult<bool> {
         let (Stage::Publishing(pipeline), Some(offset)) = (&mut self.stage, &mut self.offset) else {
             return Ok(false);
         };
-        let now = turn.now.elapsed;
+        let now = args.now.elapsed;
         match (pipeline.writer.poll()).map_err(|error| adapter_failure(error, ErrorKind::Production))? {
             Some(FromWriter::Written(records)) => {
                 fail_point("sink-written");
@@ -197,7 +197,7 @@ impl SinkWorker {
                     pipeline.bisected_batches.extend([second, records]);
                 } else {
                     let handle =
-                        |record| Rejection::handle(cx, turn, &self.plan.endpoint, &self.partition, record, error);
+                        |record| Rejection::handle(cx, args, &self.plan.endpoint, &self.partition, record, error);
                     pipeline.rejection = records.pop().map(handle);
                 }
             }
@@ -208,7 +208,7 @@ impl SinkWorker {
             pipeline.rejection = None;
             self.status.advance(now, |status| status.rejected += 1);
         }
-        if turn.is_stopping {
+        if args.is_stopping {
             return Ok(false);
         }
         let end = pipeline.fetch(cx, &self.partition)?;
@@ -235,8 +235,8 @@ impl SinkWorker {
     }
 
     /// Commits the offset if that is due. Returns when to call again, or `None` if the offset is committed.
-    fn commit(&mut self, cx: &mut Context, turn: Turn) -> Result<Option<Duration>> {
-        let now = turn.now.elapsed;
+    fn commit(&mut self, cx: &mut Context, args: StepArgs) -> Result<Option<Duration>> {
+        let now = args.now.elapsed;
         let has_failed = match cx.response(&mut self.commit) {
             Some(Err(error)) if error.class == ErrorClass::Fatal => return Err(error.into()),
             Some(Err(error)) => {
@@ -253,10 +253,10 @@ impl SinkWorker {
         let Some(offset) = &self.offset else { return Ok(None) };
         let is_new = self.committed != Some(offset.next);
         let due = match is_new {
-            true if turn.is_stopping && !has_failed => now,
+            true if args.is_stopping && !has_failed => now,
             true => self.commit_sent_at + COMMIT_INTERVAL,
             // Recommit only while publishing. A worker that keeps failing may be a zombie with an outdated offset.
-            false if matches!(self.stage, Stage::Publishing(_)) && !turn.is_stopping => {
+            false if matches!(self.stage, Stage::Publishing(_)) && !args.is_stopping => {
                 self.commit_sent_at + RECOMMIT_INTERVAL
             }
             false => Duration::MAX,
@@ -277,7 +277,7 @@ impl SinkWorker {
 
 impl Pipeline {
     /// Fills the next batch. Returns the end of the partition, if it is known.
-    fn fetch(&mut self, cx: &mut Context, partition: &TopicPartition) -> Attempt<Option<i64>> {
+    fn fetch(&mut self, cx: &mut Context, partition: &TopicPartition) -> AttemptResult<Option<i64>> {
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
         let (records, bytes) = &mut self.next;
         while records.len() < BATCH_RECORDS && *bytes < BATCH_BYTES {
@@ -318,23 +318,23 @@ fn to_sink_record(record: &RawRecord<'_>) -> SinkRecord {
 }
 
 impl Worker for SinkWorker {
-    fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next> {
-        let again = match self.advance(cx, turn) {
-            Ok(again) => again,
+    fn step(&mut self, cx: &mut Context, args: StepArgs) -> Result<Next> {
+        let has_more_work = match self.advance(cx, args) {
+            Ok(has_more_work) => has_more_work,
             Err(Failure::Pending(_)) => false,
             Err(Failure::Unfinished(_)) => true,
             Err(Failure::Retriable(error)) => {
                 self.release(cx);
-                self.retry.failed(&self.status, &error, turn.now.elapsed);
+                self.retry.record_failure(&self.status, &error, args.now.elapsed);
                 false
             }
             Err(Failure::Fatal(error)) => return Err(error.at(self.partition.topic.clone(), self.partition.partition)),
         };
-        let commit_at = self.commit(cx, turn)?;
+        let commit_at = self.commit(cx, args)?;
         let is_busy = matches!(&self.stage, Stage::Publishing(p) if p.is_writing || p.rejection.is_some());
         Ok(match commit_at {
-            _ if again => Next::Again,
-            None if turn.is_stopping && !is_busy => Next::Stopped,
+            _ if has_more_work => Next::Again,
+            None if args.is_stopping && !is_busy => Next::Stopped,
             _ => Next::WaitUntil(commit_at.unwrap_or(Duration::MAX)),
         })
     }

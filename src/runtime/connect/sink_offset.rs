@@ -23,7 +23,7 @@ pub(super) fn topic_id(id: Option<TopicId>, topic: &str) -> String {
 }
 
 impl SinkOffset {
-    pub(super) fn of(committed: &OffsetToCommit) -> Self {
+    pub(super) fn from_committed(committed: &OffsetToCommit) -> Self {
         let fields = committed
             .metadata
             .strip_prefix(PREFIX)

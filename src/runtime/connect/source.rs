@@ -15,7 +15,7 @@ use super::{
     messages::TimeLimits,
     position::{Position, require_decoded},
     retry::{Retry, adapter_failure, report},
-    runner::{Context, Turn, Worker},
+    runner::{Context, StepArgs, Worker},
     transaction::{CommittedSplit, Split, Transaction, UncommittedBatch},
 };
 use crate::{
@@ -30,7 +30,7 @@ use crate::{
     failpoint::fail_point,
     runtime::{
         Next,
-        deployment::{Attempt, Failure},
+        deployment::{AttemptResult, Failure},
         sources::{PositionReader, SourceWriter},
     },
 };
@@ -120,7 +120,7 @@ impl SourceWorker {
         }
     }
 
-    fn receive(&mut self, linger: Duration, now: Now) -> Attempt {
+    fn receive(&mut self, linger: Duration, now: Now) -> AttemptResult {
         let Some(reader) = &mut self.reader else { return Ok(()) };
         while let Some(reply) = (reader.task.poll()).map_err(|error| adapter_failure(error, ErrorKind::Processing))? {
             match reply {
@@ -149,37 +149,37 @@ impl SourceWorker {
     }
 
     /// Claims the split and commits the batches that have been read. Succeeds once none is left.
-    fn write(&mut self, cx: &mut Context, turn: Turn) -> Attempt {
+    fn write(&mut self, cx: &mut Context, args: StepArgs) -> AttemptResult {
         loop {
-            self.claim(cx, turn)?;
-            if self.transaction.is_none() && !turn.is_stopping {
-                self.begin(turn.now)?;
+            self.claim(cx, args)?;
+            if self.transaction.is_none() && !args.is_stopping {
+                self.begin(args.now)?;
             }
             let (Some(transaction), Some(writer)) = (&mut self.transaction, &mut self.writer) else {
                 return Ok(());
             };
             transaction.poll(writer)?;
             self.writer.take_if(|writer| !writer.is_reusable());
-            self.on_transaction_committed(turn.now);
+            self.on_transaction_committed(args.now);
         }
     }
 
-    fn claim(&mut self, cx: &mut Context, turn: Turn) -> Attempt {
+    fn claim(&mut self, cx: &mut Context, args: StepArgs) -> AttemptResult {
         let (b, split) = (&cx.blueprint, &mut self.split);
         if self.writer.is_none() {
             // `at` is monotonic, but heartbeats have wall-clock times. Convert it now, in case the clock was set back.
             let is_confirmed = |at| {
-                let since_ms = before(turn.now.wall_ms, turn.now.elapsed.saturating_sub(at));
-                b.owners.assignment().is_active_since(turn.task, since_ms)
+                let since_ms = before(args.now.wall_ms, args.now.elapsed.saturating_sub(at));
+                b.owners.assignment().is_active_since(args.task, since_ms)
             };
-            if turn.now.elapsed < self.retry.at
+            if args.now.elapsed < self.retry.next_attempt_at
                 || !self.ownership_doubted_at.is_none_or(is_confirmed)
-                || turn.is_stopping
+                || args.is_stopping
             {
                 return Err(Failure::Unfinished(POLL));
             }
             let (topic, waker) = (&split.plan.endpoint.topic, cx.waker.clone());
-            split.limits = TimeLimits::of(cx.admin.as_mut(), topic)?;
+            split.limits = TimeLimits::fetch(cx.admin.as_mut(), topic)?;
             self.writer = Some(SourceWriter::new(&*b.cluster, &b.config, &split.key, topic, waker)?);
             self.claim = Some(Claim {
                 positions: PositionReader::new(&split.application_id, &split.key),
@@ -223,7 +223,7 @@ impl SourceWorker {
     }
 
     /// Starts a transaction for the next batch, unless there is nothing to store.
-    fn begin(&mut self, now: Now) -> Attempt {
+    fn begin(&mut self, now: Now) -> AttemptResult {
         let (Some(reader), Some(stored)) = (&mut self.reader, &self.stored) else {
             return Ok(());
         };
@@ -295,7 +295,7 @@ impl SourceWorker {
         if error.kind() == ErrorKind::Migrated || self.retry.failures > 0 {
             self.ownership_doubted_at = Some(now.elapsed);
         }
-        self.retry.failed(&self.status, &error, now.elapsed);
+        self.retry.record_failure(&self.status, &error, now.elapsed);
         (self.reader, self.transaction) = (None, None);
         Ok(POLL)
     }
@@ -310,7 +310,7 @@ impl SourceWorker {
         else {
             return Ok(later);
         };
-        if self.reader.is_none() && self.transaction.is_none() && now.elapsed >= self.retry.at {
+        if self.reader.is_none() && self.transaction.is_none() && now.elapsed >= self.retry.next_attempt_at {
             stored.ids.inherit(now.elapsed);
             self.reader = Some(Reader::open(cx, &self.split, &stored.position));
         }
@@ -338,7 +338,7 @@ impl SourceWorker {
             .task
             .send(ToReader::Read(Limit::new(BATCH_MESSAGES, BATCH_BYTES, wait)));
         reader.read_requested_at = Some(now);
-        self.lag.iter_mut().for_each(LagLimit::note_read);
+        self.lag.iter_mut().for_each(LagLimit::record_read);
         Ok(later)
     }
 }
@@ -368,8 +368,8 @@ impl Reader {
 }
 
 impl Worker for SourceWorker {
-    fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next> {
-        let now = turn.now;
+    fn step(&mut self, cx: &mut Context, args: StepArgs) -> Result<Next> {
+        let now = args.now;
         let in_split = |error: Error, split: &Split| error.after(&format!("split {}", split.name));
         match self.receive(cx.blueprint.config.effective_commit_interval().min(LINGER), now) {
             Ok(()) | Err(Failure::Unfinished(_)) => {}
@@ -377,14 +377,14 @@ impl Worker for SourceWorker {
             // Only the reader has failed, so a commit in flight continues. Redelivered messages are deduplicated.
             Err(Failure::Pending(error) | Failure::Retriable(error)) => {
                 self.reader = None;
-                self.retry.failed(&self.status, &error, now.elapsed);
+                self.retry.record_failure(&self.status, &error, now.elapsed);
             }
         }
-        let wait = match self.write(cx, turn) {
+        let wait = match self.write(cx, args) {
             Ok(()) => IDLE_INTERVAL,
             Err(failure) => (self.recover(cx, failure, now)).map_err(|error| in_split(error, &self.split))?,
         };
-        if !turn.is_stopping {
+        if !args.is_stopping {
             return Ok(Next::WaitUntil(self.read(cx, now)?.min(now.elapsed + wait)));
         }
         let is_committing = self.transaction.is_some() && self.writer.is_some();

@@ -19,7 +19,7 @@ use crate::{
     error::{Error, ErrorKind},
     failpoint::fail_point,
     runtime::{
-        deployment::{Attempt, Failure},
+        deployment::{AttemptResult, Failure},
         sources::{SourceRecord, SourceWriter},
     },
 };
@@ -65,7 +65,12 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn new(split: &Split, stored: &CommittedSplit, read: UncommittedBatch, now_ms: i64) -> Attempt<Self> {
+    pub(super) fn new(
+        split: &Split,
+        stored: &CommittedSplit,
+        read: UncommittedBatch,
+        now_ms: i64,
+    ) -> AttemptResult<Self> {
         let (options, UncommittedBatch { batch, began, reader }) = (&split.plan.options, read);
         let (sequence, messages) = (stored.position.sequence + 1, batch.messages.len() as u64);
         let redelivers = options.adapter.recovery() != Recovery::Position;
@@ -132,7 +137,7 @@ impl Transaction {
     }
 
     /// Sends the records and commits them. Succeeds once the transaction is committed.
-    pub(super) fn poll(&mut self, writer: &mut SourceWriter) -> Attempt {
+    pub(super) fn poll(&mut self, writer: &mut SourceWriter) -> AttemptResult {
         let producer = writer.transaction()?;
         self.outbox.poll(producer)?;
         if !std::mem::replace(&mut self.is_sent, true) && self.messages > 0 {

@@ -56,10 +56,10 @@ fn covers(arranged: &TopologyDescription, required: &TopologyDescription) -> boo
 fn group(s: &SubtopologyDescription, names: &[String]) -> CopartitionGroup {
     let indexes_in = |topics: &mut dyn Iterator<Item = &str>| -> Vec<i16> {
         let topics: Vec<&str> = topics.collect();
-        let place = |name: &String| topics.iter().position(|topic| topic == name);
+        let index_of = |name: &String| topics.iter().position(|topic| topic == name);
         names
             .iter()
-            .filter_map(place)
+            .filter_map(index_of)
             .filter_map(|i| i16::try_from(i).ok())
             .collect()
     };
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_join_there_is_one_order() {
+    fn topology_without_joins_has_one_copartition_order() {
         let found = orders(|builder| builder.stream::<String, String>("in").to("out"));
         assert_eq!(found, [Vec::<Vec<i16>>::new()]);
     }

@@ -265,7 +265,7 @@ mod tests {
             .to_stream()
             .to("out");
         let topology = builder.build().unwrap();
-        Compatibility::new(&topology, "app", Arc::new(Patterns::of(&topology, "app").unwrap()))
+        Compatibility::new(&topology, "app", Arc::new(Patterns::new(&topology, "app").unwrap()))
     }
 
     #[test]

@@ -234,7 +234,7 @@ impl GroupLeader {
     fn verify(&mut self, own: &Instructions) -> Result<(), ClusterError> {
         let (topology, counts) = self.fetch_metadata()?;
         // Ignore errors here. Checking the member's own assignment is enough to prevent it from running a wrong task.
-        let group = self.assignments().unwrap_or_default().unwrap_or_default();
+        let group = self.fetch_assignments().unwrap_or_default().unwrap_or_default();
         self.compatibility.verify(own, &group, &counts)?;
         // A leader creates all its internal topics before it assigns tasks, so a missing topic means another topology.
         let has_tasks = !own.active.is_empty() || !own.standby.is_empty();
@@ -248,7 +248,7 @@ impl GroupLeader {
     }
 
     /// Returns the current assignment of each member ID, or `None` if the cluster does not report them.
-    fn assignments(&mut self) -> Result<Option<Vec<(String, Instructions)>>, ClusterError> {
+    fn fetch_assignments(&mut self) -> Result<Option<Vec<(String, Instructions)>>, ClusterError> {
         let Some(groups) = &mut self.groups else {
             return Ok(None);
         };
@@ -444,7 +444,7 @@ impl GroupLeader {
     /// Returns whether every input partition is assigned to a task. A partition is unassigned if it was added while the
     /// leader was restarting.
     fn all_inputs_are_assigned(&mut self, inputs: &[String], counts: &PartitionCounts) -> Result<bool, ClusterError> {
-        let Some(assignments) = self.assignments()? else {
+        let Some(assignments) = self.fetch_assignments()? else {
             return Ok(true);
         };
         let active = assignments

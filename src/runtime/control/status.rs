@@ -89,7 +89,7 @@ impl StatusMonitor {
             });
         }
         let creating = status.iter().any(|s| s.code == StatusCode::MissingInternalTopics);
-        self.pending = pending_after(self.pending.take(), pending, creating, now);
+        self.pending = next_pending_error(self.pending.take(), pending, creating, now);
         shutdown
     }
 
@@ -141,7 +141,7 @@ impl CoordinatorOutage {
 }
 
 /// Returns the pending error after a new status. `creating` is true while internal topics are missing.
-fn pending_after(
+fn next_pending_error(
     before: Option<PendingError>,
     new: Option<Error>,
     creating: bool,
@@ -211,18 +211,18 @@ mod tests {
         let seconds = Duration::from_secs;
         let failed = || Some(Error::new(ErrorKind::Fatal, "Creation failed"));
         let since = |pending: &Option<PendingError>| pending.as_ref().map(|(_, since)| *since);
-        let mut pending = pending_after(None, failed(), true, seconds(1));
-        pending = pending_after(pending, None, true, seconds(11));
-        pending = pending_after(pending, failed(), true, seconds(12));
+        let mut pending = next_pending_error(None, failed(), true, seconds(1));
+        pending = next_pending_error(pending, None, true, seconds(11));
+        pending = next_pending_error(pending, failed(), true, seconds(12));
         assert_eq!(since(&pending), Some(seconds(1)));
         assert_eq!(
-            since(&pending_after(pending, None, false, seconds(13))),
+            since(&next_pending_error(pending, None, false, seconds(13))),
             None,
             "they are there"
         );
         let missing = Some(Error::new(ErrorKind::MissingSourceTopic, "t"));
-        let pending = pending_after(None, missing, false, seconds(1));
-        assert_eq!(since(&pending_after(pending, None, true, seconds(2))), None);
+        let pending = next_pending_error(None, missing, false, seconds(1));
+        assert_eq!(since(&next_pending_error(pending, None, true, seconds(2))), None);
     }
 
     #[test]

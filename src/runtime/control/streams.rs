@@ -193,14 +193,14 @@ impl StreamsControl {
     }
 }
 
-fn heartbeat(result: Result<GroupResponse, ClusterError>) -> Result<HeartbeatResponse, ClusterError> {
+fn parse_heartbeat(result: Result<GroupResponse, ClusterError>) -> Result<HeartbeatResponse, ClusterError> {
     match result? {
         GroupResponse::Heartbeat(response) => Ok(response),
         _ => Err(unexpected_response()),
     }
 }
 
-fn description(result: Result<GroupResponse, ClusterError>) -> Result<Option<MemberDescription>, ClusterError> {
+fn parse_description(result: Result<GroupResponse, ClusterError>) -> Result<Option<MemberDescription>, ClusterError> {
     match result? {
         GroupResponse::Member(description) => Ok(description),
         _ => Err(unexpected_response()),
@@ -247,7 +247,8 @@ impl Member {
         result: Result<GroupResponse, ClusterError>,
     ) -> Option<ClusterError> {
         if std::mem::take(&mut self.describing) {
-            self.membership.described(millis(now.elapsed), description(result));
+            self.membership
+                .described(millis(now.elapsed), parse_description(result));
             self.step(group, now, None)
         } else {
             if result.is_ok() {
@@ -255,7 +256,7 @@ impl Member {
                 self.rejections = 0;
             }
             let result = self.monitor.retry_server_error(result, now.elapsed);
-            self.step(group, now, Some(heartbeat(result)))
+            self.step(group, now, Some(parse_heartbeat(result)))
         }
     }
 

@@ -27,7 +27,7 @@ pub(crate) fn member_prefix(config: &StreamsConfig, process_id: &str) -> String 
 }
 
 /// Returns the IDs of the members with this instance name, and the total number of members in the group.
-pub(crate) fn members_named(
+pub(crate) fn find_members_by_name(
     groups: &mut dyn GroupAdmin,
     group: &str,
     name: &str,
@@ -114,7 +114,7 @@ impl Takeover {
         if self.stop.requested() || self.check_at.take_if(|check_at| *check_at <= now).is_none() {
             return;
         }
-        let (mut others, total) = match members_named(self.groups.as_mut(), &self.group_id, &self.name) {
+        let (mut others, total) = match find_members_by_name(self.groups.as_mut(), &self.group_id, &self.name) {
             Ok(found) => found,
             Err(error) if error.class == ErrorClass::Fatal => return self.fail(error.into(), true),
             Err(error) => {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Attempt, ClusterAdmin};
+use super::{AttemptResult, ClusterAdmin};
 use crate::{
     cluster::OffsetToCommit,
     config::StreamsConfig,
@@ -38,7 +38,7 @@ impl BackfillDryRun<'_> {
         &self,
         admin: &mut ClusterAdmin<'_>,
         subtopology: &Subtopology,
-    ) -> Attempt<Option<Error>> {
+    ) -> AttemptResult<Option<Error>> {
         let (id, mut tasks, mut replayed) = (&self.config.application_id, self.tasks(subtopology), Vec::new());
         if tasks.is_empty() {
             return Ok(None);

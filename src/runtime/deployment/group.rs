@@ -8,7 +8,7 @@
 //! Start-up also fails if there is state but no committed offset, because the input would be processed twice.
 
 use super::{
-    AUTHORIZATION_ERRORS, Attempt, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, Stage,
+    AUTHORIZATION_ERRORS, AttemptResult, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, Stage,
     cluster_admin::backup_group, retention,
 };
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl Deployment {
-    pub(super) fn prepare_group(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    pub(super) fn prepare_group(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         if self.config.group.is_classic() {
             self.handle_missing_group(admin)?;
             if let Stage::PrepareGroup(Some(record)) = &self.stage {
@@ -48,7 +48,7 @@ impl Deployment {
     }
 
     /// Sets the group configs on the brokers. If that is not authorized or not supported, the existing configs stay.
-    fn configure(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    fn configure(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         let configs = self.config.group.of_streams_group();
         if std::mem::replace(&mut self.configured, true) || configs.is_empty() {
             return Ok(());
@@ -73,7 +73,7 @@ impl Deployment {
         }
     }
 
-    fn recreate_group(&self, admin: &mut ClusterAdmin<'_>, changes: &Changes) -> Attempt {
+    fn recreate_group(&self, admin: &mut ClusterAdmin<'_>, changes: &Changes) -> AttemptResult {
         let group = &self.config.application_id;
         tracing::info!(
             group,
@@ -102,7 +102,7 @@ impl Deployment {
     }
 
     /// Commits the backed-up offsets that the group lacks, then deletes the backup.
-    fn restore_backup(&self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    fn restore_backup(&self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         let group = &self.config.application_id;
         let backup = admin.backup_offsets(group)?;
         let missing = |present: &[OffsetToCommit]| -> Vec<OffsetToCommit> {
@@ -128,7 +128,7 @@ impl Deployment {
     }
 
     /// Handles a first start, or a group that was deleted by an interrupted deployment or an administrator.
-    fn handle_missing_group(&self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    fn handle_missing_group(&self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         let group = &self.config.application_id;
         if !admin.backup_offsets(group)?.is_empty() {
             return self.restore_backup(admin);
@@ -163,7 +163,7 @@ impl Deployment {
 
     /// Commits the start offset of one partition, to keep the group alive. Brokers soon delete a group without members
     /// and offsets. An application that failed before its first commit would then seem to have lost its offsets.
-    fn commit_start_offset(&self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    fn commit_start_offset(&self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         let Some(source) = &self.source else { return Ok(()) };
         let Some((partition, (first, _))) = admin.bounds(source)?.into_iter().next() else {
             return Ok(());

@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use sha2::{Digest, Sha256};
 
-use super::{AUTHORIZATION_ERRORS, Attempt, BACKOFF, ClusterAdmin, Failure, POLL, REQUEST_TIMEOUT, scan::Scan};
+use super::{AUTHORIZATION_ERRORS, AttemptResult, BACKOFF, ClusterAdmin, Failure, POLL, REQUEST_TIMEOUT, scan::Scan};
 use crate::{
     cluster::{
         self, Admin, Cluster, ErrorClass, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicInfo,
@@ -41,7 +41,7 @@ impl ManifestReader {
         cluster: &dyn Cluster,
         admin: &mut ClusterAdmin<'_>,
         id: &str,
-    ) -> Attempt<StoredManifest> {
+    ) -> AttemptResult<StoredManifest> {
         match self.poll(cluster, admin, id) {
             Ok(()) => Ok(self
                 .current
@@ -57,7 +57,7 @@ impl ManifestReader {
         }
     }
 
-    fn poll(&mut self, cluster: &dyn Cluster, admin: &mut ClusterAdmin<'_>, id: &str) -> Attempt {
+    fn poll(&mut self, cluster: &dyn Cluster, admin: &mut ClusterAdmin<'_>, id: &str) -> AttemptResult {
         let topic = manifest::topic(id);
         let scan = match &mut self.scan {
             Some(scan) => scan,

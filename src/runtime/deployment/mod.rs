@@ -74,7 +74,7 @@ impl From<ClusterError> for Failure {
     }
 }
 
-pub(super) type Attempt<T = ()> = std::result::Result<T, Failure>;
+pub(super) type AttemptResult<T = ()> = std::result::Result<T, Failure>;
 
 /// The stages of a deployment. A failed stage is retried, and starts by reading the cluster's current state.
 enum Stage {
@@ -203,7 +203,7 @@ impl Deployment {
     }
 
     /// Runs the current stage, and returns the next one.
-    fn attempt(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Attempt<Stage> {
+    fn attempt(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> AttemptResult<Stage> {
         let (cluster, config) = (self.cluster.clone(), self.config.clone());
         match &mut self.stage {
             Stage::Inspect => self.inspect(admin).map(|()| Stage::Read(ManifestReader::default())),
@@ -283,7 +283,7 @@ impl Deployment {
         }
     }
 
-    fn inspect(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    fn inspect(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         self.fetch_partition_counts(admin)?;
         let group = &self.config.application_id;
         if !self.copartitioning_checked {
@@ -343,7 +343,7 @@ impl Deployment {
         changes(&old, &self.description)
     }
 
-    fn fetch_partition_counts(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    fn fetch_partition_counts(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         let mut description = (*self.declared).clone();
         let names = description.subtopologies.iter().flat_map(inputs);
         let names: Vec<String> = names.map(str::to_owned).collect();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Attempt, ClusterAdmin, Failure, REQUEST_TIMEOUT};
+use super::{AttemptResult, ClusterAdmin, Failure, REQUEST_TIMEOUT};
 use crate::{
     cluster::{
         TopologyDescription,
@@ -19,7 +19,7 @@ pub(super) fn check_copartitioned(
     application_id: &str,
     description: &TopologyDescription,
     admin: &mut ClusterAdmin<'_>,
-) -> Attempt {
+) -> AttemptResult {
     if topology.keyed_inputs().is_empty() {
         return Ok(());
     }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Attempt, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, Stage};
+use super::{AttemptResult, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, Stage};
 use crate::{
     cluster::OffsetToCommit,
     dsl::{engine::Topology, topology::manifest::Manifest},
@@ -25,7 +25,7 @@ pub(super) fn corrections(
     (old, new): (&Manifest, &Manifest),
     offsets: &[OffsetToCommit],
     is_alone: bool,
-) -> Attempt<Vec<MetadataCorrection>> {
+) -> AttemptResult<Vec<MetadataCorrection>> {
     let added = new.stores.iter().filter(|(name, _)| !old.stores.contains_key(*name));
     let logged = added
         .clone()
@@ -59,7 +59,7 @@ pub(super) fn corrections(
 impl Deployment {
     /// Commits the corrected metadata. This runs before the new manifest is written, so that the next start repeats the
     /// correction after a crash.
-    pub(super) fn correct_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    pub(super) fn correct_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         let corrections = match &self.stage {
             Stage::PrepareGroup(Some(record)) if !record.corrections.is_empty() => record.corrections.clone(),
             _ => return Ok(()),

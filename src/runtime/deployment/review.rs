@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    Attempt, CHANGES_DISABLED, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, ReviewedManifest,
+    AttemptResult, CHANGES_DISABLED, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, ReviewedManifest,
     backfills::BackfillDryRun,
     manifests::{StoredManifest, UnrecordedManifest},
     returning::{MetadataCorrection, corrections},
@@ -109,7 +109,7 @@ impl Review {
     }
 
     /// Runs the review. Returns the manifest to record, or `None` if it is already stored, unneeded or inaccessible.
-    pub(super) fn run(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<Option<ReviewedManifest>> {
+    pub(super) fn run(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult<Option<ReviewedManifest>> {
         let policy = self.config.topology_changes;
         let has_other_topics = self.old.internal_topics() != self.new.internal_topics();
         if policy == TopologyChanges::Never && has_other_topics && matches!(self.stored, StoredManifest::Manifest(_)) {
@@ -121,7 +121,7 @@ impl Review {
         }
         // Count the members before looking at the data. A member that leaves during the review may write more first.
         let overlap = match self.non_rolling_change.clone() {
-            Some(change) if self.members(admin)? > 0 => Some(change),
+            Some(change) if self.count_members(admin)? > 0 => Some(change),
             _ => None,
         };
         self.check_removed_history(admin)?;
@@ -211,12 +211,12 @@ impl Review {
         }
     }
 
-    fn correct_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    fn correct_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         let adds_stores = self.new.stores.keys().any(|name| !self.old.stores.contains_key(name));
         if self.corrections.is_some() || !adds_stores || !matches!(self.stored, StoredManifest::Manifest(_)) {
             return Ok(());
         }
-        let (is_alone, mut offsets) = (self.members(admin)? == 0, self.offsets(admin)?.to_vec());
+        let (is_alone, mut offsets) = (self.count_members(admin)? == 0, self.fetch_offsets(admin)?.to_vec());
         let found = corrections(admin, &self.topology, (&self.old, &self.new), &offsets, is_alone)?;
         for (offset, metadata) in &found {
             if let Ok(index) = offsets.binary_search_by(|other| other.partition.cmp(&offset.partition)) {
@@ -227,8 +227,8 @@ impl Review {
         Ok(())
     }
 
-    fn check_backfills(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
-        self.offsets(admin)?;
+    fn check_backfills(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
+        self.fetch_offsets(admin)?;
         let topology = self.topology.clone();
         while let Some(subtopology) = topology.subtopologies().get(self.next_backfill_check) {
             let buffers = subtopology
@@ -263,7 +263,7 @@ impl Review {
     }
 
     /// Rejects the removal of a topic's history during a warm start, which only the previous version can finish.
-    fn check_removed_history(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+    fn check_removed_history(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult {
         let removed = self
             .old
             .history
@@ -276,7 +276,7 @@ impl Review {
             return Ok(());
         };
         let history = HistoryPlan::prefix(&self.config.application_id) + &topic;
-        let (inputs, offsets) = (all_inputs(&self.description), self.offsets(admin)?);
+        let (inputs, offsets) = (all_inputs(&self.description), self.fetch_offsets(admin)?);
         let mut own = offsets
             .iter()
             .filter(|o| inputs.iter().any(|input| *input == *o.partition.topic));
@@ -300,11 +300,11 @@ impl Review {
         admin: &mut ClusterAdmin<'_>,
         source: &str,
         risk: Risk,
-    ) -> Attempt<Option<String>> {
+    ) -> AttemptResult<Option<String>> {
         let topic = HistoryPlan::prefix(&self.config.application_id) + source;
         let is_loaded = admin.bounds(&topic)?.iter().any(|(_, (_, end))| *end > 0);
         let is_known = matches!(self.stored, StoredManifest::Manifest(_));
-        let offsets = self.offsets(admin)?;
+        let offsets = self.fetch_offsets(admin)?;
         // The application already uses this history: its removal was rolled back, or the manifest is missing. The
         // history loader checks the cut-over time in that case.
         if risk == Risk::ProcessedInput && offsets.iter().any(|o| *o.partition.topic == topic) {
@@ -315,7 +315,7 @@ impl Review {
         } else if risk == Risk::LoadedHistory && is_loaded {
             Some(format!("{topic} is not empty"))
         } else {
-            (is_known && self.members(admin)? > 0).then(|| "the other version is running".to_owned())
+            (is_known && self.count_members(admin)? > 0).then(|| "the other version is running".to_owned())
         })
     }
 
@@ -323,7 +323,7 @@ impl Review {
         &mut self,
         admin: &mut ClusterAdmin<'_>,
         has_other_topics: bool,
-    ) -> Attempt<Option<ReviewedManifest>> {
+    ) -> AttemptResult<Option<ReviewedManifest>> {
         let is_stateless =
             self.new.internal_topics().is_empty() && self.new.stores.is_empty() && self.new.history.is_empty();
         let may_be_rejected = match &self.stored {
@@ -332,7 +332,7 @@ impl Review {
             // would compare itself with the old manifest, and wait for this instance to leave.
             StoredManifest::Manifest(_) => has_other_topics && self.non_rolling_change.is_none(),
             _ if is_stateless && self.old.stores.is_empty() => return Ok(None),
-            StoredManifest::Nothing => self.members(admin)? > 0,
+            StoredManifest::Nothing => self.count_members(admin)? > 0,
             StoredManifest::Forbidden => {
                 let topic = manifest::topic(&self.config.application_id);
                 tracing::warn!(
@@ -369,7 +369,7 @@ impl Review {
             .iter()
             .filter_map(|change| self.old.stores.get(&change.name));
         let changed_changelogs = changed_changelogs.filter_map(Store::changelog_topic).cloned().collect();
-        let has_run_before = self.generation() == 0 && has_processed(self.offsets(admin)?);
+        let has_run_before = self.generation() == 0 && has_processed(self.fetch_offsets(admin)?);
         Ok(Some(ReviewedManifest {
             unrecorded: UnrecordedManifest {
                 manifest,
@@ -383,9 +383,9 @@ impl Review {
 
     /// Returns whether the compact format of offset metadata may be enabled. Earlier releases cannot read it. Such a
     /// release may still be in the group, or may come back if the deployment of the first manifest is rolled back.
-    fn may_use_compact_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<bool> {
-        let (is_alone, has_manifest) = (self.members(admin)? == 0, self.generation() > 0);
-        let offsets = self.offsets(admin)?;
+    fn may_use_compact_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult<bool> {
+        let (is_alone, has_manifest) = (self.count_members(admin)? == 0, self.generation() > 0);
+        let offsets = self.fetch_offsets(admin)?;
         let has_started = offsets.iter().any(|o| CommittedMetadata::is_compact(&o.metadata));
         Ok(has_started || (is_alone && (has_manifest || offsets.is_empty())))
     }
@@ -396,13 +396,15 @@ impl Review {
         admin: &mut ClusterAdmin<'_>,
         name: &str,
         risk: Risk,
-    ) -> Attempt<Option<String>> {
+    ) -> AttemptResult<Option<String>> {
         match risk {
             Risk::UnreadRecords => {
                 let unread = self.unread_records(admin, &[name.to_owned()])?;
                 Ok(describe_count(unread, "or more records"))
             }
-            Risk::RecordsInFlight if self.members(admin)? > 0 => Ok(Some("the other version is running".to_owned())),
+            Risk::RecordsInFlight if self.count_members(admin)? > 0 => {
+                Ok(Some("the other version is running".to_owned()))
+            }
             Risk::RecordsInFlight => {
                 let topics = Vec::from_iter(self.old.repartition_topics.iter().cloned());
                 let unread = self.unread_records(admin, &topics)?;
@@ -419,7 +421,7 @@ impl Review {
         admin: &mut ClusterAdmin<'_>,
         name: &str,
         risk: Risk,
-    ) -> Attempt<Option<String>> {
+    ) -> AttemptResult<Option<String>> {
         let retired = self.old.retired.get(name).cloned();
         let Some(store) = self
             .old
@@ -446,12 +448,12 @@ impl Review {
         let not_empty = || Some(format!("{topic} is not empty"));
         Ok(match risk {
             Risk::Rows | Risk::Conflict if has_rows(admin, &store)? => not_empty(),
-            Risk::Conflict if self.members(admin)? > 0 => Some("the other version is running".to_owned()),
+            Risk::Conflict if self.count_members(admin)? > 0 => Some("the other version is running".to_owned()),
             Risk::Conflict => {
                 self.assumes_no_other_version = true;
                 None
             }
-            Risk::HeldRecords if held_records(self.offsets(admin)?) == 0 => None,
+            Risk::HeldRecords if held_records(self.fetch_offsets(admin)?) == 0 => None,
             Risk::PendingRows | Risk::HeldRecords => {
                 describe_count(self.count_rows(admin, topic, None)?, "are pending")
             }
@@ -476,17 +478,17 @@ impl Review {
         })
     }
 
-    fn describe_unstored_rows(&mut self, admin: &mut ClusterAdmin<'_>, name: &str) -> Attempt<Option<String>> {
+    fn describe_unstored_rows(&mut self, admin: &mut ClusterAdmin<'_>, name: &str) -> AttemptResult<Option<String>> {
         let store = self.new.stores.get(name).cloned();
         // Without a stored manifest, the store may seem new although it existed before.
         let Some(store) = store.filter(|_| matches!(self.stored, StoredManifest::Manifest(_))) else {
             return Ok(None);
         };
-        let own = Vec::from_iter(offsets_of_topics(self.offsets(admin)?, &store.converted_inputs).cloned());
+        let own = Vec::from_iter(offsets_of_topics(self.fetch_offsets(admin)?, &store.converted_inputs).cloned());
         Ok((has_processed(&own) && !has_rows(admin, &store)?).then(|| "its input has been processed".to_owned()))
     }
 
-    fn members(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<usize> {
+    fn count_members(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult<usize> {
         if let Some(members) = self.members {
             return Ok(members);
         }
@@ -498,7 +500,7 @@ impl Review {
     }
 
     /// Returns the committed offsets, including those that an interrupted deployment left in the backup group.
-    fn offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<&[OffsetToCommit]> {
+    fn fetch_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> AttemptResult<&[OffsetToCommit]> {
         if self.offsets.is_none() {
             let id = &self.config.application_id;
             let all = admin.backup_offsets(id)?.into_iter().chain(admin.committed(id)?);
@@ -509,19 +511,19 @@ impl Review {
     }
 
     /// Returns the sum of the committed offsets of the store's input topics. It changes whenever input is processed.
-    fn input_offset_sum(&mut self, admin: &mut ClusterAdmin<'_>, store: &Store) -> Attempt<i64> {
-        let own = offsets_of_topics(self.offsets(admin)?, &store.sources);
+    fn input_offset_sum(&mut self, admin: &mut ClusterAdmin<'_>, store: &Store) -> AttemptResult<i64> {
+        let own = offsets_of_topics(self.fetch_offsets(admin)?, &store.sources);
         Ok(own.fold(0, |sum, offset| sum.wrapping_add(offset.offset)))
     }
 
-    fn has_open_windows(&mut self, admin: &mut ClusterAdmin<'_>, store: &Store) -> Attempt<bool> {
-        let own = offsets_of_topics(self.offsets(admin)?, &store.task_inputs);
+    fn has_open_windows(&mut self, admin: &mut ClusterAdmin<'_>, store: &Store) -> AttemptResult<bool> {
+        let own = offsets_of_topics(self.fetch_offsets(admin)?, &store.task_inputs);
         let mut pending = own.filter_map(|offset| Pending::of_offset(&offset.metadata));
         Ok(pending.any(|pending| pending.is_due || pending.open_stage != u32::MAX))
     }
 
     /// Returns the partition count that the new input of a store has, or will be created with.
-    fn input_partitions(&self, admin: &mut ClusterAdmin<'_>, store: &str) -> Attempt<i32> {
+    fn input_partitions(&self, admin: &mut ClusterAdmin<'_>, store: &str) -> AttemptResult<i32> {
         let inputs = all_inputs(&self.description);
         let mut counts = BTreeMap::from_iter(admin.topics.partition_counts(&inputs, REQUEST_TIMEOUT)?);
         let declared = self
@@ -553,7 +555,7 @@ impl Review {
         admin: &mut ClusterAdmin<'_>,
         topic: &str,
         misplaced: Option<(&str, i32)>,
-    ) -> Attempt<usize> {
+    ) -> AttemptResult<usize> {
         let topology = self.topology.clone();
         let start = |first: i64, end: i64| misplaced.map_or(first, |_| first.max(end - SAMPLE_RECORDS));
         let ranges = |admin: &mut ClusterAdmin<'_>| {
@@ -576,8 +578,8 @@ impl Review {
 
     /// Counts the unprocessed records of `topics`. Ordering markers, aborted records and transaction markers are
     /// excluded.
-    fn unread_records(&mut self, admin: &mut ClusterAdmin<'_>, topics: &[String]) -> Attempt<usize> {
-        let offsets = self.offsets(admin)?.to_vec();
+    fn unread_records(&mut self, admin: &mut ClusterAdmin<'_>, topics: &[String]) -> AttemptResult<usize> {
+        let offsets = self.fetch_offsets(admin)?.to_vec();
         let ranges = |admin: &mut ClusterAdmin<'_>| {
             let bounds: Result<Vec<_>, _> = topics.iter().map(|topic| admin.bounds(topic)).collect();
             let unread = bounds?.into_iter().flatten().map(|(partition, (first, end))| {
@@ -599,9 +601,9 @@ impl Review {
     fn scan_and_count(
         &mut self,
         admin: &mut ClusterAdmin<'_>,
-        ranges: impl FnOnce(&mut ClusterAdmin<'_>) -> Attempt<Ranges>,
+        ranges: impl FnOnce(&mut ClusterAdmin<'_>) -> AttemptResult<Ranges>,
         mut visit: impl FnMut(&mut HashSet<u64>, i32, RawRecord<'_>) -> bool,
-    ) -> Attempt<usize> {
+    ) -> AttemptResult<usize> {
         let (mut scan, mut found) = match self.scan.take() {
             Some(running) => running,
             None => {
@@ -653,7 +655,7 @@ fn describe_count(count: usize, what: &str) -> Option<String> {
     (count > 0).then(|| format!("{count} {what}"))
 }
 
-fn has_rows(admin: &mut ClusterAdmin<'_>, store: &Store) -> Attempt<bool> {
+fn has_rows(admin: &mut ClusterAdmin<'_>, store: &Store) -> AttemptResult<bool> {
     let topics = Vec::from_iter(store.changelog_topic().cloned());
     Ok(!admin.non_empty_topics(&topics)?.is_empty())
 }

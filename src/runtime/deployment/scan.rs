@@ -2,7 +2,7 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use super::{Attempt, Failure};
+use super::{AttemptResult, Failure};
 use crate::{
     cluster::{
         Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, StartOffset, TopicPartition,
@@ -25,7 +25,11 @@ pub(in crate::runtime) struct Scan {
 }
 
 impl Scan {
-    pub(in crate::runtime) fn new(cluster: &dyn Cluster, application_id: &str, mut ranges: Ranges) -> Attempt<Self> {
+    pub(in crate::runtime) fn new(
+        cluster: &dyn Cluster,
+        application_id: &str,
+        mut ranges: Ranges,
+    ) -> AttemptResult<Self> {
         ranges.retain(|(_, range)| !range.is_empty());
         let config = ConsumerConfig::new(format!("{application_id}-start"), Isolation::ReadCommitted);
         let open = || cluster.consumer_of(application_id, &config, Arc::new(ThreadWaker::default()));
@@ -41,7 +45,7 @@ impl Scan {
     }
 
     /// Succeeds once all records have been visited, or `visit` has returned false.
-    pub(in crate::runtime) fn poll(&mut self, mut visit: impl FnMut(i32, RawRecord<'_>) -> bool) -> Attempt {
+    pub(in crate::runtime) fn poll(&mut self, mut visit: impl FnMut(i32, RawRecord<'_>) -> bool) -> AttemptResult {
         let mut has_advanced = false;
         for _ in 0..BATCHES_PER_STEP {
             let (Some(consumer), Some((partition, range))) = (&mut self.consumer, self.ranges.last_mut()) else {

@@ -36,7 +36,7 @@ fn complete(deployment: &mut Deployment) -> Result<()> {
 }
 
 #[test]
-fn rows_written_by_a_faster_instance_reject_another_version_but_not_the_same_one() {
+fn concurrently_written_rows_reject_only_a_different_topology_version() {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["in", "shop-counts-changelog"], 1).unwrap();
     let mut first = deployment(&cluster, 1);

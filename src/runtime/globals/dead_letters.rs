@@ -114,7 +114,7 @@ impl Collector for DeadLetters {
         let SinkTopic::Dynamic(topic) = record.topic else {
             return Err(no_output());
         };
-        if let Some(letter) = DeadLetter::of(topic, &record).filter(|letter| self.is_written_once(letter)) {
+        if let Some(letter) = DeadLetter::from_record(topic, &record).filter(|letter| self.is_written_once(letter)) {
             self.once.borrow_mut().letters.push(letter);
             return Ok(());
         }

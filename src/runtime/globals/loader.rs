@@ -174,7 +174,7 @@ impl GlobalStoreLoader {
         for topic in &topics {
             let mut may_miss_tombstones = || {
                 let exceeds_retention =
-                    |age_ms| is_too_old(age_ms, tombstone_retention.of(&topic.name, clients.admin.as_mut()));
+                    |age_ms| is_too_old(age_ms, tombstone_retention.get(&topic.name, clients.admin.as_mut()));
                 age_ms.is_some_and(exceeds_retention)
             };
             let of_topic = |t: &crate::dsl::engine::TopicRef| t.full_name(&b.config.application_id) == *topic.name;
@@ -451,7 +451,7 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
         let bounds = all.into_iter().zip(readable_bounds);
         let bounds = bounds.map(|((first, end), (_, target))| Bounds { first, end, target });
         topics.push(Topic {
-            id: ids.of(&name),
+            id: ids.get(&name),
             name,
             store,
             bounds: bounds.collect(),

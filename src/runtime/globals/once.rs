@@ -35,7 +35,7 @@ pub(super) struct DeadLetter {
 
 impl DeadLetter {
     /// Copies a dead letter. Returns `None` if its headers do not identify the source record.
-    pub(super) fn of(topic: &str, record: &OutgoingRecord<'_>) -> Option<Self> {
+    pub(super) fn from_record(topic: &str, record: &OutgoingRecord<'_>) -> Option<Self> {
         let header = |name: &str| {
             let value = record.headers.last(&format!("__streams.errors.{name}"))?.value?;
             String::from_utf8(value.to_vec()).ok()

@@ -10,7 +10,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{Attempt, ClusterAdmin, Failure, Scan, create_topic, has_processed, retry_if_missing},
+        deployment::{AttemptResult, ClusterAdmin, Failure, Scan, create_topic, has_processed, retry_if_missing},
         sources::{SourceRecord, create_positions_topic},
     },
     task::partition_of,
@@ -26,7 +26,7 @@ pub(super) fn check_source_is_complete(
     source: &str,
     cut_over: i64,
     wall_ms: i64,
-) -> Attempt<i32> {
+) -> AttemptResult<i32> {
     if cut_over > wall_ms {
         let message =
             format!("the cut-over {cut_over} is in the future, so the input cannot have all records before it");
@@ -94,7 +94,7 @@ pub(super) fn create_topics(
     config: &StreamsConfig,
     (topic, partitions): (&str, i32),
     has_begun: bool,
-) -> Attempt {
+) -> AttemptResult {
     let found = admin.topics.partition_counts(&[topic.to_owned()], REQUEST_TIMEOUT)?;
     match found.first() {
         Some((_, count)) if *count != partitions => {
@@ -121,7 +121,7 @@ pub(super) fn create_topics(
 }
 
 /// Checks, before a load starts, that the application has neither loaded history nor processed input.
-pub(super) fn check_no_earlier_input(admin: &mut ClusterAdmin<'_>, application_id: &str, topic: &str) -> Attempt {
+pub(super) fn check_no_earlier_input(admin: &mut ClusterAdmin<'_>, application_id: &str, topic: &str) -> AttemptResult {
     let bounds = admin.bounds(topic).map_err(retry_if_missing)?;
     let message = if bounds.iter().any(|(_, (_, end))| *end > 0) {
         format!("{topic} has records, but their position is lost")
@@ -151,7 +151,7 @@ impl KeySample {
         admin: &mut ClusterAdmin<'_>,
         id: &str,
         source: &str,
-    ) -> Attempt {
+    ) -> AttemptResult {
         if self.is_taken {
             return Ok(());
         }

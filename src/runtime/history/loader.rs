@@ -18,7 +18,7 @@ use crate::{
     dsl::{engine::Topology, topology::HistoryPlan},
     error::{Error, ErrorKind, Result},
     runtime::{
-        deployment::{Attempt, ClusterAdmin, Failure},
+        deployment::{AttemptResult, ClusterAdmin, Failure},
         sources::{PositionReader, SourceWriter},
     },
 };
@@ -124,7 +124,7 @@ impl Loader {
         Ok((!matches!(self.stage, Stage::Done)).then_some(backoff))
     }
 
-    fn attempt(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Attempt {
+    fn attempt(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> AttemptResult {
         let no_records = VecDeque::new();
         let batch = self.batches.as_ref().map_or(&no_records, |batches| &batches.batch);
         match &mut self.stage {
@@ -135,7 +135,7 @@ impl Loader {
             Stage::Read(..) | Stage::Done => {}
         }
         self.stage = match std::mem::replace(&mut self.stage, Stage::Watch) {
-            Stage::Claim(writer) => match self.stored()? {
+            Stage::Claim(writer) => match self.stored_position()? {
                 Some(position) if position.is_complete => Stage::Done,
                 Some(position) => Stage::Read(writer, position, now.elapsed + HEARTBEAT),
                 None => {
@@ -159,9 +159,9 @@ impl Loader {
     }
 
     /// Returns the stage after a successful commit.
-    fn continue_with(&mut self, writer: SourceWriter, position: Position, now: Now) -> Attempt<Stage> {
+    fn continue_with(&mut self, writer: SourceWriter, position: Position, now: Now) -> AttemptResult<Stage> {
         self.failures = 0;
-        self.report(&position, now);
+        self.log_progress(&position, now);
         Ok(match position.is_complete {
             true => Stage::Done,
             false if writer.is_reusable() => Stage::Read(writer, position, now.elapsed + HEARTBEAT),
@@ -169,16 +169,19 @@ impl Loader {
         })
     }
 
-    fn claim(&self) -> Attempt<Stage> {
+    fn claim(&self) -> AttemptResult<Stage> {
         let waker = Arc::new(NoopWaker);
         SourceWriter::new(&*self.cluster, &self.config, &self.source, &self.topic, waker).map(Stage::Claim)
     }
 
-    fn watch(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Attempt {
+    fn watch(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> AttemptResult {
         let before = self.positions.last.as_ref().map(|(offset, _)| *offset);
         self.positions
             .poll(&*self.cluster, admin.topics, Isolation::ReadCommitted)?;
-        let (stored, offset) = (self.stored()?, self.positions.last.as_ref().map(|(offset, _)| *offset));
+        let (stored, offset) = (
+            self.stored_position()?,
+            self.positions.last.as_ref().map(|(offset, _)| *offset),
+        );
         if stored.is_some_and(|position| position.is_complete) {
             self.stage = Stage::Done;
             return Ok(());
@@ -219,7 +222,7 @@ impl Loader {
     }
 
     /// Checks the source topic and creates the topics of the load. Returns the partition count.
-    fn prepare(&mut self, admin: &mut ClusterAdmin<'_>, has_begun: bool, now: Now) -> Attempt<i32> {
+    fn prepare(&mut self, admin: &mut ClusterAdmin<'_>, has_begun: bool, now: Now) -> AttemptResult<i32> {
         if self.topology.keeps_state_by_partition(&self.source) {
             self.sample
                 .take(&*self.cluster, admin, &self.config.application_id, &self.source)?;
@@ -244,7 +247,7 @@ impl Loader {
         Ok(end)
     }
 
-    fn stored(&self) -> Attempt<Option<Position>> {
+    fn stored_position(&self) -> AttemptResult<Option<Position>> {
         let Some((_, bytes)) = &self.positions.last else {
             return Ok(None);
         };
@@ -278,7 +281,7 @@ impl Loader {
         is_due
     }
 
-    fn report(&mut self, position: &Position, now: Now) {
+    fn log_progress(&mut self, position: &Position, now: Now) {
         let (is_due, topic, rows) = (self.is_log_due(now), &*self.source, position.rows);
         match position.is_complete {
             true if rows == 0 => tracing::warn!(

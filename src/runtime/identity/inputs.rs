@@ -91,7 +91,7 @@ impl TaskLogMetadata<'_> {
         let committed = self.committed.get(&input.partition);
         SourceLog {
             id: committed.and_then(|lineage| lineage.position(topic)?.id),
-            opened_id: self.ids.of(topic),
+            opened_id: self.ids.get(topic),
             former_id: None,
             epoch: committed.and_then(|lineage| Some((lineage.position(topic)?.offset, lineage.leader_epoch?))),
             kind: match self.subtopology.sources.get(index) {

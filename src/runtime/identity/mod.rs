@@ -52,7 +52,7 @@ impl TopicIds {
         ))
     }
 
-    pub(crate) fn of(&self, topic: &str) -> Option<LogId> {
+    pub(crate) fn get(&self, topic: &str) -> Option<LogId> {
         self.0.get(topic).copied().flatten()
     }
 }
@@ -168,7 +168,7 @@ impl<'a> TaskLogMetadata<'a> {
             }
         }
         let has_empty_changelogs = own_changelogs(changelogs).map(|c| c.bounds.end).max() == Some(0);
-        let log = |c: &Changelog| LogPosition::new(&c.partition.topic, self.ids.of(&c.partition.topic), 0);
+        let log = |c: &Changelog| LogPosition::new(&c.partition.topic, self.ids.get(&c.partition.topic), 0);
         let opened = Lineage {
             cluster: self.cluster,
             generation: generation.unwrap_or(if has_empty_changelogs { now_ms } else { 0 }),

@@ -26,7 +26,7 @@ impl TaskLogMetadata<'_> {
             .values()
             .filter_map(|lineage| lineage.changelog(store, topic))
         {
-            let is_recreated = LogId::differ(known.id, self.ids.of(topic));
+            let is_recreated = LogId::differ(known.id, self.ids.get(topic));
             // A task stops when its changelog is truncated, so it cannot have refilled the topic. It must be a copy.
             if is_recreated && end >= known.offset.max(1) {
                 repeats::warn(
@@ -91,7 +91,7 @@ pub(super) fn wipe_stores_of_other_logs(
     let (mut stores_to_wipe, mut notes) = (Vec::new(), Vec::new());
     for changelog in changelogs {
         let topic = &changelog.partition.topic;
-        let Some(id) = ids.of(topic) else { continue };
+        let Some(id) = ids.get(topic) else { continue };
         let (name, id) = (format!("topic-id/{topic}"), id.bits().to_be_bytes());
         match database.note(&name)? {
             Some(known) if known == id => continue,

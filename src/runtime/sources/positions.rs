@@ -6,7 +6,7 @@ use crate::{
     dsl::topology::HistoryPlan,
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{Attempt, Failure, Scan, create_topic, retry_if_missing},
+        deployment::{AttemptResult, Failure, Scan, create_topic, retry_if_missing},
     },
 };
 
@@ -51,7 +51,12 @@ impl PositionReader {
 
     /// Succeeds once all committed positions up to the end of the topic have been read. If `end` is `ReadCommitted`, it
     /// reads to the last stable offset. It then never waits for an open transaction, but can miss the last commit.
-    pub(in crate::runtime) fn poll(&mut self, cluster: &dyn Cluster, admin: &mut dyn Admin, end: Isolation) -> Attempt {
+    pub(in crate::runtime) fn poll(
+        &mut self,
+        cluster: &dyn Cluster,
+        admin: &mut dyn Admin,
+        end: Isolation,
+    ) -> AttemptResult {
         self.poll_with(cluster, admin, end, |_, _| {})
     }
 
@@ -62,7 +67,7 @@ impl PositionReader {
         admin: &mut dyn Admin,
         end: Isolation,
         mut visit: impl FnMut(&[u8], Option<&[u8]>),
-    ) -> Attempt {
+    ) -> AttemptResult {
         let (mut scan, end) = match self.scan.take() {
             Some(running) => running,
             None => {

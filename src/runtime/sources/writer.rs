@@ -11,7 +11,7 @@ use crate::{
     config::StreamsConfig,
     dsl::{engine::mutants::is_injected, prelude::Headers, topology::HistoryPlan},
     error::{Error, ErrorKind},
-    runtime::deployment::{Attempt, Failure},
+    runtime::deployment::{AttemptResult, Failure},
 };
 
 /// A serialized record for the topic of a source.
@@ -79,7 +79,7 @@ impl SourceWriter {
         source: &str,
         topic: &str,
         waker: Arc<dyn Waker>,
-    ) -> Attempt<Self> {
+    ) -> AttemptResult<Self> {
         // The transactional ID is unique. It differs from other applications' IDs because no application ID contains
         // `@`, and from the stream threads' IDs because those end with a number.
         let mut id = format!("{}-@{source}-source", config.application_id);
@@ -104,13 +104,13 @@ impl SourceWriter {
         cluster: &dyn Cluster,
         admin: &mut dyn Admin,
         positions: &mut PositionReader,
-    ) -> Attempt {
+    ) -> AttemptResult {
         self.fence(positions)?;
         positions.poll(cluster, admin, Isolation::ReadUncommitted)
     }
 
     /// Fences the previous owner. This is the first half of `claim`.
-    pub(in crate::runtime) fn fence(&mut self, positions: &mut PositionReader) -> Attempt {
+    pub(in crate::runtime) fn fence(&mut self, positions: &mut PositionReader) -> AttemptResult {
         if self.handles.is_none() {
             let positions_topic = HistoryPlan::positions_topic(&self.application_id);
             let handles = [
@@ -127,7 +127,7 @@ impl SourceWriter {
     }
 
     /// Begins a transaction unless one is open, and returns the producer. The next `commit` includes what it sends.
-    pub(in crate::runtime) fn transaction(&mut self) -> Attempt<&mut dyn Producer> {
+    pub(in crate::runtime) fn transaction(&mut self) -> AttemptResult<&mut dyn Producer> {
         if self.sent.is_none() {
             self.producer.begin_transaction()?;
             self.sent = Some(0);
@@ -147,7 +147,7 @@ impl SourceWriter {
         batch: &VecDeque<SourceRecord>,
         position: &[u8],
         offsets: &[OffsetToCommit],
-    ) -> Attempt {
+    ) -> AttemptResult {
         let Some([topic, positions]) = self.handles else {
             let error = Error::new(ErrorKind::IllegalState, "the source has not been claimed");
             return Err(Failure::Fatal(error));
@@ -185,7 +185,7 @@ impl SourceWriter {
 }
 
 /// Returns the handle of a topic. An unknown topic is `Pending`, because metadata takes time to reach all brokers.
-pub(in crate::runtime) fn resolve(producer: &mut dyn Producer, name: &str) -> Attempt<TopicHandle> {
+pub(in crate::runtime) fn resolve(producer: &mut dyn Producer, name: &str) -> AttemptResult<TopicHandle> {
     let handle = producer.topic(name)?;
     match producer.partition_count(handle) {
         Err(error) if error.is_unknown_topic() => Err(Failure::Pending(error.into())),

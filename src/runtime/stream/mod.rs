@@ -367,7 +367,7 @@ impl StreamThread {
         };
         self.cx.state.set_thread_state(self.cx.index, state);
         if state == ThreadState::Running {
-            self.recorder.rebalance_ends();
+            self.recorder.record_rebalance_end();
         }
         if self.recorder.is_publish_due(now) {
             self.recorder.publish(self.tasks.active(), self.tasks.consumer(), now);

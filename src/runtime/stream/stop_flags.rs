@@ -71,8 +71,8 @@ impl StopFlags {
         self.finished_stages.load(SeqCst)
     }
 
-    pub(crate) fn pause(&self, yes: bool) {
-        self.paused.store(yes, SeqCst);
+    pub(crate) fn pause(&self, is_paused: bool) {
+        self.paused.store(is_paused, SeqCst);
     }
 
     pub(crate) fn is_paused(&self) -> bool {

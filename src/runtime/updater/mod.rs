@@ -191,7 +191,7 @@ impl StateUpdater {
             sender,
             waker: waker.clone(),
             tickets: Arc::default(),
-            processed: Arc::new(PurgeableOffsets::of(&b.topology, id)),
+            processed: Arc::new(PurgeableOffsets::new(&b.topology, id)),
             horizon: Arc::default(),
         };
         let parts = UpdaterParts {

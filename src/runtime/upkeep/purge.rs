@@ -29,7 +29,7 @@ pub(crate) struct PurgeableOffsets {
 }
 
 impl PurgeableOffsets {
-    pub(crate) fn of(topology: &Topology, application_id: &str) -> Self {
+    pub(crate) fn new(topology: &Topology, application_id: &str) -> Self {
         Self {
             topics: repartition_topics(topology, application_id)
                 .chain(topology.history_plan().history_topics(application_id))

@@ -10,7 +10,7 @@ pub use source::{check_source, check_unordered_source};
 
 use crate::connect::ConnectError;
 
-type Checked<T = ()> = Result<T, ConnectError>;
+type CheckResult<T = ()> = Result<T, ConnectError>;
 
 /// How long a call may take, and how long the system may take to deliver the next message.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,18 +19,18 @@ fn violation(rule: &str, observed: impl Display) -> ConnectError {
     ConnectError::fatal(format!("the adapter breaks the rule `{rule}`: {observed}"))
 }
 
-fn require(holds: bool, rule: &str, observed: impl Display) -> Checked {
+fn require(holds: bool, rule: &str, observed: impl Display) -> CheckResult {
     if holds { Ok(()) } else { Err(violation(rule, observed)) }
 }
 
 /// Returns the adapter's result, or fails if there is none in time.
-async fn with_timeout<T>(method: &str, call: impl Future<Output = T>) -> Checked<T> {
+async fn with_timeout<T>(method: &str, call: impl Future<Output = T>) -> CheckResult<T> {
     let result = tokio::time::timeout(TIMEOUT, call).await;
     result.map_err(|_| violation("waiting", format!("`{method}` did not return within {TIMEOUT:?}")))
 }
 
 /// Awaits a call of the adapter, and reports a violation if it fails or times out.
-async fn call<T>(method: &str, call: impl Future<Output = Checked<T>>) -> Checked<T> {
+async fn call<T>(method: &str, call: impl Future<Output = CheckResult<T>>) -> CheckResult<T> {
     with_timeout(method, call)
         .await?
         .map_err(|error| failed(method, &error))
@@ -40,7 +40,7 @@ fn failed(method: &str, error: &ConnectError) -> ConnectError {
     violation("success", format!("`{method}` failed as {:?}: {error}", error.kind()))
 }
 
-fn check_description(description: &str) -> Checked {
+fn check_description(description: &str) -> CheckResult {
     require(!description.is_empty(), "description", "it is empty")?;
     let mut authorities = description
         .split("://")

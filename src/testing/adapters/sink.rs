@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::SystemTime};
 
-use super::{Checked, call, check_description, require, violation, with_timeout};
+use super::{CheckResult, call, check_description, require, violation, with_timeout};
 use crate::connect::{ConnectError, ConnectErrorKind, Sink, SinkPartition, SinkRecord, SinkWriter};
 
 /// Checks a sink against a running system whose target is empty.
@@ -112,26 +112,26 @@ impl Run<'_> {
         }
     }
 
-    async fn open(&self, partition: &SinkPartition, next: Option<i64>, rule: &str) -> Checked<Box<dyn SinkWriter>> {
+    async fn open(&self, partition: &SinkPartition, next: Option<i64>, rule: &str) -> CheckResult<Box<dyn SinkWriter>> {
         let writer = call("open", self.sink.open(partition)).await?;
         let (found, next) = (writer.next_offset(), next.filter(|_| self.stores_offsets));
         require(found == next, rule, format!("`next_offset` is {found:?}, not {next:?}"))?;
         Ok(writer)
     }
 
-    async fn write(&mut self, writer: &mut dyn SinkWriter, offsets: impl IntoIterator<Item = i64>) -> Checked {
+    async fn write(&mut self, writer: &mut dyn SinkWriter, offsets: impl IntoIterator<Item = i64>) -> CheckResult {
         let records: Vec<_> = offsets.into_iter().map(|o| self.record(o, Expected::Written)).collect();
         call("write", writer.write(&records)).await
     }
 
-    async fn write_one_key_twice(&mut self, writer: &mut dyn SinkWriter, offset: i64) -> Checked {
+    async fn write_one_key_twice(&mut self, writer: &mut dyn SinkWriter, offset: i64) -> CheckResult {
         let earlier = self.record(offset, Expected::Replaced);
         let mut later = self.record(offset + 1, Expected::Written);
         later.key.clone_from(&earlier.key);
         call("write", writer.write(&[earlier, later])).await
     }
 
-    async fn write_a_bad_record(&mut self, writer: &mut dyn SinkWriter, offset: i64) -> Checked {
+    async fn write_a_bad_record(&mut self, writer: &mut dyn SinkWriter, offset: i64) -> CheckResult {
         let good = self.record(offset, Expected::Retried);
         let bad = SinkRecord {
             offset: offset + 1,
@@ -150,7 +150,7 @@ impl Run<'_> {
 
     /// Two former owners wake up after the new owner has written a record. One writes the same offset, and the other a
     /// higher one. Both must be fenced.
-    async fn check_zombies_are_fenced(&mut self, partition: &SinkPartition, next: Option<i64>) -> Checked {
+    async fn check_zombies_are_fenced(&mut self, partition: &SinkPartition, next: Option<i64>) -> CheckResult {
         let mut same_offset_zombie = self.open(partition, next, "stored offset").await?;
         let mut higher_offset_zombie = self.open(partition, next, "stored offset").await?;
         let mut owner = self.open(partition, next, "stored offset").await?;
@@ -162,7 +162,7 @@ impl Run<'_> {
         self.open(partition, Some(offset + 2), "stored offset").await.map(drop)
     }
 
-    async fn write_as_zombie(&mut self, zombie: &mut dyn SinkWriter, offset: i64) -> Checked {
+    async fn write_as_zombie(&mut self, zombie: &mut dyn SinkWriter, offset: i64) -> CheckResult {
         let record = self.record(offset, Expected::Fenced);
         match with_timeout("write", zombie.write(&[record])).await? {
             Ok(()) => Err(violation("zombie", "a write succeeds after that of another writer")),
@@ -171,7 +171,7 @@ impl Run<'_> {
         }
     }
 
-    fn compare(&self, found: &[u64]) -> Checked {
+    fn compare(&self, found: &[u64]) -> CheckResult {
         let mut counts = BTreeMap::new();
         let mut previous = None;
         for &number in found {

@@ -8,7 +8,7 @@ use std::{
 use futures::future::select_ok;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Checked, TIMEOUT, call, check_description, failed, require, violation, with_timeout};
+use super::{CheckResult, TIMEOUT, call, check_description, failed, require, violation, with_timeout};
 use crate::connect::{Batch, ConnectError, ConnectErrorKind, Limit, Message, Recovery, Source, SourceReader};
 
 const WAIT: Duration = Duration::from_millis(100);
@@ -57,7 +57,7 @@ pub async fn check_unordered_source(
     check(source, false, publish).await
 }
 
-async fn check(source: &dyn Source, is_ordered: bool, mut publish: impl AsyncFnMut(Vec<String>)) -> Checked {
+async fn check(source: &dyn Source, is_ordered: bool, mut publish: impl AsyncFnMut(Vec<String>)) -> CheckResult {
     check_description(&source.describe())?;
     let names = call("splits", source.splits()).await?;
     let distinct: BTreeSet<_> = names.iter().collect();
@@ -110,7 +110,7 @@ struct Split {
 
 impl Split {
     /// Opens a reader. Retries, because the system may not have noticed yet that the previous reader is gone.
-    async fn open(source: &dyn Source, name: String, position: Option<Vec<u8>>) -> Checked<Self> {
+    async fn open(source: &dyn Source, name: String, position: Option<Vec<u8>>) -> CheckResult<Self> {
         let deadline = Instant::now() + TIMEOUT;
         let reader = loop {
             match with_timeout("open", source.open(&name, position.as_deref())).await? {
@@ -128,7 +128,7 @@ impl Split {
         })
     }
 
-    async fn read(&mut self, limit: Limit) -> Checked<Batch> {
+    async fn read(&mut self, limit: Limit) -> CheckResult<Batch> {
         let batch = call("read", self.reader.read(limit)).await?;
         let count = batch.messages.len();
         let observed = format!("a batch has {count} messages under a limit of {}", limit.messages);
@@ -140,7 +140,7 @@ impl Split {
         Ok(batch)
     }
 
-    async fn acknowledge(&mut self, batch: &Batch) -> Checked {
+    async fn acknowledge(&mut self, batch: &Batch) -> CheckResult {
         if batch.messages.is_empty() {
             return Ok(());
         }
@@ -180,7 +180,7 @@ impl Ledger {
         (self.published - count..self.published).map(value).collect()
     }
 
-    fn identify(&mut self, message: &Message) -> Checked<usize> {
+    fn identify(&mut self, message: &Message) -> CheckResult<usize> {
         if let Some(error) = &message.error {
             return Err(violation("delivery", format!("a message has the error: {error}")));
         }
@@ -201,7 +201,7 @@ impl Ledger {
         Ok(number)
     }
 
-    fn store(&mut self, split: &mut Split, batch: &Batch) -> Checked {
+    fn store(&mut self, split: &mut Split, batch: &Batch) -> CheckResult {
         for message in &batch.messages {
             let number = self.identify(message)?;
             let is_from_before_drop = number < self.published_before_drop;
@@ -245,7 +245,7 @@ struct Run<'a> {
 
 impl Run<'_> {
     /// Reads, stores and acknowledges one batch of each split.
-    async fn read_each_split(&mut self, limit: Limit) -> Checked<Vec<Batch>> {
+    async fn read_each_split(&mut self, limit: Limit) -> CheckResult<Vec<Batch>> {
         let mut batches = Vec::new();
         for split in &mut self.splits {
             let batch = split.read(limit).await?;
@@ -256,7 +256,7 @@ impl Run<'_> {
         Ok(batches)
     }
 
-    async fn read_all(&mut self, limit: Limit) -> Checked {
+    async fn read_all(&mut self, limit: Limit) -> CheckResult {
         let max_wait = TIMEOUT.saturating_add(self.ledger.window.unwrap_or_default());
         let mut progress_at = Instant::now();
         while let Some(missing) = (0..self.ledger.published).find(|n| !self.ledger.stored.contains(n)) {
@@ -272,7 +272,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn catch_up(&mut self) -> Checked {
+    async fn catch_up(&mut self) -> CheckResult {
         let start = Instant::now();
         let is_done = |b: &Batch| b.messages.is_empty() && b.caught_up && b.backlog.unwrap_or(0) == 0;
         while !self.read_each_split(SMALL).await?.iter().all(is_done) {
@@ -282,7 +282,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn check_empty_reads_wait(&mut self) -> Checked {
+    async fn check_empty_reads_wait(&mut self) -> CheckResult {
         let start = Instant::now();
         for _ in 0..3 {
             self.read_each_split(SMALL).await?;
@@ -290,7 +290,7 @@ impl Run<'_> {
         require(start.elapsed() >= WAIT, "waiting", "empty reads return at once")
     }
 
-    async fn reopen(&mut self) -> Checked {
+    async fn reopen(&mut self) -> CheckResult {
         self.ledger.published_before_drop = self.ledger.published;
         let splits: Vec<_> = self.splits.drain(..).map(|s| (s.name, s.position)).collect();
         for (name, position) in splits {
@@ -301,7 +301,7 @@ impl Run<'_> {
 
     /// Drops the readers while they have two unacknowledged batches. The first time, neither batch has been stored. The
     /// second time, the older batch has been stored.
-    async fn fail_with_batches_in_flight(&mut self) -> Checked {
+    async fn fail_with_batches_in_flight(&mut self) -> CheckResult {
         for stores_second in [false, true] {
             for split in &mut self.splits {
                 let first = split.read(SMALL).await?;
@@ -322,7 +322,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn fail_during_a_read(&mut self) -> Checked {
+    async fn fail_during_a_read(&mut self) -> CheckResult {
         for split in &mut self.splits {
             // The result is lost, as it is when the runtime gives up a split.
             let _ = timeout(WAIT, split.reader.read(Limit::new(7, 1 << 20, TIMEOUT))).await;
@@ -332,14 +332,14 @@ impl Run<'_> {
 
     /// Reads with a long wait, then drops the readers. One message is available, and must be returned without waiting
     /// for the batch to fill.
-    async fn fail_after_a_long_read(&mut self) -> Checked {
+    async fn fail_after_a_long_read(&mut self) -> CheckResult {
         let limit = Limit::new(7, 1 << 20, TIMEOUT * 2);
         let reads = self.splits.iter_mut().map(|split| {
             Box::pin(async move {
                 while split.read(limit).await?.messages.is_empty() {
                     sleep(WAIT).await;
                 }
-                Checked::Ok(())
+                CheckResult::Ok(())
             })
         });
         with_timeout("read", select_ok(reads)).await??;
@@ -347,7 +347,7 @@ impl Run<'_> {
     }
 
     /// An acknowledgement can be lost with its connection, so a message may be redelivered, but not every time.
-    async fn check_acknowledged_are_not_redelivered(&mut self) -> Checked {
+    async fn check_acknowledged_are_not_redelivered(&mut self) -> CheckResult {
         for _ in 0..3 {
             self.catch_up().await?;
             self.reopen().await?;

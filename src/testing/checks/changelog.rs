@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::end_state::Logged;
+use super::end_state::ChangelogEntry;
 
 type Row = (Box<[u8]>, Box<[u8]>);
 
 /// A changelog to which other producers may have written concurrently.
 pub(super) struct ConcurrentWrites<'a> {
     /// The changelog up to the store's checkpoint.
-    pub(super) below: &'a [Logged],
+    pub(super) below: &'a [ChangelogEntry],
     /// Whether compaction may have removed overwritten records.
     pub(super) compacted: bool,
 }
@@ -55,7 +55,7 @@ impl ConcurrentWrites<'_> {
             return false;
         }
         // A row may start with the timestamp of its record.
-        let is_row = |logged: &Logged| match (logged.record.value.as_deref(), row) {
+        let is_row = |logged: &ChangelogEntry| match (logged.record.value.as_deref(), row) {
             (Some(value), Some(row)) => row.ends_with(value),
             (None, None) => true,
             _ => false,
@@ -70,18 +70,21 @@ mod tests {
     use crate::testing::SeenRecord;
 
     /// Builds a changelog from the key, the value and the producer ID of each record.
-    fn logged(all: &[(&str, &str, i64)]) -> Vec<Logged> {
-        let records = all.iter().zip(0..).map(|((key, value, writer), offset)| Logged {
-            record: SeenRecord {
-                topic: "app-store-changelog".into(),
-                partition: 0,
-                offset,
-                timestamp: 0,
-                key: Some(key.as_bytes().to_vec()),
-                value: Some(value.as_bytes().to_vec()),
-            },
-            writer: *writer,
-        });
+    fn logged(all: &[(&str, &str, i64)]) -> Vec<ChangelogEntry> {
+        let records = all
+            .iter()
+            .zip(0..)
+            .map(|((key, value, writer), offset)| ChangelogEntry {
+                record: SeenRecord {
+                    topic: "app-store-changelog".into(),
+                    partition: 0,
+                    offset,
+                    timestamp: 0,
+                    key: Some(key.as_bytes().to_vec()),
+                    value: Some(value.as_bytes().to_vec()),
+                },
+                writer: *writer,
+            });
         records.collect()
     }
 

@@ -4,9 +4,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
-    Check, Checker, at,
+    CheckResult, Checker,
     changelog::{self, ConcurrentWrites},
-    read, text,
+    error_text, partition_of, read,
 };
 use crate::testing::{
     observation::Observation,
@@ -24,9 +24,9 @@ use crate::{
 /// The directory of the global stores.
 const GLOBAL_TASK: &str = "global";
 
-type Changelogs = BTreeMap<TopicPartition, Vec<Logged>>;
+type Changelogs = BTreeMap<TopicPartition, Vec<ChangelogEntry>>;
 
-pub(super) struct Logged {
+pub(super) struct ChangelogEntry {
     pub(super) record: SeenRecord,
     /// The ID of the producer that wrote the record.
     pub(super) writer: i64,
@@ -40,7 +40,7 @@ impl Checker {
         plan: &Plan,
         disks: impl Iterator<Item = (usize, &'a MemoryDisk)>,
         compacted: bool,
-    ) -> Check<(Records, u64)> {
+    ) -> CheckResult<(Records, u64)> {
         self.check_progress()?;
         if let Some(left) = self.unfinished_work(plan, false)? {
             return Err(format!("after the last instance had stopped, {left}"));
@@ -54,13 +54,13 @@ impl Checker {
             earlier.subtopologies().len() <= plan.topology.subtopologies().len()
                 && stores_by_task(earlier) == stores_by_task(&plan.topology)
         };
-        for (instance, disk) in disks.filter(|_| plan.earlier.iter().all(has_same_stores)) {
+        for (instance, disk) in disks.filter(|_| plan.earlier_versions.iter().all(has_same_stores)) {
             rows += self.check_stores(plan, instance, disk, compacted, &changelogs)?;
         }
         Ok((records, rows))
     }
 
-    fn check_no_open_transactions(&mut self) -> Check {
+    fn check_no_open_transactions(&mut self) -> CheckResult {
         for topic in self.cluster.topics() {
             for partition in self.partitions(&topic)? {
                 let end = self.bounds(&partition, Isolation::ReadUncommitted)?.1;
@@ -89,20 +89,20 @@ impl Checker {
         Ok(())
     }
 
-    fn check_visible_records(&self) -> Check<Records> {
+    fn check_visible_records(&self) -> CheckResult<Records> {
         let mut records = BTreeMap::new();
         for watched in &self.watched {
             let mut of_topic = Vec::new();
             for (partition, seen) in (0..).zip(&watched.seen) {
-                let place = at(&watched.topic, partition);
-                let found = read(&self.cluster, &place, Isolation::ReadCommitted, 0)?;
+                let topic_partition = partition_of(&watched.topic, partition);
+                let found = read(&self.cluster, &topic_partition, Isolation::ReadCommitted, 0)?;
                 if found != *seen {
                     return Err(format!(
                         "committed records of {}-{partition} are not those that were seen before",
                         watched.topic
                     ));
                 }
-                self.observe_found(&place, &found)?;
+                self.observe_committed(&topic_partition, &found)?;
                 of_topic.extend(found);
             }
             records.insert(watched.topic.clone(), of_topic);
@@ -110,8 +110,8 @@ impl Checker {
         Ok(records)
     }
 
-    fn observe_found(&self, place: &TopicPartition, found: &[SeenRecord]) -> Check {
-        let writers = self.cluster.writers(place).map_err(text)?;
+    fn observe_committed(&self, topic_partition: &TopicPartition, found: &[SeenRecord]) -> CheckResult {
+        let writers = self.cluster.writers(topic_partition).map_err(error_text)?;
         let mut world = lock(&self.world);
         for record in found {
             world.observe(Observation::Found {
@@ -131,7 +131,7 @@ impl Checker {
         disk: &MemoryDisk,
         compacted: bool,
         changelogs: &Changelogs,
-    ) -> Check<u64> {
+    ) -> CheckResult<u64> {
         let engine = StateEngine::on_memory_disk(disk);
         let mut compared = 0;
         // Global stores have no changelog of their own.
@@ -142,24 +142,26 @@ impl Checker {
                 Ok(database) => database,
                 // The store is corrupt and was never reopened.
                 Err(error) if error.is_corruption() => continue,
-                Err(error) => return Err(text(error)),
+                Err(error) => return Err(error_text(error)),
             };
-            let mut restored_database = StateEngine::in_memory().open_task(&task, &specs).map_err(text)?;
+            let mut restored_database = StateEngine::in_memory().open_task(&task, &specs).map_err(error_text)?;
             for (index, store) in (0..).map(StoreIndex).zip(&subtopology.stores) {
                 let Some(changelog) = comparable_changelog(store) else {
                     continue;
                 };
-                let place = at(&changelog.full_name(&self.application_id).into(), id.partition);
-                let log = changelogs.get(&place).map_or(&[][..], Vec::as_slice);
+                let topic_partition = partition_of(&changelog.full_name(&self.application_id).into(), id.partition);
+                let log = changelogs.get(&topic_partition).map_or(&[][..], Vec::as_slice);
                 let checkpoint = database.offset(index).unwrap_or(0);
                 if compacted && log.last().is_some_and(|last| last.record.offset >= checkpoint) {
                     continue;
                 }
                 let below = &log[..log.partition_point(|l| l.record.offset < checkpoint)];
                 let records: Vec<ChangelogRecord<'_>> = below.iter().map(|l| change(&l.record)).collect();
-                restored_database.restore(index, &records, checkpoint).map_err(text)?;
-                let rows = database.rows(index).map_err(text)?;
-                let expected = restored_database.rows(index).map_err(text)?;
+                restored_database
+                    .restore(index, &records, checkpoint)
+                    .map_err(error_text)?;
+                let rows = database.rows(index).map_err(error_text)?;
+                let expected = restored_database.rows(index).map_err(error_text)?;
                 let concurrent =
                     (self.isolation == Isolation::ReadUncommitted).then_some(ConcurrentWrites { below, compacted });
                 if let Some(what) = changelog::difference(&rows, &expected, concurrent.as_ref()) {
@@ -169,7 +171,7 @@ impl Checker {
                     ));
                 }
                 compared += rows.len() as u64;
-                let end = self.bounds(&place, self.isolation)?.1;
+                let end = self.bounds(&topic_partition, self.isolation)?.1;
                 self.observe_rows(instance, &store.spec, id.partition, index, &database, end)?;
             }
         }
@@ -177,32 +179,32 @@ impl Checker {
     }
 
     /// Reads the changelogs of all comparable stores, including those that no instance holds any more.
-    fn changelogs(&mut self, plan: &Plan) -> Check<Changelogs> {
+    fn changelogs(&mut self, plan: &Plan) -> CheckResult<Changelogs> {
         let mut changelogs = Changelogs::new();
         let stores = plan.topology.subtopologies().iter().flat_map(|s| &s.stores);
         for (store, changelog) in stores.filter_map(|store| Some((store, comparable_changelog(store)?))) {
-            for place in self.partitions(&changelog.full_name(&self.application_id))? {
-                let log = self.changelog(&place)?;
+            for topic_partition in self.partitions(&changelog.full_name(&self.application_id))? {
+                let log = self.changelog(&topic_partition)?;
                 self.observe_changes(&store.spec.name, &log);
-                changelogs.insert(place, log);
+                changelogs.insert(topic_partition, log);
             }
         }
         Ok(changelogs)
     }
 
-    fn changelog(&self, place: &TopicPartition) -> Check<Vec<Logged>> {
-        let writers = self.cluster.writers(place).map_err(text)?;
-        let log = read(&self.cluster, place, Isolation::ReadCommitted, 0)?.into_iter();
+    fn changelog(&self, topic_partition: &TopicPartition) -> CheckResult<Vec<ChangelogEntry>> {
+        let writers = self.cluster.writers(topic_partition).map_err(error_text)?;
+        let log = read(&self.cluster, topic_partition, Isolation::ReadCommitted, 0)?.into_iter();
         let written = log.map(|record| {
             let (writer, _) = writer_of(&writers, record.offset);
-            Logged { record, writer }
+            ChangelogEntry { record, writer }
         });
         Ok(written.collect())
     }
 
-    fn observe_changes(&self, store: &Arc<str>, log: &[Logged]) {
+    fn observe_changes(&self, store: &Arc<str>, log: &[ChangelogEntry]) {
         let mut world = lock(&self.world);
-        for Logged { record, writer } in log {
+        for ChangelogEntry { record, writer } in log {
             world.observe(Observation::Change {
                 store: store.clone(),
                 record: record.clone(),
@@ -219,10 +221,10 @@ impl Checker {
         index: StoreIndex,
         database: &TaskDatabase,
         end: i64,
-    ) -> Check {
+    ) -> CheckResult {
         let mut world = lock(&self.world);
         let prefix = if spec.kind.is_timestamped() { 8 } else { 0 };
-        for (key, value) in database.rows(index).map_err(text)? {
+        for (key, value) in database.rows(index).map_err(error_text)? {
             world.observe(Observation::Row {
                 instance,
                 store: spec.name.clone(),
@@ -268,7 +270,7 @@ fn stores_by_task(topology: &Topology) -> Vec<(u32, &Arc<str>, &StoreKind)> {
         .collect()
 }
 
-fn known_task<'a>(plan: &'a Plan, task: &str) -> Check<(&'a Subtopology, TaskId)> {
+fn known_task<'a>(plan: &'a Plan, task: &str) -> CheckResult<(&'a Subtopology, TaskId)> {
     let found = plan.topology.subtopologies().iter().find_map(|s| {
         let partition = task.strip_prefix(&format!("{}_", s.id))?.parse().ok()?;
         let id = TaskId::new(s.id, partition);

@@ -33,7 +33,7 @@ use crate::{
 
 const NO_WAIT: Duration = Duration::ZERO;
 
-pub(super) type Check<T = ()> = Result<T, String>;
+pub(super) type CheckResult<T = ()> = Result<T, String>;
 
 /// Inspects the cluster directly, bypassing the simulated network.
 pub(super) struct Checker {
@@ -65,15 +65,15 @@ pub(super) struct Watched {
 }
 
 impl Checker {
-    pub(super) fn new(cluster: &MemoryCluster, plan: &Plan, world: &SharedWorld) -> Check<Self> {
+    pub(super) fn new(cluster: &MemoryCluster, plan: &Plan, world: &SharedWorld) -> CheckResult<Self> {
         let mut reader = consumer(cluster, Isolation::ReadCommitted)?;
         let mut watched = Vec::new();
         for (name, partitions) in &plan.topics {
             let topic: Arc<str> = name.as_str().into();
             for partition in 0..*partitions {
                 reader
-                    .assign(&at(&topic, partition), StartOffset::Earliest)
-                    .map_err(text)?;
+                    .assign(&partition_of(&topic, partition), StartOffset::Earliest)
+                    .map_err(error_text)?;
             }
             let of_topic = plan.watches.iter().filter(|(t, _)| t == name);
             watched.push(Watched {
@@ -83,7 +83,7 @@ impl Checker {
             });
         }
         let mut checker = Self {
-            admin: cluster.admin("checker").map_err(text)?,
+            admin: cluster.admin("checker").map_err(error_text)?,
             cluster: cluster.clone(),
             reader,
             watched,
@@ -100,12 +100,12 @@ impl Checker {
             due: BTreeMap::new(),
             drained: None,
         };
-        checker.expect(plan);
+        checker.expect_version(plan);
         Ok(checker)
     }
 
     /// Adapts the checks to the deployed version.
-    pub(super) fn expect(&mut self, plan: &Plan) {
+    pub(super) fn expect_version(&mut self, plan: &Plan) {
         let (topology, id) = (&plan.topology, &self.application_id);
         self.repartitions = repartition_topics(topology, id)
             .chain(topology.history_plan().history_topics(id))
@@ -121,7 +121,7 @@ impl Checker {
     }
 
     /// Describes each end offset and committed offset as text, so that comparing two results reveals any write.
-    pub(super) fn written(&mut self) -> Check<BTreeSet<String>> {
+    pub(super) fn describe_offsets(&mut self) -> CheckResult<BTreeSet<String>> {
         let offsets = self.cluster.committed_offsets(&self.application_id).into_iter();
         let mut written = BTreeSet::from_iter(
             offsets.map(|offset| format!("the offset {} of {:?}", offset.offset, offset.partition)),
@@ -136,11 +136,13 @@ impl Checker {
     }
 
     /// Starts reading the new partitions of a topic.
-    pub(super) fn on_partitions_added(&mut self, topic: &str, partitions: i32) -> Check {
+    pub(super) fn on_partitions_added(&mut self, topic: &str, partitions: i32) -> CheckResult {
         for watched in self.watched.iter_mut().filter(|watched| *watched.topic == *topic) {
             for partition in (0..partitions).skip(watched.seen.len()) {
-                let place = at(&watched.topic, partition);
-                self.reader.assign(&place, StartOffset::Earliest).map_err(text)?;
+                let topic_partition = partition_of(&watched.topic, partition);
+                self.reader
+                    .assign(&topic_partition, StartOffset::Earliest)
+                    .map_err(error_text)?;
                 watched.seen.push(Vec::new());
             }
         }
@@ -148,14 +150,14 @@ impl Checker {
     }
 
     /// Checks that committed offsets never decrease and that the visible records satisfy the watchers.
-    pub(super) fn check_progress(&mut self) -> Check {
+    pub(super) fn check_progress(&mut self) -> CheckResult {
         self.check_committed_offsets()?;
         self.check_purged_offsets()?;
         for watched in &mut self.watched {
             let Watched { topic, seen, watches } = watched;
             for (partition, seen) in (0..).zip(seen.iter_mut()) {
                 let from = seen.len();
-                drain(self.reader.as_mut(), &at(topic, partition), seen)?;
+                drain(self.reader.as_mut(), &partition_of(topic, partition), seen)?;
                 for record in seen.get(from..).unwrap_or_default() {
                     lock(&self.world).observe(Observation::Seen(record.clone()));
                     for watch in watches.iter_mut() {
@@ -169,11 +171,11 @@ impl Checker {
 
     /// Checks that committed offsets never decrease under exactly-once. It must be called whenever they may have
     /// changed, because it also records the highest offsets.
-    pub(super) fn check_committed_offsets(&mut self) -> Check {
+    pub(super) fn check_committed_offsets(&mut self) -> CheckResult {
         for committed in self.cluster.committed_offsets(&self.application_id) {
             let end = self.bounds(&committed.partition, Isolation::ReadUncommitted)?.1;
             let before = self.committed.get(&committed.partition).copied();
-            let place = || format!("{}-{}", committed.partition.topic, committed.partition.partition);
+            let partition_name = || format!("{}-{}", committed.partition.topic, committed.partition.partition);
             if let Some(before) = before.filter(|before| *before > committed.offset) {
                 // Under at-least-once, a timed-out commit may arrive after its retry. The resulting duplicates are
                 // allowed.
@@ -182,14 +184,14 @@ impl Checker {
                 }
                 return Err(format!(
                     "the committed offset of {} went back from {before} to {}",
-                    place(),
+                    partition_name(),
                     committed.offset
                 ));
             }
             if committed.offset > end {
                 return Err(format!(
                     "the committed offset of {} is {}, but the partition ends at {end}",
-                    place(),
+                    partition_name(),
                     committed.offset
                 ));
             }
@@ -224,7 +226,7 @@ impl Checker {
     }
 
     /// Checks that repartition topics are purged only below their committed offsets.
-    fn check_purged_offsets(&mut self) -> Check {
+    fn check_purged_offsets(&mut self) -> CheckResult {
         for topic in self.repartitions.clone() {
             for partition in self.partitions(&topic)? {
                 let first = self.bounds(&partition, Isolation::ReadUncommitted)?.0;
@@ -243,20 +245,20 @@ impl Checker {
         Ok(())
     }
 
-    pub(super) fn bounds(&mut self, partition: &TopicPartition, isolation: Isolation) -> Check<(i64, i64)> {
+    pub(super) fn bounds(&mut self, partition: &TopicPartition, isolation: Isolation) -> CheckResult<(i64, i64)> {
         let bounds = self.admin.offsets(std::slice::from_ref(partition), isolation, NO_WAIT);
         bounds
-            .map_err(text)?
+            .map_err(error_text)?
             .first()
             .copied()
             .ok_or_else(|| "no offsets".to_owned())
     }
 
-    pub(super) fn partitions(&mut self, topic: &str) -> Check<Vec<TopicPartition>> {
-        self.admin.partitions(&[topic.to_owned()], NO_WAIT).map_err(text)
+    pub(super) fn partitions(&mut self, topic: &str) -> CheckResult<Vec<TopicPartition>> {
+        self.admin.partitions(&[topic.to_owned()], NO_WAIT).map_err(error_text)
     }
 
-    fn only_markers_are_unstable(&mut self) -> Check<bool> {
+    fn only_markers_are_unstable(&mut self) -> CheckResult<bool> {
         for topic in self.cluster.topics() {
             for partition in self.partitions(&topic)? {
                 let (_, stable) = self.bounds(&partition, Isolation::ReadCommitted)?;
@@ -271,7 +273,7 @@ impl Checker {
 
     /// Describes any unprocessed input or open transaction. With `to_the_end`, the committed offsets must also be past
     /// the transaction markers at the end of each partition, and no async call or due work may be pending.
-    pub(super) fn unfinished_work(&mut self, plan: &Plan, to_the_end: bool) -> Check<Option<String>> {
+    pub(super) fn unfinished_work(&mut self, plan: &Plan, to_the_end: bool) -> CheckResult<Option<String>> {
         let open = self.cluster.open_transactions();
         // In some topologies, idle tasks write markers forever, so a transaction with only markers may always be open.
         let time = plan.topology.event_time();
@@ -286,18 +288,18 @@ impl Checker {
         // The offsets of a topic that only an earlier version has read never change again.
         let sources = || plan.topology.subtopologies().iter().flat_map(|s| &s.sources);
         let is_read = |topic: &str| sources().any(|s| s.is_pattern() || s.full_name(&self.application_id) == topic);
-        let inputs = || self.committed.iter().filter(|(place, _)| is_read(&place.topic));
+        let inputs = || self.committed.iter().filter(|(input, _)| is_read(&input.topic));
         if to_the_end
             && let Some(drained) = &self.drained
-            && inputs().any(|(place, offset)| drained.get(place) != Some(offset))
+            && inputs().any(|(input, offset)| drained.get(input) != Some(offset))
         {
             return Ok(Some("async operators hold records, or timers are due".into()));
         }
         let mut due = self.due.iter().filter(|(_, (_, due))| *due <= self.highest_timestamp);
-        if to_the_end && let Some((place, _)) = due.find(|(place, _)| is_read(&place.topic)) {
+        if to_the_end && let Some((input, _)) = due.find(|(input, _)| is_read(&input.topic)) {
             return Ok(Some(format!(
                 "the task of {}-{} has due work",
-                place.topic, place.partition
+                input.topic, input.partition
             )));
         }
         let committed = self.committed.clone();
@@ -338,17 +340,17 @@ impl Checker {
     }
 }
 
-pub(super) fn text(error: impl std::fmt::Display) -> String {
+pub(super) fn error_text(error: impl std::fmt::Display) -> String {
     format!("the checker cannot read the cluster: {error}")
 }
 
-pub(super) fn at(topic: &Arc<str>, partition: i32) -> TopicPartition {
+pub(super) fn partition_of(topic: &Arc<str>, partition: i32) -> TopicPartition {
     TopicPartition::new(topic.clone(), partition)
 }
 
-fn consumer(cluster: &MemoryCluster, isolation: Isolation) -> Check<Box<dyn Consumer>> {
+fn consumer(cluster: &MemoryCluster, isolation: Isolation) -> CheckResult<Box<dyn Consumer>> {
     let config = ConsumerConfig::new("checker", isolation);
-    cluster.consumer(&config, Arc::new(NoopWaker)).map_err(text)
+    cluster.consumer(&config, Arc::new(NoopWaker)).map_err(error_text)
 }
 
 /// Returns the visible records of a partition, starting at an offset.
@@ -357,7 +359,7 @@ pub(super) fn read(
     partition: &TopicPartition,
     isolation: Isolation,
     from: i64,
-) -> Check<Vec<SeenRecord>> {
+) -> CheckResult<Vec<SeenRecord>> {
     let mut reader = consumer(cluster, isolation)?;
     // Skip deleted records.
     let from = if from == 0 {
@@ -365,15 +367,15 @@ pub(super) fn read(
     } else {
         StartOffset::At(from)
     };
-    reader.assign(partition, from).map_err(text)?;
+    reader.assign(partition, from).map_err(error_text)?;
     let mut records = Vec::new();
     drain(reader.as_mut(), partition, &mut records)?;
     Ok(records)
 }
 
 /// Appends the records that have become visible.
-fn drain(reader: &mut dyn Consumer, partition: &TopicPartition, records: &mut Vec<SeenRecord>) -> Check {
-    while let Fetched::Records(batch) = reader.fetch(partition, 10_000).map_err(text)? {
+fn drain(reader: &mut dyn Consumer, partition: &TopicPartition, records: &mut Vec<SeenRecord>) -> CheckResult {
+    while let Fetched::Records(batch) = reader.fetch(partition, 10_000).map_err(error_text)? {
         for index in 0..batch.len() {
             let record = batch.get(index);
             records.push(SeenRecord {

@@ -34,13 +34,16 @@ impl<C: Cluster> Mistaken<C> {
 impl<C: Cluster> Cluster for Mistaken<C> {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let config = with_injected_bug(config);
-        Ok(BuggyConsumer::around(self.cluster.consumer(&config, waker)?, &config))
+        Ok(BuggyConsumer::wrap_if_restoring(
+            self.cluster.consumer(&config, waker)?,
+            &config,
+        ))
     }
 
     fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let config = with_injected_bug(config);
         let consumer = self.cluster.consumer_of(group_id, &config, waker)?;
-        Ok(BuggyConsumer::around(consumer, &config))
+        Ok(BuggyConsumer::wrap_if_restoring(consumer, &config))
     }
 
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
@@ -65,13 +68,13 @@ impl<C: Cluster> Cluster for Mistaken<C> {
 }
 
 /// Returns whether this is the configuration of a restore consumer.
-fn restores(config: &ConsumerConfig) -> bool {
+fn is_for_restore(config: &ConsumerConfig) -> bool {
     config.client_id.ends_with("-restore-consumer")
 }
 
 fn with_injected_bug(config: &ConsumerConfig) -> ConsumerConfig {
     let mut config = config.clone();
-    if restores(&config) && is_injected(Mutant::RestoreUncommitted) {
+    if is_for_restore(&config) && is_injected(Mutant::RestoreUncommitted) {
         config.isolation = Isolation::ReadUncommitted;
     }
     config

@@ -1,6 +1,6 @@
 //! Injected bugs in producing and consuming.
 
-use super::{offsets, restores};
+use super::{is_for_restore, offsets};
 use crate::{
     cluster::{
         Consumer, ConsumerConfig, Fetched, GroupIdentity, OffsetToCommit, Producer, ProducerRecord, ReadFailures,
@@ -80,8 +80,8 @@ pub(super) struct BuggyConsumer(Box<dyn Consumer>);
 
 impl BuggyConsumer {
     /// Wraps only restore consumers.
-    pub(super) fn around(consumer: Box<dyn Consumer>, config: &ConsumerConfig) -> Box<dyn Consumer> {
-        match restores(config) {
+    pub(super) fn wrap_if_restoring(consumer: Box<dyn Consumer>, config: &ConsumerConfig) -> Box<dyn Consumer> {
+        match is_for_restore(config) {
             true => Box::new(Self(consumer)),
             false => consumer,
         }
@@ -104,7 +104,7 @@ impl Consumer for BuggyConsumer {
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
         Ok(match self.0.fetch(partition, max_records)? {
             Fetched::Records(batch) if is_injected(Mutant::TombstonesNotRestored) => {
-                Fetched::Records(Box::new(WithoutTombstones::of(batch)))
+                Fetched::Records(Box::new(WithoutTombstones::wrap(batch)))
             }
             fetched => fetched,
         })
@@ -151,7 +151,7 @@ struct WithoutTombstones {
 }
 
 impl WithoutTombstones {
-    fn of(batch: Box<dyn RecordBatch>) -> Self {
+    fn wrap(batch: Box<dyn RecordBatch>) -> Self {
         let is_kept = |index: &usize| batch.get(*index).value.is_some() || *index + 1 == batch.len();
         let kept_indices = (0..batch.len()).filter(is_kept).collect();
         Self { batch, kept_indices }

@@ -11,7 +11,7 @@ use crate::{
     cluster::{Isolation, TopicPartition},
     task::partition_of,
     testing::{
-        checks::{Check, Checker, read},
+        checks::{CheckResult, Checker, read},
         report::SeenRecord,
         world::lock,
     },
@@ -27,11 +27,11 @@ fn partitions<'a>(checker: &'a Checker, topic: &str) -> &'a [Vec<SeenRecord>] {
 
 impl External {
     /// Describes what the sources and sinks have yet to copy. Fails if anything was lost, repeated or misplaced.
-    pub(in crate::testing) fn unfinished_work(&self, checker: &Checker) -> Check<Option<String>> {
+    pub(in crate::testing) fn unfinished_work(&self, checker: &Checker) -> CheckResult<Option<String>> {
         let systems = self.lock();
         systems.violation.clone().map_or(Ok(()), Err)?;
-        let place = TopicPartition::new(DEAD_LETTERS, 0);
-        let letters = read(&checker.cluster, &place, Isolation::ReadCommitted, 0)?;
+        let partition = TopicPartition::new(DEAD_LETTERS, 0);
+        let letters = read(&checker.cluster, &partition, Isolation::ReadCommitted, 0)?;
         let mut left = None;
         let mut invalid = Vec::new();
         for (topic, broker) in &systems.sources {
@@ -70,7 +70,7 @@ impl External {
     }
 
     /// Checks once more after the instances have stopped, and adds the event counts to those of the simulation.
-    pub(in crate::testing) fn finish(&self, checker: &Checker) -> Check {
+    pub(in crate::testing) fn finish(&self, checker: &Checker) -> CheckResult {
         self.unfinished_work(checker)?;
         let happened = std::mem::take(&mut self.lock().happened);
         lock(&checker.world).happened.extend(happened);
@@ -79,7 +79,7 @@ impl External {
 }
 
 /// Returns how many messages are in the topic. Fails on a duplicate, or if a log's messages are out of order.
-fn count_stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Check<usize> {
+fn count_stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> CheckResult<usize> {
     let mut published = ByKey::new();
     for entry in broker.splits.iter().flatten().filter(|entry| entry.is_valid) {
         let message = &entry.message;
@@ -87,15 +87,17 @@ fn count_stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Che
         of_key.push((message.value.as_deref(), message.timestamp));
     }
     for record in partitions.iter().flatten() {
-        let (key, place) = (record.key.as_deref(), format!("{}@{}", record.partition, record.offset));
+        let (key, location) = (record.key.as_deref(), format!("{}@{}", record.partition, record.offset));
         if key.is_some_and(|key| partition_of(key, partitions.len() as i32) != record.partition) {
-            return Err(format!("the record {place} is in the wrong partition"));
+            return Err(format!("the record {location} is in the wrong partition"));
         }
         let rest = published.entry(key).or_default();
         let content = (record.value.as_deref(), Some(record.timestamp));
         match rest.iter().position(|message| *message == content) {
-            None => return Err(format!("the record {place} is a duplicate")),
-            Some(1..) if !broker.is_queue && key.is_some() => return Err(format!("a message before {place} is lost")),
+            None => return Err(format!("the record {location} is a duplicate")),
+            Some(1..) if !broker.is_queue && key.is_some() => {
+                return Err(format!("a message before {location} is lost"));
+            }
             Some(index) => rest.remove(index),
         };
     }
@@ -104,7 +106,7 @@ fn count_stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Che
 
 /// Returns how many committed records the target lacks. The target must hold a prefix of the committed records, not
 /// counting those that it rejects. It may hold duplicates only if it does not store offsets.
-fn count_unpublished(target: &Target, partition: i32, committed: &[SeenRecord]) -> Check<usize> {
+fn count_unpublished(target: &Target, partition: i32, committed: &[SeenRecord]) -> CheckResult<usize> {
     let mut expected = committed.iter().filter(|record| !target.rejects(record.offset));
     let mut offsets = BTreeSet::new();
     for written in target.written.get(&partition).into_iter().flatten() {

@@ -16,7 +16,7 @@ use super::{
     random::Random,
     run::micros,
     simulator::{Input, Plan},
-    world::{Happened, SharedWorld, lock},
+    world::{EventCounts, SharedWorld, lock},
 };
 use crate::{
     cluster::{self, Cluster, memory::MemoryCluster},
@@ -43,7 +43,7 @@ pub(super) struct External(Arc<Mutex<Systems>>);
 /// readers are dropped while the simulation holds the lock of the `World`.
 struct Systems {
     random: Random,
-    happened: Happened,
+    happened: EventCounts,
     /// The time of the last call.
     now_us: u64,
     faults_end_us: u64,
@@ -91,9 +91,9 @@ impl External {
             targets: (targets.map(|topic| (topic.clone(), target::Target::draw(&mut random)))).collect(),
             failure_per_mille: random.pick(&[0, 5, 20, 60]).copied().unwrap_or(0),
             random,
-            happened: Happened::new(),
+            happened: EventCounts::new(),
             now_us: 0,
-            faults_end_us: micros(plan.lasting),
+            faults_end_us: micros(plan.fault_period),
             down_until_us: 0,
             violation: None,
             sources,
@@ -147,7 +147,7 @@ impl Link {
             let mut systems = self.systems();
             let is_slow = systems.fault(10, "slow adapter call");
             (
-                systems.random.spread(50, if is_slow { 8_000_000 } else { 20_000 }),
+                systems.random.log_uniform(50, if is_slow { 8_000_000 } else { 20_000 }),
                 is_slow,
             )
         };
@@ -156,7 +156,7 @@ impl Link {
             let systems = &mut *self.systems();
             let rate = systems.failure_per_mille;
             if systems.fault(rate / 5, "outage of an external system") {
-                let until_us = systems.now_us + systems.random.spread(10_000, 8_000_000);
+                let until_us = systems.now_us + systems.random.log_uniform(10_000, 8_000_000);
                 systems.down_until_us = until_us.min(systems.faults_end_us);
             }
             if systems.now_us < systems.down_until_us || systems.fault(rate, "adapter request lost") {

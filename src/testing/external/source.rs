@@ -39,7 +39,7 @@ pub(super) struct Broker {
 
 impl Broker {
     pub(super) fn draw(random: &mut Random, keeps_order: bool) -> Self {
-        let splits = if keeps_order { 1 } else { 1 + random.below(3) };
+        let splits = if keeps_order { 1 } else { 1 + random.next_below(3) };
         Self {
             is_queue: !keeps_order && random.chance(600),
             splits: (0..splits).map(|_| Vec::new()).collect(),
@@ -66,7 +66,7 @@ impl Broker {
         let invalid = random.chance(self.invalid_per_mille).then(|| {
             let mut message = valid.clone();
             message.key = Some(self.published.to_string().into());
-            match random.below(3) {
+            match random.next_below(3) {
                 0 => message.error = Some("unreadable".into()),
                 1 => message.timestamp = None,
                 _ => message.value = Some(vec![0; MAX_MESSAGE_BYTES + 1]),
@@ -139,7 +139,7 @@ impl Cursor {
         if self.unacknowledged.len() > 1 {
             systems.violation = Some("a source reads while two batches are unacknowledged".into());
         }
-        let (now_us, max_messages) = (systems.now_us, 1 + systems.random.below(12));
+        let (now_us, max_messages) = (systems.now_us, 1 + systems.random.next_below(12));
         let broker = systems.sources.get_mut(topic).ok_or_else(unknown_topic)?;
         let (is_queue, entries) = (broker.is_queue, &mut broker.splits[self.split]);
         let is_due = |n: &usize| match entries[*n].state {
@@ -187,7 +187,7 @@ impl Cursor {
     }
 
     /// Sets when the unacknowledged messages of this reader are redelivered.
-    fn postpone(&self, systems: &mut Systems, topic: &str, until_us: u64) {
+    fn set_redelivery_time(&self, systems: &mut Systems, topic: &str, until_us: u64) {
         let Some(broker) = systems.sources.get_mut(topic) else {
             return;
         };
@@ -219,7 +219,7 @@ impl SourceReader for Reader {
         let systems = &mut *self.link.systems();
         systems.count_event("lease extended");
         self.cursor
-            .postpone(systems, &self.link.topic, systems.now_us + LEASE_US);
+            .set_redelivery_time(systems, &self.link.topic, systems.now_us + LEASE_US);
         Ok(())
     }
 }
@@ -227,8 +227,8 @@ impl SourceReader for Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         let (systems, cursor) = (&mut *self.link.external.lock(), &mut self.cursor);
-        let noticed_us = systems.now_us + systems.random.spread(1_000, 10_000_000);
-        cursor.postpone(systems, &self.link.topic, noticed_us);
+        let noticed_us = systems.now_us + systems.random.log_uniform(1_000, 10_000_000);
+        cursor.set_redelivery_time(systems, &self.link.topic, noticed_us);
         if systems.fault(300, "acknowledgement lost with its connection")
             && let Some(broker) = systems.sources.get_mut(&self.link.topic)
         {

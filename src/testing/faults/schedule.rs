@@ -90,11 +90,11 @@ pub(crate) fn inject_fault(
     let Some(fault) = world.random.pick(kinds).copied() else {
         return Consequence::None;
     };
-    let victim = world.random.below(instances.len());
+    let victim = world.random.next_below(instances.len());
     let Some(instance) = instances.get_mut(victim) else {
         return Consequence::None;
     };
-    world.note(&format!("{victim}"), "fault", || format!("{fault:?}"));
+    world.trace_event(&format!("{victim}"), "fault", || format!("{fault:?}"));
     match fault {
         FaultKind::Kill | FaultKind::PowerCut | FaultKind::Erase | FaultKind::RollBack => {
             kill(world, instance, cluster, fault)
@@ -126,7 +126,7 @@ pub(crate) fn inject_fault(
         }
         FaultKind::Leap => {
             world.record_fault(None, "everything stood still");
-            return Consequence::Leap(world.random.spread(SECOND, 30 * SECOND));
+            return Consequence::Leap(world.random.log_uniform(SECOND, 30 * SECOND));
         }
         FaultKind::DiskError => {
             world.record_fault(Some(victim), "a write of state will fail");
@@ -134,14 +134,14 @@ pub(crate) fn inject_fault(
         }
         FaultKind::Flush => {
             let random = &mut world.random;
-            if instance.disk.flush_in_background(|unsynced| random.below(unsynced + 1)) > 0 {
+            if instance.disk.flush_in_background(|n| random.next_below(n + 1)) > 0 {
                 instance.disk.fall_behind(100);
                 world.record_fault(Some(victim), "state flushed in the background");
             }
         }
         FaultKind::Corrupt => {
             let random = &mut world.random;
-            if instance.disk.corrupt_task(|tasks| random.below(tasks)) {
+            if instance.disk.corrupt_task(|tasks| random.next_below(tasks)) {
                 world.record_fault(Some(victim), "state damaged");
             }
         }
@@ -162,7 +162,7 @@ fn inject_network_fault(world: &mut World, victim: usize, fault: FaultKind) {
     match fault {
         FaultKind::Storm => {
             world.record_fault(None, "storm");
-            world.network.storm_until_us = now + world.random.spread(100 * MS, 5 * SECOND);
+            world.network.storm_until_us = now + world.random.log_uniform(100 * MS, 5 * SECOND);
         }
         FaultKind::CutOff | FaultKind::CutOffForLong => {
             world.record_fault(Some(victim), "cut off");
@@ -170,15 +170,15 @@ fn inject_network_fault(world: &mut World, victim: usize, fault: FaultKind) {
                 FaultKind::CutOffForLong => 7 * SECOND,
                 _ => 100 * MS,
             };
-            let until = now + world.random.spread(at_least, 20 * SECOND);
+            let until = now + world.random.log_uniform(at_least, 20 * SECOND);
             if let Some(slot) = world.network.cut_off_until_us.get_mut(victim) {
                 *slot = until;
             }
         }
         _ => {
-            let until = now + world.random.spread(20 * MS, 5 * SECOND);
+            let until = now + world.random.log_uniform(20 * MS, 5 * SECOND);
             world.record_fault(None, "coordinator or leader moves");
-            match world.random.below(3) {
+            match world.random.next_below(3) {
                 0 => world.network.group_unavailable_until_us = until,
                 1 => world.network.transactions_unavailable_until_us = until,
                 _ => world.network.leaders_unavailable_until_us = until,
@@ -205,7 +205,7 @@ fn fence_producer(world: &mut World, cluster: &MemoryCluster) {
 }
 
 fn pause(world: &mut World, instance: &mut Instance) {
-    let for_us = world.random.spread(50 * MS, 40 * SECOND);
+    let for_us = world.random.log_uniform(50 * MS, 40 * SECOND);
     if instance.is_up() && world.now_us >= instance.paused_until_us {
         let what = if for_us > 6 * SECOND {
             "paused beyond its session"
@@ -219,10 +219,10 @@ fn pause(world: &mut World, instance: &mut Instance) {
 }
 
 fn stall(world: &mut World, instance: &mut Instance) {
-    let for_us = world.random.spread(10 * MS, 20 * SECOND);
+    let for_us = world.random.log_uniform(10 * MS, 20 * SECOND);
     let index = instance.index;
     if let Lifecycle::Up(machines) = &mut instance.lifecycle {
-        let actor = world.random.below(machines.actors.len());
+        let actor = world.random.next_below(machines.actors.len());
         if let Some(actor) = machines.actors.get_mut(actor) {
             world.record_fault(Some(index), "a thread stalled");
             actor.busy_until_us = world.now_us + for_us;
@@ -232,8 +232,8 @@ fn stall(world: &mut World, instance: &mut Instance) {
 
 /// Makes each record take between 0.2 ms and 2 s.
 fn slow_functions(world: &mut World, victim: usize) {
-    let cost_us = world.random.spread(200, 2 * SECOND);
-    let until_us = world.now_us + world.random.spread(100 * MS, 20 * SECOND);
+    let cost_us = world.random.log_uniform(200, 2 * SECOND);
+    let until_us = world.now_us + world.random.log_uniform(100 * MS, 20 * SECOND);
     if let Some(slot) = world.network.slow_functions.get_mut(victim) {
         *slot = (until_us, cost_us);
         world.record_fault(Some(victim), "functions became slow");
@@ -255,13 +255,13 @@ fn kill(world: &mut World, instance: &mut Instance, cluster: &MemoryCluster, how
     } else {
         world.record_fault(index, "killed outside of transactions");
     }
-    let pause = world.random.spread(10 * MS, 20 * SECOND);
+    let pause = world.random.log_uniform(10 * MS, 20 * SECOND);
     instance.kill(world.now_us + pause);
     instance.disk.fail_writes(0);
     match how {
         FaultKind::PowerCut => {
             let random = &mut world.random;
-            let lost = instance.disk.cut_power(|unsynced| random.below(unsynced + 1));
+            let lost = instance.disk.cut_power(|unsynced| random.next_below(unsynced + 1));
             let what = if lost > 0 {
                 "power cut that lost state"
             } else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{MS, SECOND, STOP_TIMEOUT_US, Simulation, Step};
+use super::{MS, SECOND, STOP_TIMEOUT_US, Simulation, StepResult};
 use crate::{
     cluster::Cluster,
     testing::{
@@ -21,7 +21,7 @@ const START_TIMEOUT_US: u64 = 15 * SECOND;
 
 impl Simulation<'_> {
     /// Deploys a version. Returns whether it was accepted.
-    pub(super) fn roll_out(&mut self, rollout: &Rollout) -> Step<bool> {
+    pub(super) fn roll_out(&mut self, rollout: &Rollout) -> StepResult<bool> {
         if !rollout.grown.is_empty() {
             return self
                 .without_input(|sim| sim.move_state(&rollout.version, &rollout.grown))
@@ -32,7 +32,7 @@ impl Simulation<'_> {
             return self.start_all(&rollout.version).map(|()| true);
         }
         self.rejections = Some(Vec::new());
-        let has_rolled = rollout.kind == RolloutKind::Rolling && self.roll(&rollout.version)?;
+        let has_rolled = rollout.kind == RolloutKind::Rolling && self.rolling_restart(&rollout.version)?;
         let is_accepted = has_rolled || self.without_input(|sim| sim.replace(&rollout.version))?;
         self.rejections = None;
         lock(&self.world).count_event(match is_accepted {
@@ -43,14 +43,14 @@ impl Simulation<'_> {
     }
 
     /// Runs `work` while the input is paused, so that each version receives its input however long it takes to start.
-    pub(super) fn without_input<T>(&mut self, work: impl FnOnce(&mut Self) -> Step<T>) -> Step<T> {
+    pub(super) fn without_input<T>(&mut self, work: impl FnOnce(&mut Self) -> StepResult<T>) -> StepResult<T> {
         let (began, delay_us) = (self.now(), std::mem::replace(&mut self.feed.delay_us, u64::MAX));
         let outcome = work(self);
         self.feed.delay_us = delay_us + self.now() - began;
         outcome
     }
 
-    pub(super) fn until_started(&mut self) -> Step {
+    pub(super) fn wait_until_started(&mut self) -> StepResult {
         let is_decided = |sim: &mut Self| Ok(sim.is_rejected() || sim.instances.iter().any(Instance::is_running));
         if !self.advance(self.now() + START_TIMEOUT_US, is_decided)? {
             let ended = self.end_faults();
@@ -66,7 +66,7 @@ impl Simulation<'_> {
     }
 
     /// Restarts the instances one by one with the new version. Returns `false` if the versions cannot run together.
-    fn roll(&mut self, version: &Version) -> Step<bool> {
+    fn rolling_restart(&mut self, version: &Version) -> StepResult<bool> {
         for index in 0..self.instances.len() {
             let is_running = self.without_input(|sim| {
                 sim.stop(index..index + 1)?;
@@ -80,28 +80,28 @@ impl Simulation<'_> {
             }
         }
         lock(&self.world).count_event("rolling restart");
-        self.adopt(version).map(|()| true)
+        self.adopt_version(version).map(|()| true)
     }
 
     /// Restarts all instances with the new version, and returns whether it was accepted. A rejection must leave the
     /// cluster unchanged, and the previous version is then started again.
-    fn replace(&mut self, version: &Version) -> Step<bool> {
+    fn replace(&mut self, version: &Version) -> StepResult<bool> {
         self.stop_all()?;
-        let (previous, before) = (self.plan.version(), self.checker.written()?);
+        let (previous, before) = (self.plan.version(), self.checker.describe_offsets()?);
         self.rejections = Some(Vec::new());
         self.start_all(version)?;
-        self.until_started()?;
+        self.wait_until_started()?;
         let Some(error) = self.rejections.iter().flatten().next().cloned() else {
             return Ok(true);
         };
         self.stop_all()?;
-        if let Some(write) = self.checker.written()?.symmetric_difference(&before).next() {
+        if let Some(write) = self.checker.describe_offsets()?.symmetric_difference(&before).next() {
             return Err(format!("a deployment changed {write} before it was rejected: {error}"));
         }
         self.start_all(&previous).map(|()| false)
     }
 
-    fn stop(&mut self, instances: std::ops::Range<usize>) -> Step {
+    fn stop(&mut self, instances: std::ops::Range<usize>) -> StepResult {
         for instance in &mut self.instances[instances.clone()] {
             instance.held = true;
             instance.request_stop(false);
@@ -115,7 +115,7 @@ impl Simulation<'_> {
     }
 
     /// Stops all instances and waits until the group is empty.
-    pub(super) fn stop_all(&mut self) -> Step {
+    pub(super) fn stop_all(&mut self) -> StepResult {
         self.stop(0..self.instances.len())?;
         let mut groups = self.cluster.group_admin("deployment").map_err(|e| e.to_string())?;
         self.advance(self.now() + STOP_TIMEOUT_US, |sim| {
@@ -133,22 +133,22 @@ impl Simulation<'_> {
         let (now, instance) = (self.now(), &mut self.instances[index]);
         (instance.held, instance.start_at_us) = (false, now);
         (instance.topology, instance.config) = (version.topology.clone(), version.config.clone());
-        lock(&self.world).note("operator", "deploys", || format!("instance {index}"));
+        lock(&self.world).trace_event("operator", "deploys", || format!("instance {index}"));
     }
 
-    pub(super) fn start_all(&mut self, version: &Version) -> Step {
+    pub(super) fn start_all(&mut self, version: &Version) -> StepResult {
         lock(&self.world).count_event("deployment");
         (0..self.instances.len()).for_each(|index| self.start(index, version));
-        self.adopt(version)
+        self.adopt_version(version)
     }
 
     /// Makes the checks expect this version.
-    fn adopt(&mut self, version: &Version) -> Step {
+    fn adopt_version(&mut self, version: &Version) -> StepResult {
         let plan = self.plan.to_mut();
         plan.config = version.config.clone();
         let previous = std::mem::replace(&mut plan.topology, version.topology.clone());
-        plan.earlier.push(previous);
-        self.checker.expect(plan);
+        plan.earlier_versions.push(previous);
+        self.checker.expect_version(plan);
         self.checker.check_committed_offsets()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Simulation, Step, micros};
+use super::{Simulation, StepResult, micros};
 use crate::{
     Error,
     cluster::memory::MemoryCluster,
@@ -22,7 +22,10 @@ use crate::{
 pub struct Stage<'a>(Simulation<'a>);
 
 impl<'a> Simulation<'a> {
-    pub(in crate::testing) fn follow(mut self, script: impl FnOnce(&mut Stage<'a>) -> Step) -> Result<Run, Failure> {
+    pub(in crate::testing) fn follow(
+        mut self,
+        script: impl FnOnce(&mut Stage<'a>) -> StepResult,
+    ) -> Result<Run, Failure> {
         self.script_errors = Some(Vec::new());
         let mut stage = Stage(self);
         let outcome = script(&mut stage);
@@ -37,7 +40,7 @@ impl Stage<'_> {
     }
 
     /// Lets time pass. Returns the instances that ended with an error; each is restarted unless it was [stopped](Self::stop).
-    pub fn advance(&mut self, by: Duration) -> Step<Vec<(usize, Error)>> {
+    pub fn advance(&mut self, by: Duration) -> StepResult<Vec<(usize, Error)>> {
         self.0.advance(self.0.now() + micros(by), |_| Ok(false))?;
         Ok(self.0.script_errors.replace(Vec::new()).unwrap_or_default())
     }
@@ -51,7 +54,7 @@ impl Stage<'_> {
     pub fn record(&self, event: &'static str, detail: impl FnOnce() -> String) {
         let mut world = lock(&self.0.world);
         world.count_event(event);
-        world.note("script", event, detail);
+        world.trace_event("script", event, detail);
     }
 
     /// Returns whether a fault or a recorded event has happened so far.
@@ -105,7 +108,7 @@ impl Stage<'_> {
     }
 
     /// Opens a store for interactive queries. Returns `None` until the instance has started.
-    pub fn store<K: 'static, V: 'static>(&self, instance: usize, name: &str) -> Step<Option<Local<K, V>>> {
+    pub fn store<K: 'static, V: 'static>(&self, instance: usize, name: &str) -> StepResult<Option<Local<K, V>>> {
         let Some(queries) = self.0.instances.get(instance).and_then(|i| i.queries(self.0.now())) else {
             return Ok(None);
         };

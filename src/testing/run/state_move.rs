@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use super::{MS, SECOND, Simulation, Step};
+use super::{MS, SECOND, Simulation, StepResult};
 use crate::{
     clock::Clock,
     cluster::{
@@ -22,7 +22,7 @@ use crate::{
     },
     runtime::{startup::Startup, state_move::growth},
     testing::{
-        checks::text,
+        checks::error_text,
         instance::{EPOCH_MS, Instance},
         simulator::Version,
         world::lock,
@@ -81,19 +81,19 @@ impl Network for Kill {
 
 impl Simulation<'_> {
     /// Moves the state as the manual describes. `topics` has the new partition counts.
-    pub(super) fn move_state(&mut self, version: &Version, topics: &[(String, i32)]) -> Step {
+    pub(super) fn move_state(&mut self, version: &Version, topics: &[(String, i32)]) -> StepResult {
         self.catch_up_and_stop()?;
         for (topic, partitions) in topics {
             self.grow(topic, *partitions)?;
         }
-        let before = self.checker.written()?;
+        let before = self.checker.describe_offsets()?;
         let mut kills = lock(&self.world).random.between(0, MAX_KILLS);
         while !self.attempt_move(version, kills > 0)? {
             kills -= 1;
-            let pause = lock(&self.world).random.spread(MS, 15 * SECOND);
+            let pause = lock(&self.world).random.log_uniform(MS, 15 * SECOND);
             self.advance(self.now() + pause, |_| Ok(false))?;
         }
-        if let Some(write) = before.difference(&self.checker.written()?).next() {
+        if let Some(write) = before.difference(&self.checker.describe_offsets()?).next() {
             return Err(format!("the move changed {write}"));
         }
         let merges =
@@ -111,7 +111,7 @@ impl Simulation<'_> {
         self.start_all(version)
     }
 
-    fn catch_up_and_stop(&mut self) -> Step {
+    fn catch_up_and_stop(&mut self) -> StepResult {
         let has_caught_up = |sim: &mut Self| {
             let is_running = sim.instances.iter().all(Instance::is_running);
             Ok(is_running && sim.unfinished_work()?.is_none())
@@ -137,7 +137,7 @@ impl Simulation<'_> {
     }
 
     /// Runs the move once. Returns `false` if the attempt was killed.
-    fn attempt_move(&mut self, version: &Version, may_be_killed: bool) -> Step<bool> {
+    fn attempt_move(&mut self, version: &Version, may_be_killed: bool) -> StepResult<bool> {
         let mut world = lock(&self.world);
         let steps = if may_be_killed {
             world.random.between(0, 120).cast_signed()
@@ -154,7 +154,7 @@ impl Simulation<'_> {
         };
         drop(world);
         let cluster = self.cluster.through(kill.clone());
-        let mut admin = cluster.admin("start").map_err(text)?;
+        let mut admin = cluster.admin("start").map_err(error_text)?;
         let run = || {
             growth::run(
                 &startup,

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     cluster::{Isolation, NoopWaker, OffsetToCommit},
     runtime::{
-        deployment::Attempt,
+        deployment::AttemptResult,
         sources::{PositionReader, SourceRecord, SourceWriter, pending},
         state_move::reader::Reader,
     },
@@ -46,12 +46,12 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Reads the stored progress without waiting for open transactions, so it can miss the last commit.
-    pub(super) fn read(reader: &mut Reader<'_>) -> Attempt<Option<Self>> {
+    pub(super) fn read(reader: &mut Reader<'_>) -> AttemptResult<Option<Self>> {
         Self::read_to(reader, Isolation::ReadCommitted)
     }
 
     /// Reads the stored progress after open transactions have completed.
-    pub(super) fn read_latest(reader: &mut Reader<'_>) -> Attempt<Option<Self>> {
+    pub(super) fn read_latest(reader: &mut Reader<'_>) -> AttemptResult<Option<Self>> {
         let topic = crate::dsl::topology::HistoryPlan::positions_topic(&reader.config.application_id);
         match reader
             .bounds(&[topic], Isolation::ReadUncommitted)
@@ -63,7 +63,7 @@ impl Progress {
         }
     }
 
-    fn read_to(reader: &mut Reader<'_>, end: Isolation) -> Attempt<Option<Self>> {
+    fn read_to(reader: &mut Reader<'_>, end: Isolation) -> AttemptResult<Option<Self>> {
         let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
         poll_to_completion(reader.startup, reader.config, || {
             positions.poll(reader.cluster, reader.admin, end)
@@ -71,7 +71,7 @@ impl Progress {
         Self::last_of(&positions)
     }
 
-    fn last_of(positions: &PositionReader) -> Attempt<Option<Self>> {
+    fn last_of(positions: &PositionReader) -> AttemptResult<Option<Self>> {
         let Some((_, bytes)) = &positions.last else {
             return Ok(None);
         };
@@ -84,7 +84,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn check(&self, plan: &Plan) -> Attempt {
+    pub(super) fn check(&self, plan: &Plan) -> AttemptResult {
         if self.fingerprint == plan.fingerprint {
             return Ok(());
         }
@@ -105,7 +105,7 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Fences other instances, and continues from their last commit.
-    pub(super) fn claim(mover: &mut StateMove<'_>, plan: &Plan, topic: &str) -> Attempt<Self> {
+    pub(super) fn claim(mover: &mut StateMove<'_>, plan: &Plan, topic: &str) -> AttemptResult<Self> {
         let reader = &mut mover.reader;
         let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
         let mut writer = SourceWriter::new(reader.cluster, reader.config, SOURCE, topic, Arc::new(NoopWaker))?;
@@ -136,7 +136,7 @@ impl Writer {
         Ok(writer)
     }
 
-    fn commit(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> Attempt {
+    fn commit(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
         if !self.writer.is_reusable() {
             return Err(pending("a request of the last transaction may still be in flight"));
         }
@@ -159,7 +159,7 @@ impl Writer {
         self.batch.push_back(record);
     }
 
-    fn advance(&mut self, reader: &Reader<'_>, next: (usize, usize, i64)) -> Attempt {
+    fn advance(&mut self, reader: &Reader<'_>, next: (usize, usize, i64)) -> AttemptResult {
         self.progress.next = next;
         match self.batch.len() >= BATCH_RECORDS || self.bytes >= BATCH_BYTES {
             true => self.commit(reader, &[]),
@@ -168,7 +168,7 @@ impl Writer {
     }
 
     /// Copies the remaining records of `store`, whose position in the plan is `index`.
-    pub(super) fn copy(mut self, reader: &mut Reader<'_>, index: usize, store: &Store) -> Attempt {
+    pub(super) fn copy(mut self, reader: &mut Reader<'_>, index: usize, store: &Store) -> AttemptResult {
         let (current, first, offset) = self.progress.next;
         if current > index {
             return Ok(());
@@ -201,7 +201,7 @@ impl Writer {
         self.commit(reader, &[])
     }
 
-    pub(super) fn finish(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> Attempt {
+    pub(super) fn finish(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> AttemptResult {
         // Commit `is_verified` before any offsets. After a crash, the next instance then skips its check of the group's
         // offsets, which an open transaction would block.
         self.progress.is_verified = true;

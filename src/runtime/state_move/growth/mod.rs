@@ -22,7 +22,7 @@ use crate::{
     dsl::{engine::Topology, operators::request_headers::METADATA_MAX_AGE, topology::growth::Obstacle},
     error::{Error, ErrorKind, Result},
     runtime::{
-        deployment::{Attempt, ClusterAdmin, Failure},
+        deployment::{AttemptResult, ClusterAdmin, Failure},
         startup::Startup,
     },
 };
@@ -102,7 +102,7 @@ pub(crate) fn run(
 }
 
 impl StateMove<'_> {
-    fn attempt(&mut self) -> Attempt {
+    fn attempt(&mut self) -> AttemptResult {
         let (config, from) = (self.reader.config, self.from);
         let dry_run = |report: &str| {
             tracing::info!("dry run: {report}");
@@ -138,7 +138,7 @@ impl StateMove<'_> {
         self.execute(&plan)
     }
 
-    fn execute(&mut self, plan: &Plan) -> Attempt {
+    fn execute(&mut self, plan: &Plan) -> AttemptResult {
         let clock = self.reader.startup.clock;
         let began = clock.now().elapsed;
         self.create_topics(plan)?;
@@ -170,7 +170,7 @@ impl StateMove<'_> {
     }
 
     /// Returns the stored progress once the move is done, or once the progress has not changed for `timeout`.
-    fn await_progress(&mut self, timeout: Duration) -> Attempt<Option<Progress>> {
+    fn await_progress(&mut self, timeout: Duration) -> AttemptResult<Option<Progress>> {
         let (startup, mut known) = (self.reader.startup, Progress::read(&mut self.reader)?);
         let mut since = startup.clock.now().elapsed;
         while !known.as_ref().is_some_and(|known| known.is_done) && startup.clock.now().elapsed < since + timeout {
@@ -192,7 +192,7 @@ impl StateMove<'_> {
 
     /// Reports that the old application is not drained and stopped. A dry run only records this and continues, so that
     /// it can check the rows of a running application.
-    fn fail_unless_dry_run(&mut self, failure: Failure) -> Attempt {
+    fn fail_unless_dry_run(&mut self, failure: Failure) -> AttemptResult {
         match failure {
             Failure::Fatal(error) | Failure::Retriable(error) if self.reader.config.move_dry_run => {
                 self.not_ready.get_or_insert(error);
@@ -207,8 +207,8 @@ impl StateMove<'_> {
 fn poll_to_completion<T>(
     startup: &Startup<'_>,
     config: &StreamsConfig,
-    mut poll: impl FnMut() -> Attempt<T>,
-) -> Attempt<T> {
+    mut poll: impl FnMut() -> AttemptResult<T>,
+) -> AttemptResult<T> {
     let (mut result, mut since) = (Err(Failure::Unfinished(POLL)), startup.clock.now().elapsed);
     let polled = startup.repeat(|now| {
         result = poll();

@@ -12,7 +12,7 @@ use crate::{
         engine::{Subtopology, TopicRef},
         topology::growth::{Growth, Obstacle},
     },
-    runtime::{REQUEST_TIMEOUT, deployment::Attempt, identity::TopicIds},
+    runtime::{REQUEST_TIMEOUT, deployment::AttemptResult, identity::TopicIds},
     task::{
         Lineage, LogId, LogPosition, Succession,
         order::{is_marker, processed_below},
@@ -35,7 +35,7 @@ impl StateMove<'_> {
         part: &Subtopology,
         growth: Growth,
         stores: &[Store],
-    ) -> Attempt<Vec<OffsetToCommit>> {
+    ) -> AttemptResult<Vec<OffsetToCommit>> {
         let id = &self.reader.config.application_id;
         let names = |topic: &TopicRef| [topic.full_name(self.from), topic.full_name(id)];
         let inputs: Vec<_> = part.sources.iter().map(names).collect();
@@ -89,7 +89,7 @@ impl StateMove<'_> {
                 let lineage = Lineage {
                     cluster,
                     generation: self.reader.startup.clock.now().wall_ms,
-                    logs: vec![LogPosition::new(name, ids.of(name), offset)],
+                    logs: vec![LogPosition::new(name, ids.get(name), offset)],
                     leader_epoch: old.committed.get(&partition).and_then(|o| lineage(o)?.leader_epoch),
                 };
                 let metadata = succession.metadata(old_name, lineage, &emitting).map_err(reject)?;
@@ -102,7 +102,7 @@ impl StateMove<'_> {
         Ok(offsets)
     }
 
-    fn check_drained(&mut self, old: &Inventory, topic: &str) -> Attempt {
+    fn check_drained(&mut self, old: &Inventory, topic: &str) -> AttemptResult {
         let partitions = old.bounds.iter().filter(|(partition, _)| *partition.topic == *topic);
         let ranges = partitions.map(|(partition, all)| {
             let next = old
@@ -127,7 +127,7 @@ impl StateMove<'_> {
 
     /// Checks that each unprocessed source record is already in the new partition of its key, because records cannot
     /// move within a source topic.
-    fn check_source(&mut self, old: &Inventory, topic: &str, growth: Growth, samples: bool) -> Attempt {
+    fn check_source(&mut self, old: &Inventory, topic: &str, growth: Growth, samples: bool) -> AttemptResult {
         let next = |partition| old.committed.get(partition).map_or(0, |o: &OffsetToCommit| o.offset);
         let partitions = old.bounds.iter().filter(|(partition, _)| *partition.topic == *topic);
         let sample = if samples { SAMPLE_RECORDS } else { 0 };
@@ -169,7 +169,13 @@ impl StateMove<'_> {
 
 /// Checks that no input or changelog was recreated or truncated. The new tasks could not detect that later, because
 /// their offsets are committed with the current topic IDs.
-fn check_logs(old: &Inventory, input: &TopicPartition, is_internal: bool, stores: &[Store], ids: &TopicIds) -> Attempt {
+fn check_logs(
+    old: &Inventory,
+    input: &TopicPartition,
+    is_internal: bool,
+    stores: &[Store],
+    ids: &TopicIds,
+) -> AttemptResult {
     let name = format!("{}-{}", input.topic, input.partition);
     let end = |topic: &str| {
         old.bounds
@@ -196,7 +202,7 @@ fn check_logs(old: &Inventory, input: &TopicPartition, is_internal: bool, stores
         .filter(|store| store.plan.rows.source().is_none_or(|name| name == store.plan.spec.name));
     let changelogs = own.map(|store| (&*store.source, lineage.changelog(&store.plan.spec.name, &store.source)));
     for (topic, known) in changelogs.chain([(&*input.topic, lineage.position(&input.topic))]) {
-        if known.is_some_and(|known| LogId::differ(known.id, ids.of(topic)) || known.offset > end(topic)) {
+        if known.is_some_and(|known| LogId::differ(known.id, ids.get(topic)) || known.offset > end(topic)) {
             return Err(rejection(
                 format!("{topic} was recreated or truncated after the last commit"),
                 REPAIR_ADVICE,

@@ -22,7 +22,7 @@ use crate::{
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{Attempt, Failure, ManifestReader, StoredManifest, create_topic},
+        deployment::{AttemptResult, Failure, ManifestReader, StoredManifest, create_topic},
         sources::{create_positions_topic, pending},
         state_move::reader::Offsets,
         topology::describe,
@@ -77,10 +77,10 @@ impl Inventory {
 }
 
 impl StateMove<'_> {
-    pub(super) fn plan(&mut self) -> Attempt<Plan> {
+    pub(super) fn plan(&mut self) -> AttemptResult<Plan> {
         let (config, topology) = (self.reader.config, self.topology);
         self.check_versions()?;
-        let (old, description) = (self.inventory()?, describe(topology, config));
+        let (old, description) = (self.fetch_inventory()?, describe(topology, config));
         let growths = self.growths(&old)?;
         let (mut topics, mut stores, mut offsets) = (Vec::new(), Vec::new(), Vec::new());
         for (n, part) in topology.subtopologies().iter().enumerate() {
@@ -108,7 +108,7 @@ impl StateMove<'_> {
         })
     }
 
-    fn check_versions(&mut self) -> Attempt {
+    fn check_versions(&mut self) -> AttemptResult {
         let (from, own) = (self.from, self.topology.manifest_of(self.from));
         let mut sources = self.topology.subtopologies().iter().flat_map(|part| &part.sources);
         if sources.any(|source| matches!(source, TopicRef::Pattern(_))) {
@@ -156,20 +156,24 @@ impl StateMove<'_> {
         }
     }
 
-    fn bounds(&mut self, topics: &[String], isolation: Isolation) -> Attempt<BTreeMap<TopicPartition, Range<i64>>> {
+    fn bounds(
+        &mut self,
+        topics: &[String],
+        isolation: Isolation,
+    ) -> AttemptResult<BTreeMap<TopicPartition, Range<i64>>> {
         self.reader.bounds(topics, isolation).map_err(failure)
     }
 
-    fn members(&mut self, group: &str) -> Attempt<usize> {
+    fn count_members(&mut self, group: &str) -> AttemptResult<usize> {
         Ok(self
             .groups
             .members(group, REQUEST_TIMEOUT)?
             .map_or(0, |group| group.members.len()))
     }
 
-    fn inventory(&mut self) -> Attempt<Inventory> {
+    fn fetch_inventory(&mut self) -> AttemptResult<Inventory> {
         let (from, description) = (self.from, describe(self.topology, self.reader.config));
-        if self.members(from)? > 0 {
+        if self.count_members(from)? > 0 {
             let cause = format!("instances of {from} are still running, or stopped less than a session timeout ago");
             self.fail_unless_dry_run(rejection(cause, "stop all instances of the old application"))?;
         }
@@ -209,7 +213,7 @@ impl StateMove<'_> {
         })
     }
 
-    fn growths(&self, inventory: &Inventory) -> Attempt<Vec<Growth>> {
+    fn growths(&self, inventory: &Inventory) -> AttemptResult<Vec<Growth>> {
         let (config, parts) = (self.reader.config, self.topology.subtopologies());
         let old_count = |topic: &TopicRef| inventory.old_count(&topic.full_name(self.from));
         let new_count = |topic: &TopicRef| inventory.new_count(&topic.full_name(&config.application_id));
@@ -252,7 +256,7 @@ impl StateMove<'_> {
         Ok(growths)
     }
 
-    fn stores(&self, part: &Subtopology, growths: &[Growth]) -> Attempt<Vec<Store>> {
+    fn stores(&self, part: &Subtopology, growths: &[Growth]) -> AttemptResult<Vec<Store>> {
         let (id, mut stores) = (&self.reader.config.application_id, Vec::new());
         let accepts_loss = self.reader.config.topology_changes == TopologyChanges::Always;
         let changelog = |name: &str, id: &str| {
@@ -272,7 +276,7 @@ impl StateMove<'_> {
     }
 
     /// Fails if this application has records, offsets or members that do not come from this move.
-    pub(super) fn check_target(&mut self, plan: &Plan, progress: Option<&Progress>) -> Attempt {
+    pub(super) fn check_target(&mut self, plan: &Plan, progress: Option<&Progress>) -> AttemptResult {
         let id = &self.reader.config.application_id;
         progress.map_or(Ok(()), |progress| progress.check(plan))?;
         let names: Vec<String> = plan.topics.iter().map(|topic| topic.name.clone()).collect();
@@ -289,7 +293,7 @@ impl StateMove<'_> {
             None if bounds.values().any(|range| range.end > 0) => true,
             _ => !self.cluster_admin().committed(id)?.is_empty(),
         };
-        if !is_used && self.members(id)? == 0 {
+        if !is_used && self.count_members(id)? == 0 {
             return Ok(());
         }
         match Progress::read_latest(&mut self.reader)?.as_ref() == progress {
@@ -298,7 +302,7 @@ impl StateMove<'_> {
         }
     }
 
-    pub(super) fn create_topics(&mut self, plan: &Plan) -> Attempt {
+    pub(super) fn create_topics(&mut self, plan: &Plan) -> AttemptResult {
         create_positions_topic(self.reader.admin, self.reader.config)?;
         for topic in &plan.topics {
             create_topic(self.reader.admin, topic.clone())?;

@@ -17,7 +17,7 @@ use crate::{
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{Attempt, Failure, retry_if_missing},
+        deployment::{AttemptResult, Failure, retry_if_missing},
         sources::SourceRecord,
         state_move::reader::Reader,
     },
@@ -54,8 +54,8 @@ pub(super) fn read(
     reader: &mut Reader<'_>,
     (partition, from): (&TopicPartition, i64),
     step: &str,
-    mut f: impl FnMut(&Reader<'_>, &ChangelogRecord<'_>) -> Attempt,
-) -> Attempt {
+    mut f: impl FnMut(&Reader<'_>, &ChangelogRecord<'_>) -> AttemptResult,
+) -> AttemptResult {
     let bounds = reader.admin.offsets(
         std::slice::from_ref(partition),
         Isolation::ReadUncommitted,
@@ -135,7 +135,7 @@ impl Store {
         store_rejection(&self.plan.spec.name, obstacle)
     }
 
-    fn destination(&self, from: i32, record: &ChangelogRecord<'_>) -> Attempt<Destination> {
+    fn destination(&self, from: i32, record: &ChangelogRecord<'_>) -> AttemptResult<Destination> {
         let (format, growth) = (ChangelogFormat(&self.plan.spec.kind), self.plan.growth);
         let (key, live) = (format.key_in(record.key), &self.partitions[from as usize].1);
         if is_reload_marker(record.key) {
@@ -182,7 +182,7 @@ impl Store {
         from: i32,
         record: &ChangelogRecord<'_>,
         mut f: impl FnMut(SourceRecord),
-    ) -> Attempt<bool> {
+    ) -> AttemptResult<bool> {
         ChangelogFormat(&self.plan.spec.kind).mark_as_moved(record);
         match self.destination(from, record)? {
             Destination::Partition(to) => f(to_source_record(to, record)),
@@ -203,7 +203,11 @@ impl Store {
 
     /// For an LRU store or a record buffer, returns the offsets of the current rows, because only these may be copied.
     /// Otherwise an LRU store would regain evicted rows, and a buffer's tombstones would not match its renumbered rows.
-    fn live_offsets(&self, reader: &mut Reader<'_>, partition: &TopicPartition) -> Attempt<Option<BTreeSet<i64>>> {
+    fn live_offsets(
+        &self,
+        reader: &mut Reader<'_>,
+        partition: &TopicPartition,
+    ) -> AttemptResult<Option<BTreeSet<i64>>> {
         if !matches!(self.plan.spec.kind, StoreKind::Lru { .. } | StoreKind::RecordBuffer) {
             return Ok(None);
         }
@@ -216,7 +220,7 @@ impl Store {
     }
 
     /// Checks that every row can move, and describes the move.
-    pub(super) fn check_rows(&mut self, reader: &mut Reader<'_>) -> Attempt<String> {
+    pub(super) fn check_rows(&mut self, reader: &mut Reader<'_>) -> AttemptResult<String> {
         let (kind, growth, wall_ms) = (
             self.plan.spec.kind.clone(),
             self.plan.growth,
@@ -285,7 +289,7 @@ impl Store {
     }
 
     /// Reads the new changelog, and compares its rows with those that `check_rows` found.
-    pub(super) fn verify(&self, reader: &mut Reader<'_>) -> Attempt {
+    pub(super) fn verify(&self, reader: &mut Reader<'_>) -> AttemptResult {
         let (scope, expected) = self.expected;
         let mut digest = Digest::new(&self.plan.spec.kind, scope);
         for n in 0..self.plan.growth.new {

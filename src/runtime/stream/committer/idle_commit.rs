@@ -39,7 +39,7 @@ pub(super) struct IdleCommit {
 }
 
 impl IdleCommit {
-    pub(super) fn commit_begins(&mut self, now: Duration) {
+    pub(super) fn record_commit_start(&mut self, now: Duration) {
         (self.has_results, self.began_at) = (false, now);
     }
 

@@ -188,8 +188,8 @@ impl Committer {
         // Set the purpose first: if a flush fails, the tasks must still be revoked after the abort.
         self.purpose = purpose;
         parts.tasks.clear_commit_request();
-        self.idle_commit.commit_begins(now.elapsed);
-        let span = parts.recorder.commit_begins(self.cx.index, now);
+        self.idle_commit.record_commit_start(now.elapsed);
+        let span = parts.recorder.record_commit_start(self.cx.index, now);
         let _within = span.enter();
         let is_exactly_once = self.cx.config.exactly_once();
         self.served_commit_requests = self.cx.stop.commit_request_count();
@@ -252,7 +252,7 @@ impl Committer {
         let step = self.commit.step(&mut parts.tasks.commit_io(), now.elapsed);
         match step {
             CommitStep::Pending { wake_at } => {
-                self.cx.state.waits_for(self.cx.index, self.commit.waits_for());
+                self.cx.state.set_wait_reason(self.cx.index, self.commit.waits_for());
                 let limit = now.elapsed + POLL;
                 Ok(Next::WaitUntil(wake_at.map_or(limit, |at| at.min(limit))))
             }
@@ -327,10 +327,10 @@ impl Committer {
             self.cx.config.transaction_timeout,
         );
         let tasks = tasks.running();
-        let (call, place) = tasks.filter_map(|task| task.graph().take_longest_call()).max()?;
+        let (call, location) = tasks.filter_map(|task| task.graph().take_longest_call()).max()?;
         (self.cx.config.exactly_once() && step >= timeout / 2).then(|| {
             format!(
-                "work that a commit cannot interrupt took {step:.1?}, and its longest function call {call:.1?} ({place}); \
+                "work that a commit cannot interrupt took {step:.1?}, and its longest function call {call:.1?} ({location}); \
                  do less for one record or punctuation, or raise transaction_timeout ({timeout:?})"
             )
         })

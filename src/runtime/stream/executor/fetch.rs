@@ -69,8 +69,8 @@ pub(super) fn fetch(
                 work.wake_by(now + RETRY_INTERVAL);
             }
             Err(e) if e.class == ErrorClass::Fatal => {
-                let place = (partition.topic.clone(), partition.partition);
-                return Err(Error::from(e).task(task.name().clone()).at(place.0, place.1));
+                let location = (partition.topic.clone(), partition.partition);
+                return Err(Error::from(e).task(task.name().clone()).at(location.0, location.1));
             }
             Err(e) => tracing::debug!(topic = &*partition.topic, error = %e, "could not fetch; retrying"),
         }
@@ -98,7 +98,7 @@ fn check_log_continuity(
         (Resume::Use, Ok(fetched)) => return Ok(Ok(fetched)),
         (Resume::Use, Err(e)) => match consumer.truncated_at(partition) {
             Some(end) => task.truncated(input, end)?,
-            None => offset_rejected(task, consumer, cx, (input, partition), &e)?,
+            None => handle_offset_out_of_range(task, consumer, cx, (input, partition), &e)?,
         },
         (Resume::Reassign, _) => {}
         (Resume::Wait, _) => {
@@ -115,7 +115,7 @@ fn check_log_continuity(
 
 /// Handles `OFFSET_OUT_OF_RANGE`. Checks the log's bounds first, because a broker may reject a valid offset during a
 /// leader change.
-fn offset_rejected(
+fn handle_offset_out_of_range(
     task: &mut Task,
     consumer: &mut dyn Consumer,
     cx: &ThreadContext,

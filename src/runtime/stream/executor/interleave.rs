@@ -160,7 +160,7 @@ impl Group {
 
 impl TaskExecutor {
     /// Fetches and processes the input of the interleaved tasks. Returns the number of records and the time afterwards.
-    pub(super) fn work_interleaved(
+    pub(super) fn process_interleaved(
         &mut self,
         manager: &mut TaskManager,
         mut now: Now,

@@ -117,7 +117,7 @@ impl TaskExecutor {
         let remaining_records = remaining_records.div_ceil(1 + self.interleaving.groups());
         let bounds = (round::length(length, tasks), remaining_records);
         self.begin_round(manager, now);
-        let (interleaved, now) = self.work_interleaved(manager, now, bounds, &mut work)?;
+        let (interleaved, now) = self.process_interleaved(manager, now, bounds, &mut work)?;
         let mut round = Round::new(&*self.cx.clock, &self.cx.stop, now, bounds);
         round.is_over = self.cx.stop.is_paused();
         let (mut processed, mut dropped) = (interleaved as u64, DroppedRecords::default());
@@ -166,7 +166,9 @@ impl TaskExecutor {
                     preparations.request_commit();
                 }
                 dropped.add(&task.newly_dropped());
-                self.cx.metrics.count_deadlines(task.graph().take_deadline_counts());
+                self.cx
+                    .metrics
+                    .add_fired_and_expired(task.graph().take_deadline_counts());
                 if round.is_over {
                     self.interrupted_task = Some(id);
                     work.made_progress = true;

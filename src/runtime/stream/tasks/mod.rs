@@ -192,7 +192,7 @@ impl TaskManager {
 
     pub(super) fn assign(&mut self, lists: TaskLists, recorder: &mut MetricsRecorder, now: Now) {
         fail_point("assign.start");
-        let span = recorder.rebalance_begins(self.cx.index);
+        let span = recorder.record_rebalance_start(self.cx.index);
         let _within = span.enter();
         for id in lists.active {
             tracing::debug!(thread = self.cx.index, task = task_name(id), "task assigned");
@@ -269,7 +269,7 @@ impl TaskManager {
 
     /// Closes revoked tasks after their final commit, and acknowledges the revocation.
     pub(super) fn revoke(&mut self, lists: &TaskLists, recorder: &mut MetricsRecorder) {
-        let span = recorder.rebalance_begins(self.cx.index);
+        let span = recorder.record_rebalance_start(self.cx.index);
         let _within = span.enter();
         for id in &lists.active {
             tracing::debug!(thread = self.cx.index, task = task_name(*id), "task revoked");

@@ -30,11 +30,11 @@ impl TaskManager {
     /// Advances each task that is not yet running towards its next phase.
     pub(in crate::runtime::stream) fn advance_opening(&mut self, now: Now) -> Result<()> {
         self.watch_offsets(now);
-        self.offsets_arrived(now)?;
+        self.handle_fetched_offsets(now)?;
         self.fetch_offsets(now);
         self.poll_offset_confirmations(now);
         while let Ok(opened) = self.opened.1.try_recv() {
-            self.task_opened(opened, now)?;
+            self.handle_opened_task(opened, now)?;
         }
         Ok(())
     }
@@ -72,7 +72,7 @@ impl TaskManager {
         self.offset_fetch = Some((self.offsets.send(request), tasks));
     }
 
-    fn offsets_arrived(&mut self, now: Now) -> Result<()> {
+    fn handle_fetched_offsets(&mut self, now: Now) -> Result<()> {
         let Some((id, _)) = &self.offset_fetch else {
             return Ok(());
         };
@@ -127,7 +127,7 @@ impl TaskManager {
         }
     }
 
-    fn task_opened(&mut self, opened: Opened, now: Now) -> Result<()> {
+    fn handle_opened_task(&mut self, opened: Opened, now: Now) -> Result<()> {
         let is_current_attempt =
             matches!(self.slots.get(&opened.task), Some(Slot::Restoring(t)) if *t == opened.ticket);
         match opened.result {

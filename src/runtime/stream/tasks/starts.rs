@@ -68,7 +68,7 @@ impl TaskManager {
         }
     }
 
-    /// Passes the task to `task_opened` again, which builds it, or closes it if its ticket is outdated.
+    /// Passes the task to `handle_opened_task` again, which builds it, or closes it if its ticket is outdated.
     fn requeue_opened(&self, ticket: u64, task: TaskId, opened: OpenedTask) {
         // The send cannot fail, because this thread owns the receiver.
         let _never = self.opened.0.send(Opened {
