@@ -38,7 +38,6 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// The timeout of each call.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait between polls, in case a client misses a wake-up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -109,7 +109,6 @@ impl Progress {
         })
     }
 
-    /// Returns the cluster and the application ID.
     pub(crate) fn application(&self) -> (Arc<dyn Cluster>, String) {
         (self.cluster.clone(), self.application_id.clone())
     }
@@ -269,7 +268,6 @@ pub(crate) struct Remaining {
     pub(crate) next_due: Option<i64>,
 }
 
-/// The end offsets of the output partitions, from [`Progress::output_end_offsets`].
 pub(crate) struct OutputEndOffsets {
     partitions: Vec<TopicPartition>,
     ends: Vec<i64>,

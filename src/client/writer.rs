@@ -155,7 +155,6 @@ impl<K, V> Drop for Writer<K, V> {
     }
 }
 
-/// Returns the handle and the partition count of a topic.
 pub(super) fn open_topic(producer: &mut dyn Producer, name: &str) -> Result<(TopicHandle, i32)> {
     // Start initializing the producer now instead of at the first record.
     producer.serve()?;

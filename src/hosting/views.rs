@@ -88,7 +88,6 @@ impl Views {
         tasks.get(&task).filter(|entry| entry.view.is_open()).cloned()
     }
 
-    /// Returns the store sizes of each local task.
     pub(crate) fn sizes(&self) -> Vec<(TaskId, Vec<StoreSize>)> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner).clone();
         // A task that has closed since the map was cloned is left out.

@@ -10,7 +10,6 @@ use crate::{
     queries::{Freshness, rpc},
 };
 
-/// An error response.
 pub(super) struct ErrorResponse(pub(super) StatusCode, pub(super) String);
 
 impl From<Error> for ErrorResponse {

@@ -29,7 +29,6 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest `timeout_ms`. It is limited because a waiting request occupies one of the service's connections.
 const MAX_TIMEOUT_MS: u64 = 30_000;
 
-/// A request in text form.
 struct TextRequest<'a> {
     key: &'a str,
     value: &'a str,

@@ -30,10 +30,8 @@ const MAX_LIMIT: usize = 10_000;
 const MISSING_PARTITIONS: &str = "millstream-missing-partitions";
 /// The response header that reports whether the scan stopped at `limit` although there are more rows.
 const TRUNCATED: &str = "millstream-truncated";
-/// The timeout of a lookup across instances.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Lists the names of the queryable stores.
 pub(super) async fn list_stores(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
     shared.check_queries_enabled()?;
     let names = shared.handle.running()?.queries.stores();

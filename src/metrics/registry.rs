@@ -22,7 +22,6 @@ pub(crate) struct Registry {
     pub(crate) history: super::history::History,
     pub(crate) read_failures: ReadFailures,
     pub(crate) connectors: crate::connect::status::Statuses,
-    /// The records dropped by the global thread.
     globals_dropped: Mutex<DroppedRecords>,
     pub(crate) limits: OnceLock<MemoryReport>,
     /// The read views of the local tasks, which report the sizes of their stores.

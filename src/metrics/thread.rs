@@ -56,7 +56,6 @@ pub(crate) struct TaskSnapshot {
 pub(crate) struct InputSnapshot {
     pub(super) partition: TopicPartition,
     pub(super) processed: u64,
-    /// The value of `processed` at the last commit.
     processed_at_commit: u64,
     pub(super) position: Option<i64>,
     pub(super) committed: Option<i64>,
@@ -146,7 +145,6 @@ pub(crate) struct MetricsRecorder {
     commit_began: Duration,
     processed: u64,
     dropped: DroppedRecords,
-    /// The tracing span of the commit in flight.
     pub(crate) commit_span: Span,
     /// The tracing span that lasts from the first assignment or revocation until all tasks are running.
     rebalance: Option<Span>,

@@ -96,7 +96,6 @@ impl Queries {
         Ok(Local { source, format })
     }
 
-    /// Returns the names of the queryable stores.
     pub(crate) fn stores(&self) -> Vec<String> {
         let is_queryable = |kind: &StoreKind| match kind {
             StoreKind::Raw | StoreKind::Suppress | StoreKind::RecordBuffer => false,

@@ -346,7 +346,6 @@ impl Replay {
     }
 }
 
-/// The executor of async calls.
 struct AsyncCallExecutor {
     runtime: Option<tokio::runtime::Runtime>,
     shared: Arc<CallRuntime>,

@@ -78,7 +78,6 @@ struct Target {
     sticky: Cell<Sticky>,
 }
 
-/// The collector of one task.
 pub(super) struct ReplayCollector {
     plan: Arc<Plan>,
     spool: Spool,

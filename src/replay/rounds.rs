@@ -45,13 +45,11 @@ pub(super) struct Rounds<'scope> {
     globals: Option<Globals<'scope>>,
     /// The batches that have not been processed yet, indexed by lane and then by partition.
     inboxes: Vec<Vec<Vec<Batch>>>,
-    /// The number of batches in `inboxes`.
     waiting_batches: usize,
     statuses: Vec<TaskStatus>,
     rows: Outbox,
     round_rows: usize,
     paging: Paging,
-    /// The size of the current round.
     size: RoundSize,
 }
 

@@ -39,7 +39,6 @@ const PROGRESS_ROWS: u64 = 1024;
 /// The writer ID of input rows. It differs from the writer ID of every task.
 const WRITER: [u16; 2] = [u16::MAX, 0];
 
-/// How a [`Source`] is read.
 pub(crate) struct SourceSettings {
     pub(crate) application_id: Arc<str>,
     pub(crate) partitions: i32,

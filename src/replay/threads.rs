@@ -193,7 +193,6 @@ impl<'scope> WriterThread<'scope> {
     }
 }
 
-/// A [`Worker`] on another thread.
 pub(super) struct WorkerThread<'scope> {
     jobs: SyncSender<(Arc<Round>, Vec<Job>)>,
     done: Receiver<Vec<JobResult>>,

@@ -46,7 +46,6 @@ pub(super) struct TaskStatus {
     pub(super) reloaded_rows: u64,
 }
 
-/// The error that ends a replay.
 pub(super) struct Failure {
     pub(super) error: Error,
     /// The stamp of the record on which an operator failed. It identifies the input row that led to the record.

@@ -77,7 +77,6 @@ pub(crate) struct Blueprint {
 }
 
 impl Blueprint {
-    /// Registers the dead-letter topics of the application and of its sources.
     pub(super) fn with_dead_letter_topics(&self, output: Output) -> Output {
         let of_sources = self
             .topology
@@ -103,7 +102,6 @@ pub(crate) struct ServiceWakers {
     pub(crate) leader: Arc<dyn Waker>,
 }
 
-/// The state machines of the services.
 pub(crate) struct Services {
     pub(crate) control: Control,
     pub(crate) updater: StateUpdater,
@@ -203,7 +201,6 @@ fn client_id(b: &Blueprint) -> String {
     configured.unwrap_or_else(|| format!("{}-{instance}", b.config.application_id))
 }
 
-/// Creates a stream thread and its replacements.
 pub(crate) struct StreamThreadFactory {
     blueprint: Arc<Blueprint>,
     index: usize,

@@ -90,7 +90,6 @@ pub(crate) struct GlobalThreadFactory {
     pub(super) waker: Arc<dyn Waker>,
 }
 
-/// The Kafka clients of the global thread.
 struct Clients {
     consumer: Box<dyn Consumer>,
     admin: Box<dyn Admin>,
@@ -246,7 +245,6 @@ impl GlobalRunner {
     }
 }
 
-/// Returns whether errors of this class are usually transient.
 fn is_transient(class: ErrorClass) -> bool {
     matches!(class, ErrorClass::Retry | ErrorClass::Unknown)
 }

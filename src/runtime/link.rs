@@ -84,7 +84,6 @@ pub(crate) struct MemberShared {
 }
 
 impl MemberShared {
-    /// Returns the current identity for commits.
     pub(crate) fn identity(&self) -> Option<GroupIdentity> {
         self.identity.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -101,7 +100,6 @@ impl MemberShared {
             .clone_from(inputs);
     }
 
-    /// Returns the input partitions that the group assigned to a task.
     pub(crate) fn inputs(&self, task: TaskId) -> Vec<TopicPartition> {
         let inputs = self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
         inputs.get(&task).cloned().unwrap_or_default()

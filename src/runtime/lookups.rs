@@ -11,7 +11,6 @@ type Result<T> = std::result::Result<T, ClusterError>;
 /// have arrived. An end offset that was fetched earlier could miss the last transaction of a previous owner.
 #[derive(Default)]
 pub(super) struct Lookups {
-    /// The partitions of the tasks in the batch.
     batch: Vec<i32>,
     counts: BTreeMap<Vec<String>, Vec<(String, i32)>>,
     ids: BTreeMap<Vec<String>, Vec<Option<TopicId>>>,

@@ -103,7 +103,6 @@ impl UpdaterParts {
         positions.finish_state_scan();
     }
 
-    /// Records the offsets of a database and closes it.
     pub(super) fn close(&self, name: &str, database: TaskDatabase) {
         self.record_offsets(name, &database);
         self.metrics.registry.stores.forget(name);

@@ -16,7 +16,6 @@ use crate::{
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF: Duration = Duration::from_millis(200);
 
-/// A protocol, and the reason for choosing it.
 pub(crate) struct ProtocolChoice {
     pub(crate) protocol: GroupProtocol,
     reason: &'static str,

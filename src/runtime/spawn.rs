@@ -62,7 +62,6 @@ impl ThreadControls {
         self.wake();
     }
 
-    /// Requests a commit before it is due.
     pub(crate) fn request_commit(&self) {
         self.stop.request_commit();
         self.wake();
@@ -84,7 +83,6 @@ impl ThreadControls {
     }
 }
 
-/// A running instance.
 pub(crate) struct Instance {
     supervisor: Option<JoinHandle<()>>,
     controls: ThreadControls,

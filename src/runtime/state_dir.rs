@@ -9,7 +9,6 @@ use crate::{
     state::{StateEngine, StateError},
 };
 
-/// Returns whether the topology has a persistent store.
 fn has_persistent_store(topology: &Topology) -> bool {
     topology.all_stores().any(|s| s.spec.is_on_disk())
 }

@@ -81,7 +81,6 @@ pub(crate) enum ThreadState {
 struct Inner {
     state: State,
     threads: Vec<ThreadState>,
-    /// Whether the global stores are loaded.
     globals_ready: bool,
     /// True until a warm start is known to have processed all its history. False if there is no warm start.
     awaits_history: bool,

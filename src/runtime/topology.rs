@@ -16,7 +16,6 @@ pub(crate) fn describe(topology: &Topology, config: &StreamsConfig) -> Arc<Topol
     })
 }
 
-/// Returns the full names of the repartition topics.
 pub(crate) fn repartition_topics(topology: &Topology, application_id: &str) -> impl Iterator<Item = String> {
     internal_names(topology.subtopologies().iter().flat_map(|s| &s.sources), application_id)
 }

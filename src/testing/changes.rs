@@ -32,7 +32,6 @@ pub(super) enum Permission {
 impl Permission {
     const ALL: [Self; 3] = [Self::Group, Self::Topics, Self::Transactions];
 
-    /// Returns the error code for a request that needs this permission.
     pub(super) fn error_code(self, kind: RequestKind) -> Option<i32> {
         use RequestKind as R;
         match (self, kind) {

@@ -415,7 +415,6 @@ impl Instance {
         actor.map_or_else(|| self.index.to_string(), |actor| actor.name.clone())
     }
 
-    /// Stalls the actor with this index until `until_us`.
     pub(super) fn keep_busy(&mut self, number: usize, until_us: u64) {
         match &mut self.lifecycle {
             Lifecycle::Up(machines) => {
@@ -429,7 +428,6 @@ impl Instance {
     }
 }
 
-/// Returns the time as an instance sees it.
 fn local_time(now_us: u64, started_us: u64, skew_ms: i64) -> Now {
     let wall_ms = i64::try_from(EPOCH_MS + now_us / 1_000).unwrap_or(i64::MAX);
     Now {

@@ -15,12 +15,10 @@ use crate::{
     mutants::{Mutant, is_injected},
 };
 
-/// The client's request timeout.
 const REQUEST_TIMEOUT_US: u64 = 3_000_000;
 /// The maximum delay of a request that arrives after its sender has timed out.
 const MAX_LATE_ARRIVAL_US: u64 = 20_000_000;
 
-/// The network endpoint of an instance.
 pub(super) struct InstanceNetwork {
     pub(super) instance: usize,
     pub(super) world: SharedWorld,

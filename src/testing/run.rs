@@ -38,7 +38,6 @@ pub(super) const MS: u64 = 1_000;
 pub(super) const SECOND: u64 = 1_000 * MS;
 pub(super) const SESSION_TIMEOUT_MS: i64 = 6_000;
 const CHECK_INTERVAL_US: u64 = 250 * MS;
-/// The timeout for a clean shutdown.
 const STOP_TIMEOUT_US: u64 = 60 * SECOND;
 /// More steps than this within one simulated millisecond indicate a livelock.
 const MAX_STEPS_PER_MS: u64 = 20_000;

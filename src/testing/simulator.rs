@@ -38,7 +38,6 @@ pub(super) struct Plan {
     pub(super) config: Arc<StreamsConfig>,
     /// The deployed version.
     pub(super) topology: Topology,
-    /// The versions that were deployed earlier.
     pub(super) earlier_versions: Vec<Topology>,
     pub(super) rollouts: Vec<Rollout>,
     pub(super) instances: usize,
@@ -64,7 +63,6 @@ pub(super) struct Plan {
     /// The time that user functions take for each record during the fault period.
     pub(super) record_cost: Duration,
     pub(super) adapters: Option<Adapters>,
-    /// The first invalid setting.
     invalid_setting: Option<String>,
     #[cfg(feature = "mutants")]
     mutant: Option<crate::mutants::Mutant>,

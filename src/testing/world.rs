@@ -29,7 +29,7 @@ pub(super) enum DeliveryStage {
     Lose(NetworkError),
 }
 
-/// An in-flight message. `stages` has its remaining stages with their due times, and the next stage is last.
+/// An in-flight message. `stages` holds the remaining stages with their due times; the next one is last.
 pub(super) struct InFlight {
     pub(super) instance: usize,
     pub(super) connection: Connection,
@@ -55,7 +55,6 @@ pub(super) struct NetworkConditions {
     pub(super) failure_per_mille: u32,
     /// Fault rates are elevated until this time.
     pub(super) storm_until_us: u64,
-    /// The probability that a message is slow, per mille.
     pub(super) slow_per_mille: u32,
     /// The group coordinator is unavailable until this time. The next two fields apply to the transaction coordinator
     /// and the partition leaders.
@@ -68,13 +67,11 @@ pub(super) struct NetworkConditions {
     pub(super) cut_off_commits: Vec<Option<u64>>,
     /// For each instance, the time until which user functions are slow, and their cost per record.
     pub(super) slow_functions: Vec<(u64, u64)>,
-    /// The probability of a spurious fencing error, per mille.
     pub(super) fenced_per_mille: u32,
     /// A permission that is denied to all clients, and until when.
     pub(super) denied: Option<(Permission, u64)>,
     /// Whether fetches return only a few records.
     pub(super) small_fetches: bool,
-    /// Whether fetches see a stale end offset.
     pub(super) stale_end_offsets: bool,
 }
 
@@ -137,7 +134,6 @@ impl World {
         *self.happened.entry(what).or_default() += 1;
     }
 
-    /// Counts and records a fault.
     pub(super) fn record_fault(&mut self, instance: Option<usize>, what: &'static str) {
         self.count_event(what);
         self.observe(Observation::Fault { instance, what });
@@ -187,7 +183,7 @@ impl World {
             .retain(|_, in_flight| in_flight.instance != instance || !in_flight.is_write_in_flight());
     }
 
-    /// Removes the message whose next leg is due.
+    /// Removes the message whose next stage is due.
     pub(super) fn take_due(&mut self) -> Option<(InFlight, DeliveryStage)> {
         let first = self.messages.first_entry().filter(|e| e.key().0 <= self.now_us)?;
         let mut in_flight = first.remove();
@@ -226,7 +222,6 @@ impl World {
         }
     }
 
-    /// Returns whether the coordinator or leader for this kind of request is unavailable.
     pub(super) fn is_unavailable(&self, kind: RequestKind) -> bool {
         let network = &self.network;
         let until = match kind {
@@ -277,7 +272,6 @@ impl World {
         self.network = NetworkConditions::healthy(instances);
     }
 
-    /// Adds a line to the trace.
     pub(super) fn trace_event(&mut self, actor: &str, what: &str, detail: impl FnOnce() -> String) {
         self.trace.add(self.now_us, actor, what, detail);
     }

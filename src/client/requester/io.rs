@@ -31,7 +31,6 @@ const FLUSH_INTERVAL: Duration = Duration::from_millis(4);
 const REFRESH_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_FETCH_RECORDS: usize = 500;
 
-/// The producer of the requests.
 struct RequestProducer {
     producer: Box<dyn Producer>,
     topic: TopicHandle,
@@ -154,7 +153,6 @@ impl RequestProducer {
     }
 }
 
-/// The consumer of the replies.
 struct ReplyConsumer {
     consumer: Box<dyn Consumer>,
     topic: Arc<str>,

@@ -8,7 +8,6 @@ use crate::{
     dsl::engine::{Handlers, LogAndContinue, LogAndFail},
 };
 
-/// A setting of [`StreamsConfig`].
 pub(crate) struct Setting {
     /// Millstream's name for the setting, followed by its names in Kafka Streams and the Kafka clients.
     pub(crate) names: &'static [&'static str],

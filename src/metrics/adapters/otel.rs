@@ -17,7 +17,6 @@ use super::{
 /// How long a report is cached. OpenTelemetry reads the instruments one by one, and they should share one report.
 const REPORT_MAX_AGE: Duration = Duration::from_millis(500);
 
-/// Caches the last report.
 struct ReportCache {
     handle: MetricsHandle,
     last: Mutex<Option<(Instant, Arc<Vec<ScalarMetric>>)>>,
@@ -92,7 +91,6 @@ mod tests {
     use super::*;
     use crate::metrics::counters::Metrics;
 
-    /// Returns the total of the counter with this name.
     fn sum(collected: &[ResourceMetrics], name: &str) -> Option<f64> {
         let metrics = collected.iter().flat_map(ResourceMetrics::scope_metrics);
         let mut metrics = metrics.flat_map(|scope| scope.metrics());

@@ -9,7 +9,6 @@ use std::{borrow::Borrow, sync::Arc};
 
 use super::{Histogram, MetricsReport};
 
-/// The prefix of every metric name.
 const PREFIX: &str = "millstream";
 
 /// The metric type.
@@ -139,7 +138,6 @@ fn gauge<T>(
     }
 }
 
-/// Defines a histogram of durations.
 fn histogram<T>(name: &'static str, help: &'static str, value: fn(&T) -> Option<MetricValue>) -> Metric<T> {
     Metric {
         kind: MetricKind::Histogram,

@@ -19,7 +19,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 pub(super) struct Retry {
     /// The number of failures since the last progress.
     pub(super) failures: u32,
-    /// When the next attempt is due.
     pub(super) next_attempt_at: Duration,
 }
 

@@ -23,7 +23,6 @@ use crate::{
     runtime::{Next, REQUEST_TIMEOUT, State, assembly::Blueprint, stream::UncaughtAction, topology::find_subtopology},
 };
 
-/// The interval at which the assignment is checked.
 const ASSIGNMENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which partition counts are looked up. Instances must agree on them soon after a change.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,7 +31,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A split of a source, or a partition of a sink.
 pub(super) trait Worker: Send {
-    /// Returns `Next::Stopped` only if `turn.is_stopping` is set. An error stops the instance.
+    /// Returns `Next::Stopped` only if `args.is_stopping` is set. An error stops the instance.
     fn step(&mut self, cx: &mut Context, args: StepArgs) -> Result<Next>;
 
     /// Releases the worker's resources in the shared clients.

@@ -59,7 +59,6 @@ struct Pipeline {
     rejection: Option<Rejection>,
     /// The next batch, with its size in bytes.
     next: (Vec<SinkRecord>, usize),
-    /// The consumer's position.
     position: i64,
 }
 

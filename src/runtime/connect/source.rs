@@ -41,7 +41,7 @@ const IDLE_WAIT: Duration = Duration::from_millis(200);
 /// How long a read may wait for messages during a commit. It is short, because the commit's acknowledgement is queued
 /// behind the read. It is also the minimum interval between empty reads.
 const SHORT_WAIT: Duration = Duration::from_millis(2);
-/// The longest delay after a read that caught up. Without it, slow input would cost one transaction per message.
+/// The longest delay after a read has drained the source. Without it, slow input costs one transaction per message.
 const LINGER: Duration = Duration::from_millis(100);
 /// The interval at which an idle source commits its position, if event time depends on it.
 const EVENT_TIME_INTERVAL: Duration = Duration::from_millis(500);

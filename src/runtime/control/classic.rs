@@ -66,7 +66,6 @@ struct ClassicParts {
     fingerprint: String,
     client_id: String,
     positions: Arc<Positions>,
-    /// Wakes the control thread.
     waker: Arc<dyn Waker>,
 }
 

@@ -24,7 +24,6 @@ use crate::{
     task::task_name,
 };
 
-/// The client tag that carries the fingerprint.
 pub(super) const FINGERPRINT_TAG: &str = "millstream.topology";
 /// The status code that the leader sends to a member that it excludes because of its topology. The brokers' status
 /// codes are small, so they cannot collide with it. Earlier releases only log this code.

@@ -497,7 +497,6 @@ fn with_essential_settings(topic: &TopicInfo) -> TopicInfo {
     topic
 }
 
-/// Returns an empty assignment with `status` for every member.
 fn empty_assignments(members: &[JoinedMember], status: &(i8, String)) -> Result<Assignments, ClusterError> {
     let error = match status.0 {
         MISSING_SOURCE_TOPICS => Instructions::MISSING_SOURCES,

@@ -55,7 +55,6 @@ impl ClusterAdmin<'_> {
         Ok(offsets)
     }
 
-    /// Returns the offsets in the application's [`backup_group`].
     pub(super) fn backup_offsets(&mut self, application_id: &str) -> Result<Vec<OffsetToCommit>> {
         match self.committed(&backup_group(application_id)) {
             // Without access to the backup group, the application cannot have created it.

@@ -94,13 +94,11 @@ enum Stage {
     Done,
 }
 
-/// A manifest that has passed its review.
 struct ReviewedManifest {
     unrecorded: UnrecordedManifest,
     /// Whether to record the manifest only after the instance has been assigned a task. Until then, the leader of a
     /// classic group may reject this instance, and the running version must still be able to restart.
     awaits_tasks: bool,
-    /// The changelogs of the stores that have changed.
     changed_changelogs: Vec<String>,
     corrections: Vec<returning::MetadataCorrection>,
 }
@@ -119,7 +117,6 @@ pub(crate) struct Deployment {
     /// Whether start-up has already waited `JOIN_GRACE_PERIOD` for a concurrently starting version to join the group.
     has_waited_for_join: bool,
     unrecorded: Option<UnrecordedManifest>,
-    /// The `reads_compact_offsets` flag of the stored manifest.
     reads_compact_offsets: bool,
     /// The description of the topology, as the application declares it.
     declared: Arc<TopologyDescription>,

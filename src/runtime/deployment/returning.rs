@@ -14,7 +14,6 @@ use crate::{
     task::CommittedMetadata,
 };
 
-/// A committed offset, and the metadata to commit it with.
 pub(super) type MetadataCorrection = (OffsetToCommit, String);
 
 /// Returns the offsets whose metadata must be corrected. `is_alone` means that the group has no members. Read `offsets`

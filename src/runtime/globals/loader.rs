@@ -25,7 +25,6 @@ const TOPIC_ID_PARTITION: i32 = -1;
 /// Stored instead of the topic ID when the store no longer matches the topic. The next start then reloads the store.
 const DIVERGED: i64 = -1;
 
-/// A partition of a global topic.
 struct Input {
     source: SourceIndex,
     store: StoreIndex,

@@ -69,7 +69,6 @@ impl Position {
 /// has committed it.
 pub(super) struct Batches {
     records: Records,
-    /// The position before `batch`.
     batch_start: Position,
     pub(super) batch: VecDeque<SourceRecord>,
     max_rows: usize,

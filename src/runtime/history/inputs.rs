@@ -34,7 +34,6 @@ pub(in crate::runtime) struct HistoryInputs {
 }
 
 impl HistoryInputs {
-    /// Appends the history partitions to `inputs`.
     pub(in crate::runtime) fn add(
         parts: &mut UpdaterParts,
         request: &OpenRequest,

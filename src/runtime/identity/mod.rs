@@ -26,7 +26,6 @@ pub(super) fn has_state(topology: &Topology) -> bool {
     topology.subtopologies().iter().any(|s| !s.stores.is_empty())
 }
 
-/// The current IDs of some topics.
 pub(crate) struct TopicIds(BTreeMap<String, Option<LogId>>);
 
 impl TopicIds {
@@ -57,7 +56,6 @@ impl TopicIds {
     }
 }
 
-/// The result of the checks.
 pub(crate) struct CheckedLogs {
     pub(super) logs: TaskLogs,
     pub(super) sources: Vec<SourceLog>,
@@ -71,7 +69,6 @@ pub(crate) struct CheckedLogs {
     pub(super) is_wiped: bool,
 }
 
-/// The brokers' metadata for the logs of a task.
 pub(super) struct TaskLogMetadata<'a> {
     request: &'a OpenRequest,
     subtopology: &'a Subtopology,

@@ -35,12 +35,10 @@ const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
 /// the graceful stop might otherwise never finish.
 const STOP_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
-/// The shutdown state of a stream thread.
 pub(super) struct Shutdown {
     output: Rc<Output>,
     cx: Rc<ThreadContext>,
     link: Rc<MemberLink>,
-    /// When the shutdown began.
     leaving_since: Option<Duration>,
     failing: Option<Failing>,
     has_ended: bool,

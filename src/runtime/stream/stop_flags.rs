@@ -28,7 +28,6 @@ pub(crate) struct StopFlags {
     remains_in_group: AtomicBool,
     /// The number of explicit commit requests so far.
     commit_request_count: AtomicU64,
-    /// Whether processing is paused.
     paused: AtomicBool,
     /// The requested number of stream threads, or 0 if unchanged. Threads with higher indices stop.
     threads: AtomicUsize,
@@ -54,7 +53,6 @@ impl StopFlags {
         self.remains_in_group.load(SeqCst)
     }
 
-    /// Requests a commit before it is due.
     pub(crate) fn request_commit(&self) {
         self.commit_request_count.fetch_add(1, SeqCst);
     }

@@ -70,7 +70,6 @@ pub(crate) struct Opened {
     pub(crate) result: Result<OpenedTask>,
 }
 
-/// A task ready to run.
 pub(crate) struct OpenedTask {
     pub(crate) database: TaskDatabase,
     pub(crate) inputs: Vec<CommittedInput>,
@@ -162,7 +161,6 @@ struct Prepared {
     standby: Option<Vec<(StoreIndex, i64)>>,
     /// When the changelogs' end offsets were requested, in milliseconds since the epoch.
     since_ms: i64,
-    /// The tracing span of the restoration.
     span: tracing::Span,
 }
 
@@ -170,7 +168,6 @@ pub(crate) struct StateUpdater {
     parts: UpdaterParts,
     tasks: Vec<(OpenRequest, Stage)>,
     standbys: Standbys,
-    /// Whether any task has been opened.
     has_opened_task: bool,
     cleaner: StateCleaner,
 }

@@ -278,7 +278,6 @@ fn should_retry(error: &Error, now: Duration, deadline: Duration) -> bool {
     }
 }
 
-/// Returns the checkpoint of each store of a standby replica.
 fn checkpoints(standby: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIndex, i64)> {
     let checkpoint_of = |c: &Changelog| (c.store, standby.offset(c.store).unwrap_or(c.bounds.first));
     changelogs.iter().map(checkpoint_of).collect()

@@ -18,7 +18,6 @@ use crate::{
     dsl::engine::Topology,
 };
 
-/// Committed offsets by partition.
 type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// The offsets that the stream threads have committed for repartition topics.

@@ -21,7 +21,6 @@ use crate::{
     task::task_name,
 };
 
-/// The directory of the global stores.
 const GLOBAL_TASK: &str = "global";
 
 type Changelogs = BTreeMap<TopicPartition, Vec<ChangelogEntry>>;

@@ -104,7 +104,6 @@ impl Checker {
         Ok(checker)
     }
 
-    /// Adapts the checks to the deployed version.
     pub(super) fn expect_version(&mut self, plan: &Plan) {
         let (topology, id) = (&plan.topology, &self.application_id);
         self.repartitions = repartition_topics(topology, id)

@@ -67,7 +67,6 @@ impl<C: Cluster> Cluster for Mistaken<C> {
     }
 }
 
-/// Returns whether this is the configuration of a restore consumer.
 fn is_for_restore(config: &ConsumerConfig) -> bool {
     config.client_id.ends_with("-restore-consumer")
 }

@@ -79,7 +79,6 @@ impl Producer for BuggyProducer {
 pub(super) struct BuggyConsumer(Box<dyn Consumer>);
 
 impl BuggyConsumer {
-    /// Wraps only restore consumers.
     pub(super) fn wrap_if_restoring(consumer: Box<dyn Consumer>, config: &ConsumerConfig) -> Box<dyn Consumer> {
         match is_for_restore(config) {
             true => Box::new(Self(consumer)),
@@ -146,7 +145,6 @@ impl Consumer for BuggyConsumer {
 /// A batch without tombstones. The last record is always kept, because it marks the end of the batch.
 struct WithoutTombstones {
     batch: Box<dyn RecordBatch>,
-    /// The indices of the records of `batch` that are kept.
     kept_indices: Vec<usize>,
 }
 

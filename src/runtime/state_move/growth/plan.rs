@@ -33,7 +33,6 @@ use crate::{
 const SAME_VERSION_ADVICE: &str = "run this version under the old application ID first, with the old partition counts";
 
 pub(super) struct Plan {
-    /// The internal topics of this application.
     topics: Vec<TopicInfo>,
     pub(super) stores: Vec<Store>,
     pub(super) offsets: Vec<OffsetToCommit>,

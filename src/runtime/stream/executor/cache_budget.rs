@@ -199,7 +199,6 @@ impl CacheBudget {
         })
     }
 
-    /// Empties all caches of the task.
     pub(super) fn flush_all(&mut self, task: &Task) -> Result<()> {
         for index in 0..task.graph().table_caches().len() {
             self.flush(task, index, usize::MAX)?;
@@ -256,7 +255,6 @@ fn updates_within(seconds: f64, cost: &Cost) -> usize {
     ((seconds / cost.total_seconds) as usize).max(1)
 }
 
-/// Returns the number of updates in the caches of a task's tables.
 pub(super) fn cached_updates(graph: &TaskGraph) -> usize {
     graph.table_caches().iter().map(TableCache::updates).sum()
 }

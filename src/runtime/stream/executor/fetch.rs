@@ -19,7 +19,6 @@ use crate::{
     task::{LogId, Resume, Task},
 };
 
-/// The retry interval for a missing partition.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Moves fetched records into the task's input buffers that have room.

@@ -43,7 +43,6 @@ pub(super) struct TaskExecutor {
     cx: Rc<ThreadContext>,
     /// The task at which the last round ran out of time.
     interrupted_task: Option<TaskId>,
-    /// The earliest start of the next round.
     next_round: Duration,
     caches: CacheBudget,
     interleaving: Interleaving,

@@ -262,7 +262,6 @@ impl TaskManager {
     }
 }
 
-/// Applies the settings to a task that was just opened.
 fn apply_settings(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
     task.compact_offsets = cx.compact_offsets;
     let waker = cx.waker.clone();

@@ -23,7 +23,6 @@ use crate::{
 pub(super) struct PeerOffsets {
     request: Option<(RequestId, Vec<TopicPartition>)>,
     fetch_at: Duration,
-    /// The partitions of the last request, and its response.
     last_response: (Vec<TopicPartition>, Vec<OffsetToCommit>),
 }
 
