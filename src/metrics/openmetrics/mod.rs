@@ -45,7 +45,7 @@ fn write_family(text: &mut String, family: &MetricFamily) -> std::fmt::Result {
         let labels = labels(&sample.labels);
         match &sample.value {
             MetricValue::Whole(value) => writeln!(text, "{name}{suffix}{} {value}", braced(&labels))?,
-            MetricValue::Real(value) => writeln!(text, "{name}{suffix}{} {}", braced(&labels), float(*value))?,
+            MetricValue::Real(value) => writeln!(text, "{name}{suffix}{} {}", braced(&labels), format_float(*value))?,
             MetricValue::Histogram(histogram) => write_histogram(text, name, &labels, histogram)?,
         }
     }
@@ -55,15 +55,19 @@ fn write_family(text: &mut String, family: &MetricFamily) -> std::fmt::Result {
 fn write_histogram(text: &mut String, name: &str, labels: &str, histogram: &Histogram) -> std::fmt::Result {
     let comma = if labels.is_empty() { "" } else { "," };
     for (bound, count) in &histogram.buckets {
-        writeln!(text, "{name}_bucket{{{labels}{comma}le=\"{}\"}} {count}", float(*bound))?;
+        writeln!(
+            text,
+            "{name}_bucket{{{labels}{comma}le=\"{}\"}} {count}",
+            format_float(*bound)
+        )?;
     }
     let labels = braced(labels);
     writeln!(text, "{name}_count{labels} {}", histogram.count)?;
-    writeln!(text, "{name}_sum{labels} {}", float(histogram.sum_seconds))
+    writeln!(text, "{name}_sum{labels} {}", format_float(histogram.sum_seconds))
 }
 
 /// Formats a float with a decimal point even if it is an integer (`1.0`), as OpenMetrics requires for bucket bounds.
-fn float(value: f64) -> String {
+fn format_float(value: f64) -> String {
     match value.is_infinite() {
         true if value > 0.0 => "+Inf".to_owned(),
         true => "-Inf".to_owned(),
