@@ -33,7 +33,7 @@ const fn row(names: &'static str, instead: &'static str, accepts: ValueCheck) ->
 }
 
 /// Compares a value with a word or an unqualified Java class name, ignoring case.
-fn is_word(value: &str, default: &str) -> bool {
+fn is(value: &str, default: &str) -> bool {
     let class = value.rsplit(['.', '$']).next().unwrap_or(value);
     class.eq_ignore_ascii_case(default)
 }
@@ -48,10 +48,10 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("acks request.required.acks", "nothing: records count as written when all replicas in sync have them",
         ANY_VALUE),
     row("isolation.level", "read_committed(..)", |config, value| {
-        config.exactly_once() || is_word(value, if config.read_committed { "read_committed" } else { "read_uncommitted" })
+        config.exactly_once() || is(value, if config.read_committed { "read_committed" } else { "read_uncommitted" })
     }),
     row("enable.auto.commit auto.commit.interval.ms enable.auto.offset.store", "commit_interval(..)", ANY_VALUE),
-    row("auto.offset.reset", "the reset policy of the source", |_, value| is_word(value, "earliest")),
+    row("auto.offset.reset", "the reset policy of the source", |_, value| is(value, "earliest")),
     row("enable.partition.eof", "nothing: restoring relies on it", ANY_VALUE),
     row("partitioner", "a partitioner in Produced; the default is that of the Java client", NO_VALUE),
     row("partition.assignment.strategy", "group_protocol(..)", ANY_VALUE),
@@ -64,18 +64,18 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("default.windowed.key.serde.inner default.windowed.value.serde.inner windowed.inner.class.serde \
         window.size.ms", "the serde of the window, which knows its inner serde and its size", ANY_VALUE),
     row("default.timestamp.extractor", "a timestamp extractor in Consumed",
-        |_, value| is_word(value, "FailOnInvalidTimestamp")),
-    row("topology.optimization", "TopologyConfig::optimizations", |_, value| is_word(value, "none")),
+        |_, value| is(value, "FailOnInvalidTimestamp")),
+    row("topology.optimization", "TopologyConfig::optimizations", |_, value| is(value, "none")),
     row("ensure.explicit.internal.resource.naming", "TopologyConfig::require_explicit_names", ANY_VALUE),
-    row("default.dsl.store", "TopologyConfig::default_backend", |_, value| is_word(value, "rocksDB")),
+    row("default.dsl.store", "TopologyConfig::default_backend", |_, value| is(value, "rocksDB")),
     row("dsl.store.suppliers.class", "TopologyConfig::default_backend",
-        |_, value| is_word(value, "RocksDBDslStoreSuppliers")),
-    row("dsl.store.format", "TopologyConfig::store_format", |_, value| is_word(value, "default")),
+        |_, value| is(value, "RocksDBDslStoreSuppliers")),
+    row("dsl.store.format", "TopologyConfig::store_format", |_, value| is(value, "default")),
     row("upgrade.from", "TopologyConfig::upgrade_from", NO_VALUE),
     row("processor.wrapper.class", "a processor supplier that wraps the others",
-        |_, value| is_word(value, "NoOpProcessorWrapper")),
+        |_, value| is(value, "NoOpProcessorWrapper")),
     row("default.client.supplier", "nothing: Java classes cannot be loaded",
-        |_, value| is_word(value, "DefaultKafkaClientSupplier")),
+        |_, value| is(value, "DefaultKafkaClientSupplier")),
     row("config.providers", "${NAME} or ${env:NAME} in a value, which read the environment",
         |_, value| value == "env"),
     row("windowstore.changelog.additional.retention.ms", "topic_config(\"retention.ms\", ..) of the store",

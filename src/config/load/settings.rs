@@ -8,6 +8,7 @@ use crate::{
     dsl::engine::{Handlers, LogAndContinue, LogAndFail},
 };
 
+/// A setting of [`StreamsConfig`].
 pub(crate) struct Setting {
     /// Millstream's name for the setting, followed by its names in Kafka Streams and the Kafka clients.
     pub(crate) names: &'static [&'static str],
@@ -168,14 +169,14 @@ settings! { |c, v|
         /// `continue` skips input that cannot be deserialized.
         deserialization_handler ["deserialization.exception.handler", "default.deserialization.exception.handler"]
             in "handlers(..)" = "`fail`", HANDLER
-            => handlers(c).deserialization = if parse_continue_on_error(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
+            => handlers(c).deserialization = if continues(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
         /// `continue` skips a record on which an operator fails.
         processing_handler ["processing.exception.handler"] in "handlers(..)" = "`fail`", HANDLER
-            => handlers(c).processing = if parse_continue_on_error(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
+            => handlers(c).processing = if continues(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
         /// `continue` skips output that cannot be written.
         production_handler ["production.exception.handler", "default.production.exception.handler"] in "handlers(..)"
             = "`fail`", HANDLER
-            => handlers(c).production = if parse_continue_on_error(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
+            => handlers(c).production = if continues(v)? { Arc::new(LogAndContinue) } else { Arc::new(LogAndFail) };
         /// Applies the processing handler to global tables too.
         processing_handler_of_global_tables ["processing.exception.handler.global.enabled"] in "handlers(..)"
             = "`false`", YES_OR_NO => handlers(c).processing_of_global_tables = v.yes_or_no()?;
@@ -190,7 +191,7 @@ fn handlers(config: &mut StreamsConfig) -> &mut Handlers {
 }
 
 /// Parses a handler setting, and returns whether failed records are logged and skipped.
-fn parse_continue_on_error(given: &RawValue<'_>) -> Option<bool> {
+fn continues(given: &RawValue<'_>) -> Option<bool> {
     match given.class() {
         "continue" | "LogAndContinueExceptionHandler" | "LogAndContinueProcessingExceptionHandler" => Some(true),
         "fail"
