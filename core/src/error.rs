@@ -272,19 +272,19 @@ impl fmt::Display for Error {
         f.write_str(&self.message)?;
         let c = &*self.context;
         let mut separator = " (";
-        let mut part = |f: &mut fmt::Formatter<'_>, name: &str, value: Option<&dyn fmt::Display>| match value {
+        let mut write_field = |f: &mut fmt::Formatter<'_>, name: &str, value: Option<&dyn fmt::Display>| match value {
             Some(value) => {
                 let s = std::mem::replace(&mut separator, ", ");
                 write!(f, "{s}{name} {value}")
             }
             None => Ok(()),
         };
-        part(f, "task", c.task.as_ref().map(|v| v as _))?;
-        part(f, "operator", c.operator.as_ref().map(|v| v as _))?;
-        part(f, "topic", c.topic.as_ref().map(|v| v as _))?;
-        part(f, "partition", c.partition.as_ref().map(|v| v as _))?;
-        part(f, "offset", c.offset.as_ref().map(|v| v as _))?;
-        part(f, "store", c.store.as_ref().map(|v| v as _))?;
+        write_field(f, "task", c.task.as_ref().map(|v| v as _))?;
+        write_field(f, "operator", c.operator.as_ref().map(|v| v as _))?;
+        write_field(f, "topic", c.topic.as_ref().map(|v| v as _))?;
+        write_field(f, "partition", c.partition.as_ref().map(|v| v as _))?;
+        write_field(f, "offset", c.offset.as_ref().map(|v| v as _))?;
+        write_field(f, "store", c.store.as_ref().map(|v| v as _))?;
         if separator == ", " {
             f.write_str(")")?;
         }
@@ -331,21 +331,22 @@ impl From<ClusterError> for Error {
             ErrorClass::Refused => ErrorKind::Production,
             _ => ErrorKind::Fatal,
         };
-        let mut own = Self::new(kind, error.message.clone());
+        let mut converted = Self::new(kind, error.message.clone());
         if AUTHORIZATION_FAILED.contains(&error.code) {
-            own = own.advised("grant the user of the application the ACL that the message names, then start again");
+            converted =
+                converted.advised("grant the user of the application the ACL that the message names, then start again");
         }
         // The default advice is to use the classic group protocol. That does not help if a different API is missing.
         if kind == ErrorKind::UnsupportedBroker && error.message.contains("no common version") {
-            own = own.advised("use a broker or service tier that supports this API");
+            converted = converted.advised("use a broker or service tier that supports this API");
         }
         if error.class == ErrorClass::Corrupted {
-            own = own.advised("check whether the topic was truncated or recreated, then restart");
+            converted = converted.advised("check whether the topic was truncated or recreated, then restart");
         }
         if let Some(p) = &error.partition {
-            own = own.at(p.topic.clone(), p.partition);
+            converted = converted.at(p.topic.clone(), p.partition);
         }
-        own.caused_by(error)
+        converted.caused_by(error)
     }
 }
 

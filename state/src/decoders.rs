@@ -49,7 +49,7 @@ fn restore(kind: &StoreKind, bytes: &[u8]) {
 }
 
 #[test]
-fn decoders_of_key_value_changelogs_take_any_bytes() {
+fn key_value_changelog_decoders_never_panic() {
     decode_everything("changelog-plain", |bytes| {
         for kind in [
             StoreKind::KeyValue { timestamped: true },
@@ -66,7 +66,7 @@ fn decoders_of_key_value_changelogs_take_any_bytes() {
 }
 
 #[test]
-fn decoders_of_window_changelogs_take_any_bytes() {
+fn window_changelog_decoders_never_panic() {
     decode_everything("changelog-window", |bytes| {
         restore(&DUPLICATES, bytes);
         restore(
@@ -83,7 +83,7 @@ fn decoders_of_window_changelogs_take_any_bytes() {
 }
 
 #[test]
-fn decoders_of_chunks_take_any_bytes() {
+fn chunk_decoders_never_panic() {
     let key = [
         &[0; 8][..],
         b"k",
@@ -108,7 +108,7 @@ fn decoders_of_chunks_take_any_bytes() {
 }
 
 #[test]
-fn decoders_of_the_log_of_stream_joins_take_any_bytes() {
+fn stream_join_log_decoders_never_panic() {
     let key = [&[u8::MAX; 8][..], &[0; 12]].concat();
     let unpack = |bytes: &[u8]| unpacked(&spec(DUPLICATES), vec![(key[..].into(), bytes.into())]);
     decode_everything("log-piece", |bytes| {
@@ -123,7 +123,7 @@ fn decoders_of_the_log_of_stream_joins_take_any_bytes() {
 }
 
 #[test]
-fn decoders_of_session_changelogs_take_any_bytes() {
+fn session_changelog_decoders_never_panic() {
     decode_everything("changelog-session", |bytes| {
         restore(
             &StoreKind::Session {
@@ -136,7 +136,7 @@ fn decoders_of_session_changelogs_take_any_bytes() {
 }
 
 #[test]
-fn decoders_of_versioned_rows_take_any_bytes() {
+fn versioned_row_decoders_never_panic() {
     decode_everything("changelog-versioned", |bytes| {
         restore(
             &StoreKind::Versioned {
@@ -154,20 +154,20 @@ fn decoders_of_versioned_rows_take_any_bytes() {
 }
 
 #[test]
-fn decoders_of_suppress_changelogs_take_any_bytes() {
+fn suppress_changelog_decoders_never_panic() {
     decode_everything("changelog-suppress", |bytes| {
         restore(&StoreKind::Suppress, bytes);
         restore(&StoreKind::RecordBuffer, bytes);
         let Some(value) = BufferValue::parse(bytes) else { return };
         let mut written = Vec::new();
         encode(&value.origin.context(), value.values, value.time, &mut written);
-        let again = BufferValue::parse(&written).unwrap();
-        assert_eq!((again.values, again.time), (value.values, value.time));
+        let reparsed = BufferValue::parse(&written).unwrap();
+        assert_eq!((reparsed.values, reparsed.time), (value.values, value.time));
     });
 }
 
 #[test]
-fn decoders_of_layouts_take_any_bytes() {
+fn layout_decoders_never_panic() {
     decode_everything("layout", |bytes| {
         let known = Layout::of(&StoreKind::KeyValue { timestamped: true });
         // A corrupt layout never equals the one that was written.
@@ -176,7 +176,7 @@ fn decoders_of_layouts_take_any_bytes() {
 }
 
 #[test]
-fn decoders_of_the_process_identity_take_any_bytes() {
+fn process_id_decoders_never_panic() {
     let root = tempfile::tempdir().unwrap();
     let directory = Directory::open(root.path(), "app").unwrap();
     let file = directory.path().join("kafka-streams-process-metadata");

@@ -58,8 +58,8 @@ pub trait UpdateContext {
     }
     /// Returns the partition and offset of [`origin`](Self::origin), if its topic is the same `Rc` as `topic`.
     fn place_in(&self, topic: &Rc<str>) -> Option<(i32, i64)> {
-        let (of, partition, offset) = self.origin()?;
-        Rc::ptr_eq(&of, topic).then_some((partition, offset))
+        let (origin_topic, partition, offset) = self.origin()?;
+        Rc::ptr_eq(&origin_topic, topic).then_some((partition, offset))
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) enum Readiness {
     /// The lag, in records.
     Behind(i64),
     /// The assignee has no usable state.
-    Nothing,
+    NoState,
 }
 
 /// A task to distribute.
@@ -58,7 +58,7 @@ pub(super) struct Item {
 
 impl Item {
     fn readiness(&self, assignee: usize) -> Readiness {
-        self.readiness.get(assignee).copied().unwrap_or(Readiness::Nothing)
+        self.readiness.get(assignee).copied().unwrap_or(Readiness::NoState)
     }
 }
 
@@ -66,19 +66,19 @@ impl Item {
 pub(super) fn distribute(loads: &mut [Load], items: &[Item], sticky: bool) -> BTreeMap<TaskId, usize> {
     let by_task = items.iter().map(|item| (item.task, item)).collect();
     let mut matching = Matching {
-        assignees: quotas(loads, items, sticky),
+        assignees: assign_quotas(loads, items, sticky),
         items: by_task,
     };
     let mut unassigned = matching.keep_with_owners(items);
     // Assign first to assignees that have caught up, then to assignees with some state, then to any assignee.
-    for min_readiness in [Readiness::Ready, Readiness::Behind(i64::MAX), Readiness::Nothing] {
+    for min_readiness in [Readiness::Ready, Readiness::Behind(i64::MAX), Readiness::NoState] {
         let mut exhausted = BTreeSet::new();
         unassigned.retain(|item| !matching.try_assign(item, min_readiness, &mut exhausted));
     }
     let mut assignee_by_task = BTreeMap::new();
-    for (at, (assignee, load)) in matching.assignees.iter().zip(loads).enumerate() {
+    for (index, (assignee, load)) in matching.assignees.iter().zip(loads).enumerate() {
         load.tasks += assignee.tasks.len();
-        assignee_by_task.extend(assignee.tasks.iter().map(|task| (*task, at)));
+        assignee_by_task.extend(assignee.tasks.iter().map(|task| (*task, index)));
     }
     assignee_by_task
 }
@@ -104,7 +104,7 @@ impl Assignee {
         }
     }
 
-    fn room(&self) -> usize {
+    fn free_slots(&self) -> usize {
         self.quota.saturating_sub(self.tasks.len())
     }
 
@@ -131,7 +131,7 @@ impl Assignee {
 }
 
 /// Returns the assignees, each with the number of items that it should get.
-fn quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
+fn assign_quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
     let assignee = |load: &Load| Assignee {
         load: *load,
         owned: 0,
@@ -196,7 +196,7 @@ impl<'a> Matching<'a> {
         let mut unassigned = Vec::new();
         for (_, item) in ranked_items {
             match item.owner.and_then(|owner| self.assignees.get_mut(owner)) {
-                Some(owner) if owner.room() > 0 => owner.insert(item.task),
+                Some(owner) if owner.free_slots() > 0 => owner.insert(item.task),
                 _ => unassigned.push(item),
             }
         }
@@ -215,15 +215,15 @@ impl<'a> Matching<'a> {
                 self.augment(next.task, assignee, &displaced_by);
                 return true;
             }
-            for (at, assignee) in self.assignees.iter().enumerate() {
+            for (index, assignee) in self.assignees.iter().enumerate() {
                 // In the first pass (`Ready`), a task may displace any task from its owner, or from an assignee that
                 // has caught up on its state. In later passes, only tasks of the same owner may displace each other.
                 let is_first_pass = min_readiness == Readiness::Ready;
-                let may_displace = next.owner == Some(at) || is_first_pass && next.readiness(at) <= min_readiness;
-                if may_displace && visited.insert(at) {
+                let may_displace = next.owner == Some(index) || is_first_pass && next.readiness(index) <= min_readiness;
+                if may_displace && visited.insert(index) {
                     let others = assignee.tasks.iter().filter_map(|task| self.items.get(task).copied());
-                    for other in others.filter(|other| is_first_pass || other.owner == Some(at)) {
-                        displaced_by.insert(other.task, (next.task, at));
+                    for other in others.filter(|other| is_first_pass || other.owner == Some(index)) {
+                        displaced_by.insert(other.task, (next.task, index));
                         queue.push_back(other);
                     }
                 }
@@ -238,20 +238,20 @@ impl<'a> Matching<'a> {
             .assignees
             .iter()
             .enumerate()
-            .filter(|(at, assignee)| assignee.room() > 0 && item.readiness(*at) <= min_readiness);
+            .filter(|(index, assignee)| assignee.free_slots() > 0 && item.readiness(*index) <= min_readiness);
         candidates
-            .min_by_key(|(at, assignee)| {
-                let room = Load {
-                    tasks: assignee.room(),
+            .min_by_key(|(index, assignee)| {
+                let free_slots = Load {
+                    tasks: assignee.free_slots(),
                     ..assignee.load
                 };
                 (
-                    item.readiness(*at),
+                    item.readiness(*index),
                     assignee.per_subtopology(item.task).next_task_priority(),
-                    Reverse(room.next_task_priority()),
+                    Reverse(free_slots.next_task_priority()),
                 )
             })
-            .map(|(at, _)| at)
+            .map(|(index, _)| index)
     }
 
     /// Applies an augmenting path: the task moves to `assignee`, the task that displaced it takes its slot, and so on.

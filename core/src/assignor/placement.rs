@@ -112,7 +112,7 @@ impl Task<'_> {
 impl Progress {
     pub(super) fn readiness(&self, acceptable_lag: i64) -> Readiness {
         match self {
-            Self { on_disk: false, .. } => Readiness::Nothing,
+            Self { on_disk: false, .. } => Readiness::NoState,
             Self { lag, .. } if *lag <= acceptable_lag => Readiness::Ready,
             Self { lag, .. } => Readiness::Behind(*lag),
         }

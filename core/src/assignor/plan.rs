@@ -30,7 +30,7 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
         add_tasks(&mut assignments, &group, &tasks, member_tasks);
         add_endpoints(&mut assignments, &group);
         // One member is enough to trigger the probing rebalance. If all members rejoin immediately, none is needed.
-        if (sticky || standbys.unfinished)
+        if (sticky || standbys.has_pending_moves)
             && let Some(assignment) = assignments
                 .iter_mut()
                 .find(|assignment| assignment.join_again_ms.is_none())
@@ -47,11 +47,11 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
     }
 }
 
-fn add_tasks(all: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], member_tasks: MemberTasks) {
+fn add_tasks(assignments: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], member_tasks: MemberTasks) {
     let inputs = |task: &Task<'_>| -> (TaskId, Vec<TopicPartition>) { (task.id, task.facts.inputs.clone()) };
     let by_id: BTreeMap<TaskId, &Task<'_>> = tasks.iter().map(|task| (task.id, task)).collect();
     for (task, member) in &member_tasks.active {
-        let (Some(task), Some(assignment)) = (by_id.get(task), all.get_mut(*member)) else {
+        let (Some(task), Some(assignment)) = (by_id.get(task), assignments.get_mut(*member)) else {
             continue;
         };
         if task.owners.iter().all(|owner| owner == member) {
@@ -65,23 +65,23 @@ fn add_tasks(all: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], me
         // the task and rejoins, which completes the handover. If the owner restarts first, it receives this assignment
         // with nothing to revoke, and would not rejoin. So tell the owner explicitly to rejoin immediately.
         for owner in task.owners.iter().filter(|owner| *owner != member) {
-            if let Some(owner) = all.get_mut(*owner) {
+            if let Some(owner) = assignments.get_mut(*owner) {
                 owner.join_again_ms = Some(0);
             }
         }
     }
     for (task, member) in &member_tasks.standby {
-        if let (Some(task), Some(assignment)) = (by_id.get(task), all.get_mut(*member)) {
+        if let (Some(task), Some(assignment)) = (by_id.get(task), assignments.get_mut(*member)) {
             assignment.standby.push(inputs(task));
         }
     }
-    all.iter_mut().for_each(|assignment| assignment.standby.sort());
+    assignments.iter_mut().for_each(|assignment| assignment.standby.sort());
 }
 
 /// Adds all query endpoints to every assignment.
-fn add_endpoints(all: &mut [Instructions], group: &Group<'_>) {
+fn add_endpoints(assignments: &mut [Instructions], group: &Group<'_>) {
     let mut endpoints = BTreeMap::<&(String, u16), QueryEndpoint>::new();
-    for (member, assignment) in group.members.iter().zip(all.iter()) {
+    for (member, assignment) in group.members.iter().zip(assignments.iter()) {
         let Some(address) = &member.subscription.endpoint else {
             continue;
         };
@@ -97,7 +97,8 @@ fn add_endpoints(all: &mut [Instructions], group: &Group<'_>) {
         endpoint.standby.extend(partitions(&assignment.standby));
     }
     let endpoints: Vec<QueryEndpoint> = endpoints.into_values().collect();
-    all.iter_mut()
+    assignments
+        .iter_mut()
         .for_each(|assignment| assignment.endpoints.clone_from(&endpoints));
 }
 

@@ -17,9 +17,9 @@ use crate::cluster::TaskId;
 #[derive(Default)]
 pub(super) struct Standbys {
     /// The processes with a replica of each task, excluding the one that runs it.
-    pub(super) of: BTreeMap<TaskId, Vec<usize>>,
+    pub(super) processes_by_task: BTreeMap<TaskId, Vec<usize>>,
     /// Whether a task or a standby will move once a replica has caught up.
-    pub(super) unfinished: bool,
+    pub(super) has_pending_moves: bool,
 }
 
 /// A stateful task and its standby processes in the target assignment.
@@ -53,19 +53,19 @@ pub(super) fn assign_standbys(
             standbys: Vec::new(),
         })
     };
-    let mut all = Layout {
+    let mut layout = Layout {
         group,
         loads,
         entries: stateful.filter_map(replicas).collect(),
     };
     for _ in 0..settings.standbys.min(group.processes.len().saturating_sub(1)) {
-        all.add_standby_per_task();
+        layout.add_standby_per_task();
     }
     if !sticky {
-        all.rebalance(settings.acceptable_lag);
+        layout.rebalance(settings.acceptable_lag);
     }
     let warmups = if sticky { 0 } else { settings.warmups };
-    all.interim(settings.acceptable_lag, warmups)
+    layout.interim_standbys(settings.acceptable_lag, warmups)
 }
 
 impl Layout<'_> {
@@ -78,7 +78,7 @@ impl Layout<'_> {
             let target = replicas.placement.target;
             let tags = replicas.tags(self.group, None);
             let processes = self.group.processes.iter().zip(&self.loads).enumerate();
-            let free = processes.filter(|(at, _)| !replicas.has(*at));
+            let free = processes.filter(|(at, _)| !replicas.has_replica_on(*at));
             let next = free.min_by_key(|(at, (process, load))| {
                 let state = replicas.progress(*at).filter(|progress| progress.on_disk);
                 let lag = state.map_or(i64::MAX, |state| state.lag);
@@ -97,7 +97,7 @@ impl Layout<'_> {
     /// Moves standbys off the busiest processes until no single move improves the balance.
     fn rebalance(&mut self, acceptable_lag: i64) {
         loop {
-            let mut any = false;
+            let mut has_moved = false;
             // Processes that cannot shed a standby unless another move makes room.
             let mut stuck_processes = BTreeSet::new();
             loop {
@@ -112,12 +112,12 @@ impl Layout<'_> {
                     break;
                 };
                 if self.move_standby_from(busiest, acceptable_lag) {
-                    any = true;
+                    has_moved = true;
                 } else {
                     stuck_processes.insert(busiest);
                 }
             }
-            if !any {
+            if !has_moved {
                 return;
             }
         }
@@ -129,10 +129,10 @@ impl Layout<'_> {
         let Some((_, (process, load))) = processes.clone().nth(from) else {
             return false;
         };
-        let lighter: Vec<_> = processes
+        let less_loaded: Vec<_> = processes
             .filter(|(_, (_, other))| load.should_shed_to(**other))
             .collect();
-        if lighter.is_empty() {
+        if less_loaded.is_empty() {
             return false;
         }
         let mut best = None;
@@ -144,7 +144,7 @@ impl Layout<'_> {
         {
             let tags = replicas.tags(self.group, Some(from));
             let shared_tags_before = shared_tags(process, &tags);
-            for (to, (process, load)) in lighter.iter().filter(|(to, _)| !replicas.has(*to)) {
+            for (to, (process, load)) in less_loaded.iter().filter(|(to, _)| !replicas.has_replica_on(*to)) {
                 if shared_tags(process, &tags) <= shared_tags_before {
                     let readiness = replicas
                         .progress(*to)
@@ -170,14 +170,14 @@ impl Layout<'_> {
     }
 
     /// Returns the replicas to use until the target processes have caught up.
-    fn interim(&self, acceptable_lag: i64, warmups: usize) -> Standbys {
+    fn interim_standbys(&self, acceptable_lag: i64, warmups: usize) -> Standbys {
         let mut standbys = Standbys::default();
         let mut candidates = Vec::new();
         for replicas in &self.entries {
-            let (current_standbys, to_warm_up) = replicas.interim(acceptable_lag);
+            let (current_standbys, to_warm_up) = replicas.interim_processes(acceptable_lag);
             let Placement { target, current } = replicas.placement;
-            standbys.unfinished |= target != current && current_standbys.contains(&target);
-            standbys.of.insert(replicas.task.id, current_standbys);
+            standbys.has_pending_moves |= target != current && current_standbys.contains(&target);
+            standbys.processes_by_task.insert(replicas.task.id, current_standbys);
             for process in to_warm_up {
                 let started = replicas.progress(process).is_some_and(|progress| progress.on_disk);
                 candidates.push((!started, process != target, replicas.task.id, process));
@@ -186,15 +186,15 @@ impl Layout<'_> {
         // Finish warm-ups in progress before starting new ones, and move active tasks before standbys.
         candidates.sort();
         for (_, _, task, process) in candidates.into_iter().take(warmups) {
-            standbys.of.entry(task).or_default().push(process);
-            standbys.unfinished = true;
+            standbys.processes_by_task.entry(task).or_default().push(process);
+            standbys.has_pending_moves = true;
         }
         standbys
     }
 }
 
 impl Replicas<'_> {
-    fn has(&self, process: usize) -> bool {
+    fn has_replica_on(&self, process: usize) -> bool {
         self.placement.target == process || self.standbys.contains(&process)
     }
 
@@ -213,14 +213,14 @@ impl Replicas<'_> {
 
     /// Returns two lists of processes. The first list hosts the standbys in this generation, and the second needs
     /// warm-up replicas. While a target standby still lags, a process that has caught up substitutes for it, if any.
-    fn interim(&self, acceptable_lag: i64) -> (Vec<usize>, Vec<usize>) {
+    fn interim_processes(&self, acceptable_lag: i64) -> (Vec<usize>, Vec<usize>) {
         let Placement { target, current } = self.placement;
         let caught_up = |process: &usize| {
             self.progress(*process)
                 .is_some_and(|progress| progress.lag <= acceptable_lag)
         };
         let mut others: Vec<usize> = (0..self.task.progress.len())
-            .filter(|process| *process != current && !self.has(*process) && caught_up(process))
+            .filter(|process| *process != current && !self.has_replica_on(*process) && caught_up(process))
             .collect();
         others.sort_by_key(|process| Reverse(self.progress(*process).map(|progress| progress.lag)));
         let mut current_standbys = Vec::new();

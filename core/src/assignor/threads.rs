@@ -32,23 +32,30 @@ pub(super) fn assign_members(
         {
             of_process.push(task);
         }
-        for process in standbys.of.get(&task.id).into_iter().flatten() {
+        for process in standbys.processes_by_task.get(&task.id).into_iter().flatten() {
             if let Some(of_process) = standby_tasks.get_mut(*process) {
                 of_process.push(task);
             }
         }
     }
     let mut member_tasks = MemberTasks::default();
-    for (at, process) in group.processes.iter().enumerate() {
-        let running = running.get(at).map_or(&[][..], Vec::as_slice);
-        let standby_tasks = standby_tasks.get(at).map_or(&[][..], Vec::as_slice);
-        assign_within_process(at, process, running, standby_tasks, sticky, &mut member_tasks);
+    for (process_index, process) in group.processes.iter().enumerate() {
+        let running = running.get(process_index).map_or(&[][..], Vec::as_slice);
+        let standby_tasks = standby_tasks.get(process_index).map_or(&[][..], Vec::as_slice);
+        assign_within_process(
+            process_index,
+            process,
+            running,
+            standby_tasks,
+            sticky,
+            &mut member_tasks,
+        );
     }
     member_tasks
 }
 
 fn assign_within_process(
-    at: usize,
+    process_index: usize,
     process: &Process,
     running: &[&Task<'_>],
     standby_tasks: &[&Task<'_>],
@@ -59,7 +66,7 @@ fn assign_within_process(
     let index_in_process = |member: &usize| process.members.contains(member).then(|| member - start);
     let holder = |task: &Task<'_>| {
         task.progress
-            .get(at)
+            .get(process_index)
             .and_then(|progress| index_in_process(&progress.holder?))
     };
     let item = |task: &Task<'_>, owner| {
@@ -68,7 +75,7 @@ fn assign_within_process(
             if holder(task) == Some(member) {
                 Readiness::Ready
             } else {
-                Readiness::Nothing
+                Readiness::NoState
             }
         };
         Item {

@@ -42,9 +42,9 @@ pub(super) fn is_stale_epoch(error: &ClusterError) -> bool {
     matches!(error.code, STALE_MEMBER_EPOCH | ILLEGAL_GENERATION)
 }
 
-pub(super) fn recovery_for(at: FailedStep, class: ErrorClass) -> Recovery {
+pub(super) fn recovery_for(failed_step: FailedStep, class: ErrorClass) -> Recovery {
     use ErrorClass as C;
-    match (at, class) {
+    match (failed_step, class) {
         (_, C::Retry) => Recovery::Retry,
         (_, C::Migrated) if is_injected(Mutant::FencedIsRetried) => Recovery::Retry,
         (FailedStep::Flush | FailedStep::Offsets, C::Migrated) => Recovery::Migrate,

@@ -148,7 +148,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(10);
     /// The size of a transaction that is not limited.
-    const FULL: u64 = 100_000;
+    const UNLIMITED_SIZE: u64 = 100_000;
 
     struct Thread {
         limit: TransactionLimit,
@@ -168,7 +168,7 @@ mod tests {
         /// Runs `count` transactions. Each commit takes `millis(size)` ms. Returns the sizes, with 0 for an abort.
         fn run(&mut self, count: usize, millis: impl Fn(u64) -> u64) -> Vec<u64> {
             let transaction = |_| {
-                let size = FULL.min(self.limit.room() as u64);
+                let size = UNLIMITED_SIZE.min(self.limit.room() as u64);
                 self.sent += size;
                 self.limit.add(size, self.sent, self.now);
                 self.limit.begin_commit(self.sent, self.now);
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn fast_commits_are_never_limited() {
-        assert_eq!(Thread::new().run(500, |_| 50), [FULL; 500]);
+        assert_eq!(Thread::new().run(500, |_| 50), [UNLIMITED_SIZE; 500]);
     }
 
     #[test]
@@ -199,14 +199,14 @@ mod tests {
     }
 
     #[test]
-    fn the_size_recovers_within_two_seconds_of_an_outage() {
+    fn transaction_size_recovers_within_two_seconds_after_an_outage() {
         let mut thread = Thread::new();
         thread.run(1, |_| 60_000);
-        assert_eq!(thread.run(100, |_| 20).last(), Some(&FULL));
+        assert_eq!(thread.run(100, |_| 20).last(), Some(&UNLIMITED_SIZE));
     }
 
     #[test]
     fn latency_alone_does_not_shrink_transactions() {
-        assert_eq!(Thread::new().run(100, |_| 4000), [FULL; 100]);
+        assert_eq!(Thread::new().run(100, |_| 4000), [UNLIMITED_SIZE; 100]);
     }
 }

@@ -198,7 +198,7 @@ impl CommitMachine {
                 State::Flush => self.flush(io),
                 State::SendOffsets => self.send_offsets(io),
                 State::AwaitOffsets(id, _) => self.await_offsets(io, *id),
-                State::Transaction => self.transaction(io),
+                State::Transaction => self.commit_transaction(io),
                 State::Renew => self.renew(io),
                 State::Init => self.init(io),
                 State::SendReadBack => self.send_read_back(io),
@@ -216,8 +216,8 @@ impl CommitMachine {
                     self.enter(State::Idle);
                     return CommitStep::Done(outcome);
                 }
-                Progress::Error(at, error) => {
-                    if let Some(step) = self.handle_error(at, error, now, deadline) {
+                Progress::Error(failed_step, error) => {
+                    if let Some(step) = self.handle_error(failed_step, error, now, deadline) {
                         return step;
                     }
                 }
@@ -230,15 +230,15 @@ impl CommitMachine {
     /// Handles an error. Returns `None` if `step` should continue in the new state.
     fn handle_error(
         &mut self,
-        at: FailedStep,
+        failed_step: FailedStep,
         error: ClusterError,
         now: Duration,
         deadline: Duration,
     ) -> Option<CommitStep> {
-        let mut recovery = recovery_for(at, error.class);
+        let mut recovery = recovery_for(failed_step, error.class);
         if matches!(recovery, Recovery::Retry | Recovery::Renew) && now >= deadline {
             // A transaction that timed out may or may not have been committed.
-            recovery = if at == FailedStep::Transaction {
+            recovery = if failed_step == FailedStep::Transaction {
                 Recovery::ReadBack
             } else {
                 Recovery::Fail
@@ -266,8 +266,8 @@ impl CommitMachine {
             Recovery::Abort => self.pending_outcome = PendingOutcome::Aborted(error),
             Recovery::Migrate => self.pending_outcome = PendingOutcome::Migrated(error),
         }
-        if matches!(at, FailedStep::ReadBack)
-            || (at == FailedStep::Offsets && matches!(self.pending_outcome, PendingOutcome::Migrated(_)))
+        if matches!(failed_step, FailedStep::ReadBack)
+            || (failed_step == FailedStep::Offsets && matches!(self.pending_outcome, PendingOutcome::Migrated(_)))
         {
             // The error does not involve the producer, so keep it.
             self.enter(State::Idle);
@@ -344,7 +344,7 @@ impl CommitMachine {
         }
     }
 
-    fn transaction(&mut self, io: &mut dyn CommitIo) -> Progress {
+    fn commit_transaction(&mut self, io: &mut dyn CommitIo) -> Progress {
         if self.identity.is_none() {
             if let Err(e) = io.ensure_begun() {
                 return Progress::Error(FailedStep::Transaction, e);

@@ -231,7 +231,7 @@ fn at_least_once_retries_offsets_after_illegal_generation() {
 }
 
 #[test]
-fn at_least_once_an_undelivered_record_undoes_everything_since_the_last_commit() {
+fn at_least_once_delivery_failure_aborts_without_committing_offsets() {
     let mut s = script().on_flush([Err(error(ErrorClass::Unknown, -192))]);
     assert!(matches!(commit(false, &mut s), Outcome::Aborted(_)));
     assert_eq!(
@@ -373,7 +373,7 @@ fn exactly_once_pending_commit_times_out_into_a_read_back() {
 }
 
 #[test]
-fn an_abort_never_touches_the_old_producer() {
+fn abort_replaces_the_producer_without_using_it() {
     let mut m = machine(true);
     m.start_abort(error(ErrorClass::AbortTransaction, 10));
     let mut s = script().on_init([Ok(Step::Pending), Err(error(ErrorClass::Retry, 51)), done()]);

@@ -22,15 +22,16 @@ pub fn changes(old: &TopologyDescription, new: &TopologyDescription) -> Option<C
     }
     let mut changes = Changes::default();
     let (before, after) = (changelogs(&old), changelogs(&new));
-    changes.describe("the state in", &missing(&before, &after), "is not used any more");
-    changes.describe("the state in", &missing(&after, &before), "is new");
+    changes.describe("the state in", &topics_only_in(&before, &after), "is not used any more");
+    changes.describe("the state in", &topics_only_in(&after, &before), "is new");
     changes.compare_common_topics(&before, &after);
     let (before, after) = (repartitions(&old), repartitions(&new));
-    changes.describe("the topic", &missing(&before, &after), "is not used any more");
-    changes.describe("the topic", &missing(&after, &before), "is new");
+    changes.describe("the topic", &topics_only_in(&before, &after), "is not used any more");
+    changes.describe("the topic", &topics_only_in(&after, &before), "is new");
     changes.compare_common_topics(&before, &after);
     let (before, after) = (sources(&old), sources(&new));
-    let list = |of: &BTreeSet<String>, but: &BTreeSet<String>| of.difference(but).cloned().collect::<Vec<_>>();
+    let list =
+        |topics: &BTreeSet<String>, other: &BTreeSet<String>| topics.difference(other).cloned().collect::<Vec<_>>();
     changes.describe("the topic", &list(&before, &after), "is not read any more");
     changes.describe("the topic", &list(&after, &before), "is read in addition");
     if changes.sentences.is_empty() {
@@ -53,10 +54,10 @@ impl Changes {
             let changed = new.configs.iter().filter(|config| !old.configs.contains(config));
             let changed: Vec<(String, String)> = changed.cloned().collect();
             for (setting, value) in &changed {
-                let was = old.configs.iter().find(|(s, _)| s == setting);
-                let was = was.map_or("not set", |(_, value)| value);
+                let old_value = old.configs.iter().find(|(s, _)| s == setting);
+                let old_value = old_value.map_or("not set", |(_, value)| value);
                 self.sentences
-                    .push(format!("{setting} of the topic {name} was {was} and is {value}"));
+                    .push(format!("{setting} of the topic {name} was {old_value} and is {value}"));
             }
             if !changed.is_empty() {
                 self.settings.push(((*name).to_owned(), changed));
@@ -91,8 +92,8 @@ fn sources(topology: &TopologyDescription) -> BTreeSet<String> {
     topics.cloned().collect()
 }
 
-fn missing(of: &Topics<'_>, from: &Topics<'_>) -> Vec<String> {
-    let names = of.keys().filter(|name| !from.contains_key(*name));
+fn topics_only_in(topics: &Topics<'_>, other: &Topics<'_>) -> Vec<String> {
+    let names = topics.keys().filter(|name| !other.contains_key(*name));
     names.map(|name| (*name).to_owned()).collect()
 }
 
@@ -137,7 +138,7 @@ mod tests {
         TopicInfo::new(name, 0, -1, configs)
     }
 
-    fn counting(changelog: TopicInfo, repartition: &str) -> TopologyDescription {
+    fn counting_topology(changelog: TopicInfo, repartition: &str) -> TopologyDescription {
         TopologyDescription {
             subtopologies: vec![
                 SubtopologyDescription {
@@ -158,8 +159,8 @@ mod tests {
 
     #[test]
     fn list_order_and_copartition_groups_are_ignored() {
-        let old = counting(topic("c", &[("a", "1"), ("b", "2")]), "r");
-        let mut new = counting(topic("c", &[("b", "2"), ("a", "1")]), "r");
+        let old = counting_topology(topic("c", &[("a", "1"), ("b", "2")]), "r");
+        let mut new = counting_topology(topic("c", &[("b", "2"), ("a", "1")]), "r");
         new.subtopologies.reverse();
         new.subtopologies[0]
             .copartition_groups
@@ -169,7 +170,7 @@ mod tests {
 
     #[test]
     fn only_declared_partition_counts_are_compared() {
-        let new = counting(topic("c", &[]), "r");
+        let new = counting_topology(topic("c", &[]), "r");
         let mut reported = new.clone();
         reported.subtopologies[1].state_changelog_topics[0].partitions = 4;
         reported.subtopologies[1].repartition_source_topics[0].partitions = 4;
@@ -186,7 +187,7 @@ mod tests {
     #[test]
     fn changed_retention_is_reported_as_a_changed_setting() {
         let kept = |ms| {
-            counting(
+            counting_topology(
                 topic("c", &[("cleanup.policy", "compact,delete"), ("retention.ms", ms)]),
                 "r",
             )
@@ -201,13 +202,17 @@ mod tests {
 
     #[test]
     fn renamed_topic_is_reported_as_one_unused_and_one_new_topic() {
-        let found = changes(&counting(topic("c2", &[]), "r2"), &counting(topic("c3", &[]), "r3")).unwrap();
+        let found = changes(
+            &counting_topology(topic("c2", &[]), "r2"),
+            &counting_topology(topic("c3", &[]), "r3"),
+        )
+        .unwrap();
         assert_eq!(found.sentences.len(), 4);
     }
 
     #[test]
     fn unclassified_difference_is_reported() {
-        let old = counting(topic("c", &[]), "r");
+        let old = counting_topology(topic("c", &[]), "r");
         let mut new = old.clone();
         new.subtopologies[1].id = "2".into();
         assert_eq!(changes(&old, &new).unwrap().sentences.len(), 1);

@@ -62,7 +62,7 @@ pub struct Membership {
     outdated: bool,
     audit: Audit,
     failures: u32,
-    next_beat_ms: i64,
+    next_heartbeat_ms: i64,
     unsettled_since_ms: Option<i64>,
     had_tasks: bool,
     status: Vec<GroupStatus>,
@@ -89,7 +89,7 @@ impl Membership {
             outdated: false,
             audit: Audit::default(),
             failures: 0,
-            next_beat_ms: i64::MIN,
+            next_heartbeat_ms: i64::MIN,
             unsettled_since_ms: None,
             had_tasks: false,
             status: Vec::new(),
@@ -121,9 +121,9 @@ impl Membership {
     pub fn next_wake_ms(&self) -> i64 {
         match self.phase {
             Phase::Finished => i64::MAX,
-            _ if self.in_flight.is_some() || self.audit.is_in_flight() || self.must_wait() => i64::MAX,
-            _ if self.may_audit() => self.next_beat_ms.min(self.audit.next_ms()),
-            _ => self.next_beat_ms,
+            _ if self.in_flight.is_some() || self.audit.is_in_flight() || self.waits_for_driver() => i64::MAX,
+            _ if self.may_audit() => self.next_heartbeat_ms.min(self.audit.next_ms()),
+            _ => self.next_heartbeat_ms,
         }
     }
 
@@ -132,7 +132,7 @@ impl Membership {
         self.owned = tasks::normalized(owned);
         let done = match self.pending {
             Pending::Nothing => true,
-            Pending::Reconcile => tasks::is_empty(&tasks::minus(&self.assigning, &self.owned)),
+            Pending::Reconcile => tasks::is_empty(&tasks::difference(&self.assigning, &self.owned)),
             Pending::ReleaseAll => tasks::is_empty(&self.owned),
         };
         if !done {
@@ -154,7 +154,7 @@ impl Membership {
         }
         self.pending = Pending::Nothing;
         self.report_owned = self.phase == Phase::Member;
-        self.next_beat_ms = i64::MIN;
+        self.next_heartbeat_ms = i64::MIN;
     }
 
     /// Reports the result of [`Action::Describe`]: `None` if the member is unknown. Call `step` soon after.
@@ -185,7 +185,7 @@ impl Membership {
     #[doc(alias = "SHUTDOWN_APPLICATION")]
     pub fn request_shutdown(&mut self) {
         self.shutdown_requested = true;
-        self.next_beat_ms = i64::MIN;
+        self.next_heartbeat_ms = i64::MIN;
     }
 
     /// Returns the current identity for commits, or `None` if not a member. Read it when building each commit.
@@ -254,17 +254,17 @@ impl Membership {
         let since = self.unsettled_since_ms.take().unwrap_or(now_ms);
         self.unsettled_since_ms = unsettled.then_some(since);
         let unsettled_ms = self.unsettled_since_ms.map(|since| now_ms - since);
-        self.next_beat_ms = now_ms + self.config.timing.interval_ms(unsettled_ms, self.broker_interval_ms);
+        self.next_heartbeat_ms = now_ms + self.config.timing.interval_ms(unsettled_ms, self.broker_interval_ms);
     }
 
     fn on_failure(&mut self, now_ms: i64, error: ClusterError, reported: bool, actions: &mut Vec<Action>) {
         self.failures = self.failures.saturating_add(1);
-        self.next_beat_ms = now_ms + self.config.timing.retry_ms(self.failures);
-        let member = self.epoch > requests::JOIN;
-        let group_was_deleted = error.code == GROUP_ID_NOT_FOUND && member;
+        self.next_heartbeat_ms = now_ms + self.config.timing.retry_ms(self.failures);
+        let is_member = self.epoch > requests::JOIN;
+        let group_was_deleted = error.code == GROUP_ID_NOT_FOUND && is_member;
         match error.class {
-            ErrorClass::Migrated => self.lose_everything(actions),
-            _ if group_was_deleted => self.lose_everything(actions),
+            ErrorClass::Migrated => self.lose_membership(actions),
+            _ if group_was_deleted => self.lose_membership(actions),
             ErrorClass::Retry | ErrorClass::Unknown => {
                 self.report_owned |= reported;
                 let rejected = REJECTED.contains(&error.code);
@@ -272,7 +272,7 @@ impl Membership {
                     // The heartbeat may still arrive and change the assignment unnoticed.
                     self.audit.restart(now_ms, &self.config.timing);
                 }
-                if member && !rejected {
+                if is_member && !rejected {
                     // The lost response may have held an assignment, which the broker never repeats. It may also have
                     // advanced the epoch, and the broker accepts the previous epoch only with task lists, so the next
                     // heartbeat includes them. If its response has no assignment either, `reconcile` revokes all tasks
@@ -286,7 +286,7 @@ impl Membership {
     }
 
     /// Drops all tasks after the member was fenced or removed. No commit would be accepted.
-    fn lose_everything(&mut self, actions: &mut Vec<Action>) {
+    fn lose_membership(&mut self, actions: &mut Vec<Action>) {
         self.epoch = requests::JOIN;
         self.target = TaskLists::default();
         self.assigning = TaskLists::default();
@@ -340,8 +340,8 @@ impl Membership {
             }
             Phase::Member if self.target_may_be_stale => {}
             Phase::Member => {
-                let surplus = tasks::minus(&self.owned, &self.target);
-                let missing = tasks::minus(&self.target, &self.owned);
+                let surplus = tasks::difference(&self.owned, &self.target);
+                let missing = tasks::difference(&self.target, &self.owned);
                 if !tasks::is_empty(&surplus) {
                     self.pending = Pending::Reconcile;
                     actions.push(Action::Revoke(surplus));
@@ -356,7 +356,7 @@ impl Membership {
     }
 
     /// Returns whether the driver must act before the next heartbeat.
-    fn must_wait(&self) -> bool {
+    fn waits_for_driver(&self) -> bool {
         // A removed member must drop its tasks before it rejoins, and a leaving member never rejoins.
         self.epoch == requests::JOIN && (self.pending != Pending::Nothing || self.phase == Phase::Leaving)
     }
@@ -394,8 +394,8 @@ impl Membership {
             }
             return;
         }
-        let due = self.phase != Phase::Finished && now_ms >= self.next_beat_ms;
-        if !due || self.in_flight.is_some() || self.must_wait() {
+        let due = self.phase != Phase::Finished && now_ms >= self.next_heartbeat_ms;
+        if !due || self.in_flight.is_some() || self.waits_for_driver() {
             return;
         }
         let mut request = if self.epoch == requests::JOIN {
@@ -406,11 +406,11 @@ impl Membership {
             // task.
             let report = self.report_owned && (self.pending == Pending::Nothing || self.target_may_be_stale);
             self.in_flight = Some(report);
-            requests::beat(
+            requests::heartbeat(
                 &self.config,
                 self.epoch,
                 self.endpoint_epoch,
-                report.then(|| tasks::plus(&self.owned, &self.assigning)),
+                report.then(|| tasks::union(&self.owned, &self.assigning)),
             )
         };
         self.in_flight.get_or_insert(false);

@@ -25,7 +25,7 @@ pub(super) fn join(config: &MemberConfig) -> HeartbeatRequest {
 }
 
 /// Builds a regular heartbeat, which optionally reports the owned tasks.
-pub(super) fn beat(
+pub(super) fn heartbeat(
     config: &MemberConfig,
     epoch: i32,
     endpoint_epoch: i32,
@@ -42,5 +42,5 @@ pub(super) fn beat(
 }
 
 pub(super) fn leave(config: &MemberConfig, endpoint_epoch: i32) -> HeartbeatRequest {
-    beat(config, LEAVE, endpoint_epoch, None)
+    heartbeat(config, LEAVE, endpoint_epoch, None)
 }

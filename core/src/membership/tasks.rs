@@ -2,7 +2,7 @@
 use crate::cluster::{TaskId, TaskLists};
 
 /// Returns the sorted difference.
-pub(super) fn minus(a: &TaskLists, b: &TaskLists) -> TaskLists {
+pub(super) fn difference(a: &TaskLists, b: &TaskLists) -> TaskLists {
     combine(a, b, |a, b| {
         let b = sorted(b.to_vec());
         a.iter()
@@ -13,7 +13,7 @@ pub(super) fn minus(a: &TaskLists, b: &TaskLists) -> TaskLists {
 }
 
 /// Returns the sorted union.
-pub(super) fn plus(a: &TaskLists, b: &TaskLists) -> TaskLists {
+pub(super) fn union(a: &TaskLists, b: &TaskLists) -> TaskLists {
     combine(a, b, |a, b| [a, b].concat())
 }
 

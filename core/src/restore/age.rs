@@ -30,7 +30,7 @@ mod tests {
     use crate::{cluster::TopicPartition, restore::ChangelogBounds, state::StoreIndex};
 
     #[test]
-    fn the_last_record_of_a_changelog_cannot_be_missed() {
+    fn checkpoint_within_one_offset_of_the_end_has_no_gaps() {
         let changelog = |limit| Changelog {
             store: StoreIndex(0),
             partition: TopicPartition::new("app-store-changelog", 0),

@@ -41,7 +41,7 @@ pub fn keyed_stores<'a>(
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum MigrationFailure {
     #[error(transparent)]
     State(#[from] StateError),
     #[error("a stored row cannot be converted: {0}")]
@@ -58,7 +58,7 @@ pub(super) enum Failure {
     Unlogged,
 }
 
-impl Failure {
+impl MigrationFailure {
     pub(super) fn in_store(self, keys: &StoreKeys) -> Error {
         let message = format!("the keys of store {} cannot be migrated: {self}", keys.spec.name);
         let error = |kind| Error::new(kind, message).store(keys.spec.name.clone());
@@ -100,7 +100,7 @@ struct StoreMigration {
 
 impl StoreMigration {
     /// Checks the encoding and the partition of the next `max_keys` keys. Returns the number of keys checked.
-    fn check(&mut self, max_keys: usize) -> std::result::Result<usize, Failure> {
+    fn check(&mut self, max_keys: usize) -> std::result::Result<usize, MigrationFailure> {
         let page = self.rows.next_keys(max_keys)?;
         for stored in &page {
             let key = unstaged(&stored.key).unwrap_or(&stored.key);
@@ -108,16 +108,16 @@ impl StoreMigration {
             let canonical = self.keys.canonical(key)?;
             let is_outdated = canonical != stored.key;
             if is_outdated && self.keys.canonical(&canonical)? != canonical {
-                return Err(Failure::Unstable);
+                return Err(MigrationFailure::Unstable);
             }
             if key_and_placement.is_some_and(|(bytes, (own, count))| partition_of(&bytes, count) != own)
                 && self.rows.has_value(stored)?
             {
                 if is_outdated || !self.keys.is_custom {
                     return Err(if self.keys.spec.logging {
-                        Failure::Misplaced
+                        MigrationFailure::Misplaced
                     } else {
-                        Failure::Unlogged
+                        MigrationFailure::Unlogged
                     });
                 }
                 self.misplaced_rows += 1;
@@ -128,13 +128,13 @@ impl StoreMigration {
     }
 
     /// Rewrites the next page of rows under their current key encoding. Returns false if no rows were left.
-    fn migrate(&mut self, now_ms: i64) -> std::result::Result<bool, Failure> {
+    fn migrate(&mut self, now_ms: i64) -> std::result::Result<bool, MigrationFailure> {
         let keys = &self.keys;
         if Rekeying::is_append_only(&keys.spec.kind) {
             return self.rows.rewrite_page(|key| Ok(keys.canonical(key)?));
         }
-        let merge: MergeValues<'_, Failure> =
-            &|older, newer| Ok(keys.merge.as_ref().ok_or(Failure::Collision)?(older, newer)?);
+        let merge: MergeValues<'_, MigrationFailure> =
+            &|older, newer| Ok(keys.merge.as_ref().ok_or(MigrationFailure::Collision)?(older, newer)?);
         let merge = (!keys.keeps_newer).then_some(merge);
         let page = self.rows.next_keys(PAGE_KEYS)?;
         for stored in &page {
@@ -176,7 +176,7 @@ impl KeyMigration {
     pub fn sample_is_current(&mut self) -> Result<bool> {
         for store in &mut self.unchecked_stores {
             match store.check(SAMPLE_KEYS) {
-                Err(Failure::Misplaced) => {
+                Err(MigrationFailure::Misplaced) => {
                     store.rows.rewind();
                     return Ok(false);
                 }
@@ -313,7 +313,7 @@ pub(super) fn with_current_keys(store: &StoreKeys, records: Box<dyn RecordBatch>
         };
         let (key, suffix) = changelog_key.split_at(changelog_key.len().saturating_sub(WINDOW_SUFFIX_BYTES));
         match store.canonical(key) {
-            Err(cause) if cause.is_unavailable() => Err(Failure::from(cause).in_store(store)),
+            Err(cause) if cause.is_unavailable() => Err(MigrationFailure::from(cause).in_store(store)),
             // An unreadable key is restored unchanged. The next key check reports it, unless its row has expired.
             key => Ok(key.ok().map(|key| [&key[..], suffix].concat())),
         }

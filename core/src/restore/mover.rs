@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 
-use super::keys::{Failure, PAGE_KEYS};
+use super::keys::{MigrationFailure, PAGE_KEYS};
 use crate::{
     cluster::TopicPartition,
     dsl::topology::StoreKeys,
@@ -63,7 +63,7 @@ impl MovingStore {
 
     /// Copies or deletes the rows of the next page that belong to another partition. Returns false if no rows were
     /// left.
-    fn send_page(&mut self, is_deleting: bool) -> std::result::Result<bool, Failure> {
+    fn send_page(&mut self, is_deleting: bool) -> std::result::Result<bool, MigrationFailure> {
         let page = self.rows.next_keys(PAGE_KEYS)?;
         for row in page.iter().filter(|row| unstaged(&row.key).is_none()) {
             if self.keys.is_shared && !is_deleting {
@@ -119,7 +119,7 @@ impl Peers<'_> {
 pub struct Mover {
     stores: Vec<MovingStore>,
     /// The index of the store that is being sent.
-    next: usize,
+    store_index: usize,
     /// Whether all copies are committed, so that the originals may be deleted.
     is_deleting: bool,
     /// The clocks to which the task was last advanced.
@@ -146,11 +146,11 @@ impl Mover {
         }
         let (phase, peers) = match (task.move_phase(), peers) {
             (Some(MovePhase::Drain), _) if !task.is_drained() => return Ok(MoveStep::Process),
-            (Some(MovePhase::Drain), _) => return Ok(self.enter(task, Some(MovePhase::Align), MoveStep::Again)),
+            (Some(MovePhase::Drain), _) => return Ok(self.enter_phase(task, Some(MovePhase::Align), MoveStep::Again)),
             (Some(MovePhase::Merge) | None, _) => {
                 // Reopening the task checks every key, and so verifies the move.
                 task.keys_checked = false;
-                return Ok(self.enter(task, None, MoveStep::Reopen));
+                return Ok(self.enter_phase(task, None, MoveStep::Reopen));
             }
             (Some(phase), Some(peers)) => (phase, Peers(peers)),
             (Some(_), None) => return Ok(MoveStep::Wait),
@@ -167,13 +167,13 @@ impl Mover {
             MovePhase::Send if peers.have_reached(MovePhase::Send) => self.send(task),
             MovePhase::Sent if peers.have_reached(MovePhase::Sent) => {
                 task.keys_checked = false;
-                Ok(self.enter(task, Some(MovePhase::Merge), MoveStep::Reopen))
+                Ok(self.enter_phase(task, Some(MovePhase::Merge), MoveStep::Reopen))
             }
             _ => Ok(MoveStep::Wait),
         }
     }
 
-    fn enter(&mut self, task: &mut Task, phase: Option<MovePhase>, next_step: MoveStep) -> MoveStep {
+    fn enter_phase(&mut self, task: &mut Task, phase: Option<MovePhase>, next_step: MoveStep) -> MoveStep {
         match phase {
             Some(phase) => tracing::info!(task = &**task.name(), ?phase, "moving rows between partitions"),
             None => tracing::info!(task = &**task.name(), "rows have moved between partitions"),
@@ -195,7 +195,7 @@ impl Mover {
                 return Ok(MoveStep::Again);
             }
             self.aligned_to = Some(clocks);
-            return Ok(self.enter(task, Some(MovePhase::Aligned), MoveStep::Again));
+            return Ok(self.enter_phase(task, Some(MovePhase::Aligned), MoveStep::Again));
         }
         let has_begun = peers.phases().any(|phase| phase >= Some(MovePhase::Send));
         if !(has_begun || are_equal && peers.have_reached(MovePhase::Aligned)) {
@@ -203,14 +203,14 @@ impl Mover {
         }
         for store in &self.stores {
             let logged = store.rows.log_reload(store.changelog.to(store.own_partition));
-            logged.map_err(|error| Failure::from(error).in_store(&store.keys))?;
+            logged.map_err(|error| MigrationFailure::from(error).in_store(&store.keys))?;
         }
-        Ok(self.enter(task, Some(MovePhase::Send), MoveStep::Reopen))
+        Ok(self.enter_phase(task, Some(MovePhase::Send), MoveStep::Reopen))
     }
 
     fn send(&mut self, task: &mut Task) -> Result<MoveStep> {
         task.require_commit();
-        if let Some(store) = self.stores.get_mut(self.next) {
+        if let Some(store) = self.stores.get_mut(self.store_index) {
             let has_more = store.send_page(self.is_deleting);
             if !has_more.map_err(|failure| failure.in_store(&store.keys))? {
                 if !self.is_deleting {
@@ -223,14 +223,14 @@ impl Mover {
                     );
                 }
                 store.rows.rewind();
-                self.next += 1;
+                self.store_index += 1;
             }
             return Ok(MoveStep::Again);
         }
         if std::mem::replace(&mut self.is_deleting, true) {
-            return Ok(self.enter(task, Some(MovePhase::Sent), MoveStep::Again));
+            return Ok(self.enter_phase(task, Some(MovePhase::Sent), MoveStep::Again));
         }
-        (self.next, self.after_commit) = (0, Some(MoveStep::Again));
+        (self.store_index, self.after_commit) = (0, Some(MoveStep::Again));
         Ok(MoveStep::Commit)
     }
 }

@@ -71,7 +71,9 @@ impl PlacementScan {
                 }
                 (new_key, finding)
             }
-            Err(cause) if cause.is_unavailable() => return Err(super::keys::Failure::from(cause).in_store(&self.keys)),
+            Err(cause) if cause.is_unavailable() => {
+                return Err(super::keys::MigrationFailure::from(cause).in_store(&self.keys));
+            }
             Err(_) => (key.to_vec(), Some(Finding::Unreadable)),
         };
         let record = ChangelogRecord {

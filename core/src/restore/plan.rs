@@ -30,7 +30,7 @@ pub struct Lost {
 
 impl StorePlan {
     /// Plans a restore, and detects a changelog that has lost records. `logged` is true if the offset metadata shows
-    /// that records were committed to the changelog. `of` describes `stored` and `limit`.
+    /// that records were committed to the changelog. `unchecked` describes `stored` and `limit`.
     pub fn checked(
         stored: Option<i64>,
         bounds: ChangelogBounds,
@@ -43,12 +43,12 @@ impl StorePlan {
             let end = bounds.end;
             return Err(Lost { stored, end });
         }
-        Ok(Self::of(stored, bounds, limit))
+        Ok(Self::unchecked(stored, bounds, limit))
     }
 
     /// `stored` is the store's checkpoint. `limit` is the committed offset of a source topic that serves as the
     /// changelog; only processed records belong in the store.
-    fn of(stored: Option<i64>, bounds: ChangelogBounds, limit: Option<i64>) -> Self {
+    fn unchecked(stored: Option<i64>, bounds: ChangelogBounds, limit: Option<i64>) -> Self {
         let target = limit.map_or(bounds.end, |l| l.min(bounds.end));
         let (wipe, start) = match stored {
             // If the checkpoint is below the log start offset, retention has deleted records that the store lacks. If
@@ -80,23 +80,23 @@ mod tests {
 
     #[test]
     fn starts_at_the_checkpoint() {
-        let p = StorePlan::of(Some(15), BOUNDS, None);
+        let p = StorePlan::unchecked(Some(15), BOUNDS, None);
         assert_eq!((p.wipe, p.start, p.target), (false, StartOffset::At(15), 20));
         assert!(!p.is_done_at_once(BOUNDS));
-        assert!(StorePlan::of(Some(20), BOUNDS, None).is_done_at_once(BOUNDS));
+        assert!(StorePlan::unchecked(Some(20), BOUNDS, None).is_done_at_once(BOUNDS));
     }
 
     #[test]
     fn store_without_a_checkpoint_is_wiped_and_restored_from_the_start() {
-        let p = StorePlan::of(None, BOUNDS, None);
+        let p = StorePlan::unchecked(None, BOUNDS, None);
         assert_eq!((p.wipe, p.start), (true, StartOffset::Earliest));
         let empty = ChangelogBounds { first: 0, end: 0 };
-        assert!(StorePlan::of(None, empty, None).is_done_at_once(empty));
+        assert!(StorePlan::unchecked(None, empty, None).is_done_at_once(empty));
     }
 
     #[test]
     fn checkpoint_outside_the_log_wipes_the_store() {
-        let p = StorePlan::of(Some(9), BOUNDS, None);
+        let p = StorePlan::unchecked(Some(9), BOUNDS, None);
         assert_eq!((p.wipe, p.start), (true, StartOffset::Earliest));
         // A recreated source topic is empty.
         let empty_bounds = ChangelogBounds { first: 0, end: 0 };
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changelog_that_ends_too_early_is_lost() {
+    fn changelog_that_ends_before_the_checkpoint_is_reported_as_lost() {
         let empty_bounds = ChangelogBounds { first: 0, end: 0 };
         let lost = |stored, bounds, logged| StorePlan::checked(stored, bounds, None, logged).err();
         assert_eq!(
@@ -130,9 +130,9 @@ mod tests {
 
     #[test]
     fn source_topic_target_is_limited_to_the_committed_offset() {
-        assert_eq!(StorePlan::of(Some(12), BOUNDS, Some(17)).target, 17);
-        assert_eq!(StorePlan::of(Some(12), BOUNDS, Some(99)).target, 20);
-        assert!(StorePlan::of(Some(18), BOUNDS, Some(17)).wipe);
-        assert!(StorePlan::of(None, BOUNDS, Some(0)).is_done_at_once(BOUNDS));
+        assert_eq!(StorePlan::unchecked(Some(12), BOUNDS, Some(17)).target, 17);
+        assert_eq!(StorePlan::unchecked(Some(12), BOUNDS, Some(99)).target, 20);
+        assert!(StorePlan::unchecked(Some(18), BOUNDS, Some(17)).wipe);
+        assert!(StorePlan::unchecked(None, BOUNDS, Some(0)).is_done_at_once(BOUNDS));
     }
 }

@@ -31,14 +31,15 @@ impl Changelog {
     fn plan(&self, database: &TaskDatabase) -> Result<StorePlan> {
         let stored = database.offset(self.store);
         StorePlan::checked(stored, self.bounds, self.limit, self.logged).map_err(|Lost { stored, end }| {
-            let known = stored.map_or("the committed offsets show that it had records".to_owned(), |stored| {
-                let place = database.directory().map(|path| format!(" in {}", path.display()));
+            let evidence = stored.map_or("the committed offsets show that it had records".to_owned(), |stored| {
+                let location = database.directory().map(|path| format!(" in {}", path.display()));
                 format!(
                     "the state{} is checkpointed at offset {stored}",
-                    place.unwrap_or_default()
+                    location.unwrap_or_default()
                 )
             });
-            let message = format!("the changelog ends at offset {end}, but {known}: it was deleted, or lost records");
+            let message =
+                format!("the changelog ends at offset {end}, but {evidence}: it was deleted, or lost records");
             Error::new(ErrorKind::ChangelogLost, message).at(self.partition.topic.clone(), self.partition.partition)
         })
     }
@@ -284,9 +285,10 @@ impl RestoringTask {
                     (_, _, Some(keys)) => with_current_keys(keys, records)?,
                     _ => records,
                 };
-                let (applied, position) = apply(&mut self.database, store, write, records.as_ref()).map_err(|e| {
-                    state_error(&self.task, e).at(store.partition.topic.clone(), store.partition.partition)
-                })?;
+                let (applied, position) =
+                    apply_batch(&mut self.database, store, write, records.as_ref()).map_err(|e| {
+                        state_error(&self.task, e).at(store.partition.topic.clone(), store.partition.partition)
+                    })?;
                 self.restored += applied;
                 store.restored += applied;
                 fail_point("restore.batch");
@@ -406,7 +408,7 @@ impl RestoringTask {
 }
 
 /// Applies a batch. Returns the number of records applied and the next offset.
-fn apply(
+fn apply_batch(
     database: &mut TaskDatabase,
     store: &StoreProgress,
     write: RestoreFn,
@@ -414,7 +416,7 @@ fn apply(
 ) -> std::result::Result<(u64, i64), StateError> {
     let (mut position, mut clocks) = (0, None);
     let mut batch = Vec::with_capacity(records.len());
-    let record_headers = kept_headers(database, store, records);
+    let record_headers = headers_to_restore(database, store, records);
     for index in 0..records.len() {
         let record = records.get(index);
         if store.limit.is_some_and(|l| record.offset >= l) {
@@ -451,7 +453,7 @@ fn apply(
 
 /// Returns the headers of each record, or an empty list if the store does not need headers. A versioned store always
 /// needs them, because a header identifies the versions that were moved from another partition.
-fn kept_headers(database: &TaskDatabase, store: &StoreProgress, records: &dyn RecordBatch) -> Vec<Headers> {
+fn headers_to_restore(database: &TaskDatabase, store: &StoreProgress, records: &dyn RecordBatch) -> Vec<Headers> {
     let spec = database.specs().get(store.store.0 as usize);
     let is_versioned = spec.is_some_and(|spec| matches!(spec.kind, StoreKind::Versioned { .. }));
     let count = if is_versioned || database.keeps_headers(store.store) {

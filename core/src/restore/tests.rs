@@ -57,13 +57,13 @@ fn producer(cluster: &MemoryCluster) -> Box<dyn Producer> {
 }
 
 /// One transaction that writes these rows.
-fn transaction(producer: &mut dyn Producer, rows: &[(&str, Option<&str>)], commit: bool) {
-    write(producer, rows, None);
-    end(producer, commit);
+fn write_transaction(producer: &mut dyn Producer, rows: &[(&str, Option<&str>)], commit: bool) {
+    begin_and_write(producer, rows, None);
+    end_transaction(producer, commit);
 }
 
 /// Begins a transaction and flushes these rows.
-fn write(producer: &mut dyn Producer, rows: &[(&str, Option<&str>)], headers: Option<&Headers>) {
+fn begin_and_write(producer: &mut dyn Producer, rows: &[(&str, Option<&str>)], headers: Option<&Headers>) {
     producer.begin_transaction().unwrap();
     let topic = producer.topic("app-store-changelog").unwrap();
     for (key, value) in rows {
@@ -80,7 +80,7 @@ fn write(producer: &mut dyn Producer, rows: &[(&str, Option<&str>)], headers: Op
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 }
 
-fn end(producer: &mut dyn Producer, commit: bool) {
+fn end_transaction(producer: &mut dyn Producer, commit: bool) {
     let non_member = GroupIdentity::non_member("app");
     let mut end = || {
         if commit {
@@ -128,7 +128,7 @@ fn restore(cluster: &MemoryCluster, database: TaskDatabase, limit: Option<i64>) 
     panic!("restoring does not end");
 }
 
-fn rows(database: TaskDatabase, keys: &[&str]) -> Vec<Option<String>> {
+fn stored_values(database: TaskDatabase, keys: &[&str]) -> Vec<Option<String>> {
     let state = TaskState::new(database, Rc::new(NoChangelog), 0);
     let store = state.key_value("store").unwrap();
     let mut value = Vec::new();
@@ -148,9 +148,9 @@ fn some(text: &str) -> Option<String> {
 fn a_changelog_that_ends_with_control_records_is_restored_to_its_end() {
     let cluster = cluster();
     let mut p = producer(&cluster);
-    transaction(p.as_mut(), &[("a", Some("1")), ("b", Some("2"))], true);
-    transaction(p.as_mut(), &[("a", Some("aborted")), ("c", Some("aborted"))], false);
-    transaction(p.as_mut(), &[("b", None), ("d", Some("4"))], true);
+    write_transaction(p.as_mut(), &[("a", Some("1")), ("b", Some("2"))], true);
+    write_transaction(p.as_mut(), &[("a", Some("aborted")), ("c", Some("aborted"))], false);
+    write_transaction(p.as_mut(), &[("b", None), ("d", Some("4"))], true);
     let end = changelog(&cluster, None).bounds.end;
     let (database, restored) = restore(&cluster, database(), None);
     assert_eq!(restored, 4, "aborted records do not count");
@@ -158,7 +158,7 @@ fn a_changelog_that_ends_with_control_records_is_restored_to_its_end() {
     let (database, restored) = restore(&cluster, database, None);
     assert_eq!(restored, 0);
     assert_eq!(
-        rows(database, &["a", "b", "c", "d"]),
+        stored_values(database, &["a", "b", "c", "d"]),
         [some("1"), None, None, some("4")]
     );
 }
@@ -167,8 +167,8 @@ fn a_changelog_that_ends_with_control_records_is_restored_to_its_end() {
 fn restoration_waits_for_an_open_transaction() {
     let cluster = cluster();
     let mut p = producer(&cluster);
-    transaction(p.as_mut(), &[("a", Some("1"))], true);
-    write(p.as_mut(), &[("a", Some("2"))], None);
+    write_transaction(p.as_mut(), &[("a", Some("1"))], true);
+    begin_and_write(p.as_mut(), &[("a", Some("2"))], None);
     let mut consumer = consumer(&cluster);
     let log = changelog(&cluster, None);
     let mut task = RestoringTask::begin("0_0".into(), database(), vec![log], Purpose::Run, consumer.as_mut()).unwrap();
@@ -179,9 +179,9 @@ fn restoration_waits_for_an_open_transaction() {
             "its outcome is part of the state"
         );
     }
-    end(p.as_mut(), true);
+    end_transaction(p.as_mut(), true);
     while task.step(consumer.as_mut(), 10).unwrap() != Progress::Done {}
-    assert_eq!(rows(task.finish(consumer.as_mut()), &["a"]), [some("2")]);
+    assert_eq!(stored_values(task.finish(consumer.as_mut()), &["a"]), [some("2")]);
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn interrupted_restoration_resumes_at_its_checkpoint() {
     let mut p = producer(&cluster);
     let keys: Vec<String> = (0..10).map(|i| format!("k{i}")).collect();
     let written: Vec<(&str, Option<&str>)> = keys.iter().map(|k| (k.as_str(), Some(k.as_str()))).collect();
-    transaction(p.as_mut(), &written, true);
+    write_transaction(p.as_mut(), &written, true);
     let mut consumer = consumer(&cluster);
     let log = changelog(&cluster, None);
     let mut task = RestoringTask::begin("0_0".into(), database(), vec![log], Purpose::Run, consumer.as_mut()).unwrap();
@@ -201,18 +201,18 @@ fn interrupted_restoration_resumes_at_its_checkpoint() {
     let (database, after) = restore(&cluster, task.finish(consumer.as_mut()), None);
     assert_eq!(before + after, 10);
     let names: Vec<&str> = keys.iter().map(String::as_str).collect();
-    assert!(rows(database, &names).iter().all(Option::is_some));
+    assert!(stored_values(database, &names).iter().all(Option::is_some));
 }
 
 #[test]
 fn recreated_changelog_is_reported_as_lost() {
     let old = cluster();
     let mut p = producer(&old);
-    transaction(p.as_mut(), &[("a", Some("old")), ("b", Some("old"))], true);
+    write_transaction(p.as_mut(), &[("a", Some("old")), ("b", Some("old"))], true);
     let (database, _) = restore(&old, database(), None);
     let new_cluster = cluster();
     let mut p = producer(&new_cluster);
-    transaction(p.as_mut(), &[("b", Some("new"))], true);
+    write_transaction(p.as_mut(), &[("b", Some("new"))], true);
     let mut consumer = consumer(&new_cluster);
     let log = changelog(&new_cluster, None);
     let result = RestoringTask::begin("0_0".into(), database, vec![log], Purpose::Run, consumer.as_mut());
@@ -243,14 +243,14 @@ fn emptied_changelog_is_lost_even_without_local_state() {
 fn source_topic_is_restored_only_up_to_the_committed_offset() {
     let cluster = cluster();
     let mut p = producer(&cluster);
-    transaction(
+    write_transaction(
         p.as_mut(),
         &[("a", Some("1")), ("b", Some("2")), ("c", Some("3"))],
         true,
     );
     let (database, restored) = restore(&cluster, database(), Some(2));
     assert_eq!((restored, database.offset(STORE)), (2, Some(2)));
-    assert_eq!(rows(database, &["a", "b", "c"]), [some("1"), some("2"), None]);
+    assert_eq!(stored_values(database, &["a", "b", "c"]), [some("1"), some("2"), None]);
 }
 
 #[test]
@@ -260,9 +260,9 @@ fn headers_are_restored_from_the_changelog() {
     let headers = Headers::new();
     headers.add("trace", Some(b"x"));
     headers.add("null", None);
-    write(p.as_mut(), &[("a", Some("1")), ("b", Some("2"))], Some(&headers));
-    end(p.as_mut(), true);
-    transaction(p.as_mut(), &[("b", Some("3")), ("c", Some("4"))], true);
+    begin_and_write(p.as_mut(), &[("a", Some("1")), ("b", Some("2"))], Some(&headers));
+    end_transaction(p.as_mut(), true);
+    write_transaction(p.as_mut(), &[("b", Some("3")), ("c", Some("4"))], true);
     let (database, restored) = restore(&cluster, database_with_headers(LoggedHeaders::Kept), None);
     assert_eq!(restored, 4);
     let state = TaskState::new(database, Rc::new(NoChangelog), 0);
@@ -281,7 +281,7 @@ fn headers_are_restored_from_the_changelog() {
 fn rows_without_a_checkpoint_are_wiped() {
     let cluster = cluster();
     let mut p = producer(&cluster);
-    transaction(p.as_mut(), &[("b", Some("2"))], true);
+    write_transaction(p.as_mut(), &[("b", Some("2"))], true);
     let state = TaskState::new(database(), Rc::new(NoChangelog), 0);
     let context = crate::state::RecordContext {
         topic: "in".into(),
@@ -298,7 +298,7 @@ fn rows_without_a_checkpoint_are_wiped() {
     let stale_database = state.into_database().unwrap();
     assert_eq!(stale_database.offset(STORE), None);
     let (database, _) = restore(&cluster, stale_database, None);
-    assert_eq!(rows(database, &["a", "b"]), [None, some("2")]);
+    assert_eq!(stored_values(database, &["a", "b"]), [None, some("2")]);
 }
 
 #[test]
@@ -306,7 +306,7 @@ fn standby_buffers_its_backlog_and_then_applies_each_batch() {
     for has_open_transaction in [false, true] {
         let cluster = cluster();
         let (mut producer, mut consumer) = (producer(&cluster), consumer(&cluster));
-        transaction(producer.as_mut(), &["a", "b", "c"].map(|key| (key, Some("1"))), true);
+        write_transaction(producer.as_mut(), &["a", "b", "c"].map(|key| (key, Some("1"))), true);
         let mut changelog = changelog(&cluster, None);
         changelog.bounds.end += 10 * i64::from(has_open_transaction);
         let database = database_with_backend(StoreBackend::Persistent, LoggedHeaders::Never);
@@ -325,7 +325,7 @@ fn standby_buffers_its_backlog_and_then_applies_each_batch() {
         };
         assert_eq!(readable_after(|task| task.restored() == 2), 0);
         assert_eq!(readable_after(|task| !task.is_buffering()), 3);
-        transaction(producer.as_mut(), &["d", "e"].map(|key| (key, Some("1"))), true);
+        write_transaction(producer.as_mut(), &["d", "e"].map(|key| (key, Some("1"))), true);
         assert_eq!(readable_after(|task| task.restored() == 4), 4);
     }
 }

@@ -46,10 +46,10 @@ impl Task {
         }
         // `until_caught_up` reads the committed number of held records. If that number has changed, request a commit
         // now, because there may be no further input record to trigger a commit.
-        self.dirty |= committed_count != self.held();
+        self.dirty |= committed_count != self.held_count();
     }
 
-    pub(super) fn held(&self) -> Option<HeldCount> {
+    pub(super) fn held_count(&self) -> Option<HeldCount> {
         let (records, subtopology) = (self.graph.held_records() as u64, self.id().subtopology as u16);
         (records > 0).then_some(HeldCount { records, subtopology })
     }

@@ -77,7 +77,7 @@ impl ClockLog {
 fn clocks_of<'a>(graph: &'a TaskGraph, store: &'a LoggedStore) -> impl Iterator<Item = (&'a str, SavedClock)> {
     let belongs_to_store = |id: &str| {
         id.rsplit_once('/')
-            .is_some_and(|(name, part)| *name == *store.name && part != "deadlines")
+            .is_some_and(|(name, suffix)| *name == *store.name && suffix != "deadlines")
     };
     graph.saved_clocks().filter(move |(id, _)| belongs_to_store(id))
 }

@@ -212,11 +212,11 @@ impl TaskCollector {
             sink.written = self.output.written.get(&*sink.name).cloned();
         }
         let may_write = topology.event_time() != crate::dsl::topology::EventTime::default();
-        let parts = topology
+        let subtopologies = topology
             .subtopologies()
             .iter()
-            .filter(|part| part.id == self.task.subtopology);
-        let stores: Vec<_> = parts.flat_map(|part| &part.stores).collect();
+            .filter(|subtopology| subtopology.id == self.task.subtopology);
+        let stores: Vec<_> = subtopologies.flat_map(|subtopology| &subtopology.stores).collect();
         for (target, store) in self.changelogs.iter_mut().zip(&stores) {
             if let Some(target) = target {
                 target.retention = RetentionGuard::of(store, may_write);

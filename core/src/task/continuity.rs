@@ -342,8 +342,8 @@ impl Task {
             Some(OffsetReset::Earliest) => Some(first),
             Some(OffsetReset::ByDuration(_)) => Some(
                 input
-                    .since
-                    .filter(|since| (first..=end).contains(since))
+                    .reset_offset
+                    .filter(|reset_offset| (first..=end).contains(reset_offset))
                     .unwrap_or(first),
             ),
             None => None,

@@ -61,7 +61,7 @@ impl Task {
             (Some(position), _) => Ok(StartOffset::At(position)),
             (None, OffsetReset::Earliest) => Ok(StartOffset::Earliest),
             (None, OffsetReset::Latest) => Ok(StartOffset::Latest),
-            (None, OffsetReset::ByDuration(_)) => Ok(input.since.map_or(StartOffset::Latest, StartOffset::At)),
+            (None, OffsetReset::ByDuration(_)) => Ok(input.reset_offset.map_or(StartOffset::Latest, StartOffset::At)),
             (None, OffsetReset::None) => Err(Error::new(
                 ErrorKind::Configuration,
                 "there is no usable committed offset, and the source's reset policy is OffsetReset::None",
@@ -78,7 +78,7 @@ impl Task {
             return Ok(None);
         };
         if let Some(limit) = input.limit {
-            input.add_below(limit, records);
+            input.add_records_below(limit, records);
             return Ok(None);
         }
         let misplaced = self.placement.check(&self.graph, input.source, &*records);

@@ -69,7 +69,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn smallest_first(times in proptest::collection::vec(-3i64..3, 0..20)) {
+        fn pops_in_timestamp_order(times in proptest::collection::vec(-3i64..3, 0..20)) {
             let mut h = Heads::default();
             for (i, t) in times.iter().enumerate() {
                 h.push(*t, i);

@@ -96,12 +96,12 @@ impl HeldRecords {
             if record.value.is_none() {
                 deleted.insert(record.key);
             }
-            let part = if deleted.contains(&record.key) {
+            let destination = if deleted.contains(&record.key) {
                 &mut rest
             } else {
                 &mut taken
             };
-            part.push(&record);
+            destination.push(&record);
         }
         *self = rest;
         taken
@@ -129,16 +129,16 @@ pub(super) fn send_next(
     send: impl Fn(&Arc<str>, &ProducerRecord<'_>) -> Result<()>,
 ) -> Result<bool> {
     let mut released = released.borrow_mut();
-    let Some(rank) = released.iter().map(|part| part.rank).max() else {
+    let Some(rank) = released.iter().map(|changes| changes.rank).max() else {
         return Ok(false);
     };
-    for part in released.iter().filter(|part| part.rank == rank) {
-        part.held.iter().try_for_each(|mut record| {
-            record.topic = part.topic;
-            send(&part.name, &record)
+    for changes in released.iter().filter(|changes| changes.rank == rank) {
+        changes.held.iter().try_for_each(|mut record| {
+            record.topic = changes.topic;
+            send(&changes.name, &record)
         })?;
     }
-    released.retain(|part| part.rank != rank);
+    released.retain(|changes| changes.rank != rank);
     Ok(true)
 }
 

@@ -64,7 +64,7 @@ pub(super) struct Input {
     pub(super) by_pattern: bool,
     pub(super) reset: OffsetReset,
     /// The offset at which a reset by duration starts, if there is one.
-    pub(super) since: Option<i64>,
+    pub(super) reset_offset: Option<i64>,
     batches: VecDeque<Batch>,
     buffered: usize,
     /// The number of records fetched, excluding discarded ones.
@@ -110,7 +110,7 @@ impl Input {
         partition: TopicPartition,
         source: SourceIndex,
         committed: Option<(i64, String)>,
-        (reset, since): (OffsetReset, Option<i64>),
+        (reset, reset_offset): (OffsetReset, Option<i64>),
     ) -> Self {
         let metadata = OffsetMetadata::decode(committed.as_ref().map_or("", |(_, text)| text));
         Self {
@@ -118,7 +118,7 @@ impl Input {
             source,
             by_pattern: false,
             reset,
-            since,
+            reset_offset,
             batches: VecDeque::new(),
             buffered: 0,
             fetched_count: 0,

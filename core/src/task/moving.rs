@@ -76,14 +76,14 @@ pub fn is_partitioned_by_input(metadata: &str) -> bool {
 
 /// The move that a task takes part in, if any.
 #[derive(Default)]
-pub(super) struct Moving {
+pub(super) struct MoveState {
     phase: Option<MovePhase>,
     /// Whether the changelogs are receiving records that are not in the task's stores. Their positions must then not be
     /// used as checkpoints.
     pub(super) shares_changelogs: bool,
 }
 
-impl Moving {
+impl MoveState {
     /// Resumes a move in `phase`. In the drain phase, this sets the limits of the inputs.
     pub(super) fn resume(phase: Option<MovePhase>, inputs: &mut [Input]) -> Self {
         for input in inputs.iter_mut().filter(|_| phase == Some(MovePhase::Drain)) {
@@ -106,7 +106,7 @@ impl Input {
     }
 
     /// Buffers the records below the limit.
-    pub(super) fn add_below(&mut self, limit: i64, records: Box<dyn RecordBatch>) {
+    pub(super) fn add_records_below(&mut self, limit: i64, records: Box<dyn RecordBatch>) {
         let len = (0..records.len())
             .take_while(|n| records.get(*n).offset < limit)
             .count();

@@ -18,15 +18,15 @@ const MAX_MISPLACED: u32 = 2;
 #[derive(Clone, Copy, Debug, Default)]
 struct Sample {
     as_expected: u32,
-    elsewhere: u32,
+    misplaced: u32,
 }
 
 impl Sample {
     fn is_complete(self) -> bool {
-        self.as_expected + self.elsewhere >= SAMPLE_SIZE
+        self.as_expected + self.misplaced >= SAMPLE_SIZE
     }
     fn uses_default_partitioner(self) -> bool {
-        self.elsewhere <= MAX_MISPLACED
+        self.misplaced <= MAX_MISPLACED
     }
 }
 
@@ -37,7 +37,7 @@ pub struct Placement {
     partitions: i32,
     /// Groups of joined sources, by their index in the sub-topology.
     groups: Vec<Vec<usize>>,
-    seen: Vec<Sample>,
+    samples: Vec<Sample>,
     /// A second check, on the keys as the application's serde encodes them. Two producers can use the same partitioner
     /// but encode equal keys differently, which also sends those keys to different partitions.
     reencoded: Option<Box<Self>>,
@@ -53,7 +53,7 @@ impl Placement {
             partition,
             partitions,
             groups: groups.clone(),
-            seen: vec![Sample::default(); if is_needed { sources } else { 0 }],
+            samples: vec![Sample::default(); if is_needed { sources } else { 0 }],
             reencoded,
         };
         new_check(Some(Box::new(new_check(None))))
@@ -71,41 +71,45 @@ impl Placement {
             Some(graph.reencoded_key(source, &record).unwrap_or_else(|| key.to_vec()))
         });
         self.check_partitioner(source, records)
-            .or_else(|| self.reencoded.as_mut()?.count(source, keys))
+            .or_else(|| self.reencoded.as_mut()?.sample_keys(source, keys))
     }
 
     /// Returns two joined sources of which only the first uses the default partitioner. A mismatch is reported once.
     fn check_partitioner(&mut self, source: SourceIndex, records: &dyn RecordBatch) -> Option<(usize, usize)> {
-        self.count(source, (0..records.len()).filter_map(|n| records.get(n).key))
+        self.sample_keys(source, (0..records.len()).filter_map(|n| records.get(n).key))
     }
 
-    fn count(&mut self, source: SourceIndex, keys: impl Iterator<Item = impl AsRef<[u8]>>) -> Option<(usize, usize)> {
+    fn sample_keys(
+        &mut self,
+        source: SourceIndex,
+        keys: impl Iterator<Item = impl AsRef<[u8]>>,
+    ) -> Option<(usize, usize)> {
         let source = source.0 as usize;
-        let seen = self.seen.get_mut(source).filter(|seen| !seen.is_complete())?;
+        let sample = self.samples.get_mut(source).filter(|sample| !sample.is_complete())?;
         for key in keys {
             if partition_of(key.as_ref(), self.partitions) == self.partition {
-                seen.as_expected += 1;
+                sample.as_expected += 1;
             } else {
-                seen.elsewhere += 1;
+                sample.misplaced += 1;
             }
-            if seen.is_complete() {
+            if sample.is_complete() {
                 break;
             }
         }
         let mismatch = self.find_mismatch();
         if mismatch.is_some() {
-            self.seen.clear();
+            self.samples.clear();
         }
         mismatch
     }
 
     fn find_mismatch(&self) -> Option<(usize, usize)> {
         self.groups.iter().find_map(|group| {
-            let is_sampled = |source: &&usize| self.seen.get(**source).is_some_and(|seen| seen.is_complete());
+            let is_sampled = |source: &&usize| self.samples.get(**source).is_some_and(|sample| sample.is_complete());
             let as_expected = |source: &&usize| {
-                self.seen
+                self.samples
                     .get(**source)
-                    .is_some_and(|seen| seen.uses_default_partitioner())
+                    .is_some_and(|sample| sample.uses_default_partitioner())
             };
             let (murmur2_sources, other_sources): (Vec<&usize>, Vec<&usize>) =
                 group.iter().filter(is_sampled).partition(as_expected);

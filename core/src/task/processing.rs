@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     Task,
     readiness::Readiness,
-    selector::{head_timestamp, step},
+    selector::{head_timestamp, process_head},
 };
 use crate::{dsl::engine::TaskGraph, error::Result};
 
@@ -51,7 +51,7 @@ impl Task {
     fn process_single(&mut self, max: usize, mut should_continue: impl FnMut(&TaskGraph) -> bool) -> Result<usize> {
         let mut done = 0;
         while done < max {
-            if !step(&mut self.inputs, 0, &self.graph, &self.name)? {
+            if !process_head(&mut self.inputs, 0, &self.graph, &self.name)? {
                 break;
             }
             done += 1;
@@ -86,7 +86,7 @@ impl Task {
                 break;
             }
             self.dirty = true;
-            done += usize::from(step(&mut self.inputs, n, &self.graph, &self.name)?);
+            done += usize::from(process_head(&mut self.inputs, n, &self.graph, &self.name)?);
             self.selector.offer(&mut self.inputs, n, &self.graph, &self.name)?;
             if !should_continue(&self.graph) {
                 break;

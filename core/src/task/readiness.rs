@@ -20,7 +20,7 @@ pub(super) enum Readiness {
 /// As in Kafka Streams, the task waits `max_idle` for each empty partition in turn. This time also passes while nothing
 /// is buffered, so a new record does not have to wait for partitions that have long been idle.
 pub(super) fn readiness(inputs: &mut [Input], max_idle: Option<Duration>, now: Duration) -> Readiness {
-    let any = inputs.iter().any(|i| i.buffered() > 0);
+    let has_records = inputs.iter().any(|i| i.buffered() > 0);
     if let Some(max_idle) = max_idle {
         for input in inputs {
             if input.buffered() > 0 {
@@ -37,7 +37,11 @@ pub(super) fn readiness(inputs: &mut [Input], max_idle: Option<Duration>, now: D
             }
         }
     }
-    if any { Readiness::Ready } else { Readiness::NotReady }
+    if has_records {
+        Readiness::Ready
+    } else {
+        Readiness::NotReady
+    }
 }
 
 #[cfg(test)]
@@ -72,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_partition_with_unknown_lag_is_waited_for() {
+    fn task_waits_for_an_empty_partition_with_unknown_lag() {
         let mut i = inputs();
         i[0].add(one_record());
         assert_eq!(readiness(&mut i, Some(Duration::ZERO), MS), Readiness::NotReady);
@@ -102,19 +106,19 @@ mod tests {
     }
 
     #[test]
-    fn empty_partitions_are_waited_for_one_after_the_other() {
+    fn task_waits_for_each_empty_partition_in_turn() {
         let mut i = inputs_for_topics(["a", "b", "c"]);
         i[0].add(one_record());
         i[1].reached_end(0);
         i[2].reached_end(0);
-        let mut at = |ms: u32| readiness(&mut i, Some(5 * MS), ms * MS);
-        assert_eq!(at(1), Readiness::At(6 * MS));
-        assert_eq!(at(6), Readiness::At(11 * MS));
-        assert_eq!(at(11), Readiness::Ready);
+        let mut readiness_at = |ms: u32| readiness(&mut i, Some(5 * MS), ms * MS);
+        assert_eq!(readiness_at(1), Readiness::At(6 * MS));
+        assert_eq!(readiness_at(6), Readiness::At(11 * MS));
+        assert_eq!(readiness_at(11), Readiness::Ready);
     }
 
     #[test]
-    fn a_partition_that_has_been_idle_for_long_is_not_waited_for() {
+    fn task_does_not_wait_for_a_partition_that_is_already_idle() {
         let mut i = inputs();
         i[0].reached_end(0);
         i[1].reached_end(0);

@@ -28,13 +28,13 @@ pub(super) struct Rejections {
 
 #[derive(Default)]
 struct RejectedRecords {
-    records: FxHashMap<RecordIdentity, Refused>,
+    records: FxHashMap<RecordIdentity, Rejection>,
     /// Whether a remembered record has recurred since the last rejection.
     has_recurred: bool,
     unmatched_attempts: u32,
 }
 
-struct Refused {
+struct Rejection {
     message: String,
     certain: bool,
 }
@@ -70,7 +70,7 @@ impl Rejections {
             let key = (record.partition.topic, record.print);
             if known.records.len() < MAX_RECORDS || known.records.contains_key(&key) {
                 let (message, certain) = (record.message, record.certain);
-                known.records.insert(key, Refused { message, certain });
+                known.records.insert(key, Rejection { message, certain });
             }
         }
         known.unmatched_attempts < MAX_UNMATCHED_ATTEMPTS

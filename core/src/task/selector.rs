@@ -67,7 +67,7 @@ pub(super) fn head_timestamp(input: &mut Input, graph: &TaskGraph, task: &Arc<st
 /// Processes the head record of an input. Returns false if there is none, or if the record is deferred: timers must
 /// fire first, or a versioned global table has not been loaded up to the record's timestamp.
 #[inline]
-pub(super) fn step(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
+pub(super) fn process_head(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
     let Some(input) = inputs.get_mut(n) else {
         return Ok(false);
     };

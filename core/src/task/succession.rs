@@ -44,13 +44,13 @@ impl<'a> Succession<'a> {
         Self { growth, offsets, tasks }
     }
 
-    fn all(&self) -> impl Iterator<Item = &OffsetMetadata> {
+    fn all_metadata(&self) -> impl Iterator<Item = &OffsetMetadata> {
         self.offsets.iter().map(|(_, metadata)| metadata)
     }
 
     /// Fails if a predecessor has unfinished work, or if its keys were partitioned by the encoding of their producer.
     pub fn check(&self) -> Result<(), Obstacle> {
-        if self.all().any(|metadata| metadata.by_input) {
+        if self.all_metadata().any(|metadata| metadata.by_input) {
             return Err(Obstacle(
                 "an early release has partitioned its keys by the encoding of their producer",
                 "rebuild the state from the input",
@@ -65,7 +65,7 @@ impl<'a> Succession<'a> {
                 || (self.growth.rehashes && metadata.table.is_some_and(|table| table.in_source))
         };
         let marks = self.tasks.values().map(|task| &task.named[..]);
-        match self.all().any(is_unfinished) || !TaskGraph::are_migrated(marks) {
+        match self.all_metadata().any(is_unfinished) || !TaskGraph::are_migrated(marks) {
             true => Err(Obstacle::UNFINISHED),
             false => Ok(()),
         }
@@ -102,7 +102,10 @@ impl<'a> Succession<'a> {
     pub fn metadata(&self, old_topic: &str, lineage: Lineage, emitting_stores: &[&str]) -> Result<String, Obstacle> {
         let topic_offsets = self.offsets.iter().filter(|(o, _)| *o.partition.topic == *old_topic);
         let topic_offsets = || topic_offsets.clone().map(|(_, metadata)| metadata);
-        let open_stage = self.all().filter_map(|m| Some(m.work.pending?.open_stage)).min();
+        let open_stage = self
+            .all_metadata()
+            .filter_map(|m| Some(m.work.pending?.open_stage))
+            .min();
         let metadata = OffsetMetadata {
             partition_time: topic_offsets().filter_map(|m| m.partition_time).max(),
             lineage: Some(lineage),
@@ -115,10 +118,12 @@ impl<'a> Succession<'a> {
                     is_due: self.growth.merges(),
                     open_stage,
                 }),
-                next_due: self.all().filter_map(|m| m.work.next_due).min(),
-                rewound: self.all().filter_map(|m| m.work.rewound).max(),
+                next_due: self.all_metadata().filter_map(|m| m.work.next_due).min(),
+                rewound: self.all_metadata().filter_map(|m| m.work.rewound).max(),
             },
-            keys_checked: self.all().all(|m| m.keys_checked || m.partition_time.is_none()),
+            keys_checked: self
+                .all_metadata()
+                .all(|m| m.keys_checked || m.partition_time.is_none()),
             operators: self.operators(emitting_stores),
             ..OffsetMetadata::default()
         };

@@ -9,7 +9,7 @@ use super::{
     input::Input,
     logged::LoggedStore,
     metadata::OperatorValues,
-    moving::{MovePhase, Moving},
+    moving::{MovePhase, MoveState},
     order::{HistoryPhase, TaskOrder},
     placement::Placement,
     selector::RecordSelector,
@@ -70,7 +70,7 @@ pub struct Task {
     /// The warm-start phase. It is still committed after the topology stops using `history_before`, so that a later
     /// version with `history_before` knows that the history was already processed.
     pub(super) history_phase: Option<HistoryPhase>,
-    pub(super) moving: Moving,
+    pub(super) moving: MoveState,
     /// When the task was paused because its database fell behind with flushes or compactions.
     pub(super) paused_since: Option<Duration>,
     pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
@@ -122,7 +122,7 @@ impl Task {
             id: parts.id,
             name: task_name(parts.id).into(),
             graph: parts.graph,
-            moving: Moving::resume(phase, &mut inputs),
+            moving: MoveState::resume(phase, &mut inputs),
             paused_since: None,
             by_input: false,
             compact_offsets: false,

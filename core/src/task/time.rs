@@ -77,13 +77,13 @@ impl TaskTime {
 
     /// Stops deriving idle time from end offsets. In an ordered topology, `order/promises.rs` supplies the idle time,
     /// because it also accounts for the other partitions and for work that time triggers.
-    pub(super) fn follow_lanes(&mut self) {
+    pub(super) fn use_lane_idle_time(&mut self) {
         self.external_inputs.clear();
     }
 
     /// Records that a source of an ordered topology has reached `time`, from which the idle delay is already
     /// subtracted.
-    pub(super) fn reach(&mut self, source: SourceIndex, time: i64) {
+    pub(super) fn advance_source_time(&mut self, source: SourceIndex, time: i64) {
         if let Some(reached) = self.sources.get_mut(source.0 as usize) {
             *reached = time.max(*reached);
         }
@@ -162,14 +162,14 @@ impl Task {
         Ok(())
     }
 
-    fn pending(&self) -> Option<Pending> {
+    fn pending_output(&self) -> Option<Pending> {
         let (is_due, open_stage) = self.graph().pending_results()?;
         Some(Pending { is_due, open_stage })
     }
 
     /// Returns the unfinished work for the metadata of a commit.
     pub(super) fn report_work(&mut self) -> UnfinishedWork {
-        let pending = self.pending();
+        let pending = self.pending_output();
         if self.is_dirty() || pending.is_some_and(|pending| pending.is_due) {
             self.time.reported = pending;
         }
@@ -180,7 +180,7 @@ impl Task {
         let previous_due = self.time.reported_due.filter(|_| !self.is_dirty());
         self.time.reported_due = due.into_iter().chain(previous_due).min();
         UnfinishedWork {
-            held: self.held(),
+            held: self.held_count(),
             pending,
             next_due: due,
             rewound: self.time.rewound,
@@ -224,7 +224,10 @@ impl Task {
             .time
             .reported_due
             .is_some_and(|reported| self.graph().next_due_time().is_none_or(|due| due > reported));
-        if worked.map_err(|e| self.failure(*e))? || has_passed || (is_awaited && self.time.reported != self.pending()) {
+        if worked.map_err(|e| self.failure(*e))?
+            || has_passed
+            || (is_awaited && self.time.reported != self.pending_output())
+        {
             self.require_commit();
         }
         Ok(())

@@ -5,7 +5,7 @@ use super::memory::MemoryDatabase;
 use super::{BatchWriter, Checkpoint, Database, KeyRange, RawRow};
 use crate::Result;
 
-pub(crate) struct Counting {
+pub(crate) struct CountingDatabase {
     pub(crate) rows: MemoryDatabase,
     /// The number of calls of `get`.
     pub(crate) reads: Cell<usize>,
@@ -13,7 +13,7 @@ pub(crate) struct Counting {
     pub(crate) pages: Cell<usize>,
 }
 
-impl Counting {
+impl CountingDatabase {
     pub(crate) fn new() -> Self {
         Self {
             rows: MemoryDatabase::new(1),
@@ -23,7 +23,7 @@ impl Counting {
     }
 }
 
-impl Database for Counting {
+impl Database for CountingDatabase {
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         self.reads.set(self.reads.get() + 1);
         self.rows.get(family, key, out)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::layout::{Change, Layout};
+use super::layout::{Layout, LayoutChange};
 use super::memory::{Changes, MemoryDatabase};
 use super::{BatchWriter, Checkpoint, Database, KeyRange, MakeReader, RawRow};
 use crate::{Result, StateError, StoreSpec};
@@ -155,14 +155,14 @@ impl MemoryDisk {
             files.stores = stores;
         }
         let wanted = Vec::from_iter(specs.iter().map(Layout::of_store));
-        let found = database.with(|files| Ok(files.layouts.clone()))?;
+        let found = database.with_files(|files| Ok(files.layouts.clone()))?;
         for (family, (wanted, found)) in wanted.iter().zip(&found).enumerate() {
-            if wanted.differs_from(found, true) != Change::None {
+            if wanted.differs_from(found, true) != LayoutChange::None {
                 database.wipe(family)?;
             }
         }
         let unopened = found.into_iter().skip(wanted.len());
-        database.with(|files| {
+        database.with_files(|files| {
             files.layouts = wanted.into_iter().chain(unopened).collect();
             Ok(())
         })?;
@@ -180,7 +180,7 @@ impl MemoryDisk {
             log: Vec::new(),
         });
         if files.corrupt {
-            return Err(unreadable(task));
+            return Err(corruption_error(task));
         }
         drop(inner);
         Ok(DiskDatabase {
@@ -190,7 +190,7 @@ impl MemoryDisk {
     }
 }
 
-fn unreadable(task: &str) -> StateError {
+fn corruption_error(task: &str) -> StateError {
     StateError::Damaged {
         path: task.into(),
         message: "injected: the files cannot be read".into(),
@@ -205,9 +205,9 @@ pub(crate) struct DiskDatabase {
 }
 
 impl DiskDatabase {
-    fn with<T>(&self, f: impl FnOnce(&mut Files) -> Result<T>) -> Result<T> {
+    fn with_files<T>(&self, f: impl FnOnce(&mut Files) -> Result<T>) -> Result<T> {
         match self.disk.lock().tasks.get_mut(&self.task) {
-            Some(files) if files.corrupt => Err(unreadable(&self.task)),
+            Some(files) if files.corrupt => Err(corruption_error(&self.task)),
             Some(files) => f(files),
             None => Err(StateError::Database("the directory is gone".into())),
         }
@@ -216,23 +216,23 @@ impl DiskDatabase {
 
 impl Database for DiskDatabase {
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
-        self.with(|files| files.rows.get(family, key, out))
+        self.with_files(|files| files.rows.get(family, key, out))
     }
 
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>> {
-        self.with(|files| files.rows.page(family, range, reverse, max_rows))
+        self.with_files(|files| files.rows.page(family, range, reverse, max_rows))
     }
 
     fn approximate_count(&self, family: usize) -> Result<u64> {
-        self.with(|files| files.rows.approximate_count(family))
+        self.with_files(|files| files.rows.approximate_count(family))
     }
 
     fn is_behind(&self) -> bool {
         let mut inner = self.disk.lock();
-        let left = inner.backlog_checks_left;
-        inner.backlog_checks_left = left.saturating_sub(1);
+        let checks_left = inner.backlog_checks_left;
+        inner.backlog_checks_left = checks_left.saturating_sub(1);
         // Only some tasks report the backlog, so that the others continue while these are paused.
-        left > 0 && !self.task.ends_with('1')
+        checks_left > 0 && !self.task.ends_with('1')
     }
 
     fn checkpoint(&self, family: usize) -> Checkpoint {
@@ -243,7 +243,7 @@ impl Database for DiskDatabase {
     }
 
     fn note(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        self.with(|files| files.rows.note(name))
+        self.with_files(|files| files.rows.note(name))
     }
 
     fn apply(&mut self, fill: &mut dyn FnMut(&mut dyn BatchWriter) -> Result<()>) -> Result<()> {
@@ -255,7 +255,7 @@ impl Database for DiskDatabase {
             return Err(StateError::Database("injected: the write failed".into()));
         }
         drop(inner);
-        self.with(|files| {
+        self.with_files(|files| {
             files.log.push(changes.clone());
             files.rows.replay(changes);
             Ok(())
@@ -263,7 +263,7 @@ impl Database for DiskDatabase {
     }
 
     fn wipe(&mut self, family: usize) -> Result<()> {
-        self.with(|files| {
+        self.with_files(|files| {
             files.rows.wipe(family)?;
             // Clearing a family is immediately durable, like dropping a column family.
             files.flushed = files.rows.clone();
@@ -273,7 +273,7 @@ impl Database for DiskDatabase {
     }
 
     fn flush(&mut self) -> Result<()> {
-        self.with(|files| {
+        self.with_files(|files| {
             files.flushed = files.rows.clone();
             files.log.clear();
             Ok(())
@@ -300,7 +300,7 @@ mod tests {
             .unwrap();
     }
 
-    fn has(database: &DiskDatabase, key: &[u8]) -> bool {
+    fn has_key(database: &DiskDatabase, key: &[u8]) -> bool {
         database.get(0, key, &mut Vec::new()).unwrap()
     }
 
@@ -314,11 +314,18 @@ mod tests {
         put(&mut database, b"c", 3);
         drop(database);
         let after_kill = disk.open("0_0", 1).unwrap();
-        assert!([b"a", b"b", b"c"].iter().all(|key| has(&after_kill, *key)));
+        assert!([b"a", b"b", b"c"].iter().all(|key| has_key(&after_kill, *key)));
         assert_eq!(disk.cut_power(|unflushed| unflushed - 1), 1);
-        let after_cut = disk.open("0_0", 1).unwrap();
-        assert_eq!([b"a", b"b", b"c"].map(|key| has(&after_cut, key)), [true, true, false]);
-        assert_eq!(after_cut.checkpoint(0).offset, Some(2), "rows and marks agree");
+        let after_power_failure = disk.open("0_0", 1).unwrap();
+        assert_eq!(
+            [b"a", b"b", b"c"].map(|key| has_key(&after_power_failure, key)),
+            [true, true, false]
+        );
+        assert_eq!(
+            after_power_failure.checkpoint(0).offset,
+            Some(2),
+            "rows and marks agree"
+        );
     }
 
     #[test]
@@ -331,9 +338,9 @@ mod tests {
             Ok(())
         });
         assert!(failed.is_err());
-        assert!(!has(&database, b"a"));
+        assert!(!has_key(&database, b"a"));
         put(&mut database, b"a", 1);
-        assert!(has(&database, b"a"));
+        assert!(has_key(&database, b"a"));
     }
 
     #[test]
@@ -346,7 +353,7 @@ mod tests {
         put(&mut database, b"c", 3);
         assert_eq!(disk.cut_power(|_| 0), 2);
         let after = disk.open("0_0", 1).unwrap();
-        assert_eq!([b"a", b"b", b"c"].map(|key| has(&after, key)), [true, false, false]);
+        assert_eq!([b"a", b"b", b"c"].map(|key| has_key(&after, key)), [true, false, false]);
         assert_eq!(after.checkpoint(0).offset, Some(1), "rows and marks agree");
     }
 
@@ -373,6 +380,6 @@ mod tests {
         put(&mut database, b"b", 2);
         disk.put_back(copy);
         let old = disk.open("0_0", 1).unwrap();
-        assert_eq!([b"a", b"b"].map(|key| has(&old, key)), [true, false]);
+        assert_eq!([b"a", b"b"].map(|key| has_key(&old, key)), [true, false]);
     }
 }

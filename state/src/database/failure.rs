@@ -15,7 +15,7 @@ const NO_DESCRIPTORS: &str = "Too many open files";
 const MISSING: &str = "No such file or directory";
 
 /// Classifies RocksDB's `message`. `is_io` is whether RocksDB reports it as an I/O error.
-pub(crate) fn opening(path: &Path, is_io: bool, message: &str) -> StateError {
+pub(crate) fn classify_open_error(path: &Path, is_io: bool, message: &str) -> StateError {
     let path = path.to_owned();
     let corrupt = StateError::Damaged {
         path: path.clone(),
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     fn kind(path: &str, is_io: bool, message: &str) -> &'static str {
-        match opening(Path::new(path), is_io, message) {
+        match classify_open_error(Path::new(path), is_io, message) {
             StateError::Locked { .. } => "locked",
             StateError::ReadOnly { .. } => "read-only",
             StateError::Io { .. } => "machine",

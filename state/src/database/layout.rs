@@ -24,7 +24,7 @@ pub(crate) struct Layout {
 
 /// The effect of a layout change on existing rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum LayoutChange {
     /// The rows are readable.
     None,
     /// The rows are unreadable, but can be restored from the changelog.
@@ -97,8 +97,8 @@ impl Layout {
     pub(crate) fn read(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes);
         let parts = || {
-            let (kind, filed) = text.split_once(KIND_SEPARATOR)?;
-            let (format, options) = filed.strip_prefix(FORMAT_PREFIX)?.split_once(", ")?;
+            let (kind, rest) = text.split_once(KIND_SEPARATOR)?;
+            let (format, options) = rest.strip_prefix(FORMAT_PREFIX)?.split_once(", ")?;
             let layout = Self {
                 kind: kind.to_owned(),
                 format: format.parse().ok()?,
@@ -118,14 +118,14 @@ impl Layout {
     }
 
     /// Compares with the layout on disk. `logged` is whether the rows can be restored from a changelog.
-    pub(crate) fn differs_from(&self, found: &Self, logged: bool) -> Change {
+    pub(crate) fn differs_from(&self, found: &Self, logged: bool) -> LayoutChange {
         let is_readable = (1..=self.format).contains(&found.format);
         if self.kind == found.kind && self.options == found.options && is_readable {
-            Change::None
+            LayoutChange::None
         } else if self.kind == found.kind && logged {
-            Change::Rows
+            LayoutChange::Rows
         } else {
-            Change::Kind
+            LayoutChange::Kind
         }
     }
 }
@@ -176,9 +176,12 @@ mod tests {
         assert_eq!(plain, Layout::of(&kind));
         assert_eq!(
             store(kind, LoggedHeaders::Kept).differs_from(&plain, true),
-            Change::Rows
+            LayoutChange::Rows
         );
-        assert_eq!(duplicates(true).differs_from(&duplicates(false), true), Change::Rows);
+        assert_eq!(
+            duplicates(true).differs_from(&duplicates(false), true),
+            LayoutChange::Rows
+        );
     }
 
     #[test]
@@ -192,20 +195,26 @@ mod tests {
         let changes = [0, 1, 2, 3, 4].map(|format| present.differs_from(&of_format(format), true));
         assert_eq!(
             changes,
-            [Change::Rows, Change::None, Change::None, Change::None, Change::Rows]
+            [
+                LayoutChange::Rows,
+                LayoutChange::None,
+                LayoutChange::None,
+                LayoutChange::None,
+                LayoutChange::Rows
+            ]
         );
-        assert_eq!(present.differs_from(&of_format(4), false), Change::Kind);
+        assert_eq!(present.differs_from(&of_format(4), false), LayoutChange::Kind);
     }
 
     #[test]
     fn restorable_layout_change_is_accepted() {
         let layout = |timestamped| Layout::of(&StoreKind::KeyValue { timestamped });
-        assert_eq!(layout(true).differs_from(&layout(true), false), Change::None);
-        assert_eq!(layout(true).differs_from(&layout(false), true), Change::Rows);
-        assert_eq!(layout(true).differs_from(&layout(false), false), Change::Kind);
+        assert_eq!(layout(true).differs_from(&layout(true), false), LayoutChange::None);
+        assert_eq!(layout(true).differs_from(&layout(false), true), LayoutChange::Rows);
+        assert_eq!(layout(true).differs_from(&layout(false), false), LayoutChange::Kind);
         assert_eq!(
             layout(true).differs_from(&Layout::of(&StoreKind::Raw), true),
-            Change::Kind
+            LayoutChange::Kind
         );
     }
 }

@@ -174,7 +174,12 @@ pub(crate) fn directed<I: DoubleEndedIterator>(mut items: I, reverse: bool) -> i
 }
 
 /// Merges newer rows into a page. Both must be sorted in the same direction.
-pub(crate) fn add_newer(page: &mut Vec<RawRow>, newer: impl Iterator<Item = RawRow>, reverse: bool, max_rows: usize) {
+pub(crate) fn merge_newer_rows(
+    page: &mut Vec<RawRow>,
+    newer: impl Iterator<Item = RawRow>,
+    reverse: bool,
+    max_rows: usize,
+) {
     let database_rows = page.len();
     page.extend(newer.take(max_rows));
     if database_rows == page.len() || database_rows == 0 {

@@ -23,9 +23,9 @@ use rocksdb::{
 };
 
 pub(crate) use self::budget::Budget;
-use self::write_memory::{Account, AddedBytes};
+use self::write_memory::{AddedBytes, MemtableAccount};
 use super::{BatchWriter, Checkpoint, Database, KeyRange, MakeReader, RawRow, SortedRows, is_valid_range, write_rows};
-use crate::database::layout::{Change, Layout};
+use crate::database::layout::{Layout, LayoutChange};
 use crate::{Result, StateError, StoreSpec};
 
 const CHECKPOINT_FAMILY: &str = "millstream-marks";
@@ -48,7 +48,7 @@ pub(crate) struct RocksDatabase {
     /// The options of each family.
     family_options: Vec<Options>,
     /// Tracks the memory of this database's memtables. `None` in a read-only handle.
-    account: Option<Arc<Account>>,
+    account: Option<Arc<MemtableAccount>>,
     poisoned: bool,
 }
 
@@ -71,7 +71,7 @@ impl RocksDatabase {
             .map(String::as_str)
             .chain([CHECKPOINT_FAMILY])
             .map(str::to_owned);
-        let (account, family_options) = budget.of_stores(written_families.collect(), specs);
+        let (account, family_options) = budget.register_stores(written_families.collect(), specs);
         let descriptors = names.iter().map(|name| {
             let family = families.iter().position(|family| family == name);
             let options = family.and_then(|family| family_options.get(family)).cloned();
@@ -130,18 +130,18 @@ impl RocksDatabase {
             .map(|bytes| Layout::read(&bytes));
         let change = found
             .as_ref()
-            .map_or(Change::None, |found| wanted.differs_from(found, spec.logging));
+            .map_or(LayoutChange::None, |found| wanted.differs_from(found, spec.logging));
         match change {
-            Change::None => {}
-            Change::Rows => {
+            LayoutChange::None => {}
+            LayoutChange::Rows => {
                 tracing::info!(
                     store = &*spec.name,
                     "the format of the rows has changed: the store is restored from its changelog"
                 );
                 self.wipe(family)?;
             }
-            Change::Kind if self.is_empty(family)? => {}
-            Change::Kind => {
+            LayoutChange::Kind if self.is_empty(family)? => {}
+            LayoutChange::Kind => {
                 return Err(StateError::Incompatible {
                     path: self.path.clone(),
                     store: spec.name.to_string(),
@@ -241,7 +241,7 @@ impl Drop for RocksDatabase {
 }
 
 fn open_error(path: &Path, error: &rocksdb::Error) -> StateError {
-    super::failure::opening(path, error.kind() == ErrorKind::IOError, error.as_ref())
+    super::failure::classify_open_error(path, error.kind() == ErrorKind::IOError, error.as_ref())
 }
 
 /// Encodes one byte that says whether there is an offset, then the offset, then the highest timestamp.
@@ -293,7 +293,7 @@ impl<'a> Batch<'a> {
 
 impl BatchWriter for Batch<'_> {
     fn put(&mut self, family: usize, key: &[u8], prefix: &[u8], value: &[u8]) {
-        self.added.row(family, key.len() + prefix.len() + value.len());
+        self.added.add_row(family, key.len() + prefix.len() + value.len());
         if prefix.is_empty() {
             self.with_family(family, |batch, handle| batch.put_cf(handle, key, value));
             return;
@@ -307,7 +307,7 @@ impl BatchWriter for Batch<'_> {
     }
 
     fn delete(&mut self, family: usize, key: &[u8]) {
-        self.added.row(family, key.len());
+        self.added.add_row(family, key.len());
         self.with_family(family, |batch, handle| batch.delete_cf(handle, key));
     }
 
@@ -439,12 +439,12 @@ impl Database for RocksDatabase {
         let handle = self.handle(CHECKPOINT_FAMILY)?;
         for (family, checkpoint) in &checkpoints {
             if let Some(name) = self.families.get(*family) {
-                added.row(self.families.len(), name.len() + CHECKPOINT_BYTES);
+                added.add_row(self.families.len(), name.len() + CHECKPOINT_BYTES);
                 rows.put_cf(handle, name, encode_checkpoint(*checkpoint));
             }
         }
         for (name, value) in notes {
-            added.row(self.families.len(), name.len() + value.len());
+            added.add_row(self.families.len(), name.len() + value.len());
             rows.put_cf(handle, name, value);
         }
         if let Err(error) = self.database.write(rows) {
@@ -481,7 +481,7 @@ impl Database for RocksDatabase {
 
     /// A bulk load bypasses the memtables, so it may use the memory that is budgeted for this database's memtables.
     fn load_bytes(&self) -> usize {
-        let memory = self.account.as_ref().map_or(0, |account| account.share());
+        let memory = self.account.as_ref().map_or(0, |account| account.memtable_share());
         (memory / self.families.len().max(1)).min(MAX_LOAD_BYTES)
     }
 

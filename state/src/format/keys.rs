@@ -101,7 +101,7 @@ const LAST_ROWS: usize = 4;
 
 /// Like `binary_search`, where `end` returns the suffix of a row. It checks the last rows first, because rows mostly
 /// arrive in time order.
-pub(crate) fn place<R>(rows: &[R], suffix: &Suffix, end: impl Fn(&R) -> &Suffix) -> Result<usize, usize> {
+pub(crate) fn search_suffix<R>(rows: &[R], suffix: &Suffix, end: impl Fn(&R) -> &Suffix) -> Result<usize, usize> {
     let older = rows.len().saturating_sub(LAST_ROWS);
     for (at, row) in rows.iter().enumerate().skip(older).rev() {
         match end(row).cmp(suffix) {
@@ -116,7 +116,7 @@ pub(crate) fn place<R>(rows: &[R], suffix: &Suffix, end: impl Fn(&R) -> &Suffix)
 
 /// Compares two keys. Most are short, and comparing those as integers avoids a call to `memcmp`.
 #[inline]
-pub(crate) fn is_same(a: &[u8], b: &[u8]) -> bool {
+pub(crate) fn keys_equal(a: &[u8], b: &[u8]) -> bool {
     if a.len() != b.len() {
         return false;
     }
@@ -163,7 +163,7 @@ mod tests {
             for time in 0..=2 * length {
                 let wanted = rows.binary_search(&Suffix::from_time(time));
                 assert_eq!(
-                    place(&rows, &Suffix::from_time(time), |row| row),
+                    search_suffix(&rows, &Suffix::from_time(time), |row| row),
                     wanted,
                     "{time} of {length} rows"
                 );
@@ -175,11 +175,11 @@ mod tests {
     fn keys_of_any_length_are_compared_as_a_whole() {
         for length in 0..36 {
             let key: Vec<u8> = (0..length).collect();
-            assert!(is_same(&key, &key.clone()) && !is_same(&key, &[&key[..], b"x"].concat()));
+            assert!(keys_equal(&key, &key.clone()) && !keys_equal(&key, &[&key[..], b"x"].concat()));
             for at in 0..key.len() {
                 let mut other = key.clone();
                 other[at] ^= 0x80;
-                assert!(!is_same(&key, &other), "{length} bytes, {at}");
+                assert!(!keys_equal(&key, &other), "{length} bytes, {at}");
             }
         }
     }

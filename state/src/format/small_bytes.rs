@@ -19,7 +19,7 @@ pub(crate) enum Packed<const N: usize> {
 
 impl<const N: usize> Packed<N> {
     /// The concatenation of two parts.
-    pub(crate) fn of_both(first: &[u8], second: &[u8]) -> Self {
+    pub(crate) fn from_parts(first: &[u8], second: &[u8]) -> Self {
         let length = first.len() + second.len();
         let mut bytes = [0; N];
         if let (Some(inside), Ok(short)) = (bytes.get_mut(..length), u8::try_from(length)) {
@@ -125,7 +125,7 @@ mod tests {
         for length in 0..20_u8 {
             let bytes: Vec<u8> = (0..length).collect();
             let (head, tail) = bytes.split_at(bytes.len() / 2);
-            let packed = Packed::<8>::of_both(head, tail);
+            let packed = Packed::<8>::from_parts(head, tail);
             assert_eq!(*packed, bytes[..]);
             assert_eq!(matches!(packed, Packed::Inline(..)), length <= 8);
             assert_eq!(packed, Packed::from(&bytes[..]));

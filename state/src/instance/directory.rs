@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 
-use crate::instance::identity::Home;
+use crate::instance::identity::DirectoryMetadata;
 use crate::{Result, StateError};
 
 const LOCK_FILE: &str = ".lock";
@@ -98,14 +98,14 @@ impl Directory {
     /// Returns the stored process ID. Generates one on the first start, and when the directory is a copy.
     pub(crate) fn process_id(&self) -> Result<String> {
         let path = self.path.join(IDENTITY_FILE);
-        let mut home = Home::read(&self.path);
-        let copied = home.is_copy(&path);
+        let mut metadata = DirectoryMetadata::read(&self.path);
+        let copied = metadata.is_copy(&path);
         let process_id = if copied {
             self.write_process_id(&path)?
         } else {
             self.read_process_id(&path)?
         };
-        home.record_identity(&path)?;
+        metadata.record_identity(&path)?;
         if copied {
             tracing::warn!(
                 directory = %self.path.display(),
@@ -118,8 +118,8 @@ impl Directory {
 
     /// Deletes the state if it belongs to another cluster.
     pub(crate) fn belong_to(&self, cluster_id: &str) -> Result<()> {
-        let mut home = Home::read(&self.path);
-        if let Some(other) = home.other_cluster(cluster_id) {
+        let mut metadata = DirectoryMetadata::read(&self.path);
+        if let Some(other) = metadata.other_cluster(cluster_id) {
             tracing::warn!(
                 directory = %self.path.display(),
                 "the state belongs to cluster {other}, but this is {cluster_id}: it is deleted and restored from this \
@@ -127,7 +127,7 @@ impl Directory {
             );
             self.clear()?;
         }
-        home.record_cluster(cluster_id)
+        metadata.record_cluster(cluster_id)
     }
 
     /// Deletes the state of all tasks and the global stores, but keeps the process ID.
@@ -286,7 +286,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let directory = Directory::open(root.path(), "app").unwrap();
         let identity = directory.process_id().unwrap();
-        let visit = |cluster| {
+        let bind_to = |cluster| {
             directory.belong_to(cluster).unwrap();
             let kept = directory.tasks().unwrap().len() + usize::from(directory.path().join(GLOBAL).exists());
             for name in ["0_1", GLOBAL] {
@@ -295,8 +295,8 @@ mod tests {
             kept
         };
         fs::create_dir(directory.path().join("0_1")).unwrap();
-        assert_eq!(visit("a"), 1, "it did not say of which cluster it was");
-        assert_eq!([visit("a"), visit("b"), visit("b"), visit("a")], [2, 0, 2, 0]);
+        assert_eq!(bind_to("a"), 1, "it did not say of which cluster it was");
+        assert_eq!([bind_to("a"), bind_to("b"), bind_to("b"), bind_to("a")], [2, 0, 2, 0]);
         assert_eq!(directory.process_id().unwrap(), identity);
     }
 
@@ -312,8 +312,8 @@ mod tests {
         assert_eq!(running.tasks().unwrap(), ["0_1"]);
         drop(running);
         Directory::clean_up(root.path(), "app").unwrap();
-        let again = Directory::open(root.path(), "app").unwrap();
-        assert!(again.tasks().unwrap().is_empty());
+        let reopened = Directory::open(root.path(), "app").unwrap();
+        assert!(reopened.tasks().unwrap().is_empty());
     }
 
     #[test]

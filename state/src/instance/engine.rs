@@ -142,8 +142,8 @@ impl StateEngine {
     }
 
     /// Opens the on-disk database of a task. Returns `None` if its stores are not kept on disk.
-    pub(crate) fn on_disk(&self, name: &str, specs: &[StoreSpec]) -> Result<Option<Box<dyn Database>>> {
-        if !self.keeps(specs) {
+    pub(crate) fn open_on_disk(&self, name: &str, specs: &[StoreSpec]) -> Result<Option<Box<dyn Database>>> {
+        if !self.uses_disk(specs) {
             return Ok(None);
         }
         #[cfg(feature = "rocksdb")]
@@ -158,7 +158,7 @@ impl StateEngine {
     }
 
     /// Returns whether any store is persistent. If not, the task needs no files.
-    pub(crate) fn keeps(&self, specs: &[StoreSpec]) -> bool {
+    pub(crate) fn uses_disk(&self, specs: &[StoreSpec]) -> bool {
         self.inner.disk.is_some() || specs.iter().any(StoreSpec::is_on_disk)
     }
 

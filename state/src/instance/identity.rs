@@ -21,7 +21,7 @@ const FILE: &str = "millstream-home";
 /// The metadata stored next to the process ID.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Home {
+pub(crate) struct DirectoryMetadata {
     /// The creation time of the process ID file, in nanoseconds since the epoch.
     identity_made_ns: Option<u64>,
     host: Option<String>,
@@ -30,7 +30,7 @@ pub(crate) struct Home {
     path: PathBuf,
 }
 
-impl Home {
+impl DirectoryMetadata {
     /// Treats missing or unparsable metadata as unknown, so that the process ID and the state are kept.
     pub(crate) fn read(directory: &Path) -> Self {
         let path = directory.join(FILE);

@@ -7,17 +7,17 @@ use std::cell::Cell;
 
 use hashbrown::HashTable;
 
-use crate::format::keys::{hash_of, is_same};
+use crate::format::keys::{hash_of, keys_equal};
 use crate::format::small_bytes::Key;
 
-pub(crate) struct Keyed<T> {
+pub(crate) struct IndexedMap<T> {
     positions: HashTable<u32>,
     values: Vec<(Key, T)>,
     /// The position found by the last lookup.
     last: Cell<usize>,
 }
 
-impl<T> Default for Keyed<T> {
+impl<T> Default for IndexedMap<T> {
     fn default() -> Self {
         Self {
             positions: HashTable::new(),
@@ -31,35 +31,35 @@ fn key_at<T>(values: &[(Key, T)], position: u32) -> &[u8] {
     values.get(position as usize).map_or(&[], |(key, _)| key)
 }
 
-impl<T> Keyed<T> {
+impl<T> IndexedMap<T> {
     /// Returns `Ok(position)` if the key is present. Otherwise returns `Err(hash)`, with the key's hash for `insert`.
     pub(crate) fn look_up(&self, key: &[u8]) -> Result<usize, u64> {
         let last = self.last.get();
-        if self.values.get(last).is_some_and(|(known, _)| is_same(known, key)) {
+        if self.values.get(last).is_some_and(|(known, _)| keys_equal(known, key)) {
             return Ok(last);
         }
         let hash = hash_of(key);
-        let is_match = |position: &u32| is_same(key_at(&self.values, *position), key);
+        let is_match = |position: &u32| keys_equal(key_at(&self.values, *position), key);
         let found = *self.positions.find(hash, is_match).ok_or(hash)? as usize;
         self.last.set(found);
         Ok(found)
     }
 
-    pub(crate) fn at(&self, position: usize) -> Option<(&[u8], &T)> {
+    pub(crate) fn entry_at(&self, position: usize) -> Option<(&[u8], &T)> {
         self.values.get(position).map(|(key, value)| (&**key, value))
     }
 
-    pub(crate) fn at_mut(&mut self, position: usize) -> Option<&mut T> {
+    pub(crate) fn value_at_mut(&mut self, position: usize) -> Option<&mut T> {
         self.values.get_mut(position).map(|(_, value)| value)
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&T> {
-        self.at(self.look_up(key).ok()?).map(|(_, value)| value)
+        self.entry_at(self.look_up(key).ok()?).map(|(_, value)| value)
     }
 
     pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<&mut T> {
         let position = self.look_up(key).ok()?;
-        self.at_mut(position)
+        self.value_at_mut(position)
     }
 
     /// Inserts a new key with this hash and returns its position.
@@ -124,7 +124,7 @@ mod tests {
 
     #[test]
     fn lookup_is_correct_after_retain_moves_values() {
-        let mut values = Keyed::default();
+        let mut values = IndexedMap::default();
         for (key, value) in [(&b"a"[..], 1), (b"b", 2), (b"c", 3)] {
             values.put(key, value);
         }
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn memory_is_released_after_low_usage_between_sweeps() {
-        let mut values = Keyed::default();
+        let mut values = IndexedMap::default();
         (0..1_000_u32).for_each(|n| values.put(&n.to_be_bytes(), ()));
         values.retain(|_, ()| false);
         values.put(b"a", ());

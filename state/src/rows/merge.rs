@@ -31,7 +31,7 @@ pub(crate) struct Sources<B, N, F, D> {
     /// Iterates over the in-memory rows of a range in scan direction, including deleted ones.
     pub(crate) newer: N,
     /// Converts an in-memory row to a scan result, or `None` if it is deleted.
-    pub(crate) found: F,
+    pub(crate) decode_newer: F,
     /// Converts a database row to a scan result.
     pub(crate) decode: D,
 }
@@ -90,7 +90,7 @@ pub(crate) fn page<'m, R, I: Iterator<Item = (&'m [u8], R)>>(
                 (Some((b, _)), Some((k, _))) => (**k < **b) != reverse,
             };
             if take_newer {
-                rows.extend(next.and_then(|(_, row)| (sources.found)(row)));
+                rows.extend(next.and_then(|(_, row)| (sources.decode_newer)(row)));
                 next = newer.next();
             } else if let Some((key, row)) = base.next() {
                 rows.push((sources.decode)(&key, &row));

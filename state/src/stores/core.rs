@@ -64,7 +64,7 @@ pub(crate) type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<()>;
 /// The structure that holds a store's rows instead of `Core::table`, if the store has a special access pattern.
 enum SpecializedRows {
     /// The store uses the general-purpose table.
-    No,
+    UsesTable,
     AppendOnly(RefCell<AppendOnlyRows>),
     TimeOrdered(RefCell<TimeOrderedRows>),
 }
@@ -74,7 +74,7 @@ enum SpecializedRows {
 macro_rules! rows {
     ($core:expr, |$rows:ident| $use:expr) => {
         match &$core.specialized {
-            SpecializedRows::No => {
+            SpecializedRows::UsesTable => {
                 let $rows = &mut *$core.table.borrow_mut();
                 $use
             }
@@ -93,7 +93,7 @@ macro_rules! rows {
 /// Like [`rows`], but also borrows the database, for a read. A view of a global store first drops outdated rows.
 macro_rules! read_rows {
     ($core:expr, |$database:ident, $rows:ident| $use:expr) => {{
-        $core.refresh();
+        $core.drop_stale_rows();
         let found = $core.database.with($core.index, |$database| rows!($core, |$rows| $use));
         $core.report_error(found)
     }};
@@ -167,7 +167,7 @@ impl Core {
             None if !cached && TimeOrderedRows::applies_to(&spec.kind) => {
                 SpecializedRows::TimeOrdered(RefCell::new(TimeOrderedRows::new(family, clean_budget_bytes)))
             }
-            None => SpecializedRows::No,
+            None => SpecializedRows::UsesTable,
         };
         let core = Self {
             row_sequence: Cell::new(sequence),
@@ -216,7 +216,7 @@ impl Core {
     /// Makes this a read-only view of rows that are written elsewhere.
     pub(crate) fn into_read_only(mut self) -> Self {
         self.table.borrow_mut().set_unstored_from(None);
-        self.specialized = SpecializedRows::No;
+        self.specialized = SpecializedRows::UsesTable;
         self.read_only = true;
         self
     }
@@ -243,12 +243,12 @@ impl Core {
 
     /// Returns the highest timestamp written.
     pub(crate) fn max_timestamp_ms(&self) -> i64 {
-        self.refresh();
+        self.drop_stale_rows();
         self.max_timestamp_ms.get()
     }
 
     /// In a view of a global store, drops the cached rows if the global thread has changed the store.
-    fn refresh(&self) {
+    fn drop_stale_rows(&self) {
         if let Some(max_timestamp_ms) = self.watch.as_ref().and_then(Watch::take_update) {
             self.table.borrow_mut().reset();
             self.max_timestamp_ms.set(max_timestamp_ms);
@@ -257,7 +257,7 @@ impl Core {
 
     /// Calls `read` with the database and `self.table`. It does not apply to the structures in `specialized`.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn Database, &mut Table) -> Result<T>) -> Result<T> {
-        self.refresh();
+        self.drop_stale_rows();
         let found = self
             .database
             .with(self.index, |database| read(database, &mut self.table.borrow_mut()));
@@ -267,7 +267,7 @@ impl Core {
     /// In a view of a global store, wraps a read error and reports corruption to the global thread.
     fn report_error<T>(&self, found: Result<T>) -> Result<T> {
         match (&self.watch, found) {
-            (Some(watch), Err(error)) => Err(watch.failed(&self.spec.name, error)),
+            (Some(watch), Err(error)) => Err(watch.wrap_read_error(&self.spec.name, error)),
             (_, found) => found,
         }
     }
@@ -351,7 +351,7 @@ impl Core {
         }
     }
 
-    pub(crate) fn observe(&self, time: i64) -> i64 {
+    pub(crate) fn observe_timestamp(&self, time: i64) -> i64 {
         let max_timestamp_ms = self.max_timestamp_ms.get().max(time);
         self.max_timestamp_ms.set(max_timestamp_ms);
         max_timestamp_ms
@@ -370,7 +370,7 @@ impl Core {
 
     /// Prefetches the in-memory rows of the next keys, given their hashes in order. Returns `false` if unsupported.
     pub(crate) fn announce_keys(&self, hashes: impl Iterator<Item = u64>) -> bool {
-        let is_table = matches!(self.specialized, SpecializedRows::No);
+        let is_table = matches!(self.specialized, SpecializedRows::UsesTable);
         if is_table {
             self.table.borrow_mut().announce_keys(hashes);
         }
@@ -395,7 +395,7 @@ impl Core {
     #[inline]
     pub(crate) fn get(&self, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
         // Most reads find their row in memory.
-        if matches!(self.specialized, SpecializedRows::No) && self.watch.is_none() && self.database.is_open() {
+        if matches!(self.specialized, SpecializedRows::UsesTable) && self.watch.is_none() && self.database.is_open() {
             let held = self.table.borrow_mut().get_cached(key, out);
             return match held {
                 Ok(found) => Ok(found),
@@ -626,7 +626,7 @@ impl Core {
             let Some(update) = self.table.borrow_mut().take_pending(position) else {
                 continue;
             };
-            let timestamp = self.table.borrow_mut().row_of(&update, &mut row_key, &mut value);
+            let timestamp = self.table.borrow_mut().copy_update(&update, &mut row_key, &mut value);
             if let (Some(refresh), Some(timestamp)) = (&mut refresh, timestamp)
                 && refresh(target.changelog_key(&row_key), &update.context, &mut value)?
             {
@@ -739,7 +739,7 @@ impl Core {
     }
 
     /// Called when the commit of the last [`committed`](Self::committed) call has completed and cannot be discarded.
-    pub(crate) fn confirmed(&self) {
+    pub(crate) fn confirm_commit(&self) {
         self.database.recency(self.index, Recency::confirm);
         self.committed_sequences.set(self.staged_sequences.get());
     }

@@ -93,7 +93,7 @@ impl RecordBuffer {
         if !self.core.admit_untimed(row_key, row, None)? {
             self.core.log_untimed(row_key, Some(row), None)?;
         }
-        self.core.observe(time);
+        self.core.observe_timestamp(time);
         self.core.row_sequence.set(number);
         self.core.put(row_key, Some(row), -1)?;
         self.set_earliest(earliest.min(time));

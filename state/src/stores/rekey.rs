@@ -71,7 +71,7 @@ impl Rekeying {
 
     /// Versioned stores and suppression buffers have several rows per key. Returns the first key byte of the kind of
     /// row that exists exactly once for each key.
-    fn tag(&self) -> Option<u8> {
+    fn key_row_tag(&self) -> Option<u8> {
         match self.core.spec.kind {
             StoreKind::Versioned { .. } => Some(versioned::NEWEST),
             StoreKind::Suppress => Some(suppress::INDEX),
@@ -80,7 +80,7 @@ impl Rekeying {
     }
 
     fn page(&mut self, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>> {
-        let bounds = self.tag().map(|tag| ([tag], [tag + 1]));
+        let bounds = self.key_row_tag().map(|tag| ([tag], [tag + 1]));
         let mut range = match &bounds {
             Some((lo, hi)) => (Bound::Included(&lo[..]), Bound::Excluded(&hi[..])),
             None => (Bound::Unbounded, Bound::Unbounded),
@@ -103,7 +103,7 @@ impl Rekeying {
         let prefix = if suffix > 0 {
             PREFIX_BYTES
         } else {
-            usize::from(self.tag().is_some())
+            usize::from(self.key_row_tag().is_some())
         };
         let parts = row_key.split_at_checked(prefix).and_then(|(prefix, rest)| {
             let (key, suffix) = rest.split_at(rest.len().checked_sub(suffix)?);
@@ -201,13 +201,13 @@ impl Rekeying {
         Ok(self.read(row, &row.key)?.is_some_and(|entry| entry.value.is_some()))
     }
 
-    pub(super) fn read(&self, place: &StoredKey, key: &[u8]) -> Result<Option<Entry>> {
+    pub(super) fn read(&self, stored: &StoredKey, key: &[u8]) -> Result<Option<Entry>> {
         match self.core.spec.kind {
             StoreKind::Versioned { .. } => versioned::rekey::read(&self.core, key),
             StoreKind::Suppress => suppress::rekey::read(&self.core, key),
             _ => {
                 let mut value = Vec::new();
-                let found = self.core.get(&place.row_key(key), &mut value)?;
+                let found = self.core.get(&stored.row_key(key), &mut value)?;
                 Ok(found.map(|timestamp| Entry {
                     value: Some(value),
                     timestamp,

@@ -25,7 +25,7 @@ impl Segments {
     /// Advances the maximum timestamp for a new row and expires segments. Returns the row's segment, or `None` if the
     /// row has expired.
     pub(crate) fn segment_for_write(&self, core: &Core, time: i64) -> Option<i64> {
-        let max_timestamp_ms = core.observe(time);
+        let max_timestamp_ms = core.observe_timestamp(time);
         let (segment, first) = (self.id(time), self.first_live_segment(max_timestamp_ms));
         let alive = match core.spec.backend {
             // Kafka Streams' in-memory store expires exactly; the persistent one expires whole segments.

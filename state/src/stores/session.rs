@@ -103,7 +103,7 @@ impl SessionStore {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn find_kept(self: &Rc<Self>, earliest_end: i64, latest_end: i64) -> Result<Vec<SessionRow>> {
-        let mut rows = self.kept(earliest_end, latest_end)?;
+        let mut rows = self.read_kept_sessions(earliest_end, latest_end)?;
         match self.core.spec.backend {
             StoreBackend::InMemory => rows.sort_by(|a, b| (a.end, &a.key, a.start).cmp(&(b.end, &b.key, b.start))),
             StoreBackend::Persistent => rows.sort_by(|a, b| (a.end, a.start, &a.key).cmp(&(b.end, b.start, &b.key))),
@@ -111,7 +111,7 @@ impl SessionStore {
         Ok(rows)
     }
 
-    fn kept(self: &Rc<Self>, earliest_end: i64, latest_end: i64) -> Result<Vec<SessionRow>> {
+    fn read_kept_sessions(self: &Rc<Self>, earliest_end: i64, latest_end: i64) -> Result<Vec<SessionRow>> {
         let kept = self.kept_from(self.core.max_timestamp_ms());
         let ends = (earliest_end.max(0), latest_end);
         let Some(found) = self.segments.by_time(&self.core, ends, kept)? else {
@@ -133,10 +133,10 @@ impl SessionStore {
         found.into_iter().filter_map(row).collect()
     }
 
-    fn rows(&self, keys: Keys, ends: (i64, i64), shown_from: i64, latest_start: i64, reverse: bool) -> SessionRows {
+    fn rows(&self, keys: Keys, ends: (i64, i64), visible_from: i64, latest_start: i64, reverse: bool) -> SessionRows {
         let ends = (ends.0.max(0), ends.1);
         SessionRows {
-            scans: SegmentScans::new(&self.core, self.segments, keys, ends, shown_from, reverse),
+            scans: SegmentScans::new(&self.core, self.segments, keys, ends, visible_from, reverse),
             ends: ends.0..=ends.1,
             latest_start,
             sorted: None,

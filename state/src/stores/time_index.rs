@@ -40,7 +40,7 @@ impl StoreSpec {
 }
 
 /// Returns a pair of positions in `specs` for each store that has a time index: `(store, index)`.
-pub(crate) fn indexed(specs: &[StoreSpec]) -> Vec<(usize, usize)> {
+pub(crate) fn index_pairs(specs: &[StoreSpec]) -> Vec<(usize, usize)> {
     let candidates = specs
         .iter()
         .enumerate()

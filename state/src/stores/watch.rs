@@ -11,7 +11,7 @@ pub(crate) struct Published {
     pub(crate) max_timestamp_ms: AtomicI64,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct PublishedStores {
     pub(crate) stores: Vec<Published>,
     /// Set when a reader has found corrupt rows.
     pub(crate) is_corrupt: AtomicBool,
@@ -19,16 +19,20 @@ pub(crate) struct Shared {
 
 /// A reader's view of the published state.
 pub(crate) struct Watch {
-    shared: Arc<Shared>,
+    shared: Arc<PublishedStores>,
     store: usize,
     /// The version at the last check. It starts at `u64::MAX`, so that the first check reports a change.
-    seen: std::cell::Cell<u64>,
+    last_version: std::cell::Cell<u64>,
 }
 
 impl Watch {
-    pub(crate) fn new(shared: Arc<Shared>, store: usize) -> Self {
-        let seen = u64::MAX.into();
-        Self { shared, store, seen }
+    pub(crate) fn new(shared: Arc<PublishedStores>, store: usize) -> Self {
+        let last_version = u64::MAX.into();
+        Self {
+            shared,
+            store,
+            last_version,
+        }
     }
 
     /// Returns the store's maximum timestamp if the store has changed since the last call, and otherwise `None`.
@@ -37,12 +41,12 @@ impl Watch {
         // With `Acquire`, a reader that sees a version also sees the rows and the timestamp written before it. A reader
         // may cache a new row just before the version is incremented. The increment then invalidates that cached row.
         let version = published.version.load(Ordering::Acquire);
-        (self.seen.replace(version) != version).then(|| published.max_timestamp_ms.load(Ordering::Relaxed))
+        (self.last_version.replace(version) != version).then(|| published.max_timestamp_ms.load(Ordering::Relaxed))
     }
 
     /// Wraps a read error in `StateError::Global`, because reopening the reading task cannot fix it. If the error is a
     /// corruption, also sets `is_corrupt`, so that the writer deletes the state when it closes.
-    pub(crate) fn failed(&self, store: &str, error: StateError) -> StateError {
+    pub(crate) fn wrap_read_error(&self, store: &str, error: StateError) -> StateError {
         if error.is_corruption() {
             self.shared.is_corrupt.store(true, Ordering::Relaxed);
         }

@@ -465,7 +465,7 @@ impl Keys {
         self.lo.as_ref().filter(|_| self.lo == self.hi)
     }
 
-    fn contain(&self, key: &[u8]) -> bool {
+    fn contains(&self, key: &[u8]) -> bool {
         self.lo.as_deref().is_none_or(|lo| lo <= key) && self.hi.as_deref().is_none_or(|hi| key <= hi)
     }
 }
@@ -597,7 +597,7 @@ impl Iterator for SegmentScans {
             let Some((key, times)) = split_row_key(&found.key, self.suffix_bytes) else {
                 continue;
             };
-            if self.keys.contain(key) {
+            if self.keys.contains(key) {
                 if times[0] < self.readable_from && !self.core.is_in_cache(&found.key) {
                     continue;
                 }

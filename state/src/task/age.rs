@@ -62,7 +62,7 @@ mod tests {
     use crate::{MemoryDisk, NoChangelog, StateEngine, TaskState};
 
     #[test]
-    fn time_is_committed_about_once_a_minute() {
+    fn completeness_time_is_written_at_most_once_a_minute() {
         let engine = StateEngine::on_memory_disk(&MemoryDisk::new("p"));
         let mut database = engine.open_task("0_0", &[]).unwrap();
         assert_eq!(database.whole_at_ms().unwrap(), None);

@@ -18,12 +18,12 @@ use crate::rows::table::Table;
 use crate::stores::lru::Recency;
 use crate::stores::rewind::is_marker;
 use crate::stores::shared::{CommittedState, DatabaseCell};
-use crate::stores::time_index::{NOT_STORED, indexed};
+use crate::stores::time_index::{NOT_STORED, index_pairs};
 use crate::stores::transfer::unstaged;
 use crate::stores::versioned::{Retention, Rows, rekey};
 use crate::stores::{record_buffer, suppress};
-use crate::task::indexing::Indexing;
-use crate::task::load::Load;
+use crate::task::indexing::IndexWriter;
+use crate::task::load::BulkLoad;
 use crate::task::runs::Runs;
 use crate::task::view::{Readers, ViewOwner};
 use crate::{ChangelogRecord, Headers, Result, StateError, StoreIndex, StoreKind, StoreSpec};
@@ -38,7 +38,7 @@ pub struct TaskDatabase {
     /// The eviction order of each store. Only LRU stores use it.
     recency: Vec<Recency>,
     /// Per store: the rows that [`restore_later`](Self::restore_later) has buffered.
-    loads: Vec<Option<Load>>,
+    loads: Vec<Option<BulkLoad>>,
     /// Per store: how many rows the database's row count misses, because several rows share one database row.
     pub(crate) uncounted_rows: Arc<[AtomicU64]>,
     poisoned: bool,
@@ -56,19 +56,20 @@ impl StateEngine {
     /// Returns [`StateError::Locked`] if the task is already open. Returns [`StateError::Damaged`] if its files are not
     /// readable. In that case, call [`wipe_task`](Self::wipe_task) to start with empty state.
     pub fn open_task(&self, task: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
-        let lock = self.lock(task, self.keeps(specs))?;
+        let lock = self.lock(task, self.uses_disk(specs))?;
         let last_written_ms = self.last_written_ms(task);
-        let persistent: Box<dyn Database> = match self.on_disk(task, specs)? {
+        let persistent: Box<dyn Database> = match self.open_on_disk(task, specs)? {
             Some(database) => database,
-            None => Box::new(SharedMemory::of(specs)),
+            None => Box::new(SharedMemory::for_stores(specs)),
         };
-        let directory = self.task_dir(task).filter(|_| self.keeps(specs));
+        let directory = self.task_dir(task).filter(|_| self.uses_disk(specs));
         directory.iter().for_each(|directory| Runs::remove_all(directory));
-        let mut database = TaskDatabase::from_parts(specs, persistent, Box::new(SharedMemory::of(specs)), Some(lock));
+        let mut database =
+            TaskDatabase::from_parts(specs, persistent, Box::new(SharedMemory::for_stores(specs)), Some(lock));
         database.directory = directory;
         database.last_written_ms = last_written_ms;
-        for pair in indexed(specs) {
-            database.indexing(pair).repair()?;
+        for pair in index_pairs(specs) {
+            database.index_writer(pair).repair()?;
         }
         Ok(database)
     }
@@ -133,7 +134,7 @@ impl TaskDatabase {
         self.specs.get(store.0 as usize).is_some_and(|spec| !spec.is_on_disk())
     }
 
-    pub(crate) fn of(&self, store: StoreIndex) -> &dyn Database {
+    pub(crate) fn database_of(&self, store: StoreIndex) -> &dyn Database {
         if self.is_in_memory(store) {
             self.memory.readable()
         } else {
@@ -141,7 +142,7 @@ impl TaskDatabase {
         }
     }
 
-    fn of_mut(&mut self, store: StoreIndex) -> &mut dyn Database {
+    fn database_of_mut(&mut self, store: StoreIndex) -> &mut dyn Database {
         if self.is_in_memory(store) {
             &mut *self.memory.base
         } else {
@@ -151,25 +152,28 @@ impl TaskDatabase {
 
     /// If `family` is an indexed store or a time index, returns the positions of both: `(store, index)`.
     fn index_pair(&self, family: usize) -> Option<(usize, usize)> {
-        indexed(&self.specs)
+        index_pairs(&self.specs)
             .into_iter()
             .find(|(store, index)| *store == family || *index == family)
     }
 
-    fn indexing(&mut self, pair: (usize, usize)) -> Indexing<'_> {
+    fn index_writer(&mut self, pair: (usize, usize)) -> IndexWriter<'_> {
         let spec = &self.specs[pair.0];
         let database = if spec.is_on_disk() {
             &mut *self.persistent.base
         } else {
             &mut *self.memory.base
         };
-        Indexing::new(database, spec, pair)
+        IndexWriter::new(database, spec, pair)
     }
 
     /// Returns the store's checkpointed changelog offset (next to read), or `None` to restore from the beginning.
     pub fn offset(&self, store: StoreIndex) -> Option<i64> {
         let buffered = self.loads.get(store.0 as usize).and_then(Option::as_ref);
-        let checkpoint = buffered.map_or_else(|| self.of(store).checkpoint(store.0 as usize), |load| load.checkpoint);
+        let checkpoint = buffered.map_or_else(
+            || self.database_of(store).checkpoint(store.0 as usize),
+            |load| load.checkpoint,
+        );
         checkpoint.offset
     }
 
@@ -180,7 +184,9 @@ impl TaskDatabase {
     #[expect(clippy::type_complexity, reason = "pairs of bytes")]
     pub fn rows(&self, store: StoreIndex) -> Result<Vec<(Box<[u8]>, Box<[u8]>)>> {
         let everything = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
-        let rows = self.of(store).page(store.0 as usize, everything, false, usize::MAX)?;
+        let rows = self
+            .database_of(store)
+            .page(store.0 as usize, everything, false, usize::MAX)?;
         match self.specs.get(store.0 as usize) {
             Some(spec) => unpacked(spec, rows),
             None => Ok(rows),
@@ -212,18 +218,18 @@ impl TaskDatabase {
             return Ok(());
         };
         if let Some(pair) = self.index_pair(family) {
-            let mut rows = Load::default();
-            each_row(&spec, records, &mut 0, &mut |key, prefix, value| {
+            let mut rows = BulkLoad::default();
+            for_each_row(&spec, records, &mut 0, &mut |key, prefix, value| {
                 rows.push(key, prefix, value)
             })?;
-            self.indexing(pair)
+            self.index_writer(pair)
                 .index_restored_rows(&rows.newest(), Some(next_offset))?;
         }
-        let database = self.of_mut(store);
+        let database = self.database_of_mut(store);
         let before = database.checkpoint(family).max_timestamp_ms;
         let mut max_timestamp_ms = before;
         database.apply(&mut |batch| {
-            each_row(&spec, records, &mut max_timestamp_ms, &mut |key, prefix, value| {
+            for_each_row(&spec, records, &mut max_timestamp_ms, &mut |key, prefix, value| {
                 write_row(batch, family, key, prefix, value);
             })?;
             if let Some(end) = newly_expired(&spec, before, max_timestamp_ms) {
@@ -244,8 +250,10 @@ impl TaskDatabase {
         let family = store.0 as usize;
         let spec = self.specs.get(family)?.clone();
         Some(match spec.kind {
-            StoreKind::Versioned { .. } => restore_versions(self.of_mut(store), family, &spec, records, next_offset),
-            StoreKind::Suppress => suppress::restore(self.of_mut(store), family, &spec, records, next_offset),
+            StoreKind::Versioned { .. } => {
+                restore_versions(self.database_of_mut(store), family, &spec, records, next_offset)
+            }
+            StoreKind::Suppress => suppress::restore(self.database_of_mut(store), family, &spec, records, next_offset),
             StoreKind::Lru { max_entries, .. } => self.restore_lru(family, &spec, max_entries, records, next_offset),
             _ => return None,
         })
@@ -272,9 +280,9 @@ impl TaskDatabase {
         let (Some(spec), Some(buffered)) = (self.specs.get(family), self.loads.get_mut(family)) else {
             return Ok(());
         };
-        let load = buffered.get_or_insert_with(|| Load::new(self.persistent.checkpoint(family)));
+        let load = buffered.get_or_insert_with(|| BulkLoad::new(self.persistent.checkpoint(family)));
         let mut max_timestamp_ms = load.checkpoint.max_timestamp_ms;
-        each_row(spec, records, &mut max_timestamp_ms, &mut |key, prefix, value| {
+        for_each_row(spec, records, &mut max_timestamp_ms, &mut |key, prefix, value| {
             load.push(key, prefix, value);
         })?;
         load.checkpoint = Checkpoint::at(next_offset, max_timestamp_ms);
@@ -308,7 +316,7 @@ impl TaskDatabase {
         match self.index_pair(family) {
             // Updating the time index reads the replaced rows from the database, so this store uses no scratch file.
             Some(pair) => self
-                .indexing(pair)
+                .index_writer(pair)
                 .index_restored_rows(&newest, load.checkpoint.offset)?,
             None if !all && spilled_runs.is_none() => {
                 spilled_runs = self.directory().map(|path| Runs::new(path, family))
@@ -322,17 +330,17 @@ impl TaskDatabase {
         if let Some(mut runs) = spilled_runs {
             runs.add(&newest)?;
             if !all && !runs.is_full() {
-                self.loads[family].insert(Load::new(load.checkpoint)).spilled_runs = Some(runs);
+                self.loads[family].insert(BulkLoad::new(load.checkpoint)).spilled_runs = Some(runs);
                 return Ok(());
             }
             database.load(
                 family,
-                &mut |take| runs.merge(take),
+                &mut |sink| runs.merge(sink),
                 runs.bytes() as usize,
                 load.checkpoint,
             )?;
         } else {
-            database.load(family, &mut |take| newest.write_to(take), load.bytes(), load.checkpoint)?;
+            database.load(family, &mut |sink| newest.write_to(sink), load.bytes(), load.checkpoint)?;
         }
         let spec = self.specs.get(family);
         let Some(end) = spec.and_then(|spec| newly_expired(spec, before, load.checkpoint.max_timestamp_ms)) else {
@@ -360,7 +368,7 @@ impl TaskDatabase {
         let max_timestamp_ms = self.memory.checkpoint(family).max_timestamp_ms;
         self.memory.apply(&mut |batch| {
             for record in records {
-                row_of(spec, record.key, record, &mut |key, prefix, value| {
+                convert_to_row(spec, record.key, record, &mut |key, prefix, value| {
                     write_row(batch, family, key, prefix, value);
                 });
                 if record.value.is_none() {
@@ -409,9 +417,9 @@ impl TaskDatabase {
         if let Some(view_owner) = &view_owner {
             view_owner.begin_wipe();
         }
-        let mut wiped = self.of_mut(store).wipe(store.0 as usize);
+        let mut wiped = self.database_of_mut(store).wipe(store.0 as usize);
         if let Some(pair) = self.index_pair(store.0 as usize) {
-            wiped = wiped.and_then(|()| self.indexing(pair).repair());
+            wiped = wiped.and_then(|()| self.index_writer(pair).repair());
         }
         if let Some(view_owner) = &view_owner {
             view_owner.set(self.readers());
@@ -477,7 +485,7 @@ impl TaskDatabase {
     /// indexes return errors.
     pub(crate) fn store_indexes(&mut self) {
         for pair in self.missing_indexes() {
-            if let Err(error) = self.indexing(pair).repair() {
+            if let Err(error) = self.index_writer(pair).repair() {
                 tracing::warn!(store = %self.specs[pair.1].name, %error, "cannot write the index; it is rebuilt when the task opens");
                 self.poisoned = true;
             }
@@ -485,8 +493,8 @@ impl TaskDatabase {
     }
 
     pub(crate) fn missing_indexes(&self) -> Vec<(usize, usize)> {
-        let mut pairs = indexed(&self.specs);
-        pairs.retain(|(_, index)| self.of(StoreIndex(*index as u32)).checkpoint(*index) == NOT_STORED);
+        let mut pairs = index_pairs(&self.specs);
+        pairs.retain(|(_, index)| self.database_of(StoreIndex(*index as u32)).checkpoint(*index) == NOT_STORED);
         pairs
     }
 
@@ -514,7 +522,7 @@ fn restore_versions(
     let mut row = Vec::new();
     for record in records {
         max_timestamp_ms = max_timestamp_ms.max(record.timestamp);
-        if !rekey::restores(record, retention.oldest(max_timestamp_ms), &mut table) {
+        if !rekey::filter_restored_record(record, retention.history_start(max_timestamp_ms), &mut table) {
             continue;
         }
         let mut rows = Rows {
@@ -548,7 +556,7 @@ fn newly_expired(spec: &StoreSpec, before: i64, max_timestamp_ms: i64) -> Option
 type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8], Option<&[u8]>);
 
 /// Converts changelog records to rows and passes them to `f`. If the keys contain a time, advances `max_timestamp_ms`.
-fn each_row(
+fn for_each_row(
     spec: &StoreSpec,
     records: &[ChangelogRecord<'_>],
     max_timestamp_ms: &mut i64,
@@ -565,25 +573,25 @@ fn each_row(
                     *max_timestamp_ms = time;
                     continue;
                 }
-                if may_be_chunk && !append_only::is_row(record.key) {
+                if may_be_chunk && !append_only::is_valid_row_key(record.key) {
                     return Err(malformed());
                 }
                 *max_timestamp_ms = (*max_timestamp_ms).max(time);
-                row_of(spec, &segments.row_key(record.key, time), record, f);
+                convert_to_row(spec, &segments.row_key(record.key, time), record, f);
             }
             None => {
                 if spec.kind == StoreKind::RecordBuffer {
                     let time = record_buffer::time_of(record.key).ok_or_else(malformed)?;
                     *max_timestamp_ms = (*max_timestamp_ms).max(time);
                 }
-                row_of(spec, record.key, record, f);
+                convert_to_row(spec, record.key, record, f);
             }
         }
     }
     Ok(())
 }
 
-fn row_of(spec: &StoreSpec, key: &[u8], record: &ChangelogRecord<'_>, f: RowVisitor<'_>) {
+fn convert_to_row(spec: &StoreSpec, key: &[u8], record: &ChangelogRecord<'_>, f: RowVisitor<'_>) {
     let kept = record.value.filter(|_| spec.keeps_headers()).map(|value| {
         let mut row = value.to_vec();
         keep_headers(record.headers.unwrap_or(&Headers::new()), &mut row);
@@ -615,10 +623,10 @@ impl SharedDatabase {
 
 impl CommittedState for Option<TaskDatabase> {
     fn database(&self, store: StoreIndex) -> Option<&dyn Database> {
-        Some(self.as_ref()?.of(store))
+        Some(self.as_ref()?.database_of(store))
     }
     fn database_mut(&mut self, store: StoreIndex) -> Option<&mut dyn Database> {
-        Some(self.as_mut()?.of_mut(store))
+        Some(self.as_mut()?.database_of_mut(store))
     }
     fn recency(&mut self, store: StoreIndex) -> Option<&mut Recency> {
         self.as_mut()?.recency(store)

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use crate::database::MakeReader;
 use crate::stores::core::Core;
-use crate::stores::watch::{Published, Shared, Watch};
+use crate::stores::watch::{Published, PublishedStores, Watch};
 use crate::task::committed::SharedDatabase;
 use crate::{
     ChangeLogger, CommittedView, KeyValueStore, NoChangelog, RecordContext, Result, StateEngine, StateError,
@@ -30,7 +30,7 @@ const POSITIONS: [(&str, StoreBackend); 2] = [
 pub struct GlobalReader {
     specs: Arc<[StoreSpec]>,
     rows: [MakeReader; 2],
-    shared: Arc<Shared>,
+    shared: Arc<PublishedStores>,
 }
 
 impl GlobalReader {
@@ -64,7 +64,7 @@ pub struct GlobalState {
     state: TaskState,
     specs: Arc<[StoreSpec]>,
     positions: [Rc<KeyValueStore>; 2],
-    shared: Arc<Shared>,
+    shared: Arc<PublishedStores>,
 }
 
 impl GlobalState {
@@ -101,7 +101,7 @@ impl GlobalState {
             positions: [store(on_disk)?, store(in_memory)?],
             state,
             specs,
-            shared: Arc::new(Shared {
+            shared: Arc::new(PublishedStores {
                 stores: stores.iter().map(|_| Published::new()).collect(),
                 is_corrupt: AtomicBool::new(false),
             }),
@@ -170,7 +170,7 @@ impl GlobalState {
     /// # Errors
     /// Fails on a database error, after which all writes are rejected.
     pub fn commit(&self) -> Result<()> {
-        let dirty = self.state.dirty();
+        let dirty = self.state.dirty_stores();
         self.state.commit(&[])?;
         for (store, max_timestamp_ms) in dirty {
             if let Some(published) = self.shared.stores.get(store.0 as usize) {

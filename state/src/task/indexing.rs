@@ -8,7 +8,7 @@ use std::ops::Bound;
 use crate::database::{Checkpoint, Database};
 use crate::format::{leading_time, row_time};
 use crate::stores::time_index::{NOT_STORED, write_entry};
-use crate::task::load::{Load, NewestRows};
+use crate::task::load::{BulkLoad, NewestRows};
 use crate::{Result, StoreSpec};
 
 const PAGE_ROWS: usize = 1_024;
@@ -23,23 +23,23 @@ pub(super) fn index_checkpoint(offset: Option<i64>) -> Checkpoint {
 }
 
 /// Writes index entries in sorted batches of bounded size.
-pub(super) struct Indexing<'a> {
+pub(super) struct IndexWriter<'a> {
     database: &'a mut dyn Database,
     store: usize,
     index: usize,
     timestamped: bool,
-    entries: Load,
+    entries: BulkLoad,
     entry: Vec<u8>,
 }
 
-impl<'a> Indexing<'a> {
+impl<'a> IndexWriter<'a> {
     pub(super) fn new(database: &'a mut dyn Database, spec: &StoreSpec, (store, index): (usize, usize)) -> Self {
         Self {
             database,
             store,
             index,
             timestamped: spec.kind.is_timestamped(),
-            entries: Load::default(),
+            entries: BulkLoad::default(),
             entry: Vec::new(),
         }
     }
@@ -104,7 +104,7 @@ impl<'a> Indexing<'a> {
         let sorted = entries.newest();
         self.database.load(
             self.index,
-            &mut |take| sorted.write_to(take),
+            &mut |sink| sorted.write_to(sink),
             entries.bytes(),
             checkpoint,
         )

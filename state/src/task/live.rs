@@ -11,7 +11,7 @@ use crate::rows::held::HeldRows;
 use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::stores::rewind::rewind;
-use crate::stores::time_index::{NOT_STORED, TimeIndex, indexed};
+use crate::stores::time_index::{NOT_STORED, TimeIndex, index_pairs};
 use crate::task::committed::SharedDatabase;
 use crate::task::global::GlobalReader;
 use crate::task::indexing::index_checkpoint;
@@ -112,12 +112,12 @@ impl TaskState {
     pub fn with(database: TaskDatabase, logger: Rc<dyn ChangeLogger>, options: TaskOptions<'_>) -> Self {
         let specs = database.specs().to_vec();
         let last_complete_time = Cell::new(database.whole_at_ms().unwrap_or_default());
-        let indexed = indexed(&specs);
-        let own = specs.len() - indexed.len();
-        let stores = (own + options.globals.map_or(0, GlobalReader::len)).max(1);
+        let index_pairs = index_pairs(&specs);
+        let local_stores = specs.len() - index_pairs.len();
+        let stores = (local_stores + options.globals.map_or(0, GlobalReader::len)).max(1);
         let database = Rc::new(SharedDatabase::new(database));
-        let share = options.cache_bytes / own.max(1);
-        let clean = row_cache_share(options.row_cache_bytes, share, stores);
+        let share = options.cache_bytes / local_stores.max(1);
+        let clean_budget = row_cache_share(options.row_cache_bytes, share, stores);
         let mut cores = Vec::with_capacity(specs.len());
         let mut handles = HashMap::new();
         for (index, spec) in (0..).zip(specs) {
@@ -128,21 +128,21 @@ impl TaskState {
                 database.clone(),
                 Rc::clone(&logger),
                 share,
-                clean,
+                clean_budget,
             );
             let core = Rc::new(core);
             cores.push(Rc::clone(&core));
             handles.insert(name, Handle::of(core));
         }
-        for (store, index) in indexed {
-            cores[index].share_memory(0, clean / INDEX_CACHE_DIVISOR);
+        for (store, index) in index_pairs {
+            cores[index].share_memory(0, clean_budget / INDEX_CACHE_DIVISOR);
             cores[store]
                 .by_time
                 .get_or_init(|| Box::new(TimeIndex::new(Rc::clone(&cores[index]))));
         }
         let mut global_cores = Vec::new();
         let globals = options.globals.map(|reader| {
-            let (database, cores) = reader.open(&logger, clean);
+            let (database, cores) = reader.open(&logger, clean_budget);
             for core in cores {
                 let core = Rc::new(core);
                 handles.insert(Arc::clone(&core.spec.name), Handle::of(Rc::clone(&core)));
@@ -176,7 +176,7 @@ impl TaskState {
     }
 
     /// Returns the index and the maximum timestamp of each store that has uncommitted rows.
-    pub(crate) fn dirty(&self) -> Vec<(StoreIndex, i64)> {
+    pub(crate) fn dirty_stores(&self) -> Vec<(StoreIndex, i64)> {
         let dirty = self.inner.cores.iter().filter(|core| core.is_dirty());
         dirty.map(|core| (core.index, core.max_timestamp_ms())).collect()
     }
@@ -207,22 +207,22 @@ impl TaskState {
     /// Changes the task's record cache and row cache budgets. Called when the number of tasks on its thread changes.
     pub fn share_memory(&self, cache_bytes: usize, row_cache_bytes: usize) {
         let indexes = || self.inner.cores.iter().filter_map(|core| core.by_time.get());
-        let own = (self.inner.cores.len() - indexes().count()).max(1);
-        let share = cache_bytes / own;
-        let clean = row_cache_share(row_cache_bytes, share, own + self.inner.global_cores.len());
+        let local_stores = (self.inner.cores.len() - indexes().count()).max(1);
+        let share = cache_bytes / local_stores;
+        let clean_budget = row_cache_share(row_cache_bytes, share, local_stores + self.inner.global_cores.len());
         for core in self.inner.cores.iter().chain(&self.inner.global_cores) {
-            core.share_memory(share, clean);
+            core.share_memory(share, clean_budget);
         }
-        indexes().for_each(|index| index.core.share_memory(0, clean / INDEX_CACHE_DIVISOR));
+        indexes().for_each(|index| index.core.share_memory(0, clean_budget / INDEX_CACHE_DIVISOR));
     }
 
     /// Enlarges the row caches of the non-global stores until [`return_row_cache`](Self::return_row_cache) is called.
     #[doc(hidden)]
     pub fn lend_row_cache(&self, bytes: usize) {
         let cores = &self.inner.cores;
-        let own = cores.iter().filter(|core| core.by_time.get().is_none()).count();
+        let local_stores = cores.iter().filter(|core| core.by_time.get().is_none()).count();
         for core in cores {
-            let share = core.clean_budget_bytes().max(bytes / own.max(1));
+            let share = core.clean_budget_bytes().max(bytes / local_stores.max(1));
             core.table.borrow_mut().set_clean_budget(share);
         }
     }
@@ -314,7 +314,7 @@ impl TaskState {
     pub fn commit(&self, offsets: &[(StoreIndex, i64)]) -> Result<()> {
         self.write(offsets, true)?;
         self.inner.cores.iter().for_each(|core| core.committed());
-        self.inner.cores.iter().for_each(|core| core.confirmed());
+        self.inner.cores.iter().for_each(|core| core.confirm_commit());
         Ok(())
     }
 
@@ -331,15 +331,15 @@ impl TaskState {
         } = &*self.inner;
         let checkpoints = self.checkpoints(&[])?;
         database.with_mut(|database| {
-            database.stage(&|memory, batch| {
+            database.stage(&|in_memory, batch| {
                 let stores = cores.iter().zip(&checkpoints);
-                for (core, of_store) in stores.filter(|(_, of_store)| of_store.in_memory == memory) {
+                for (core, of_store) in stores.filter(|(_, of_store)| of_store.in_memory == in_memory) {
                     core.write(batch);
                     let mut checkpoint = of_store.checkpoint;
                     checkpoint.max_timestamp_ms = core.max_timestamp_ms();
                     batch.set_checkpoint(core.index.0 as usize, checkpoint);
                 }
-                if !memory {
+                if !in_memory {
                     notes.write(batch);
                 }
             })
@@ -356,7 +356,7 @@ impl TaskState {
     #[doc(hidden)]
     pub fn commit_staged(&self, offsets: &[(StoreIndex, i64)]) -> Result<()> {
         self.write(offsets, false)?;
-        self.inner.cores.iter().for_each(|core| core.confirmed());
+        self.inner.cores.iter().for_each(|core| core.confirm_commit());
         Ok(())
     }
 
@@ -364,7 +364,7 @@ impl TaskState {
     fn checkpoints(&self, offsets: &[(StoreIndex, i64)]) -> Result<Vec<StoreCheckpoint>> {
         self.inner.database.with_mut(|database| {
             let of_store = |core: &Rc<Core>| {
-                let mut checkpoint = database.of(core.index).checkpoint(core.index.0 as usize);
+                let mut checkpoint = database.database_of(core.index).checkpoint(core.index.0 as usize);
                 let known = offsets.iter().find(|(index, _)| *index == core.index);
                 checkpoint.offset = known.map(|(_, offset)| *offset).or(checkpoint.offset);
                 let in_memory = database.is_in_memory(core.index);
@@ -390,15 +390,15 @@ impl TaskState {
             }
         }
         self.inner.database.with_mut(|database| {
-            database.apply(&mut |memory, batch| {
+            database.apply(&mut |in_memory, batch| {
                 let stores = cores.iter().zip(&checkpoints);
-                for (core, of_store) in stores.filter(|(_, of_store)| of_store.in_memory == memory) {
+                for (core, of_store) in stores.filter(|(_, of_store)| of_store.in_memory == in_memory) {
                     if with_overlay {
                         core.write(batch);
                     }
                     batch.set_checkpoint(core.index.0 as usize, of_store.checkpoint);
                 }
-                if !memory {
+                if !in_memory {
                     self.inner.notes.write(batch);
                 }
                 Ok(())

@@ -13,12 +13,12 @@ pub(super) const DELETED: u32 = u32::MAX;
 /// The memory that a row needs for sorting.
 const SORT_ENTRY_BYTES: usize = size_of::<SortEntry>();
 
-/// A row's sort entry: eight bytes of its key, from after the common prefix, and the row's offset in `Load::bytes`.
+/// A row's sort entry: eight bytes of its key, from after the common prefix, and the row's offset in `BulkLoad::bytes`.
 type SortEntry = (u64, usize);
 
 /// The rows of one store in changelog order.
 #[derive(Default)]
-pub(crate) struct Load {
+pub(crate) struct BulkLoad {
     /// The checkpoint that includes these rows.
     pub(crate) checkpoint: Checkpoint,
     /// Earlier rows that were moved to a scratch file (`runs.rs`) and are not in the database yet.
@@ -30,7 +30,7 @@ pub(crate) struct Load {
     common_prefix_bytes: usize,
 }
 
-impl Load {
+impl BulkLoad {
     /// `checkpoint` is the checkpoint of the rows already written.
     pub(crate) fn new(checkpoint: Checkpoint) -> Self {
         Self {
@@ -114,7 +114,7 @@ impl Load {
 
 /// The newest row of each key.
 pub(crate) struct NewestRows<'a> {
-    load: &'a Load,
+    load: &'a BulkLoad,
     entries: Vec<SortEntry>,
 }
 
@@ -124,8 +124,8 @@ impl NewestRows<'_> {
         self.entries.iter().map(|(_, at)| self.load.row(*at))
     }
 
-    pub(super) fn write_to(&self, take: RowSink<'_>) -> crate::Result<()> {
-        self.iter().try_for_each(|(key, value)| take(key, value))
+    pub(super) fn write_to(&self, sink: RowSink<'_>) -> crate::Result<()> {
+        self.iter().try_for_each(|(key, value)| sink(key, value))
     }
 
     /// Like `iter`, but yields each row in encoded form: lengths, key and value.
@@ -142,8 +142,8 @@ impl NewestRows<'_> {
     }
 
     /// Returns a copy without the replaced rows.
-    pub(crate) fn compact(&self) -> Load {
-        let mut load = Load::new(self.load.checkpoint);
+    pub(crate) fn compact(&self) -> BulkLoad {
+        let mut load = BulkLoad::new(self.load.checkpoint);
         self.iter().for_each(|(key, value)| load.push(key, &[], value));
         load
     }
@@ -169,7 +169,7 @@ mod tests {
     fn newest_row_per_key_is_returned_in_order() {
         for seed in 0..200 {
             let mut number = numbers(seed);
-            let mut load = Load::default();
+            let mut load = BulkLoad::default();
             let mut expected: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
             let start = vec![b'k'; number(12) as usize];
             for _ in 0..number(60) {
@@ -179,7 +179,7 @@ mod tests {
                 load.push(&key, b"", value.as_deref());
                 expected.insert(key, value);
             }
-            let rows = |load: &Load| -> Vec<_> {
+            let rows = |load: &BulkLoad| -> Vec<_> {
                 let newest = load.newest();
                 newest
                     .iter()
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn prefix_precedes_value() {
-        let mut load = Load::default();
+        let mut load = BulkLoad::default();
         load.push(b"k", b"time", Some(b"value"));
         load.push(b"gone", b"time", None);
         let newest = load.newest();

@@ -60,7 +60,7 @@ mod tests {
     use crate::{MemoryDisk, NoChangelog, StateEngine, TaskState};
 
     #[test]
-    fn a_note_is_written_with_the_commit_it_belongs_to() {
+    fn note_is_committed_and_discarded_with_its_transaction() {
         let engine = StateEngine::on_memory_disk(&MemoryDisk::new("p"));
         let open = || engine.open_task("0_0", &[]).unwrap();
         let mut database = open();

@@ -77,8 +77,8 @@ impl Runs {
         Ok(())
     }
 
-    /// Passes the newest row of each key to `take`, in key order.
-    pub(crate) fn merge(&self, take: RowSink<'_>) -> Result<()> {
+    /// Passes the newest row of each key to `sink`, in key order.
+    pub(crate) fn merge(&self, sink: RowSink<'_>) -> Result<()> {
         let failed = |source| self.error(source);
         let file = File::open(&self.path).map_err(failed)?;
         let (mut readers, mut heads) = (Vec::new(), BinaryHeap::new());
@@ -101,7 +101,7 @@ impl Runs {
             value.resize(if is_present { head.value_bytes as usize } else { 0 }, 0);
             reader.read_exact(&mut value).map_err(failed)?;
             if last_key.as_ref() != Some(&head.key) {
-                take(&head.key, is_present.then_some(&value))?;
+                sink(&head.key, is_present.then_some(&value))?;
                 std::mem::swap(last_key.get_or_insert_default(), &mut head.key);
             }
             if !head.read(reader).map_err(failed)? {

@@ -124,10 +124,10 @@ impl CommittedView {
         if is_append_only(&spec.kind) || spec.kind == StoreKind::Raw {
             return None;
         }
-        let [on_disk, in_memory] = [0, 1].map(|which| -> Box<dyn Database> {
+        let [on_disk, in_memory] = [0, 1].map(|database_index| -> Box<dyn Database> {
             Box::new(BorrowedDatabase {
                 shared: Arc::clone(&self.shared),
-                which,
+                database_index,
             })
         });
         let database = TaskDatabase::from_parts(&self.specs, on_disk, in_memory, None);
@@ -153,8 +153,8 @@ impl CommittedView {
     /// Fails if the task has closed, or its databases cannot be read.
     pub fn sizes(&self) -> Result<Vec<StoreSize>> {
         let size = |(family, spec): (usize, &StoreSpec)| {
-            let which = usize::from(!spec.is_on_disk());
-            let (rows, disk_bytes) = self.shared.with(which, |database| {
+            let database_index = usize::from(!spec.is_on_disk());
+            let (rows, disk_bytes) = self.shared.with(database_index, |database| {
                 // RocksDB's estimate subtracts two rows for each deletion, so a store that deletes often seems to be
                 // empty. If the estimate is small, count the rows instead.
                 const MAX_COUNTED_ROWS: usize = 100;
@@ -190,22 +190,22 @@ pub struct StoreSize {
 }
 
 impl SharedReaders {
-    fn with<T>(&self, which: usize, read: impl FnOnce(&dyn Database) -> Result<T>) -> Result<T> {
+    fn with<T>(&self, database_index: usize, read: impl FnOnce(&dyn Database) -> Result<T>) -> Result<T> {
         let readers = self.readers.read().unwrap_or_else(PoisonError::into_inner);
-        let database = readers.as_ref().and_then(|readers| readers.get(which));
+        let database = readers.as_ref().and_then(|readers| readers.get(database_index));
         database.map_or(Err(StateError::Closed), |database| read(&**database))
     }
 }
 
-/// The persistent database (`which` is 0) or the in-memory database (1). It takes the lock separately for each read.
+/// The persistent database (`database_index` is 0) or the in-memory database (1). It takes the lock separately for each read.
 struct BorrowedDatabase {
     shared: Arc<SharedReaders>,
-    which: usize,
+    database_index: usize,
 }
 
 impl BorrowedDatabase {
     fn with<T>(&self, read: impl FnOnce(&dyn Database) -> Result<T>) -> Result<T> {
-        self.shared.with(self.which, read)
+        self.shared.with(self.database_index, read)
     }
 }
 
@@ -379,15 +379,15 @@ mod tests {
                 windows.put(b"a", Some(b"v"), start, 0, &context()).unwrap();
             }
             state.commit(&[]).unwrap();
-            let Some(CommittedStore::Window(seen)) = view.store("w") else {
+            let Some(CommittedStore::Window(read_only)) = view.store("w") else {
                 panic!("no store")
             };
-            let starts: Vec<i64> = seen
+            let starts: Vec<i64> = read_only
                 .fetch(b"a", 0, 1_000, false)
                 .map(|row| row.unwrap().start)
                 .collect();
             assert_eq!(starts, [50, 120]);
-            assert!(seen.put(b"a", Some(b"v"), 120, 0, &context()).is_err());
+            assert!(read_only.put(b"a", Some(b"v"), 120, 0, &context()).is_err());
             assert!(["join", "raw", "none"].iter().all(|name| view.store(name).is_none()));
             let join = state.window("join").unwrap();
             for start in 120..130 {

@@ -116,8 +116,8 @@ fn write_endpoints(writer: &mut Writer, endpoints: &[QueryEndpoint]) -> Result<(
         topic_indexes.entry(&partition.topic).or_insert(next);
     }
     writer.length(topic_indexes.len())?;
-    for (topic, number) in &topic_indexes {
-        writer.i32(*number);
+    for (topic, topic_index) in &topic_indexes {
+        writer.i32(*topic_index);
         writer.short_text(topic)?;
     }
     let partition_lists: [fn(&QueryEndpoint) -> &Vec<TopicPartition>; 2] = [|e| &e.active, |e| &e.standby];
@@ -150,10 +150,10 @@ fn read_endpoints(reader: &mut Reader<'_>) -> Result<Vec<QueryEndpoint>> {
         })?;
         for (host, port, partitions) in hosts {
             // An endpoint with an invalid port cannot be queried.
-            let Ok(number) = u16::try_from(port) else { continue };
+            let Ok(valid_port) = u16::try_from(port) else { continue };
             let endpoint = endpoints.entry((host.clone(), port)).or_insert_with(|| QueryEndpoint {
                 host,
-                port: number,
+                port: valid_port,
                 ..QueryEndpoint::default()
             });
             let known = partitions.into_iter().filter_map(|(topic, partition)| {

@@ -27,7 +27,7 @@ fn tp(topic: &str, partition: i32) -> TopicPartition {
 }
 
 /// Wraps user data from Java's classes in an envelope of `version`.
-fn subscription_of(version: i16, user_data: &str) -> Vec<u8> {
+fn wrap_in_envelope(version: i16, user_data: &str) -> Vec<u8> {
     let data = bytes(user_data);
     let length = i32::try_from(data.len()).unwrap().to_be_bytes();
     let optional_fields = [
@@ -111,8 +111,8 @@ fn subscription_of_a_java_member_with_tasks_round_trips() {
 }
 
 #[test]
-fn endpoint_and_tags() {
-    let recorded = subscription_of(3, WITH_ENDPOINT_AND_TAGS);
+fn subscription_with_endpoint_and_tags_round_trips() {
+    let recorded = wrap_in_envelope(3, WITH_ENDPOINT_AND_TAGS);
     assert_eq!(Subscription::decode(&recorded), Ok(with_endpoint_and_tags()));
     assert_eq!(with_endpoint_and_tags().encode(), Ok(recorded));
 }
@@ -128,7 +128,7 @@ fn older_envelopes_lack_owned_partitions_and_generation() {
             expected.generation = -1;
         }
         assert_eq!(
-            Subscription::decode(&subscription_of(version, WITH_ENDPOINT_AND_TAGS)),
+            Subscription::decode(&wrap_in_envelope(version, WITH_ENDPOINT_AND_TAGS)),
             Ok(expected)
         );
     }
@@ -195,7 +195,7 @@ fn decodes_java_endpoints() {
 #[test]
 fn old_protocol_version_is_reported() {
     let old = WITH_ENDPOINT_AND_TAGS.replacen("0000000b", "00000008", 1);
-    let error = Subscription::decode(&subscription_of(1, &old)).unwrap_err();
+    let error = Subscription::decode(&wrap_in_envelope(1, &old)).unwrap_err();
     assert_eq!(error, PayloadError::Version(8));
     assert!(
         error.to_string().contains("version 8 of Kafka Streams' protocol"),
@@ -309,7 +309,7 @@ prop_compose! {
 }
 
 /// A small, deterministic set of cases.
-fn quick() -> ProptestConfig {
+fn fixed_seed_config() -> ProptestConfig {
     ProptestConfig {
         cases: 64,
         failure_persistence: None,
@@ -319,7 +319,7 @@ fn quick() -> ProptestConfig {
 }
 
 proptest! {
-    #![proptest_config(quick())]
+    #![proptest_config(fixed_seed_config())]
 
     #[test]
     fn subscriptions_round_trip(subscription in subscriptions(), trailing in vec(any::<u8>(), 0..4)) {
@@ -351,11 +351,11 @@ proptest! {
         instructions in instructions(),
         (at, value, end) in any::<(prop::sample::Index, u8, prop::sample::Index)>(),
     ) {
-        for (of_member, mut bytes) in [(true, subscription.encode().unwrap()), (false, instructions.encode().unwrap())] {
+        for (is_subscription, mut bytes) in [(true, subscription.encode().unwrap()), (false, instructions.encode().unwrap())] {
             let at = at.index(bytes.len());
             bytes[at] = value;
             bytes.truncate(end.index(bytes.len()) + 1);
-            if of_member {
+            if is_subscription {
                 let _ = Subscription::decode(&bytes);
             } else {
                 let _ = Instructions::decode(&bytes);

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// A changelog that is longer than the acceptable recovery lag.
-const LONG: Option<i64> = Some(1_000_000);
+const LONG_LOG: Option<i64> = Some(1_000_000);
 
 fn active(assignment: &Instructions) -> Vec<TaskId> {
     assignment.active.iter().map(|(task, _)| *task).collect()
@@ -22,7 +22,7 @@ fn standby(assignment: &Instructions) -> Vec<TaskId> {
 }
 
 /// Returns the number of active tasks of each member.
-fn running(world: &World) -> Vec<usize> {
+fn active_task_counts(world: &World) -> Vec<usize> {
     world.threads.values().map(|thread| thread.active.len()).collect()
 }
 
@@ -36,7 +36,7 @@ fn with_second_member(mut world: World) -> World {
 
 #[test]
 fn first_member_gets_all_tasks_immediately() {
-    let mut world = World::new([subtopology(0, 3, None), subtopology(1, 3, LONG)]);
+    let mut world = World::new([subtopology(0, 3, None), subtopology(1, 3, LONG_LOG)]);
     world.start(1, 1);
     let assignment = &world.plan().instructions["001-0"];
     assert_eq!(
@@ -62,10 +62,10 @@ fn second_member_gets_its_half_after_revocation() {
 
 #[test]
 fn max_warmup_replicas_limits_the_tasks_moved_per_rebalance() {
-    let mut world = with_second_member(World::new([subtopology(0, 8, LONG)]));
+    let mut world = with_second_member(World::new([subtopology(0, 8, LONG_LOG)]));
     for moved in [0, 2, 4] {
         let (_, plan) = world.rebalance();
-        assert_eq!(running(&world), [8 - moved, moved]);
+        assert_eq!(active_task_counts(&world), [8 - moved, moved]);
         let warming = if moved < 4 { 2 } else { 0 };
         assert_eq!(standby(&plan.instructions["002-0"]).len(), warming);
         let probes: Vec<i64> = plan
@@ -80,7 +80,7 @@ fn max_warmup_replicas_limits_the_tasks_moved_per_rebalance() {
 
 #[test]
 fn warmups_in_progress_finish_before_new_ones_start() {
-    let mut world = with_second_member(World::new([subtopology(0, 8, LONG)]));
+    let mut world = with_second_member(World::new([subtopology(0, 8, LONG_LOG)]));
     let (_, first) = world.rebalance();
     world
         .disks
@@ -97,17 +97,17 @@ fn warmups_in_progress_finish_before_new_ones_start() {
 
 #[test]
 fn standbys_take_over_in_one_rebalance() {
-    let mut world = World::new([subtopology(0, 9, LONG)]).with_standbys(1);
+    let mut world = World::new([subtopology(0, 9, LONG_LOG)]).with_standbys(1);
     (1..=3).for_each(|process| world.start(process, 1));
     world.settle();
-    let copies = world.standbys();
+    let standbys = world.standbys();
     let lost: BTreeSet<TaskId> = world.threads["002-0"].active.clone();
     world.stop(2);
     let (rebalances, _) = world.rebalance();
     assert_eq!(rebalances, 1);
-    for (task, place) in world.places() {
+    for (task, owner) in world.owners() {
         assert!(
-            !lost.contains(&task) || copies.contains(&(task, place)),
+            !lost.contains(&task) || standbys.contains(&(task, owner)),
             "{task:?} starts without its state"
         );
     }
@@ -115,15 +115,15 @@ fn standbys_take_over_in_one_rebalance() {
 
 #[test]
 fn restarted_process_gets_the_tasks_of_its_local_state() {
-    let mut world = World::new([subtopology(0, 6, LONG)]);
+    let mut world = World::new([subtopology(0, 6, LONG_LOG)]);
     (1..=3).for_each(|process| world.start(process, 1));
     world.settle();
-    let before = world.places();
+    let before = world.owners();
     world.stop(2);
     world.rebalance();
     world.start(2, 1);
     world.rebalance();
-    assert_eq!(world.places(), before);
+    assert_eq!(world.owners(), before);
 }
 
 #[test]
@@ -143,13 +143,13 @@ fn static_member_keeps_its_tasks_with_a_new_member_id() {
 }
 
 #[test]
-fn few_tasks_are_spread_over_processes_not_over_threads_of_one() {
+fn tasks_are_spread_over_processes_before_threads() {
     let mut world = World::new([subtopology(0, 4, None)]);
     world.start(1, 4);
     world.settle();
     world.start(2, 4);
     world.settle();
-    let on_first = world.places().values().filter(|process| **process == 1).count();
+    let on_first = world.owners().values().filter(|process| **process == 1).count();
     assert_eq!(on_first, 2);
 }
 
@@ -159,11 +159,11 @@ fn process_with_more_threads_gets_more_tasks() {
     world.start(1, 3);
     world.start(2, 1);
     world.settle();
-    assert_eq!(running(&world), [2, 2, 2, 2]);
+    assert_eq!(active_task_counts(&world), [2, 2, 2, 2]);
 }
 
 #[test]
-fn costly_and_cheap_subtopologies_are_mixed() {
+fn each_subtopology_is_spread_over_the_members() {
     let mut world = with_second_member(World::new([subtopology(0, 4, None), subtopology(1, 4, None)]));
     world.settle();
     for thread in world.threads.values() {
@@ -177,26 +177,26 @@ fn costly_and_cheap_subtopologies_are_mixed() {
 
 #[test]
 fn standbys_are_spread_over_zones() {
-    let mut world = World::new([subtopology(0, 12, LONG)]).with_standbys(2);
+    let mut world = World::new([subtopology(0, 12, LONG_LOG)]).with_standbys(2);
     for (process, zone) in [(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")] {
         world.zones.insert(process, zone.to_owned());
         world.start(process, 1);
     }
     world.settle();
-    for (task, place) in world.places() {
-        let copies = world
+    for (task, owner) in world.owners() {
+        let standbys = world
             .standbys()
             .into_iter()
-            .filter(|(copy, _)| *copy == task)
+            .filter(|(standby, _)| *standby == task)
             .map(|(_, process)| process);
-        let zones: BTreeSet<&String> = copies.chain([place]).map(|process| &world.zones[&process]).collect();
+        let zones: BTreeSet<&String> = standbys.chain([owner]).map(|process| &world.zones[&process]).collect();
         assert_eq!(zones.len(), 3, "{task:?}");
     }
 }
 
 #[test]
-fn a_new_process_takes_standbys_too() {
-    let mut world = World::new([subtopology(0, 12, LONG)]).with_standbys(1);
+fn new_process_receives_active_and_standby_tasks() {
+    let mut world = World::new([subtopology(0, 12, LONG_LOG)]).with_standbys(1);
     (1..=3).for_each(|process| world.start(process, 1));
     world.settle();
     world.start(4, 1);
@@ -210,8 +210,8 @@ fn a_new_process_takes_standbys_too() {
 }
 
 #[test]
-fn nothing_moves_while_the_ends_of_changelogs_are_unknown() {
-    let mut world = with_second_member(World::new([subtopology(0, 4, LONG)]));
+fn no_task_moves_while_a_changelog_end_offset_is_unknown() {
+    let mut world = with_second_member(World::new([subtopology(0, 4, LONG_LOG)]));
     world.tasks.get_mut(&task(0, 3)).unwrap().end = None;
     let plan = world.plan();
     assert_eq!(active(&plan.instructions["001-0"]).len(), 4);
@@ -220,7 +220,7 @@ fn nothing_moves_while_the_ends_of_changelogs_are_unknown() {
 }
 
 /// Returns the active tasks of two members that claim the same task in these generations.
-fn two_claims(generations: [i32; 2]) -> [Vec<TaskId>; 2] {
+fn resolve_claims(generations: [i32; 2]) -> [Vec<TaskId>; 2] {
     let world = World::new([subtopology(0, 1, None), subtopology(1, 1, None)]);
     let owned = world.tasks[&task(0, 0)].inputs.clone();
     let joined = [(1, generations[0]), (2, generations[1])].map(|(process, generation)| {
@@ -238,13 +238,13 @@ fn two_claims(generations: [i32; 2]) -> [Vec<TaskId>; 2] {
 
 #[test]
 fn claim_of_the_newer_generation_wins() {
-    assert_eq!(two_claims([7, 8]), [[task(1, 0)], [task(0, 0)]]);
-    assert_eq!(two_claims([8, 7]), [[task(0, 0)], [task(1, 0)]]);
+    assert_eq!(resolve_claims([7, 8]), [[task(1, 0)], [task(0, 0)]]);
+    assert_eq!(resolve_claims([8, 7]), [[task(0, 0)], [task(1, 0)]]);
 }
 
 #[test]
 fn conflicting_claims_of_one_generation_are_both_revoked() {
-    assert_eq!(two_claims([7, 7]), [vec![], vec![task(1, 0)]]);
+    assert_eq!(resolve_claims([7, 7]), [vec![], vec![task(1, 0)]]);
 }
 
 #[test]
@@ -277,7 +277,7 @@ fn partially_claimed_task_is_withheld() {
 
 #[test]
 fn unknown_topics_and_tasks_are_ignored() {
-    let mut world = World::new([subtopology(0, 2, LONG)]);
+    let mut world = World::new([subtopology(0, 2, LONG_LOG)]);
     world.start(1, 1);
     let mut subscription = world.subscription("001-0");
     subscription.owned = vec![TopicPartition::new(Arc::from("gone"), 3)];
@@ -327,6 +327,6 @@ fn shutdown_request_reaches_all_members() {
 
 #[test]
 fn empty_group_has_an_empty_plan() {
-    let world = World::new([subtopology(0, 2, LONG)]);
+    let world = World::new([subtopology(0, 2, LONG_LOG)]);
     assert_eq!(world.plan(), crate::assignor::Plan::default());
 }

@@ -18,26 +18,26 @@ enum Change {
     Start(u8, usize),
     Stop(u8),
     /// A process stops and loses its disk.
-    Lose(u8),
+    LoseDisk(u8),
     /// One thread dies.
-    Kill(prop::sample::Index),
+    KillThread(prop::sample::Index),
     /// Each changelog grows by this many records, which no replica reads.
     Write(i64),
     /// Each replica reads this many records.
     Read(i64),
     /// One thread misses the result of a rebalance.
-    Miss(prop::sample::Index),
+    MissRebalance(prop::sample::Index),
 }
 
 fn changes() -> impl Strategy<Value = Change> {
     prop_oneof![
         3 => (0..6_u8, 1..4_usize).prop_map(|(process, threads)| Change::Start(process, threads)),
         1 => (0..6_u8).prop_map(Change::Stop),
-        1 => (0..6_u8).prop_map(Change::Lose),
-        1 => any::<prop::sample::Index>().prop_map(Change::Kill),
+        1 => (0..6_u8).prop_map(Change::LoseDisk),
+        1 => any::<prop::sample::Index>().prop_map(Change::KillThread),
         1 => (0..20_000_i64).prop_map(Change::Write),
         1 => (0..200_000_i64).prop_map(Change::Read),
-        1 => any::<prop::sample::Index>().prop_map(Change::Miss),
+        1 => any::<prop::sample::Index>().prop_map(Change::MissRebalance),
     ]
 }
 
@@ -64,11 +64,11 @@ fn apply(world: &mut World, change: Change) {
             world.start(process, threads);
         }
         Change::Stop(process) => world.stop(process),
-        Change::Lose(process) => {
+        Change::LoseDisk(process) => {
             world.stop(process);
             world.disks.remove(&process);
         }
-        Change::Kill(thread) if !world.threads.is_empty() => {
+        Change::KillThread(thread) if !world.threads.is_empty() => {
             let id = world
                 .threads
                 .keys()
@@ -82,8 +82,8 @@ fn apply(world: &mut World, change: Change) {
                 facts.end = facts.end.map(|end| end + records);
             }
         }
-        Change::Read(records) => world.read(records),
-        Change::Miss(thread) if !world.threads.is_empty() => {
+        Change::Read(records) => world.advance_replicas(records),
+        Change::MissRebalance(thread) if !world.threads.is_empty() => {
             let (id, before) = world.threads.iter().nth(thread.index(world.threads.len())).unwrap();
             let (id, before) = (id.clone(), before.clone());
             let plan = world.plan();
@@ -91,7 +91,7 @@ fn apply(world: &mut World, change: Change) {
             world.apply_plan(&plan);
             world.threads.insert(id, before);
         }
-        Change::Kill(_) | Change::Miss(_) => {}
+        Change::KillThread(_) | Change::MissRebalance(_) => {}
     }
     if world.threads.is_empty() {
         world.start(7, 1);
@@ -136,7 +136,7 @@ fn joined((at, (process, generation, owned, positions)): (usize, &Claims), world
 }
 
 /// A small, deterministic set of cases.
-fn quick() -> ProptestConfig {
+fn fixed_seed_config() -> ProptestConfig {
     ProptestConfig {
         cases: 60,
         failure_persistence: None,
@@ -146,22 +146,22 @@ fn quick() -> ProptestConfig {
 }
 
 proptest! {
-#![proptest_config(quick())]
+#![proptest_config(fixed_seed_config())]
 
     #[test]
     fn random_changes_keep_the_invariants_and_the_group_settles(mut world in worlds(), changes in vec((changes(), any::<bool>()), 1..8)) {
         for (change, settle) in changes {
             apply(&mut world, change);
-            rules::order_does_not_matter(&world);
+            rules::check_join_order_independence(&world);
             world.rebalance();
             if settle {
                 world.catch_up();
-                let before = (world.places(), world.standbys());
+                let before = (world.owners(), world.standbys());
                 let rounds = world.settle();
                 rules::check_settled(&world);
-                let moved = world.places().iter().filter(|(task, place)| before.0.get(task) != Some(place)).count();
-                let copied = world.standbys().difference(&before.1).copied().collect::<BTreeSet<_>>().len();
-                prop_assert!(rounds <= (moved + copied).div_ceil(world.settings.warmups) + 2, "{rounds} rounds for {moved} + {copied}");
+                let moved = world.owners().iter().filter(|(task, owner)| before.0.get(task) != Some(owner)).count();
+                let new_standbys = world.standbys().difference(&before.1).copied().collect::<BTreeSet<_>>().len();
+                prop_assert!(rounds <= (moved + new_standbys).div_ceil(world.settings.warmups) + 2, "{rounds} rounds for {moved} + {new_standbys}");
             }
         }
     }
@@ -174,11 +174,11 @@ proptest! {
         }
         let members: Vec<JoinedMember> = claims.iter().enumerate().map(|claim| joined(claim, &world)).collect();
         let plan = plan(&members, &world.tasks, &world.settings, 0);
-        let mut given = BTreeSet::new();
+        let mut assigned = BTreeSet::new();
         for (at, (process, ..)) in claims.iter().enumerate() {
             let assignment = &plan.instructions[&at.to_string()];
             for (id, _) in &assignment.active {
-                prop_assert!(given.insert(*id), "{id:?} has two owners");
+                prop_assert!(assigned.insert(*id), "{id:?} has two owners");
                 let claim = |(_, generation, owned, _): &Claims| owned.contains(&(id.subtopology, id.partition)).then_some(*generation);
                 let newest = claims.iter().filter_map(claim).max();
                 let others = claims.iter().enumerate().filter(|(other, _)| *other != at);

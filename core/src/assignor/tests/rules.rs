@@ -1,7 +1,7 @@
 //! Checks the invariants of every assignment, and of every *settled* group: a group with no rebalance scheduled.
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::world::{LAG, NOW_MS, World};
+use super::world::{ACCEPTABLE_LAG, NOW_MS, World};
 use crate::{
     assignor::{Instructions, Plan, plan},
     cluster::{TaskId, TopicPartition},
@@ -24,17 +24,17 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
                 .flat_map(move |task| world.tasks[task].inputs.iter().map(move |p| (p.clone(), id)))
         })
         .collect();
-    let mut read = BTreeSet::new();
+    let mut assigned = BTreeSet::new();
     let mut running = BTreeMap::<TaskId, u8>::new();
-    let mut copies = BTreeSet::<(TaskId, u8)>::new();
+    let mut replicas = BTreeSet::<(TaskId, u8)>::new();
     for (id, assignment) in &plan.instructions {
         let process = world.threads[id].process;
         for (task, partitions) in &assignment.active {
             assert_eq!(*partitions, world.tasks[task].inputs);
             assert!(running.insert(*task, process).is_none(), "{task:?} has two owners");
-            assert!(copies.insert((*task, process)), "two copies of {task:?} in a process");
+            assert!(replicas.insert((*task, process)), "two copies of {task:?} in a process");
             for partition in partitions {
-                assert!(read.insert(partition.clone()), "{partition:?} is assigned twice");
+                assert!(assigned.insert(partition.clone()), "{partition:?} is assigned twice");
                 assert!(
                     owned.get(partition).is_none_or(|owner| *owner == id),
                     "{partition:?} is still read by another"
@@ -44,18 +44,18 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
         for (task, partitions) in &assignment.standby {
             assert_eq!(*partitions, world.tasks[task].inputs);
             assert!(world.is_stateful(task), "a copy of {task:?}, which has no state");
-            assert!(copies.insert((*task, process)), "two copies of {task:?} in a process");
+            assert!(replicas.insert((*task, process)), "two copies of {task:?} in a process");
         }
     }
     let processes: BTreeSet<u8> = world.threads.values().map(|thread| thread.process).collect();
     let wanted = world.settings.standbys.min(processes.len() - 1);
     let mut counts = BTreeMap::<TaskId, usize>::new();
-    for (task, _) in &copies {
+    for (task, _) in &replicas {
         *counts.entry(*task).or_default() += 1;
     }
     let mut warmups = 0;
     for (task, facts) in &world.tasks {
-        let Some(place) = running.get(task) else {
+        let Some(owner) = running.get(task) else {
             assert!(
                 facts.inputs.iter().any(|input| owned.contains_key(input)),
                 "no member runs {task:?}"
@@ -63,14 +63,14 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
             continue;
         };
         if world.is_stateful(task) {
-            let caught_up = |process: &u8| world.lag(*process, task) <= LAG;
+            let caught_up = |process: &u8| world.lag(*process, task) <= ACCEPTABLE_LAG;
             assert!(
-                caught_up(place) || !processes.iter().any(caught_up),
+                caught_up(owner) || !processes.iter().any(caught_up),
                 "{task:?} runs where its state is not"
             );
-            let copied = counts[task] - 1;
-            assert!(copied >= wanted, "{task:?} has {copied} copies");
-            warmups += copied - wanted;
+            let standby_count = counts[task] - 1;
+            assert!(standby_count >= wanted, "{task:?} has {standby_count} copies");
+            warmups += standby_count - wanted;
         }
     }
     assert!(warmups <= world.settings.warmups, "{warmups} warm-ups");
@@ -80,7 +80,7 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
 }
 
 /// Checks that the join order does not affect the assignment.
-pub(super) fn order_does_not_matter(world: &World) {
+pub(super) fn check_join_order_independence(world: &World) {
     let mut joined = world.joined();
     joined.reverse();
     let half = joined.len() / 2;
@@ -90,13 +90,13 @@ pub(super) fn order_does_not_matter(world: &World) {
 
 /// Checks that a settled group is balanced, has all its standby replicas, and stays unchanged in another rebalance.
 pub(super) fn check_settled(world: &World) {
-    let even = |what: &str, counts: Vec<usize>| {
+    let assert_even = |what: &str, counts: Vec<usize>| {
         let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
         assert!(most - least <= 1, "{what} of threads: {counts:?}");
     };
     let threads = || world.threads.values();
-    even("tasks", threads().map(|t| t.active.len()).collect());
-    even(
+    assert_even("tasks", threads().map(|t| t.active.len()).collect());
+    assert_even(
         "tasks with state",
         threads()
             .map(|t| t.active.iter().filter(|task| world.is_stateful(task)).count())
@@ -105,18 +105,18 @@ pub(super) fn check_settled(world: &World) {
     let processes: BTreeSet<u8> = threads().map(|t| t.process).collect();
     for process in &processes {
         let own = threads().filter(|t| t.process == *process);
-        even(
+        assert_even(
             "tasks and copies",
             own.map(|t| t.active.len() + t.standby.len()).collect(),
         );
     }
     let standbys = world.standbys();
-    let places = world.places();
-    assert_eq!(places.len(), world.tasks.len());
-    for (task, place) in &places {
-        let with_copy: Vec<u8> = standbys
+    let owners = world.owners();
+    assert_eq!(owners.len(), world.tasks.len());
+    for (task, owner) in &owners {
+        let standby_hosts: Vec<u8> = standbys
             .iter()
-            .filter(|(copy, _)| copy == task)
+            .filter(|(standby, _)| standby == task)
             .map(|(_, process)| *process)
             .collect();
         let wanted = if world.is_stateful(task) {
@@ -124,19 +124,23 @@ pub(super) fn check_settled(world: &World) {
         } else {
             0
         };
-        assert_eq!(with_copy.len(), wanted, "copies of {task:?}");
+        assert_eq!(standby_hosts.len(), wanted, "copies of {task:?}");
         let zones = |processes: &mut dyn Iterator<Item = &u8>| {
             processes.map(|p| world.zones.get(p)).collect::<BTreeSet<_>>().len()
         };
         let most = zones(&mut processes.iter()).min(wanted + 1);
-        assert_eq!(zones(&mut with_copy.iter().chain([place])), most, "zones with {task:?}");
+        assert_eq!(
+            zones(&mut standby_hosts.iter().chain([owner])),
+            most,
+            "zones with {task:?}"
+        );
     }
     // Nothing moves when nothing has changed.
-    let mut again = world.clone();
-    let (rebalances, _) = again.rebalance();
+    let mut rebalanced = world.clone();
+    let (rebalances, _) = rebalanced.rebalance();
     assert_eq!(rebalances, 1);
     for (id, thread) in &world.threads {
-        assert_eq!(again.threads[id].active, thread.active, "tasks of {id}");
-        assert_eq!(again.threads[id].standby, thread.standby, "copies of {id}");
+        assert_eq!(rebalanced.threads[id].active, thread.active, "tasks of {id}");
+        assert_eq!(rebalanced.threads[id].standby, thread.standby, "copies of {id}");
     }
 }

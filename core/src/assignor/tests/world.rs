@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub(super) const NOW_MS: i64 = 1_000_000;
-pub(super) const LAG: i64 = 10_000;
+pub(super) const ACCEPTABLE_LAG: i64 = 10_000;
 
 pub(super) fn task(subtopology: u32, partition: i32) -> TaskId {
     TaskId { subtopology, partition }
@@ -72,7 +72,7 @@ impl World {
             settings: Settings {
                 standbys: 0,
                 warmups: 2,
-                acceptable_lag: LAG,
+                acceptable_lag: ACCEPTABLE_LAG,
                 spread_over: vec!["zone".to_owned()],
                 probing_interval_ms: 600_000,
             },
@@ -165,13 +165,13 @@ impl World {
     /// Applies the assignments. Returns whether a member rejoins immediately.
     pub(super) fn apply_plan(&mut self, plan: &Plan) -> bool {
         self.generation += 1;
-        let mut again = false;
+        let mut must_rejoin = false;
         for (id, assignment) in &plan.instructions {
             let assignment = Instructions::decode(&assignment.encode().unwrap()).unwrap();
             let active: BTreeSet<TaskId> = assignment.active.iter().map(|(task, _)| *task).collect();
             let standby = assignment.standby.iter().map(|(task, _)| *task).collect();
             let thread = self.threads.get_mut(id).unwrap();
-            again |= assignment.join_again_ms == Some(0) || !thread.active.is_subset(&active);
+            must_rejoin |= assignment.join_again_ms == Some(0) || !thread.active.is_subset(&active);
             *thread = Thread {
                 active,
                 standby,
@@ -185,7 +185,7 @@ impl World {
                 }
             }
         }
-        again
+        must_rejoin
     }
 
     /// Rebalances until no member rejoins immediately, checking the invariants each time. Returns the number of
@@ -202,7 +202,7 @@ impl World {
     }
 
     /// Advances every replica by this many records.
-    pub(super) fn read(&mut self, records: i64) {
+    pub(super) fn advance_replicas(&mut self, records: i64) {
         for thread in self.threads.values() {
             let disk = self.disks.get_mut(&thread.process).unwrap();
             for task in thread.active.iter().chain(&thread.standby) {
@@ -214,7 +214,7 @@ impl World {
     }
 
     pub(super) fn catch_up(&mut self) {
-        self.read(i64::MAX);
+        self.advance_replicas(i64::MAX);
     }
 
     /// Rebalances and catches up until no probing rebalance is scheduled. Returns the number of probing rounds.
@@ -230,7 +230,7 @@ impl World {
     }
 
     /// Returns the process of each active task.
-    pub(super) fn places(&self) -> BTreeMap<TaskId, u8> {
+    pub(super) fn owners(&self) -> BTreeMap<TaskId, u8> {
         self.threads
             .values()
             .flat_map(|thread| thread.active.iter().map(|task| (*task, thread.process)))

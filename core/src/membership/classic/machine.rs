@@ -40,17 +40,17 @@ pub(super) enum Pending {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RequestKind {
     Join,
     Sync,
-    Beat,
+    Heartbeat,
     Leave,
 }
 
 /// A request that awaits its response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlight {
-    pub(super) kind: Kind,
+    pub(super) kind: RequestKind,
     pub(super) since_ms: i64,
     /// Whether the request belongs to a membership that has since ended.
     pub(super) outdated: bool,
@@ -76,7 +76,7 @@ pub struct ClassicMembership {
     /// The generation of the last join response, or -1.
     pub(super) generation: i32,
     pub(super) protocol: String,
-    pub(super) leads: bool,
+    pub(super) is_leader: bool,
     pub(super) planning: Option<Planning>,
     /// The leader's assignments for the next `SyncGroup`.
     pub(super) assignments: Vec<(String, Vec<u8>)>,
@@ -86,7 +86,7 @@ pub struct ClassicMembership {
     pub(super) owned: TaskLists,
     /// The last assignment, and its generation.
     pub(super) target: TaskLists,
-    pub(super) assigned_in: i32,
+    pub(super) target_generation: i32,
     /// When a join last failed without a response, since the last assignment. That join may still reach the broker.
     pub(super) abandoned_join_ms: Option<i64>,
     /// When a join failed without a response before the last assignment. That join claims an outdated set of tasks.
@@ -104,7 +104,7 @@ pub struct ClassicMembership {
 
     pub(super) in_flight: Option<InFlight>,
     /// The earliest time for the next request.
-    pub(super) next_ms: i64,
+    pub(super) next_request_ms: i64,
     /// The number of consecutive failed requests.
     pub(super) failures: u32,
     /// FENCED_INSTANCE_ID is not fatal for a request sent before this time. The member's own earlier join may cause it.
@@ -136,13 +136,13 @@ impl ClassicMembership {
             member_id: String::new(),
             generation: -1,
             protocol: String::new(),
-            leads: false,
+            is_leader: false,
             planning: None,
             assignments: Vec::new(),
             pending: Pending::Nothing,
             owned: TaskLists::default(),
             target: TaskLists::default(),
-            assigned_in: -1,
+            target_generation: -1,
             abandoned_join_ms: None,
             outdated_join_ms: None,
             superseded_generation: None,
@@ -151,7 +151,7 @@ impl ClassicMembership {
             rejoin_requested: false,
             join_again_ms: i64::MAX,
             in_flight: None,
-            next_ms: i64::MIN,
+            next_request_ms: i64::MIN,
             failures: 0,
             self_fencing_until_ms: i64::MIN,
             fenced_ms: [i64::MIN; 2],
@@ -180,10 +180,10 @@ impl ClassicMembership {
         }
         if now_ms >= self.session_end_ms() {
             // The session has expired, or will before the next request arrives.
-            self.lose_everything(now_ms, &mut actions);
+            self.lose_membership(now_ms, &mut actions);
         }
         self.reconcile(&mut actions);
-        self.send(now_ms, &mut actions);
+        self.send_next_request(now_ms, &mut actions);
         actions
     }
 
@@ -206,7 +206,7 @@ impl ClassicMembership {
                 self.assignments = assignments;
                 self.planning = None;
                 self.phase = Phase::Syncing;
-                self.next_ms = now_ms;
+                self.next_request_ms = now_ms;
             }
             Err(error) if matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) => {
                 planning.failures += 1;
@@ -224,8 +224,8 @@ impl ClassicMembership {
         self.owned = tasks::normalized(owned);
         let done = match &self.pending {
             Pending::Nothing => true,
-            Pending::Revoke(lists) => tasks::minus(lists, &self.owned) == *lists,
-            Pending::Assign(lists) => tasks::is_empty(&tasks::minus(lists, &self.owned)),
+            Pending::Revoke(lists) => tasks::difference(lists, &self.owned) == *lists,
+            Pending::Assign(lists) => tasks::is_empty(&tasks::difference(lists, &self.owned)),
             Pending::Drop => tasks::is_empty(&self.owned),
         };
         // Otherwise this acknowledges an earlier action, and the latest is still pending.
@@ -251,8 +251,8 @@ impl ClassicMembership {
     /// If the group may have reassigned the tasks without a revocation, this returns the old generation until they are
     /// dropped. With the new generation, this member could overwrite the offsets that the new owners have committed.
     pub fn identity(&self) -> Option<GroupIdentity> {
-        let member = self.phase != Phase::Finished && self.generation >= 0;
-        member.then(|| GroupIdentity {
+        let is_member = self.phase != Phase::Finished && self.generation >= 0;
+        is_member.then(|| GroupIdentity {
             group_id: self.config.group_id.clone(),
             member_id: self.member_id.clone(),
             member_epoch: self.superseded_generation.unwrap_or(self.generation),
@@ -275,7 +275,7 @@ impl ClassicMembership {
 
     /// Returns whether this member leads the current generation, and thus monitors the topics.
     pub fn is_leader(&self) -> bool {
-        self.leads && self.phase != Phase::Finished
+        self.is_leader && self.phase != Phase::Finished
     }
 
     /// Returns the deadline for the next `step`, or `i64::MAX` if only a response or a call can change the state.
@@ -283,9 +283,9 @@ impl ClassicMembership {
         let planning = self.planning.as_ref().map_or(i64::MAX, |planning| planning.retry_at_ms);
         let request = match self.phase {
             Phase::Finished => return i64::MAX,
-            _ if self.in_flight.is_some() || self.must_wait() => i64::MAX,
-            Phase::Stable => self.next_ms.min(self.join_due_ms()),
-            _ => self.next_ms,
+            _ if self.in_flight.is_some() || self.waits_for_driver() => i64::MAX,
+            Phase::Stable => self.next_request_ms.min(self.join_due_ms()),
+            _ => self.next_request_ms,
         };
         request.min(planning).min(self.session_end_ms())
     }

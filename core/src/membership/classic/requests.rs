@@ -2,7 +2,7 @@
 //! closes the tasks. A JoinGroup request *claims* the tasks that it reports as owned.
 use super::{
     ClassicAction,
-    machine::{ClassicMembership, InFlight, Kind, Pending, Phase},
+    machine::{ClassicMembership, InFlight, Pending, Phase, RequestKind},
 };
 use crate::{
     cluster::{
@@ -26,8 +26,8 @@ impl ClassicMembership {
         if self.phase != Phase::Stable {
             return;
         }
-        self.revoke(tasks::minus(&self.owned, &self.target), actions);
-        let missing = tasks::minus(&self.target, &self.owned);
+        self.revoke(tasks::difference(&self.owned, &self.target), actions);
+        let missing = tasks::difference(&self.target, &self.owned);
         if self.pending == Pending::Nothing && !tasks::is_empty(&missing) {
             self.pending = Pending::Assign(missing.clone());
             actions.push(ClassicAction::Assign(missing));
@@ -41,7 +41,7 @@ impl ClassicMembership {
         }
     }
 
-    pub(super) fn send(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
+    pub(super) fn send_next_request(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
         if self.phase == Phase::Finished {
             return;
         }
@@ -59,35 +59,38 @@ impl ClassicMembership {
         if self.phase == Phase::Stable && now_ms >= self.join_due_ms() {
             self.join_at(now_ms);
         }
-        if now_ms < self.next_ms || self.must_wait() {
+        if now_ms < self.next_request_ms || self.waits_for_driver() {
             return;
         }
         let (kind, action) = match self.phase {
-            Phase::Joining => (Kind::Join, self.join()),
+            Phase::Joining => (RequestKind::Join, self.build_join()),
             Phase::Syncing => (
-                Kind::Sync,
+                RequestKind::Sync,
                 ClassicAction::Sync(SyncGroup {
                     identity: self.identity_at(self.generation),
                     protocol: self.protocol.clone(),
                     assignments: self.assignments.clone(),
                 }),
             ),
-            _ => (Kind::Beat, ClassicAction::Beat(self.identity_at(self.generation))),
+            _ => (
+                RequestKind::Heartbeat,
+                ClassicAction::Beat(self.identity_at(self.generation)),
+            ),
         };
-        self.begin(kind, now_ms);
+        self.mark_in_flight(kind, now_ms);
         actions.push(action);
     }
 
-    fn join(&mut self) -> ClassicAction {
+    fn build_join(&mut self) -> ClassicAction {
         self.claimed = match &self.pending {
-            Pending::Assign(lists) => tasks::plus(&self.owned, lists),
+            Pending::Assign(lists) => tasks::union(&self.owned, lists),
             _ => self.owned.clone(),
         };
         self.handover_pending = false;
         self.rejoin_requested = false;
         self.join_again_ms = i64::MAX;
         ClassicAction::Join {
-            identity: self.identity_at(self.assigned_in),
+            identity: self.identity_at(self.target_generation),
             owned: self.claimed.clone(),
         }
     }
@@ -97,18 +100,19 @@ impl ClassicMembership {
         let kind = self.in_flight.map(|request| request.kind);
         // While the first join is in flight, the member has no member ID, but the coordinator may already have added
         // it to the group. LeaveGroup then identifies the member by its instance ID.
-        let joined = !self.member_id.is_empty() || kind == Some(Kind::Join);
+        let joined = !self.member_id.is_empty() || kind == Some(RequestKind::Join);
         if !joined {
             self.finish(actions);
-        } else if kind != Some(Kind::Leave) && (self.leave_since_ms.is_none() || now_ms >= self.next_ms) {
+        } else if kind != Some(RequestKind::Leave) && (self.leave_since_ms.is_none() || now_ms >= self.next_request_ms)
+        {
             self.leave_since_ms.get_or_insert(now_ms);
             self.planning = None;
-            self.begin(Kind::Leave, now_ms);
+            self.mark_in_flight(RequestKind::Leave, now_ms);
             actions.push(ClassicAction::Leave(self.identity_at(self.generation)));
         }
     }
 
-    fn begin(&mut self, kind: Kind, now_ms: i64) {
+    fn mark_in_flight(&mut self, kind: RequestKind, now_ms: i64) {
         self.in_flight = Some(InFlight {
             kind,
             since_ms: now_ms,
@@ -125,7 +129,7 @@ impl ClassicMembership {
     }
 
     /// Returns whether the driver must act before the next request.
-    pub(super) fn must_wait(&self) -> bool {
+    pub(super) fn waits_for_driver(&self) -> bool {
         self.pending == Pending::Drop && self.phase == Phase::Joining
     }
 
@@ -134,7 +138,7 @@ impl ClassicMembership {
         let is_revoked = || match &self.pending {
             Pending::Nothing => true,
             // The driver may be opening a task that it must revoke next.
-            Pending::Assign(lists) => tasks::is_empty(&tasks::minus(lists, &self.target)),
+            Pending::Assign(lists) => tasks::is_empty(&tasks::difference(lists, &self.target)),
             Pending::Revoke(_) | Pending::Drop => false,
         };
         if self.leaving {
@@ -156,7 +160,7 @@ impl ClassicMembership {
         let is_awaiting_response = matches!(
             self.in_flight,
             Some(InFlight {
-                kind: Kind::Join | Kind::Sync | Kind::Leave,
+                kind: RequestKind::Join | RequestKind::Sync | RequestKind::Leave,
                 ..
             })
         );

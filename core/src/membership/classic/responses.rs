@@ -1,7 +1,7 @@
 //! Handles the coordinator's responses and errors. A JoinGroup request *claims* the tasks that it reports as owned.
 use super::{
     Assigned, ClassicAction, Response,
-    machine::{ClassicMembership, InFlight, Kind, Pending, Phase},
+    machine::{ClassicMembership, InFlight, Pending, Phase, RequestKind},
 };
 use crate::cluster::codes::*;
 use crate::{
@@ -29,46 +29,46 @@ impl ClassicMembership {
         // A heartbeat renews the session when it reaches the coordinator, so count from the time it was sent. A join or
         // a sync renews the session when the coordinator responds.
         self.session_renewed_ms = match request.kind {
-            Kind::Beat => request.since_ms,
+            RequestKind::Heartbeat => request.since_ms,
             _ => now_ms,
         };
         match response {
-            Response::Joined(group) => self.joined(now_ms, group, actions),
+            Response::Joined(group) => self.on_joined(now_ms, group, actions),
             Response::Named(member_id) => {
                 // Rebalances wait for every member that was given an ID, so rejoin immediately.
                 self.member_id = member_id;
                 self.join_at(now_ms);
             }
-            Response::Synced(assigned) => self.synced(now_ms, assigned, actions),
+            Response::Synced(assigned) => self.on_synced(now_ms, assigned, actions),
             // The phase changed during the heartbeat, so do not delay the next request.
             Response::Beaten if !matches!(self.phase, Phase::Stable | Phase::Planning) => {}
-            Response::Beaten => self.next_ms = now_ms + self.config.beat_interval_ms,
+            Response::Beaten => self.next_request_ms = now_ms + self.config.beat_interval_ms,
             Response::Left => self.finish(actions),
         }
     }
 
-    fn joined(&mut self, now_ms: i64, group: JoinedGroup, actions: &mut Vec<ClassicAction>) {
+    fn on_joined(&mut self, now_ms: i64, group: JoinedGroup, actions: &mut Vec<ClassicAction>) {
         self.member_id.clone_from(&group.member_id);
         // The member skipped a generation without being removed. The coordinator must have accepted a delayed duplicate
         // of an earlier join, which claimed fewer tasks than the member owns now.
         if self.outdated_join_ms.is_some() && group.generation > self.generation + 1 {
-            self.superseded_generation.get_or_insert(self.assigned_in);
+            self.superseded_generation.get_or_insert(self.target_generation);
         }
         self.generation = group.generation;
         self.protocol.clone_from(&group.protocol);
-        self.leads = group.leader == group.member_id;
+        self.is_leader = group.leader == group.member_id;
         self.assignments.clear();
         // Brokers without `skip_assignment` name a restarted leader's old member ID as the leader. No member would then
         // monitor the topics, so force an election by joining with a different subscription.
-        self.rejoin_requested |= self.assigned_in < 0 && !self.leads && self.is_own_member_id(&group.leader);
-        if self.leads && !group.skip_assignment {
+        self.rejoin_requested |= self.target_generation < 0 && !self.is_leader && self.is_own_member_id(&group.leader);
+        if self.is_leader && !group.skip_assignment {
             actions.push(ClassicAction::Plan(group.clone()));
             self.begin_planning(now_ms, group);
             // Creating topics can outlast the session timeout, so the leader keeps sending heartbeats.
-            self.next_ms = now_ms + self.config.beat_interval_ms;
+            self.next_request_ms = now_ms + self.config.beat_interval_ms;
         } else {
             self.phase = Phase::Syncing;
-            self.next_ms = now_ms;
+            self.next_request_ms = now_ms;
         }
     }
 
@@ -78,7 +78,7 @@ impl ClassicMembership {
         suffix.is_some_and(|rest| rest.starts_with('-'))
     }
 
-    fn synced(&mut self, now_ms: i64, assigned: Option<Assigned>, actions: &mut Vec<ClassicAction>) {
+    fn on_synced(&mut self, now_ms: i64, assigned: Option<Assigned>, actions: &mut Vec<ClassicAction>) {
         self.rejected_since_ms = None;
         let Some(assigned) = assigned else {
             // Without an assignment the member keeps its tasks. Back off, because the leader may omit it repeatedly.
@@ -92,17 +92,17 @@ impl ClassicMembership {
         };
         self.omissions = 0;
         self.phase = Phase::Stable;
-        self.next_ms = now_ms + self.config.beat_interval_ms;
+        self.next_request_ms = now_ms + self.config.beat_interval_ms;
         self.target = tasks::normalized(assigned.tasks);
-        self.assigned_in = self.generation;
+        self.target_generation = self.generation;
         self.join_again_ms = assigned.join_again_ms.unwrap_or(i64::MAX);
         // Compare with the claimed tasks, not the owned ones: the group does not know of revocations since the join.
         // Standbys need no handover.
-        self.handover_pending = !tasks::minus(&self.claimed, &self.target).active.is_empty();
+        self.handover_pending = !tasks::difference(&self.claimed, &self.target).active.is_empty();
         if self.superseded_generation.is_some() {
             // Another member may have run these tasks meanwhile, and a commit would overwrite its offsets. So drop the
             // tasks without committing. The next `Assign` reopens the tasks that are still assigned to this member.
-            self.drop_everything(actions);
+            self.drop_all_tasks(actions);
             self.superseded_generation = self.superseded_generation.filter(|_| self.pending == Pending::Drop);
         }
         let session_ms = i64::from(self.config.session_timeout_ms);
@@ -119,7 +119,7 @@ impl ClassicMembership {
     ) {
         let retriable = matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown);
         match (request.kind, error.code) {
-            (Kind::Leave, _) => {
+            (RequestKind::Leave, _) => {
                 let since_ms = self.leave_since_ms.unwrap_or(now_ms);
                 match retriable && now_ms < since_ms + LEAVE_TIMEOUT_MS {
                     true => self.retry(now_ms, request, &error),
@@ -129,28 +129,28 @@ impl ClassicMembership {
             (_, FENCED_INSTANCE_ID)
                 if request.since_ms < self.self_fencing_until_ms || self.fencing_may_be_transient(now_ms) =>
             {
-                self.lose_everything(now_ms, actions);
+                self.lose_membership(now_ms, actions);
                 self.retry(now_ms, request, &error);
             }
             (_, FENCED_INSTANCE_ID) => self.on_fenced(&error, now_ms, actions),
-            (_, UNKNOWN_MEMBER_ID) if !self.member_id.is_empty() => self.lose_everything(now_ms, actions),
-            (Kind::Beat, GROUP_ID_NOT_FOUND) => self.lose_everything(now_ms, actions),
+            (_, UNKNOWN_MEMBER_ID) if !self.member_id.is_empty() => self.lose_membership(now_ms, actions),
+            (RequestKind::Heartbeat, GROUP_ID_NOT_FOUND) => self.lose_membership(now_ms, actions),
             // The member is still in the group and keeps its tasks.
-            (Kind::Beat | Kind::Sync, ILLEGAL_GENERATION) => {
+            (RequestKind::Heartbeat | RequestKind::Sync, ILLEGAL_GENERATION) => {
                 self.session_renewed_ms = now_ms;
                 self.join_at(now_ms);
             }
-            (Kind::Beat | Kind::Sync, REBALANCE_IN_PROGRESS) => {
+            (RequestKind::Heartbeat | RequestKind::Sync, REBALANCE_IN_PROGRESS) => {
                 self.session_renewed_ms = now_ms;
                 self.failures = 0;
                 self.rejoin_unless_leaving(now_ms, now_ms);
             }
-            (Kind::Join | Kind::Sync, INCONSISTENT_GROUP_PROTOCOL | GROUP_ID_NOT_FOUND) => {
+            (RequestKind::Join | RequestKind::Sync, INCONSISTENT_GROUP_PROTOCOL | GROUP_ID_NOT_FOUND) => {
                 self.on_inconsistent_protocol(now_ms, request, error);
             }
             (_, UNKNOWN_MEMBER_ID | ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS) => self.retry(now_ms, request, &error),
             _ if retriable => self.retry(now_ms, request, &error),
-            _ if error.class == ErrorClass::Migrated => self.lose_everything(now_ms, actions),
+            _ if error.class == ErrorClass::Migrated => self.lose_membership(now_ms, actions),
             _ => {
                 self.retry(now_ms, request, &error);
                 self.fail(error);
@@ -163,21 +163,22 @@ impl ClassicMembership {
         // A join or a sync may wait at the coordinator for longer than the session timeout, and the session does not
         // expire meanwhile. If the wait ends with a broken connection or a broker error, such as NOT_COORDINATOR, the
         // session timeout therefore counts from now.
-        let waited = matches!(request.kind, Kind::Join | Kind::Sync) && (error.code == LOST || error.code > 0);
+        let waited =
+            matches!(request.kind, RequestKind::Join | RequestKind::Sync) && (error.code == LOST || error.code > 0);
         if waited && self.failures == 0 {
             self.session_renewed_ms = now_ms;
         }
-        if self.assigned_in < 0 && error.code != FENCED_INSTANCE_ID {
+        if self.target_generation < 0 && error.code != FENCED_INSTANCE_ID {
             // Before its first assignment, a member can be fenced although no other process uses its instance ID. Its
             // failed first join may arrive after the retry, and be given a newer member ID. Or a new coordinator may
             // know only the instance's previous member ID, because member IDs are persisted only with an assignment.
             self.self_fencing_until_ms = now_ms + i64::from(self.config.session_timeout_ms);
         }
-        if request.kind == Kind::Join && error.code < 0 && error.code != NOT_SENT {
+        if request.kind == RequestKind::Join && error.code < 0 && error.code != NOT_SENT {
             self.abandoned_join_ms = Some(now_ms);
         }
         self.failures = self.failures.saturating_add(1);
-        self.next_ms = now_ms + Timing::default().retry_ms(self.failures);
+        self.next_request_ms = now_ms + Timing::default().retry_ms(self.failures);
     }
 
     fn on_inconsistent_protocol(&mut self, now_ms: i64, request: InFlight, mut error: ClusterError) {
@@ -218,7 +219,7 @@ impl ClassicMembership {
             });
             self.leaving = true;
         }
-        self.lose_everything(now_ms, actions);
+        self.lose_membership(now_ms, actions);
     }
 
     /// Starts leaving after a fatal error. The driver receives the error only after the tasks are revoked and the
@@ -233,16 +234,16 @@ impl ClassicMembership {
             // without assignments. That ends the rebalance, and makes the other members rejoin.
             self.planning = None;
             self.phase = Phase::Syncing;
-            self.next_ms = i64::MIN;
+            self.next_request_ms = i64::MIN;
         }
     }
 
     /// Drops all tasks after the group has reassigned them. No commit would be accepted.
-    pub(super) fn lose_everything(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
+    pub(super) fn lose_membership(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
         self.member_id.clear();
         self.generation = -1;
-        self.assigned_in = -1;
-        self.leads = false;
+        self.target_generation = -1;
+        self.is_leader = false;
         self.outdated_join_ms = None;
         self.superseded_generation = None;
         self.target = TaskLists::default();
@@ -250,13 +251,13 @@ impl ClassicMembership {
         if let Some(request) = &mut self.in_flight {
             request.outdated = true;
         }
-        self.drop_everything(actions);
+        self.drop_all_tasks(actions);
         if self.leaving {
             self.finish(actions);
         }
     }
 
-    fn drop_everything(&mut self, actions: &mut Vec<ClassicAction>) {
+    fn drop_all_tasks(&mut self, actions: &mut Vec<ClassicAction>) {
         if !tasks::is_empty(&self.owned) || self.pending != Pending::Nothing {
             self.pending = Pending::Drop;
             actions.push(ClassicAction::Lost);
@@ -266,7 +267,7 @@ impl ClassicMembership {
     pub(super) fn join_at(&mut self, at_ms: i64) {
         self.phase = Phase::Joining;
         self.planning = None;
-        self.next_ms = at_ms;
+        self.next_request_ms = at_ms;
     }
 
     /// Rejoins at `at_ms`. A leaving member does not rejoin, so that the current rebalance waits for its LeaveGroup and
@@ -276,7 +277,7 @@ impl ClassicMembership {
         self.join_at(at_ms);
         if self.leaving && now_ms < *self.blocking_since_ms.get_or_insert(now_ms) + LEAVE_TIMEOUT_MS {
             self.phase = Phase::Stable;
-            self.next_ms = at_ms + self.config.beat_interval_ms;
+            self.next_request_ms = at_ms + self.config.beat_interval_ms;
         }
     }
 

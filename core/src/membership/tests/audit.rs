@@ -4,7 +4,7 @@ use crate::cluster::{ClusterError, ErrorClass, MemberDescription};
 
 impl Script {
     /// Responds to heartbeats until the member sends a describe request, and returns that time.
-    fn next_audit(&mut self) -> i64 {
+    fn run_until_audit(&mut self) -> i64 {
         let deadline_ms = self.now_ms + 600_000;
         while !self.log.last().is_some_and(|line| line.ends_with("describe")) {
             assert!(self.now_ms < deadline_ms, "no describe request is sent");
@@ -36,14 +36,14 @@ impl Script {
 fn audit_detects_a_missed_assignment() {
     for (epoch, described_tasks) in [(2, &[0, 1][..]), (2, &[0, 1, 2]), (3, &[0, 1, 2])] {
         let mut a = Script::settled(&[0, 1, 3]);
-        let t = a.next_audit();
+        let t = a.run_until_audit();
         assert_eq!(
             a.member.next_wake_ms(),
             i64::MAX,
             "no heartbeat while the group describes"
         );
         a.described(epoch, described_tasks);
-        a.check(&[&format!("{} REVOKE [0_0 0_1 0_3]", t + 1)]);
+        a.expect(&[&format!("{} REVOKE [0_0 0_1 0_3]", t + 1)]);
         assert_eq!(
             a.member.identity().map(|i| i.member_epoch),
             Some(2),
@@ -51,7 +51,7 @@ fn audit_detects_a_missed_assignment() {
         );
         a.owns(&[]).respond(epoch, Some(described_tasks));
         let t = a.now_ms;
-        a.check(&[
+        a.expect(&[
             &format!("{} join", t - 1),
             &format!("{t} ASSIGN {}", show_tasks(&active(described_tasks))),
         ]);
@@ -64,15 +64,15 @@ fn audit_detects_a_missed_assignment() {
 fn describe_interval_doubles_while_assignments_match() {
     let mut a = Script::settled(&[0]);
     let mut before = a.now_ms;
-    for pause_ms in [5_000, 10_000, 20_000, 40_000, 80_000, 160_000, 300_000, 300_000] {
-        let at = a.next_audit();
+    for interval_ms in [5_000, 10_000, 20_000, 40_000, 80_000, 160_000, 300_000, 300_000] {
+        let at = a.run_until_audit();
         let waited = at - before;
         assert!(
-            (pause_ms - 1_001..=pause_ms + 1_001).contains(&waited),
-            "{waited} for {pause_ms}"
+            (interval_ms - 1_001..=interval_ms + 1_001).contains(&waited),
+            "{waited} for {interval_ms}"
         );
         a.described(2, &[0]);
-        a.check(&[]);
+        a.expect(&[]);
         assert!(a.member.is_settled());
         before = a.now_ms;
     }
@@ -82,7 +82,7 @@ fn describe_interval_doubles_while_assignments_match() {
 fn lost_response_resets_the_audit_interval() {
     let mut a = Script::settled(&[0]);
     for _ in 0..8 {
-        a.next_audit();
+        a.run_until_audit();
         a.described(2, &[0]);
     }
     a.wake()
@@ -92,16 +92,16 @@ fn lost_response_resets_the_audit_interval() {
         .owns(&[0])
         .respond(2, None);
     let before = a.now_ms;
-    assert!(a.next_audit() - before <= 6_000);
+    assert!(a.run_until_audit() - before <= 6_000);
 }
 
 #[test]
 fn rejoin_after_an_audit_keeps_the_interval_growing() {
     let mut a = Script::settled(&[0]);
-    let mut pauses = Vec::new();
+    let mut intervals = Vec::new();
     for _ in 0..4 {
         let before = a.now_ms;
-        pauses.push((a.next_audit() - before + 500) / 1_000);
+        intervals.push((a.run_until_audit() - before + 500) / 1_000);
         // The group's description never matches.
         a.described(2, &[0, 1])
             .owns(&[])
@@ -110,13 +110,16 @@ fn rejoin_after_an_audit_keeps_the_interval_growing() {
             .respond(2, None);
         a.log.clear();
     }
-    assert!(pauses.windows(2).all(|two| two[1] >= two[0] * 2 - 2), "{pauses:?}");
+    assert!(
+        intervals.windows(2).all(|two| two[1] >= two[0] * 2 - 2),
+        "{intervals:?}"
+    );
 }
 
 #[test]
-fn a_description_that_fails_changes_nothing() {
+fn failed_describe_request_keeps_the_assignment() {
     let mut a = Script::settled(&[0]);
-    a.next_audit();
+    a.run_until_audit();
     let error = ClusterError::new(ErrorClass::Retry, 16, "moved");
     a.member.described(a.now_ms, Err(error));
     a.wake();
@@ -129,11 +132,11 @@ fn a_description_that_fails_changes_nothing() {
 #[test]
 fn leave_waits_for_a_pending_describe() {
     let mut a = Script::settled(&[0]);
-    a.next_audit();
+    a.run_until_audit();
     a.leave().owns(&[]);
     let t = a.now_ms;
     a.described(2, &[]).respond(-1, None);
-    a.check(&[
+    a.expect(&[
         &format!("{t} REVOKE [0_0]"),
         &format!("{} leave", t + 1),
         &format!("{} LEFT", t + 2),

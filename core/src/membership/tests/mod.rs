@@ -134,7 +134,7 @@ impl Script {
         self.step(None)
     }
 
-    fn check(&mut self, golden: &[&str]) -> &mut Self {
+    fn expect(&mut self, golden: &[&str]) -> &mut Self {
         assert_eq!(std::mem::take(&mut self.log), golden);
         self
     }
@@ -158,33 +158,33 @@ fn two_members_share_the_tasks_without_ever_owning_one_twice() {
     let (mut a, mut b) = (Script::new("a"), Script::new("b"));
     a.now_ms = 10;
     a.step(None).respond(2, Some(&[0, 1, 2, 3]));
-    a.check(&["10 join", "11 ASSIGN [0_0 0_1 0_2 0_3]"]);
+    a.expect(&["10 join", "11 ASSIGN [0_0 0_1 0_2 0_3]"]);
     a.owns(&[0, 1, 2, 3]).respond(2, None);
-    a.check(&["11 beat 2 owned [0_0 0_1 0_2 0_3]"]);
+    a.expect(&["11 beat 2 owned [0_0 0_1 0_2 0_3]"]);
 
     b.now_ms = 100;
     b.step(None).respond(3, Some(&[])).wake();
-    b.check(&["100 join", "201 beat 3 owned []"]);
+    b.expect(&["100 join", "201 beat 3 owned []"]);
 
     // A revocation does not advance the epoch, but its acknowledgement does.
     a.wake().respond(2, Some(&[0, 1]));
-    a.check(&["1012 beat 2", "1013 REVOKE [0_2 0_3]"]);
+    a.expect(&["1012 beat 2", "1013 REVOKE [0_2 0_3]"]);
     a.owns(&[0, 1]).respond(3, None);
-    a.check(&["1013 beat 2 owned [0_0 0_1]"]);
+    a.expect(&["1013 beat 2 owned [0_0 0_1]"]);
     assert_eq!(a.member.identity().map(|identity| identity.member_epoch), Some(3));
 
     b.respond(3, Some(&[2, 3])).owns(&[2, 3]).respond(3, None);
-    b.check(&["202 ASSIGN [0_2 0_3]", "202 beat 3 owned [0_2 0_3]"]);
+    b.expect(&["202 ASSIGN [0_2 0_3]", "202 beat 3 owned [0_2 0_3]"]);
     assert!(a.member.is_settled() && b.member.is_settled());
 
     a.leave().owns(&[]).respond(-1, None);
-    a.check(&["1014 REVOKE [0_0 0_1]", "1014 leave", "1015 LEFT"]);
+    a.expect(&["1014 REVOKE [0_0 0_1]", "1014 leave", "1015 LEFT"]);
     assert_eq!(a.member.identity(), None);
     b.wake()
         .respond(4, Some(&[0, 1, 2, 3]))
         .owns(&[0, 1, 2, 3])
         .respond(4, None);
-    b.check(&[
+    b.expect(&[
         "1203 beat 3",
         "1204 ASSIGN [0_0 0_1]",
         "1204 beat 4 owned [0_0 0_1 0_2 0_3]",
@@ -218,7 +218,7 @@ fn lost_response_causes_revocation_and_rejoin_with_the_same_id() {
     );
     a.owns(&[]).respond(3, Some(&[0, 1, 2]));
     let t = start_ms + 1_303;
-    a.check(&[
+    a.expect(&[
         &format!("{t} REVOKE [0_0 0_1]"),
         &format!("{t} join"),
         &format!("{} ASSIGN [0_0 0_1 0_2]", t + 1),
@@ -237,11 +237,11 @@ fn stale_response_does_not_cancel_a_rejoin() {
     a.wake();
     a.log.clear();
     a.owns(&[]);
-    a.check(&[]);
+    a.expect(&[]);
     let t = a.now_ms;
     a.respond(2, None);
     a.respond(2, Some(&[0, 1]));
-    a.check(&[&format!("{} join", t + 1), &format!("{} ASSIGN [0_0 0_1]", t + 2)]);
+    a.expect(&[&format!("{} join", t + 1), &format!("{} ASSIGN [0_0 0_1]", t + 2)]);
 }
 
 #[test]
@@ -252,7 +252,7 @@ fn assignment_in_the_next_response_avoids_a_rejoin() {
     a.respond(2, Some(&[0]));
     let t = a.now_ms;
     a.owns(&[0]).respond(3, None);
-    a.check(&[&format!("{t} REVOKE [0_1]"), &format!("{t} beat 2 owned [0_0]")]);
+    a.expect(&[&format!("{t} REVOKE [0_1]"), &format!("{t} beat 2 owned [0_0]")]);
     assert!(a.member.is_settled());
 }
 
@@ -271,7 +271,7 @@ fn pending_tasks_are_reported_as_owned() {
     a.log.clear();
     let t = a.now_ms;
     a.owns(&[0, 1]);
-    a.check(&[&format!("{t} REVOKE [0_1]"), &format!("{t} beat 2")]);
+    a.expect(&[&format!("{t} REVOKE [0_1]"), &format!("{t} beat 2")]);
 }
 
 /// The tasks are lost while the acknowledgement of an earlier action is in flight.
@@ -283,7 +283,7 @@ fn stale_acknowledgement_is_ignored() {
     a.log.clear();
     a.owns(&[0]);
     a.now_ms += 1_000;
-    a.step(None).check(&[]);
+    a.step(None).expect(&[]);
     a.owns(&[]);
     assert!(a.log.last().is_some_and(|line| line.ends_with("join")), "{:?}", a.log);
 }
@@ -301,7 +301,7 @@ fn rejected_heartbeat_keeps_the_tasks() {
 }
 
 #[test]
-fn a_fenced_member_drops_everything_before_it_rejoins() {
+fn fenced_member_drops_its_tasks_before_it_rejoins() {
     for code in [110, 25] {
         let mut a = Script::settled(&[0, 1]);
         a.wake();
@@ -311,10 +311,10 @@ fn a_fenced_member_drops_everything_before_it_rejoins() {
         assert_eq!(a.member.identity(), None, "nothing may be committed any more");
         a.now_ms += 10_000;
         a.step(None);
-        a.check(&[&format!("{t} LOST")]);
+        a.expect(&[&format!("{t} LOST")]);
         assert_eq!(a.member.next_wake_ms(), i64::MAX, "waits for the driver");
         a.owns(&[]).respond(7, Some(&[1]));
-        a.check(&[&format!("{} join", t + 10_000), &format!("{} ASSIGN [0_1]", t + 10_001)]);
+        a.expect(&[&format!("{} join", t + 10_000), &format!("{} ASSIGN [0_1]", t + 10_001)]);
     }
 }
 
@@ -325,7 +325,7 @@ fn group_id_not_found_makes_a_member_rejoin_but_is_fatal_for_a_join() {
     a.log.clear();
     a.fail(ErrorClass::Fatal, 69).owns(&[]);
     let t = a.now_ms;
-    a.check(&[&format!("{t} LOST"), &format!("{t} join")]);
+    a.expect(&[&format!("{t} LOST"), &format!("{t} join")]);
 
     let mut b = Script::new("b");
     b.wake();
@@ -344,7 +344,7 @@ fn failed_join_is_retried_with_backoff() {
         .wake()
         .fail(ErrorClass::Retry, 15)
         .wake();
-    a.check(&["0 join", "101 join", "302 join"]);
+    a.expect(&["0 join", "101 join", "302 join"]);
 }
 
 #[test]
@@ -355,7 +355,7 @@ fn heartbeats_are_frequent_while_the_broker_reports_a_status() {
     a.wake()
         .respond_with(1, None, &[(3, "Internal topics are missing: r, s"), (5, "delay")]);
     a.wake().respond(2, Some(&[0]));
-    a.check(&[
+    a.expect(&[
         "0 join",
         "1 STATUS [MissingInternalTopics, AssignmentDelayed]",
         "101 beat 1 owned []",
@@ -372,9 +372,9 @@ fn heartbeats_continue_but_report_only_acknowledged_tasks() {
     a.log.clear();
     let t = a.now_ms;
     a.wake().respond(2, None);
-    a.check(&[&format!("{} beat 2", t + 100)]);
+    a.expect(&[&format!("{} beat 2", t + 100)]);
     a.owns(&[0]);
-    a.check(&[&format!("{} beat 2 owned [0_0]", t + 101)]);
+    a.expect(&[&format!("{} beat 2 owned [0_0]", t + 101)]);
 }
 
 #[test]
@@ -398,11 +398,11 @@ fn a_failed_acknowledgement_is_sent_again() {
 fn leave_waits_for_the_join_response() {
     let mut a = Script::new("a");
     a.step(None).leave().respond(2, Some(&[0, 1])).respond(-1, None);
-    a.check(&["0 join", "1 leave", "2 LEFT"]);
+    a.expect(&["0 join", "1 leave", "2 LEFT"]);
 
     let mut never = Script::new("b");
     never.leave();
-    never.check(&["0 LEFT"]);
+    never.expect(&["0 LEFT"]);
 }
 
 #[test]
@@ -428,7 +428,7 @@ fn leave_is_sent_despite_an_uncertain_assignment() {
     a.log.clear();
     a.owns(&[]).respond(-1, None);
     let t = a.now_ms;
-    a.check(&[&format!("{} leave", t - 1), &format!("{t} LEFT")]);
+    a.expect(&[&format!("{} leave", t - 1), &format!("{t} LEFT")]);
 }
 
 #[test]
@@ -437,7 +437,7 @@ fn application_shutdown_is_requested_and_reported() {
     a.member.request_shutdown();
     let t = a.now_ms;
     a.step(None).respond_with(2, None, &[(4, "stop")]);
-    a.check(&[
+    a.expect(&[
         &format!("{t} beat 2 shutdown"),
         &format!("{} STATUS [ShutdownApplication]", t + 1),
     ]);

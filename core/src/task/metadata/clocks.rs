@@ -37,7 +37,7 @@ impl Clocks {
             (ClockPart::Ahead, Some(clock.now).filter(|now| *now > clock.newest)),
             (ClockPart::Behind, Some(clock.now).filter(|now| *now < clock.newest)),
             (ClockPart::StampTime, clock.stamp.map(|stamp| (stamp >> 64) as i64)),
-            (ClockPart::StampPlace, clock.stamp.map(|stamp| stamp as i64)),
+            (ClockPart::StampPosition, clock.stamp.map(|stamp| stamp as i64)),
         ];
         let parts = parts
             .into_iter()
@@ -54,11 +54,11 @@ impl Clocks {
         let value = |part| self.parts.get(&(part, hash)).copied();
         let newest = value(ClockPart::Newest);
         let now = value(ClockPart::Behind).or(newest).unwrap_or(fallback.now);
-        let stamp = value(ClockPart::StampTime).zip(value(ClockPart::StampPlace));
+        let stamp = value(ClockPart::StampTime).zip(value(ClockPart::StampPosition));
         SavedClock {
             newest: newest.unwrap_or(fallback.newest),
             now: value(ClockPart::Ahead).map_or(now, |ahead| ahead.max(now)),
-            stamp: stamp.map(|(time, place)| (u128::from(time as u64) << 64) | u128::from(place as u64)),
+            stamp: stamp.map(|(time, position)| (u128::from(time as u64) << 64) | u128::from(position as u64)),
             next: fallback.next,
             rows: self.parts.get(&rows_key(id, fallback.next)).copied().unwrap_or(0),
         }

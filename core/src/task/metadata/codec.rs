@@ -34,7 +34,7 @@ impl OffsetMetadata {
         for (name, value) in envelope.processors {
             match names::word_index(&name) {
                 Some(index) => words.extend([(index, value)]),
-                None => metadata.read(name, value),
+                None => metadata.read_entry(name, value),
             }
         }
         // If the packed fields are missing or invalid, the offset is treated like one that a tool has set.
@@ -54,10 +54,10 @@ impl OffsetMetadata {
         envelope.encode()
     }
 
-    fn read(&mut self, name: String, value: i64) {
+    fn read_entry(&mut self, name: String, value: i64) {
         match name.as_str() {
             names::SIGNATURE | legacy::SIGNATURE => self.signature = Some(value),
-            names::TABLE => {
+            names::TABLE_MARKER => {
                 self.table = Some(TableMarker {
                     in_source: value & 1 != 0,
                     switched: value & 2 != 0,
@@ -66,11 +66,13 @@ impl OffsetMetadata {
             names::KEYS_CHECKED => self.keys_checked = true,
             names::BY_INPUT => self.by_input = true,
             names::MOVE_PHASE => self.move_phase = MovePhase::ALL.into_iter().find(|phase| *phase as i64 == value),
-            names::HISTORY => self.history_phase = HistoryPhase::ALL.into_iter().find(|phase| *phase as i64 == value),
+            names::HISTORY_PHASE => {
+                self.history_phase = HistoryPhase::ALL.into_iter().find(|phase| *phase as i64 == value)
+            }
             names::MOVE_LIMIT => self.move_limit = Some(value),
-            names::SEEN => self.max_fetched_ms = Some(value),
-            names::STAMPED => self.last_stamp_ms = Some(value),
-            names::HELD => {
+            names::MAX_FETCHED_MS => self.max_fetched_ms = Some(value),
+            names::LAST_STAMP_MS => self.last_stamp_ms = Some(value),
+            names::HELD_COUNT => {
                 self.work.held = Some(HeldCount {
                     records: value.cast_unsigned() >> 16,
                     subtopology: value as u16,
@@ -82,19 +84,19 @@ impl OffsetMetadata {
                     open_stage,
                 });
             }
-            names::DUE => self.work.next_due = Some(value),
+            names::NEXT_DUE => self.work.next_due = Some(value),
             names::REWOUND => self.work.rewound = Some(value),
             names::STREAM_TIME => self.operators.clocks.stream_time = Some(value),
-            _ => self.read_variable(name, value),
+            _ => self.read_dynamic_entry(name, value),
         }
     }
 
     /// Reads an entry whose name is not a constant.
-    fn read_variable(&mut self, name: String, value: i64) {
+    fn read_dynamic_entry(&mut self, name: String, value: i64) {
         let bytes = |text| STANDARD_NO_PAD.decode(text).unwrap_or_default();
         if let Some(part) = names::clock_part(&name) {
             self.operators.clocks.parts.insert(part, value);
-        } else if let Some(text) = name.strip_prefix(names::MERGE) {
+        } else if let Some(text) = name.strip_prefix(names::CHECKPOINT_PREFIX) {
             self.checkpoint = self.checkpoint.or(Checkpoint::from_bytes(&bytes(text), value));
         } else if let Some(text) = name.strip_prefix(legacy::LINEAGE) {
             let leader_epoch = i32::try_from(value).ok().filter(|epoch| *epoch >= 0);
@@ -151,17 +153,17 @@ impl OffsetMetadata {
         let held = |held: HeldCount| (held.records << 16).cast_signed() | i64::from(held.subtopology);
         let pending = |pending: Pending| (i64::from(pending.open_stage) << 1) | i64::from(pending.is_due);
         let fixed = [
-            (names::TABLE, self.table.map(table)),
+            (names::TABLE_MARKER, self.table.map(table)),
             (names::KEYS_CHECKED, self.keys_checked.then_some(1)),
             (names::BY_INPUT, self.by_input.then_some(1)),
             (names::MOVE_PHASE, self.move_phase.map(|phase| phase as i64)),
             (names::MOVE_LIMIT, self.move_limit),
-            (names::HISTORY, self.history_phase.map(|phase| phase as i64)),
-            (names::SEEN, self.max_fetched_ms),
-            (names::STAMPED, self.last_stamp_ms),
-            (names::HELD, work.held.map(held)),
+            (names::HISTORY_PHASE, self.history_phase.map(|phase| phase as i64)),
+            (names::MAX_FETCHED_MS, self.max_fetched_ms),
+            (names::LAST_STAMP_MS, self.last_stamp_ms),
+            (names::HELD_COUNT, work.held.map(held)),
             (names::PENDING, work.pending.map(pending)),
-            (names::DUE, work.next_due),
+            (names::NEXT_DUE, work.next_due),
             (names::REWOUND, work.rewound),
             (names::STREAM_TIME, operators.clocks.stream_time),
         ];
@@ -171,7 +173,7 @@ impl OffsetMetadata {
         let clocks = operators.clocks.parts.iter();
         let checkpoint = self.checkpoint.map(|checkpoint| {
             let text = STANDARD_NO_PAD.encode(checkpoint.to_bytes());
-            (format!("{}{text}", names::MERGE), checkpoint.read)
+            (format!("{}{text}", names::CHECKPOINT_PREFIX), checkpoint.read_offset)
         });
         fixed
             .chain(clocks.map(|(&(part, hash), value)| (names::hashed(part as u8, hash), *value)))

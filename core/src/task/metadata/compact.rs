@@ -27,15 +27,15 @@ const NAME_MASK: u8 = 0x3f;
 /// The names that are stored as their index, so the order must never change.
 const FIXED_NAMES: [&str; 12] = [
     names::SIGNATURE,
-    names::TABLE,
+    names::TABLE_MARKER,
     names::KEYS_CHECKED,
     names::BY_INPUT,
-    names::SEEN,
-    names::STAMPED,
-    names::HELD,
+    names::MAX_FETCHED_MS,
+    names::LAST_STAMP_MS,
+    names::HELD_COUNT,
     names::PENDING,
-    names::HISTORY,
-    names::DUE,
+    names::HISTORY_PHASE,
+    names::NEXT_DUE,
     names::REWOUND,
     names::STREAM_TIME,
 ];
@@ -99,7 +99,9 @@ pub(super) fn write(partition_time: i64, entries: &[(String, i64)], bytes: &mut 
 }
 
 fn checkpoint_in(name: &str) -> Option<Vec<u8>> {
-    let bytes = STANDARD_NO_PAD.decode(name.strip_prefix(names::MERGE)?).ok()?;
+    let bytes = STANDARD_NO_PAD
+        .decode(name.strip_prefix(names::CHECKPOINT_PREFIX)?)
+        .ok()?;
     (bytes.len() == CHECKPOINT_FIELD_BYTES.iter().sum::<usize>()).then_some(bytes)
 }
 
@@ -121,7 +123,7 @@ pub(super) fn read(partition_time: i64, rest: &mut &[u8]) -> Option<Vec<(String,
                 for size in CHECKPOINT_FIELD_BYTES {
                     checkpoint.extend_from_slice(&bases.read(rest)?.1.to_be_bytes()[8 - size..]);
                 }
-                names::MERGE.to_owned() + &STANDARD_NO_PAD.encode(checkpoint)
+                names::CHECKPOINT_PREFIX.to_owned() + &STANDARD_NO_PAD.encode(checkpoint)
             }
             FIXED..WORD => (*FIXED_NAMES.get(usize::from(form - FIXED))?).to_owned(),
             WORD.. => names::word(usize::from(form - WORD)),

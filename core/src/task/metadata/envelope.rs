@@ -151,7 +151,7 @@ fn parse(bytes: &[u8]) -> Option<CommittedMetadata> {
 #[cfg(test)]
 mod tests {
     use super::{
-        names::{RESERVED as OURS, SIGNATURE},
+        names::{RESERVED_PREFIX, SIGNATURE},
         *,
     };
     use crate::dsl::fnv::hash64;
@@ -178,8 +178,8 @@ mod tests {
     #[test]
     fn signing_replaces_only_the_previous_signature() {
         let signed = CommittedMetadata::signed("AgAAAAAAAAAF", 7);
-        let again = CommittedMetadata::signed(&signed, -8);
-        let found = CommittedMetadata::decode(&again);
+        let re_signed = CommittedMetadata::signed(&signed, -8);
+        let found = CommittedMetadata::decode(&re_signed);
         assert_eq!(
             (found.partition_time, found.processors),
             (5, vec![(SIGNATURE.into(), -8)])
@@ -190,7 +190,7 @@ mod tests {
     fn long_processor_names_fit_the_limit() {
         let name = |n: i64| format!("{}-{n}", "a-name-that-somebody-took-a-lot-of-care-to-find".repeat(2));
         let mut processors: Vec<(String, i64)> = (0..60).map(|n| (name(n), n)).collect();
-        processors.push((format!("{OURS}commit"), 7));
+        processors.push((format!("{RESERVED_PREFIX}commit"), 7));
         let text = CommittedMetadata {
             partition_time: 3,
             processors,
@@ -203,7 +203,7 @@ mod tests {
             assert_eq!(CommittedMetadata::value_of(&read.processors, &name(n)), Some(n));
         }
         assert_eq!(CommittedMetadata::value_of(&read.processors, "another"), None);
-        assert!(read.processors.contains(&(format!("{OURS}commit"), 7)));
+        assert!(read.processors.contains(&(format!("{RESERVED_PREFIX}commit"), 7)));
     }
 
     #[test]
@@ -228,21 +228,21 @@ mod tests {
         }
         .encode();
         let bytes = STANDARD.decode(&full_text).unwrap();
-        for cut in (0..bytes.len()).filter(|n| *n != 9) {
+        for length in (0..bytes.len()).filter(|n| *n != 9) {
             assert_eq!(
-                CommittedMetadata::decode(&STANDARD.encode(&bytes[..cut])),
+                CommittedMetadata::decode(&STANDARD.encode(&bytes[..length])),
                 CommittedMetadata::default(),
-                "{cut}"
+                "{length}"
             );
         }
         for text in ["", "!", "AwAAAAAAAAAF", "hello"] {
             assert_eq!(CommittedMetadata::decode(text), CommittedMetadata::default(), "{text}");
         }
         // A count that exceeds the remaining input must not cause an allocation.
-        let mut greedy = vec![2; 9];
-        greedy.extend([0x7f, 0xff, 0xff, 0xff]);
+        let mut huge_count = vec![2; 9];
+        huge_count.extend([0x7f, 0xff, 0xff, 0xff]);
         assert_eq!(
-            CommittedMetadata::decode(&STANDARD.encode(greedy)),
+            CommittedMetadata::decode(&STANDARD.encode(huge_count)),
             CommittedMetadata::default()
         );
     }

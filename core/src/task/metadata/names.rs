@@ -9,24 +9,24 @@ use crate::dsl::fnv::hash64;
 
 /// No store or processor name starts with this character.
 const SHORT_PREFIX: char = '#';
-pub(super) const RESERVED: &str = "millstream-";
+pub(super) const RESERVED_PREFIX: &str = "millstream-";
 
 pub(super) const SIGNATURE: &str = "#c";
-pub(super) const TABLE: &str = "millstream-table";
+pub(super) const TABLE_MARKER: &str = "millstream-table";
 pub(super) const KEYS_CHECKED: &str = "millstream-keys";
 pub(super) const BY_INPUT: &str = "#by-input";
 pub(super) const MOVE_PHASE: &str = "millstream-move";
 pub(super) const MOVE_LIMIT: &str = "millstream-move-limit";
-pub(super) const SEEN: &str = "millstream-seen";
-pub(super) const STAMPED: &str = "millstream-stamped";
+pub(super) const MAX_FETCHED_MS: &str = "millstream-seen";
+pub(super) const LAST_STAMP_MS: &str = "millstream-stamped";
 /// A prefix that is followed by the checkpoint in base64. The value is the checkpoint's next offset to read.
-pub(super) const MERGE: &str = "millstream-merge/";
+pub(super) const CHECKPOINT_PREFIX: &str = "millstream-merge/";
 /// The value is `records << 16 | sub-topology`.
-pub(super) const HELD: &str = "#held";
+pub(super) const HELD_COUNT: &str = "#held";
 /// The value is `open stage << 1 | is due`.
 pub(super) const PENDING: &str = "#pending";
-pub(super) const HISTORY: &str = "#warm";
-pub(super) const DUE: &str = "#due";
+pub(super) const HISTORY_PHASE: &str = "#warm";
+pub(super) const NEXT_DUE: &str = "#due";
 pub(super) const REWOUND: &str = "#went-back";
 pub(super) const STREAM_TIME: &str = "#time";
 
@@ -49,9 +49,9 @@ pub(super) enum ClockPart {
     Ahead = b'n',
     /// The clock's current time, if it is earlier than `Newest`.
     Behind = b'b',
-    /// This and `StampPlace` are the upper and lower 64 bits of `SavedClock::stamp`, the position of interrupted work.
+    /// This and `StampPosition` are the upper and lower 64 bits of `SavedClock::stamp`, the position of interrupted work.
     StampTime = b't',
-    StampPlace = b'p',
+    StampPosition = b'p',
     Rows = b's',
 }
 
@@ -67,9 +67,9 @@ pub(super) fn letter_and_hash(name: &str) -> Option<(u8, u32)> {
 }
 
 pub(super) fn clock_part(name: &str) -> Option<(ClockPart, u32)> {
-    use ClockPart::{Ahead, Behind, Newest, Rows, StampPlace, StampTime};
+    use ClockPart::{Ahead, Behind, Newest, Rows, StampPosition, StampTime};
     let (letter, hash) = letter_and_hash(name)?;
-    let mut parts = [Newest, Ahead, Behind, StampTime, StampPlace, Rows].into_iter();
+    let mut parts = [Newest, Ahead, Behind, StampTime, StampPosition, Rows].into_iter();
     Some((parts.find(|part| *part as u8 == letter)?, hash))
 }
 
@@ -90,7 +90,7 @@ pub(super) fn word_index(name: &str) -> Option<usize> {
 
 /// Replaces the name of a processor by its hash.
 pub(super) fn shortened(name: &str) -> String {
-    match name.starts_with(RESERVED) || name.starts_with(SHORT_PREFIX) {
+    match name.starts_with(RESERVED_PREFIX) || name.starts_with(SHORT_PREFIX) {
         true => name.to_owned(),
         false => format!("{SHORT_PREFIX}{:016x}", hash64(name)),
     }

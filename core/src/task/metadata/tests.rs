@@ -192,8 +192,8 @@ proptest! {
         corrupt.iter_mut().skip(at).zip(bytes.iter().take(4)).for_each(|(byte, new)| *byte = *new);
         for text in [String::from_utf8_lossy(&bytes).into_owned(), STANDARD.encode(&bytes), STANDARD.encode(corrupt)] {
             let decoded = OffsetMetadata::decode(&text);
-            let again = OffsetMetadata::decode(&decoded.encode());
-            prop_assert_eq!((again.work, again.operators), (decoded.work, decoded.operators));
+            let round_tripped = OffsetMetadata::decode(&decoded.encode());
+            prop_assert_eq!((round_tripped.work, round_tripped.operators), (decoded.work, decoded.operators));
         }
     }
 
@@ -230,7 +230,7 @@ fn clocks_are_omitted_if_the_metadata_exceeds_the_broker_limit() {
 
 #[test]
 fn the_compact_form_never_changes() {
-    let checkpoint = format!("{}{}", names::MERGE, "A".repeat(80));
+    let checkpoint = format!("{}{}", names::CHECKPOINT_PREFIX, "A".repeat(80));
     let entries = [
         ("#1", i64::MIN),
         ("#r0000002a", 999),

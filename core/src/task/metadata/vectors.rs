@@ -47,7 +47,7 @@ fn has_records(text: &str, store: &str) -> bool {
 }
 
 #[test]
-fn releases_4763476_and_cd8736c_are_read() {
+fn decodes_metadata_of_releases_4763476_and_cd8736c() {
     for (text, time) in [("AgAAAaKP03uS", 0x01a2_8fd3_7b92), ("AgAAAaKqoxUf", 0x01a2_aaa3_151f)] {
         let expected = OffsetMetadata {
             partition_time: Some(time),
@@ -65,7 +65,7 @@ fn releases_4763476_and_cd8736c_are_read() {
 }
 
 #[test]
-fn a_source_of_release_3e764761_is_read() {
+fn decodes_source_metadata_of_release_3e764761() {
     let metadata = OffsetMetadata::decode(SOURCE);
     assert_eq!(
         [metadata.partition_time, metadata.max_fetched_ms, metadata.last_stamp_ms],
@@ -89,13 +89,13 @@ fn a_source_of_release_3e764761_is_read() {
 }
 
 #[test]
-fn a_table_of_release_3e764761_is_read() {
+fn decodes_table_metadata_of_release_3e764761() {
     assert_eq!(OffsetMetadata::decode(TABLE).table, Some(TableMarker::default()));
     assert!(has_records(TABLE, "rows"));
 }
 
 #[test]
-fn an_ordered_input_of_earlier_versions_is_read() {
+fn decodes_ordered_input_metadata_of_earlier_versions() {
     for (text, due) in [(MERGE, None), (MERGE_WITH_DUE_TIME, Some(LAST_MS + 1))] {
         let metadata = OffsetMetadata::decode(text);
         assert_eq!(metadata.operators.named, [("sales".into(), LAST_MS)]);
@@ -111,13 +111,16 @@ fn an_ordered_input_of_earlier_versions_is_read() {
                 open_stage: 1
             })
         );
-        assert_eq!((metadata.checkpoint.unwrap().read, processed_below(45, text)), (45, 45));
+        assert_eq!(
+            (metadata.checkpoint.unwrap().read_offset, processed_below(45, text)),
+            (45, 45)
+        );
     }
 }
 
 /// In a rolling upgrade, release 3e764761 receives tasks that this version has committed.
 #[test]
-fn release_3e764761_finds_every_entry_that_its_results_depend_on() {
+fn reencoding_keeps_the_entries_that_release_3e764761_needs() {
     let entries = |text: &str| CommittedMetadata::decode(text).processors;
     for text in [SOURCE, TABLE, MERGE, MERGE_WITH_DUE_TIME] {
         let (mut expected, mut written) = (entries(text), entries(&OffsetMetadata::decode(text).encode()));

@@ -13,44 +13,44 @@ pub(super) type MergePosition = (Stamp, WriterId, i64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::task) struct Checkpoint {
     /// A record has been processed if it is not after this position and its offset is below `skip_below`.
-    pub(super) released: MergePosition,
+    pub(super) last_released: MergePosition,
     pub(super) skip_below: i64,
     /// The next offset to read.
-    pub(in crate::task) read: i64,
-    /// A stamp below which all upstream tasks have promised to send nothing more, as of offset `read`.
-    pub(super) floor: Stamp,
-    /// The number of records below `read` that have not been processed.
+    pub(in crate::task) read_offset: i64,
+    /// A stamp below which all upstream tasks have promised to send nothing more, as of offset `read_offset`.
+    pub(super) min_promise: Stamp,
+    /// The number of records below `read_offset` that have not been processed.
     pub(super) held: u64,
     /// A gap is an offset without a record, such as a transaction marker. The pair has upper bounds for the number of
-    /// gaps from the committed offset to `released` and to `skip_below`. `None` if an earlier release wrote it.
+    /// gaps from the committed offset to `last_released` and to `skip_below`. `None` if an earlier release wrote it.
     pub(in crate::task) gaps: Option<(i64, i64)>,
 }
 
 impl Checkpoint {
-    /// Returns the stored form of the fields other than `read` and `gaps`.
+    /// Returns the stored form of the fields other than `read_offset` and `gaps`.
     pub(in crate::task) fn to_bytes(self) -> Vec<u8> {
-        let (stamp, writer, offset) = self.released;
+        let (stamp, writer, offset) = self.last_released;
         let mut bytes = stamp.to_bytes().to_vec();
         writer.write(&mut bytes);
         bytes.extend(offset.to_be_bytes());
         bytes.extend(self.skip_below.to_be_bytes());
-        bytes.extend(self.floor.to_bytes());
+        bytes.extend(self.min_promise.to_bytes());
         bytes.extend(self.held.to_be_bytes());
         bytes
     }
 
-    pub(in crate::task) fn from_bytes(mut bytes: &[u8], read: i64) -> Option<Self> {
+    pub(in crate::task) fn from_bytes(mut bytes: &[u8], read_offset: i64) -> Option<Self> {
         let rest = &mut bytes;
         Some(Self {
-            released: (
+            last_released: (
                 Stamp::read(rest)?,
                 WriterId::read(rest)?,
                 i64::from_be_bytes(take(rest)?),
             ),
             skip_below: i64::from_be_bytes(take(rest)?),
-            floor: Stamp::read(rest)?,
+            min_promise: Stamp::read(rest)?,
             held: u64::from_be_bytes(take(rest)?),
-            read,
+            read_offset,
             gaps: None,
         })
     }
@@ -61,16 +61,16 @@ impl Checkpoint {
     /// The copy has the same records in the same order, but no transaction markers or aborted records. If it has gaps
     /// of its own, or `to` is too low, some records are processed again.
     pub(super) fn translated(self, (from, to): (i64, i64), end: i64) -> Self {
-        let (stamp, writer, offset) = self.released;
+        let (stamp, writer, offset) = self.last_released;
         let translate = |offset: i64, gaps: i64| to.saturating_add(offset.saturating_sub(from).saturating_sub(gaps));
         let (offset, skip_below) = match self.gaps {
             Some(gaps) => (translate(offset, gaps.0), translate(self.skip_below, gaps.1).min(end)),
             None => (-1, to),
         };
         Self {
-            released: (stamp, writer, offset.min(end - 1)),
+            last_released: (stamp, writer, offset.min(end - 1)),
             skip_below,
-            read: skip_below,
+            read_offset: skip_below,
             gaps: Some((0, 0)),
             ..self
         }
@@ -83,7 +83,7 @@ pub fn processed_below(committed: i64, metadata: &str) -> i64 {
     // A mirroring tool translates the offset, but not its metadata.
     let is_translated = metadata.lineages().any(|(_, own)| own.offset != committed);
     let checkpoint = metadata.checkpoint.filter(|c| c.held == 0 && !is_translated);
-    checkpoint.map_or(committed, |c| c.read.max(committed))
+    checkpoint.map_or(committed, |c| c.read_offset.max(committed))
 }
 
 /// Returns whether the metadata of an ordered topic's offset has a checkpoint that refers to the logs of this cluster.

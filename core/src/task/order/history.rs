@@ -69,7 +69,7 @@ impl Task {
             let input = &mut self.inputs[n];
             (input.cut_over, input.awaits_history) = (Some(cut_over), true);
             if let InputOrder::Source(source) = &mut input.order {
-                (source.time, source.seen) = (source.time.max(cut_over), source.seen.max(cut_over));
+                (source.time, source.max_fetched_ms) = (source.time.max(cut_over), source.max_fetched_ms.max(cut_over));
             }
             waiting.push(((n, end), history));
         }
@@ -80,7 +80,7 @@ impl Task {
         });
         self.graph
             .skip_output_before(self.history_phase.is_none().then_some(cut_over));
-        self.take_over_from_history();
+        self.switch_to_live_topics();
     }
 
     /// Advances the warm start during `follow`. Returns whether a source switched from its history to its live topic.
@@ -90,7 +90,7 @@ impl Task {
             return false;
         };
         if !warm_start.waiting.is_empty() {
-            return self.take_over_from_history();
+            return self.switch_to_live_topics();
         }
         let held = self.graph.held_stamp().map(|(stamp, _)| Stamp(stamp));
         let emitting = self
@@ -119,7 +119,7 @@ impl Task {
 
     /// Switches each source partition from its history to its topic once the whole history is committed. Under
     /// at-least-once, a crash after an earlier switch could repeat history after the readers have passed the cut-over.
-    fn take_over_from_history(&mut self) -> bool {
+    fn switch_to_live_topics(&mut self) -> bool {
         let Some(order) = &mut self.order else { return false };
         let Some(warm_start) = &mut order.warm_start else {
             return false;

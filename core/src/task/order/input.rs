@@ -25,11 +25,11 @@ pub(in crate::task) enum InputOrder {
 
 impl InputOrder {
     /// Returns the highest time seen, or -1.
-    pub(super) fn seen(&self) -> i64 {
+    pub(super) fn max_fetched_ms(&self) -> i64 {
         match self {
             Self::Unordered => -1,
-            Self::Source(source) => source.seen,
-            Self::Merge(merge) => merge.seen,
+            Self::Source(source) => source.max_fetched_ms,
+            Self::Merge(merge) => merge.max_fetched_ms,
         }
     }
 
@@ -54,7 +54,7 @@ impl InputOrder {
             Self::Source(source) => metadata.last_stamp_ms = Some(source.time),
             Self::Merge(merge) => metadata.checkpoint = merge.search.is_none().then(|| merge.checkpoint()),
         }
-        metadata.max_fetched_ms = Some(self.seen());
+        metadata.max_fetched_ms = Some(self.max_fetched_ms());
     }
 
     /// Prepares to read the partition again from `position`.

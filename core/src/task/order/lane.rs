@@ -16,20 +16,20 @@ use crate::{
     task::{
         failure::{at_record, process_error},
         input::Input,
-        selector::{head_timestamp, step},
+        selector::{head_timestamp, process_head},
     },
 };
 
 /// A position in the processing order of a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Turn {
+pub(super) struct LanePosition {
     pub(super) stamp: Stamp,
     /// An index into [`Lane::inputs`].
     pub(super) input: usize,
     pub(super) writer: WriterId,
 }
 
-impl Turn {
+impl LanePosition {
     const NEVER: Self = Self {
         stamp: Stamp::MAX,
         input: usize::MAX,
@@ -52,19 +52,19 @@ pub(super) struct Lane {
     /// The time that all inputs have reached through `close_when_idle`, or -1.
     pub(super) idle_time: i64,
     /// Set while buffered records must wait: the `LaneOutlook::bound` that blocks them, and when the wait began.
-    pub(super) blocked: Option<(Turn, Duration)>,
+    pub(super) blocked: Option<(LanePosition, Duration)>,
 }
 
 /// The turn of a lane's first buffered record (`head`), and the earliest turn that a future record can have (`bound`).
 pub(super) struct LaneOutlook {
-    pub(super) head: Turn,
-    pub(super) bound: Turn,
+    pub(super) head: LanePosition,
+    pub(super) bound: LanePosition,
 }
 
 impl LaneOutlook {
     #[inline]
     pub(super) fn may_proceed(&self, slack_ms: i64) -> bool {
-        self.head != Turn::NEVER
+        self.head != LanePosition::NEVER
             && (self.head <= self.bound || self.head.stamp.time() - self.bound.stamp.time() < slack_ms)
     }
 
@@ -102,17 +102,17 @@ impl Lane {
 
     #[inline]
     pub(super) fn outlook(&self, inputs: &mut [Input], graph: &TaskGraph, task: &Arc<str>) -> Result<LaneOutlook> {
-        let (mut head, mut bound) = (Turn::NEVER, Turn::NEVER);
-        for (place, n) in self.inputs.iter().enumerate() {
+        let (mut head, mut bound) = (LanePosition::NEVER, LanePosition::NEVER);
+        for (index_in_lane, n) in self.inputs.iter().enumerate() {
             let input = &mut inputs[*n];
-            let turn = |(stamp, writer)| Turn {
+            let position_of = |(stamp, writer)| LanePosition {
                 stamp,
-                input: place,
+                input: index_in_lane,
                 writer,
             };
             if let InputOrder::Merge(merge) = &input.order {
-                head = head.min(merge.peek().map_or(Turn::NEVER, turn));
-                bound = bound.min(turn(merge.bound()));
+                head = head.min(merge.peek().map_or(LanePosition::NEVER, position_of));
+                bound = bound.min(position_of(merge.bound()));
                 continue;
             }
             let timestamp = head_timestamp(input, graph, task)?;
@@ -120,9 +120,9 @@ impl Lane {
                 // Use the input's position in place of the record's offset. It gives the same order without a lookup.
                 match timestamp.zip(input.position) {
                     Some((timestamp, position)) => {
-                        head = head.min(turn((source.stamp(timestamp, position), WriterId::default())))
+                        head = head.min(position_of((source.stamp(timestamp, position), WriterId::default())))
                     }
-                    None => bound = bound.min(turn((source.bound(input.position), WriterId::default()))),
+                    None => bound = bound.min(position_of((source.bound(input.position), WriterId::default()))),
                 }
             }
         }
@@ -151,7 +151,7 @@ pub(super) fn process(
         if let (InputOrder::Source(source), Some(head)) = (&mut input.order, input.head_timestamp.zip(input.position)) {
             source.processed(stamp, head, slack_ms);
         }
-        return step(std::slice::from_mut(input), 0, graph, task);
+        return process_head(std::slice::from_mut(input), 0, graph, task);
     };
     let Some(held) = merge.head() else {
         return Err(buffer_failed(std::io::ErrorKind::InvalidData.into(), task));

@@ -48,7 +48,7 @@ pub(in crate::task) struct Merge {
     writers: Vec<Writer>,
     writer_indices: FxHashMap<WriterId, usize>,
     /// How many upstream tasks write to the partition, indexed by `WriterId::number`. Empty until that is known.
-    tasks: Vec<i32>,
+    writer_counts: Vec<i32>,
     heads: BinaryHeap<Reverse<(Stamp, WriterId, usize)>>,
     /// Records that arrived after the merge had passed their position. They are released first, which keeps the
     /// checkpoint small.
@@ -64,7 +64,7 @@ pub(in crate::task) struct Merge {
     /// The number of processed records when the checkpoint was last written to the topic.
     pub(super) logged_record_count: u64,
     idle_time: Milestone,
-    pub(super) seen: i64,
+    pub(super) max_fetched_ms: i64,
     /// The number of records without a stamp since this counter was last reset.
     pub(super) unstamped_records: u64,
 }
@@ -75,13 +75,13 @@ impl Merge {
             store,
             writers: Vec::new(),
             writer_indices: FxHashMap::default(),
-            tasks: Vec::new(),
+            writer_counts: Vec::new(),
             heads: BinaryHeap::new(),
             overdue: Queue::default(),
             bound: Default::default(),
             restored_checkpoint,
             current: Checkpoint {
-                read: position.unwrap_or(-1),
+                read_offset: position.unwrap_or(-1),
                 held: 0,
                 ..restored_checkpoint
             },
@@ -89,12 +89,12 @@ impl Merge {
             search: None,
             logged_record_count: 0,
             idle_time: Milestone::default(),
-            seen: -1,
+            max_fetched_ms: -1,
             unstamped_records: 0,
         };
         // Restore `highest_stamp` for the writer of the last released record. The record that set it may be below
         // the committed offset, and is then not read again.
-        let (stamp, id, _) = restored_checkpoint.released;
+        let (stamp, id, _) = restored_checkpoint.last_released;
         let last = merge.writer(id);
         merge.writers[last].highest_stamp = stamp;
         merge
@@ -106,32 +106,35 @@ impl Merge {
     }
 
     pub(super) fn restart(&mut self, position: Option<i64>, checkpoint: Checkpoint) {
-        let (tasks, search, logged_record_count) =
-            (std::mem::take(&mut self.tasks), self.search, self.logged_record_count);
+        let (writer_counts, search, logged_record_count) = (
+            std::mem::take(&mut self.writer_counts),
+            self.search,
+            self.logged_record_count,
+        );
         *self = Self::new(self.store.clone(), position, checkpoint);
         (self.search, self.logged_record_count) = (search, logged_record_count);
-        self.set_expected_writers(&tasks);
+        self.set_expected_writers(&writer_counts);
     }
 
     /// Forgets that offsets from `end` on were read, and returns whether any were. A [`rewind`](Self::rewind) must follow.
     pub(super) fn truncate(&mut self, end: i64) -> bool {
         self.search.iter_mut().for_each(|search| search.truncate(end));
         let mut checkpoint = self.checkpoint();
-        let was_read = checkpoint.read > end;
-        checkpoint.read = checkpoint.read.min(end);
+        let was_read = checkpoint.read_offset > end;
+        checkpoint.read_offset = checkpoint.read_offset.min(end);
         checkpoint.skip_below = checkpoint.skip_below.min(end);
-        (self.restored_checkpoint, self.current.read) = (checkpoint, -1);
+        (self.restored_checkpoint, self.current.read_offset) = (checkpoint, -1);
         was_read
     }
 
-    /// Sets the writers to wait for. `tasks[n]` is how many upstream tasks write with the `WriterId::number` `n`.
-    pub(super) fn set_expected_writers(&mut self, tasks: &[i32]) {
-        if self.tasks == tasks {
+    /// Sets the writers to wait for. `writer_counts[n]` is how many upstream tasks write with the `WriterId::number` `n`.
+    pub(super) fn set_expected_writers(&mut self, writer_counts: &[i32]) {
+        if self.writer_counts == writer_counts {
             return;
         }
-        self.tasks = tasks.to_vec();
+        self.writer_counts = writer_counts.to_vec();
         self.writers.iter_mut().for_each(|writer| writer.is_expected = false);
-        for (number, count) in (0..).zip(tasks) {
+        for (number, count) in (0..).zip(writer_counts) {
             for partition in (0..=u16::MAX).take(*count as usize) {
                 let n = self.writer(WriterId { number, partition });
                 self.writers[n].is_expected = true;
@@ -145,7 +148,7 @@ impl Merge {
         *self.writer_indices.entry(id).or_insert_with(|| {
             self.writers.push(Writer {
                 id,
-                promise: self.current.floor,
+                promise: self.current.min_promise,
                 ..Writer::default()
             });
             self.writers.len() - 1
@@ -166,10 +169,10 @@ impl Merge {
 
     #[inline]
     fn add_record(&mut self, mut record: RawRecord<'_>) -> io::Result<()> {
-        if record.offset > self.current.read {
+        if record.offset > self.current.read_offset {
             self.skip_to(record.offset);
         }
-        self.current.read = record.offset + 1;
+        self.current.read_offset = record.offset + 1;
         let Some(stamped) = record.value.and_then(Stamped::read) else {
             self.unstamped_records += 1;
             return self.add_overdue(Stamp::default(), &record);
@@ -192,8 +195,8 @@ impl Merge {
     /// Adds a record that was not read from a topic, and gives it the next offset.
     #[inline]
     pub(super) fn append(&mut self, stamp: Stamp, writer: WriterId, mut record: RawRecord<'_>) -> io::Result<()> {
-        record.offset = self.current.read;
-        self.current.read += 1;
+        record.offset = self.current.read_offset;
+        self.current.read_offset += 1;
         let n = self.writer(writer);
         self.hold(n, stamp, &record)
     }
@@ -203,8 +206,8 @@ impl Merge {
         let writer = &mut self.writers[n];
         let stamp = writer.highest_stamp.max(stamp);
         writer.highest_stamp = stamp;
-        self.seen = self.seen.max(stamp.time());
-        if (stamp, writer.id, record.offset) <= self.current.released {
+        self.max_fetched_ms = self.max_fetched_ms.max(stamp.time());
+        if (stamp, writer.id, record.offset) <= self.current.last_released {
             return self.add_overdue(stamp, record);
         }
         if writer.queue.is_empty() {
@@ -225,7 +228,7 @@ impl Merge {
     pub(super) fn reached_end(&mut self, position: i64) {
         match &mut self.search {
             Some(search) => search.reached(position),
-            None if position > self.current.read => self.skip_to(position),
+            None if position > self.current.read_offset => self.skip_to(position),
             None => {}
         }
         self.update_bound();
@@ -236,9 +239,9 @@ impl Merge {
     fn skip_to(&mut self, offset: i64) {
         if let Some(position) = self.position() {
             self.gaps.drain(..self.gaps.partition_point(|gap| gap.end <= position));
-            self.gaps.push_back(self.current.read..offset);
+            self.gaps.push_back(self.current.read_offset..offset);
         }
-        self.current.read = offset;
+        self.current.read_offset = offset;
     }
 
     /// Counts the offsets without a record between the offset to commit and `end`.
@@ -249,13 +252,13 @@ impl Merge {
     }
 
     fn is_replaying(&self) -> bool {
-        self.current.read < self.restored_checkpoint.read
+        self.current.read_offset < self.restored_checkpoint.read_offset
     }
 
     /// Returns whether the writers are known, and everything that was held before a restart is held again.
     #[inline]
     pub(super) fn is_ready(&self) -> bool {
-        !self.is_replaying() && !self.tasks.is_empty() && self.search.is_none()
+        !self.is_replaying() && !self.writer_counts.is_empty() && self.search.is_none()
     }
 
     fn update_bound(&mut self) {
@@ -263,7 +266,7 @@ impl Merge {
             return;
         }
         let expected = || self.writers.iter().filter(|writer| writer.is_expected);
-        self.current.floor = expected().map(|writer| writer.promise).min().unwrap_or_default();
+        self.current.min_promise = expected().map(|writer| writer.promise).min().unwrap_or_default();
         let promises = expected().filter(|w| w.queue.is_empty()).map(|w| (w.promise, w.id));
         let bound = match is_injected(Mutant::HighestPromiseTaken) {
             true => promises.max(),
@@ -312,7 +315,7 @@ impl Merge {
             return Ok(());
         };
         let Reverse((stamp, id, n)) = *first;
-        self.current.released = (stamp, id, offset);
+        self.current.last_released = (stamp, id, offset);
         let writer = &mut self.writers[n];
         writer.queue.pop(bytes)?;
         if let Some((next, _)) = writer.queue.peek() {
@@ -335,7 +338,7 @@ impl Merge {
         queues
             .filter_map(Queue::peek)
             .map(|(_, offset)| offset)
-            .fold(self.current.read, i64::min)
+            .fold(self.current.read_offset, i64::min)
     }
 
     /// Returns the lowest time in the writers' markers, once the records before those markers have been processed.
@@ -343,7 +346,7 @@ impl Merge {
         let times = self.writers.iter().filter(|w| w.is_expected).map(|w| w.idle_time);
         if let Some(time) = times.min().flatten() {
             let processed = self.processed_below();
-            self.idle_time.advance((time, self.current.read), processed);
+            self.idle_time.advance((time, self.current.read_offset), processed);
         }
         self.idle_time.reached
     }
@@ -354,7 +357,7 @@ impl Merge {
         let promises = self
             .writers
             .iter()
-            .filter(|w| (w.is_expected || self.tasks.is_empty()) && w.promise > self.current.floor);
+            .filter(|w| (w.is_expected || self.writer_counts.is_empty()) && w.promise > self.current.min_promise);
         let position = promises
             .map(|w| w.promise_offset)
             .fold(self.processed_below(), i64::min);
@@ -365,10 +368,16 @@ impl Merge {
         if self.is_replaying() {
             return self.restored_checkpoint;
         }
-        let skip_below = self.overdue.peek().map_or(self.current.read, |(_, offset)| offset);
+        let skip_below = self
+            .overdue
+            .peek()
+            .map_or(self.current.read_offset, |(_, offset)| offset);
         Checkpoint {
             skip_below,
-            gaps: Some((self.gaps_below(self.current.released.2), self.gaps_below(skip_below))),
+            gaps: Some((
+                self.gaps_below(self.current.last_released.2),
+                self.gaps_below(skip_below),
+            )),
             ..self.current
         }
     }

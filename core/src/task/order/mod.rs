@@ -124,7 +124,7 @@ impl Task {
         let Some(slack) = topology.event_time().ordering_slack().filter(|_| !lanes.is_empty()) else {
             return;
         };
-        self.time.follow_lanes();
+        self.time.use_lane_idle_time();
         for input in &mut self.inputs {
             let topic = topics.get(input.source.0 as usize);
             input.order = if matches!(topic, Some(TopicRef::Internal(_))) {

@@ -35,7 +35,7 @@ impl Task {
     pub fn follow(&mut self, horizon: &Horizon, buffer: usize, now: Now) -> Result<bool> {
         let Some(order) = &mut self.order else { return Ok(false) };
         for input in &mut self.inputs {
-            input.follow(horizon, now.wall_ms);
+            input.follow_horizon(horizon, now.wall_ms);
             input.log_warnings(&self.name);
         }
         order.max_trusted_ms = order.max_trusted_ms.and(Some(now.wall_ms));
@@ -59,7 +59,7 @@ impl Task {
                 let times = lane.inputs.iter().map(|n| self.inputs[*n].order.idle_time());
                 lane.idle_time = times.fold(before(now.wall_ms, delay).min(lane.promise.time() - 1), i64::min);
                 for n in &lane.inputs {
-                    self.time.reach(self.inputs[*n].source, lane.idle_time);
+                    self.time.advance_source_time(self.inputs[*n].source, lane.idle_time);
                 }
             }
             let may_proceed = outlook.may_proceed(order.slack_ms);
@@ -121,8 +121,11 @@ impl Task {
     /// Returns the highest time seen if it has risen since the last call. The next commit publishes it.
     pub fn newly_seen(&mut self) -> Option<i64> {
         let order = self.order.as_mut()?;
-        let input = self.inputs.iter_mut().max_by_key(|input| input.order.seen())?;
-        order.published_ms = Some(input.order.seen()).filter(|seen| *seen > order.published_ms)?;
+        let input = self
+            .inputs
+            .iter_mut()
+            .max_by_key(|input| input.order.max_fetched_ms())?;
+        order.published_ms = Some(input.order.max_fetched_ms()).filter(|ms| *ms > order.published_ms)?;
         input.recommit = true;
         Some(order.published_ms)
     }
@@ -195,7 +198,7 @@ impl Task {
 }
 
 impl Input {
-    fn follow(&mut self, horizon: &Horizon, wall_ms: i64) {
+    fn follow_horizon(&mut self, horizon: &Horizon, wall_ms: i64) {
         match &mut self.order {
             InputOrder::Unordered => {}
             InputOrder::Source(source) => {
@@ -236,14 +239,14 @@ impl Input {
             InputOrder::Unordered => {}
             InputOrder::Source(source) => {
                 warn(
-                    &mut source.late.0,
-                    Some(source.late.1),
+                    &mut source.late_records.0,
+                    Some(source.late_records.1),
                     Some(source.delay_ms),
                     LATE_WARNING,
                 );
                 warn(
-                    &mut source.implausible.0,
-                    Some(source.implausible.1),
+                    &mut source.implausible_records.0,
+                    Some(source.implausible_records.1),
                     None,
                     IMPLAUSIBLE_WARNING,
                 );

@@ -33,7 +33,7 @@ const READER_WRITER_ID: WriterId = WriterId {
 #[derive(Clone, Copy)]
 pub(super) struct CheckpointSearch {
     cluster: u32,
-    read: i64,
+    read_offset: i64,
     /// The high watermark when the task was opened.
     end: i64,
     found: Option<Checkpoint>,
@@ -43,7 +43,7 @@ impl CheckpointSearch {
     pub(super) fn scan(&mut self, records: &dyn RecordBatch) {
         let headers = Headers::new();
         for record in (0..records.len()).map(|n| records.get(n)) {
-            self.read = record.offset + 1;
+            self.read_offset = record.offset + 1;
             let stamped = record.value.and_then(Stamped::read);
             if stamped.is_some_and(|stamped| stamped.writer == READER_WRITER_ID) {
                 record.headers.read_into(&headers);
@@ -57,12 +57,13 @@ impl CheckpointSearch {
 
     fn parse(&self, mut bytes: &[u8]) -> Option<Checkpoint> {
         let cluster = u32::from_be_bytes(take(&mut bytes)?);
-        let read = i64::from_be_bytes(take(&mut bytes)?);
-        Checkpoint::from_bytes(bytes, read).filter(|_| cluster == self.cluster && read <= self.read)
+        let read_offset = i64::from_be_bytes(take(&mut bytes)?);
+        Checkpoint::from_bytes(bytes, read_offset)
+            .filter(|_| cluster == self.cluster && read_offset <= self.read_offset)
     }
 
     pub(super) fn reached(&mut self, position: i64) {
-        self.read = self.read.max(position);
+        self.read_offset = self.read_offset.max(position);
     }
 
     pub(super) fn truncate(&mut self, end: i64) {
@@ -87,7 +88,7 @@ pub(super) fn open(input: &Input, logs: &TaskLogs, store: Rc<dyn ChunkStore>) ->
     let mut merge = Merge::new(store, Some(offset), Checkpoint::default());
     merge.search = (offset < end).then_some(CheckpointSearch {
         cluster: logs.opened.cluster,
-        read: offset,
+        read_offset: offset,
         end,
         found: None,
     });
@@ -100,7 +101,7 @@ impl Input {
         let InputOrder::Merge(merge) = &mut self.order else {
             return false;
         };
-        let Some(search) = merge.search.take_if(|search| search.read >= search.end) else {
+        let Some(search) = merge.search.take_if(|search| search.read_offset >= search.end) else {
             return false;
         };
         merge.restart(self.position, search.found.unwrap_or_default());
@@ -124,7 +125,12 @@ impl Task {
             let checkpoint = merge.checkpoint();
             if input.position < Some(checkpoint.skip_below) {
                 let (cluster, headers) = (self.logs.opened.cluster.to_be_bytes(), Headers::new());
-                let bytes = [&cluster[..], &checkpoint.read.to_be_bytes(), &checkpoint.to_bytes()].concat();
+                let bytes = [
+                    &cluster[..],
+                    &checkpoint.read_offset.to_be_bytes(),
+                    &checkpoint.to_bytes(),
+                ]
+                .concat();
                 headers.add(HEADER, Some(&bytes));
                 let marker = order
                     .collector

@@ -14,7 +14,7 @@ pub(in crate::task) struct Source {
     origin: u64,
     /// The highest timestamp processed. Stamps use it, so that the partition keeps its order.
     pub(super) time: i64,
-    pub(super) seen: i64,
+    pub(super) max_fetched_ms: i64,
     /// The time of the last buffered record.
     pub(super) buffered_to: i64,
     /// The time up to which the partition has been scanned.
@@ -25,11 +25,11 @@ pub(in crate::task) struct Source {
     pub(super) scan: Scan,
     /// `(count, last offset)` of the late records since the last warning. A record is late if it is older than
     /// `complete` by more than `slack_ms`, the configured tolerance for disorder.
-    pub(super) late: (u64, i64),
-    /// The largest delay among the `late` records.
+    pub(super) late_records: (u64, i64),
+    /// The largest delay among the `late_records`.
     pub(super) delay_ms: i64,
-    /// Like `late`, for timestamps that are too far ahead.
-    pub(super) implausible: (u64, i64),
+    /// Like `late_records`, for timestamps that are too far ahead.
+    pub(super) implausible_records: (u64, i64),
 }
 
 /// The state of a *scan*, which fetches beyond a full buffer only to see the timestamps, and then seeks back.
@@ -51,7 +51,7 @@ impl Source {
         Self {
             origin,
             time,
-            seen: time,
+            max_fetched_ms: time,
             wall_ms,
             ..Self::default()
         }
@@ -75,16 +75,16 @@ impl Source {
         } else {
             self.time.max(timestamp).max(0)
         };
-        self.seen = self.seen.max(time);
+        self.max_fetched_ms = self.max_fetched_ms.max(time);
         time
     }
 
     /// Records the timestamp of a record beyond the head.
     pub(super) fn observe_timestamp_ahead(&mut self, timestamp: i64) -> i64 {
-        if timestamp.saturating_sub(self.seen.max(self.wall_ms)) <= MAX_AHEAD_MS {
-            self.seen = self.seen.max(timestamp);
+        if timestamp.saturating_sub(self.max_fetched_ms.max(self.wall_ms)) <= MAX_AHEAD_MS {
+            self.max_fetched_ms = self.max_fetched_ms.max(timestamp);
         }
-        self.seen.min(timestamp)
+        self.max_fetched_ms.min(timestamp)
     }
 
     #[inline]
@@ -96,11 +96,11 @@ impl Source {
     pub(super) fn processed(&mut self, stamp: Stamp, (timestamp, offset): (i64, i64), slack_ms: i64) {
         self.time = stamp.time();
         if timestamp > self.time {
-            self.implausible = (self.implausible.0 + 1, offset);
+            self.implausible_records = (self.implausible_records.0 + 1, offset);
         } else if timestamp >= 0 && self.time.saturating_add(slack_ms) < self.complete.reached {
-            let previous_delay_ms = if self.late.0 == 0 { 0 } else { self.delay_ms };
+            let previous_delay_ms = if self.late_records.0 == 0 { 0 } else { self.delay_ms };
             self.delay_ms = previous_delay_ms.max(self.complete.reached - self.time);
-            self.late = (self.late.0 + 1, offset);
+            self.late_records = (self.late_records.0 + 1, offset);
         }
     }
 

@@ -32,8 +32,8 @@ impl Stamp {
 
     #[inline]
     pub(super) fn new(time: i64, origin: u64, offset: i64) -> Self {
-        let place = origin | (offset as u64 & ((1 << OFFSET_BITS) - 1));
-        Self(((time.max(0) as u128) << 64) | u128::from(place))
+        let origin_and_offset = origin | (offset as u64 & ((1 << OFFSET_BITS) - 1));
+        Self(((time.max(0) as u128) << 64) | u128::from(origin_and_offset))
     }
 
     /// Returns the lowest stamp that is later than `time`.

@@ -34,7 +34,7 @@ fn encode(partition: u16, stamp: Stamp, content: Content<'_>) -> Vec<u8> {
 
 /// Passes `(writer, time)` records through a `Merge`, and returns their offsets in the order in which it releases them.
 /// A step of 0 restarts the merge from its checkpoint, 1 to 12 read a record, and higher steps try to release a record.
-fn merged(records: &[(u16, i64)], steps: &[u8], slack: i64) -> Vec<usize> {
+fn release_order(records: &[(u16, i64)], steps: &[u8], slack: i64) -> Vec<usize> {
     let value = |offset: usize| vec![offset as u8; offset * 400];
     let data = records
         .iter()
@@ -54,7 +54,7 @@ fn merged(records: &[(u16, i64)], steps: &[u8], slack: i64) -> Vec<usize> {
             merge = Merge::new(
                 store.clone(),
                 merge.position(),
-                Checkpoint::from_bytes(&merge.checkpoint().to_bytes(), merge.checkpoint().read).unwrap(),
+                Checkpoint::from_bytes(&merge.checkpoint().to_bytes(), merge.checkpoint().read_offset).unwrap(),
             );
         } else if *step < 13 && next < log.len() {
             let record = TestRecord {
@@ -97,7 +97,7 @@ proptest! {
         }
         let mut sorted: Vec<usize> = (0..records.len()).collect();
         sorted.sort_by_key(|n| (records[*n].1, records[*n].0));
-        prop_assert_eq!(merged(&records, &steps, 0), sorted);
+        prop_assert_eq!(release_order(&records, &steps, 0), sorted);
     }
 
     #[test]
@@ -107,7 +107,7 @@ proptest! {
         slack in 0i64..6,
     ) {
         (0..).zip(&mut records).for_each(|(n, (_, time))| *time += n / 4);
-        let (mut all, mut released) = (Vec::from_iter(0..records.len()), merged(&records, &steps, slack));
+        let (mut all, mut released) = (Vec::from_iter(0..records.len()), release_order(&records, &steps, slack));
         all.sort_by_key(|n| records[*n].0);
         released.sort_by_key(|n| records[*n].0);
         prop_assert_eq!(released, all);
@@ -115,10 +115,10 @@ proptest! {
 
     #[test]
     fn decoders_never_panic(bytes in vec(any::<u8>(), 0..32), kind in 0u8..4, stored in vec(any::<u8>(), 52..64)) {
-        let (bytes, mut again) = ([&bytes[..], &[kind], b"\xf7O\x01"].concat(), Vec::new());
+        let (bytes, mut reencoded) = ([&bytes[..], &[kind], b"\xf7O\x01"].concat(), Vec::new());
         if let Some(stamped) = Stamped::read(&bytes) {
-            stamped.write(&mut again);
-            prop_assert_eq!(again, bytes);
+            stamped.write(&mut reencoded);
+            prop_assert_eq!(reencoded, bytes);
         }
         if let Some(checkpoint) = Checkpoint::from_bytes(&stored, 1) {
             prop_assert_eq!(Checkpoint::from_bytes(&checkpoint.to_bytes(), 1), Some(checkpoint));

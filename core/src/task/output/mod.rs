@@ -272,14 +272,14 @@ impl Output {
             if let Step::Done(()) = self.poll_producer_flush()? {
                 return Ok(());
             }
-            self.wait()?;
+            self.wait_briefly()?;
         }
         self.track_error(Err(abort_error(
             "no acknowledgement for a record that was sent individually",
         )))
     }
 
-    fn wait(&self) -> Result<()> {
+    fn wait_briefly(&self) -> Result<()> {
         if (self.wait_for_room.borrow_mut())() {
             return Ok(());
         }
@@ -304,7 +304,7 @@ impl Output {
     #[cold]
     fn wait_for_space(&self) -> Result<()> {
         self.track_error(self.with_producer(|p| p.serve()))?;
-        self.wait()
+        self.wait_briefly()
     }
 
     /// Records the first fatal producer error, which is the cause of any later failure.
@@ -317,13 +317,13 @@ impl Output {
         if matches!(error.class, ErrorClass::Retry | ErrorClass::Refused) {
             return error;
         }
-        let refused = self.with_producer(|p| Ok(p.take_refused())).unwrap_or_default();
-        if !refused.is_empty() {
+        let rejected = self.with_producer(|p| Ok(p.take_refused())).unwrap_or_default();
+        if !rejected.is_empty() {
             self.invalid_timestamp.set(error.code == INVALID_TIMESTAMP);
         }
-        let too_large = refused.first().filter(|_| error.code == MESSAGE_TOO_LARGE);
+        let too_large = rejected.first().filter(|_| error.code == MESSAGE_TOO_LARGE);
         if too_large.is_some_and(|record| self.limits.borrow_mut().record_too_large(&record.partition.topic))
-            || self.rejections.remember(refused)
+            || self.rejections.remember(rejected)
         {
             tracing::warn!(%error, "records were rejected; reprocessing their input to call the production handler");
             error.class = ErrorClass::AbortTransaction;
@@ -343,7 +343,7 @@ impl Output {
     }
 
     #[cold]
-    fn begin(&self) -> Result<()> {
+    fn begin_transaction(&self) -> Result<()> {
         self.track_error(self.with_producer(|p| p.begin_transaction()))?;
         self.in_transaction.set(true);
         Ok(())
@@ -355,7 +355,7 @@ impl Output {
             return Err(error.clone());
         }
         if self.exactly_once && !self.in_transaction.get() {
-            self.begin()?;
+            self.begin_transaction()?;
         }
         Ok(())
     }

@@ -130,7 +130,7 @@ impl Output {
         };
         for _ in 0..MAX_COMMIT_WAITS {
             match self.poll_commit(&offsets, &identity) {
-                Ok(Step::Pending) => self.wait()?,
+                Ok(Step::Pending) => self.wait_briefly()?,
                 Ok(Step::Done(())) => {
                     self.overlap.outcome.set(Some(Ok(())));
                     if !self.is_settled() {

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use super::family::{Hasher, SHARDS, shard_of};
 use crate::database::{KeyRange, RawRow};
-use crate::format::keys::{Suffix, place, split};
+use crate::format::keys::{Suffix, search_suffix, split};
 use crate::format::small_bytes::{Key, Value};
 
 /// The rows of one group, sorted by the suffix that holds their window or session times.
@@ -48,7 +48,7 @@ impl Grouped {
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let (group, suffix) = split(key, self.suffix_bytes)?;
         let group = self.group(group)?;
-        let at = place(group, &suffix, suffix_of).ok()?;
+        let at = search_suffix(group, &suffix, suffix_of).ok()?;
         group.get(at).map(|(_, value)| &**value)
     }
 
@@ -65,7 +65,7 @@ impl Grouped {
             self.rows += 1;
             return true;
         };
-        match place(rows, &suffix, suffix_of) {
+        match search_suffix(rows, &suffix, suffix_of) {
             Ok(at) => {
                 if let Some((_, old)) = rows.get_mut(at) {
                     *old = value;
@@ -91,7 +91,7 @@ impl Grouped {
             .get_mut(shard_of(group))
             .and_then(|shard| shard.get_mut(group));
         if let Some(rows) = rows
-            && let Ok(at) = place(rows, &suffix, suffix_of)
+            && let Ok(at) = search_suffix(rows, &suffix, suffix_of)
         {
             rows.remove(at);
             self.rows -= 1;
@@ -124,7 +124,7 @@ impl Grouped {
         let groups = self.shards.iter().flat_map(HashMap::iter);
         groups.flat_map(|(group, rows)| {
             rows.iter()
-                .map(|(suffix, _)| Key::of_both(group, self.end(&suffix.bytes())))
+                .map(|(suffix, _)| Key::from_parts(group, self.end(&suffix.bytes())))
         })
     }
 

@@ -18,7 +18,7 @@ pub(crate) struct MemoryDatabase {
 }
 
 impl MemoryDatabase {
-    /// Creates empty families. Unlike `of`, it does not group window and session rows, which affects only speed.
+    /// Creates empty families. Unlike `for_stores`, it does not group window and session rows, which affects only speed.
     pub(crate) fn new(families: usize) -> Self {
         Self {
             families: vec![Family::new(0); families],
@@ -27,7 +27,7 @@ impl MemoryDatabase {
     }
 
     /// Creates a family for each store.
-    pub(crate) fn of(specs: &[StoreSpec]) -> Self {
+    pub(crate) fn for_stores(specs: &[StoreSpec]) -> Self {
         let families = specs.iter().map(|spec| Family::new(suffix_bytes(&spec.kind)));
         Self {
             families: families.collect(),
@@ -39,7 +39,7 @@ impl MemoryDatabase {
     pub(crate) fn replay(&mut self, changes: Changes) {
         for change in changes.0 {
             let (index, change) = match change {
-                Change::Of(family, change) => (family, change),
+                Change::InFamily(family, change) => (family, change),
                 Change::Note(name, value) => {
                     self.notes.insert(name, value);
                     continue;
@@ -60,7 +60,7 @@ impl MemoryDatabase {
 
 #[derive(Clone)]
 enum Change {
-    Of(usize, FamilyChange),
+    InFamily(usize, FamilyChange),
     Note(Box<str>, Box<[u8]>),
 }
 
@@ -78,17 +78,19 @@ pub(crate) struct Changes(Vec<Change>);
 
 impl BatchWriter for Changes {
     fn put(&mut self, family: usize, key: &[u8], prefix: &[u8], value: &[u8]) {
-        let put = FamilyChange::Put(key.into(), Value::of_both(prefix, value));
-        self.0.push(Change::Of(family, put));
+        let put = FamilyChange::Put(key.into(), Value::from_parts(prefix, value));
+        self.0.push(Change::InFamily(family, put));
     }
     fn delete(&mut self, family: usize, key: &[u8]) {
-        self.0.push(Change::Of(family, FamilyChange::Delete(key.into())));
+        self.0.push(Change::InFamily(family, FamilyChange::Delete(key.into())));
     }
     fn delete_below(&mut self, family: usize, end: &[u8]) {
-        self.0.push(Change::Of(family, FamilyChange::DeleteBelow(end.into())));
+        self.0
+            .push(Change::InFamily(family, FamilyChange::DeleteBelow(end.into())));
     }
     fn set_checkpoint(&mut self, family: usize, checkpoint: Checkpoint) {
-        self.0.push(Change::Of(family, FamilyChange::Checkpoint(checkpoint)));
+        self.0
+            .push(Change::InFamily(family, FamilyChange::Checkpoint(checkpoint)));
     }
     fn note(&mut self, name: &str, value: &[u8]) {
         self.0.push(Change::Note(name.into(), value.into()));
@@ -167,8 +169,8 @@ impl Database for MemoryDatabase {
 pub(crate) struct SharedMemory(Arc<RwLock<MemoryDatabase>>);
 
 impl SharedMemory {
-    pub(crate) fn of(specs: &[StoreSpec]) -> Self {
-        Self(Arc::new(RwLock::new(MemoryDatabase::of(specs))))
+    pub(crate) fn for_stores(specs: &[StoreSpec]) -> Self {
+        Self(Arc::new(RwLock::new(MemoryDatabase::for_stores(specs))))
     }
 
     fn read(&self) -> RwLockReadGuard<'_, MemoryDatabase> {

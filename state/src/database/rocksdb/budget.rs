@@ -7,7 +7,7 @@ use rocksdb::{
     UniversalCompactOptions,
 };
 
-use super::write_memory::{Account, WriteMemory};
+use super::write_memory::{MemtableAccount, WriteMemory};
 use super::{backlog, heads, open_files};
 use crate::format::{is_append_only, suffix_bytes};
 use crate::{StoreKind, StoreSpec, row_cache_bytes};
@@ -80,18 +80,22 @@ impl Budget {
         options.set_bytes_per_sync(MIB as u64);
         options.set_avoid_unnecessary_blocking_io(true);
         options.set_keep_log_file_num(2);
-        options.set_max_open_files(open_files::share(self.open_files, databases));
+        options.set_max_open_files(open_files::limit_per_database(self.open_files, databases));
         options
     }
 
-    /// Registers a database with the memtable budget. Returns its `Account`, and the options of each of its stores.
-    pub(super) fn of_stores(&self, families: Vec<String>, specs: &[StoreSpec]) -> (Arc<Account>, Vec<Options>) {
+    /// Registers a database with the memtable budget. Returns its account and the options of each of its stores.
+    pub(super) fn register_stores(
+        &self,
+        families: Vec<String>,
+        specs: &[StoreSpec],
+    ) -> (Arc<MemtableAccount>, Vec<Options>) {
         // Size the Bloom filter for the memtable that a store gets when all stores are busy. If the memtable grows
         // larger, the filter only has more false positives.
         let usual_bytes =
             memtable_limit(self.write_bytes).min(self.write_bytes / (self.databases() * specs.len()).max(1));
         let filter_bytes = usual_bytes / FILTER_SIZE_DIVISOR;
-        let account = self.write_memory.account(families, specs.len() * filter_bytes);
+        let account = self.write_memory.register(families, specs.len() * filter_bytes);
         let of_store = |spec: &StoreSpec| {
             let mut options = self.family_options(suffix_bytes(&spec.kind) > 0);
             if account.has_filters() {

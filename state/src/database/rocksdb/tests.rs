@@ -88,11 +88,11 @@ impl Fixture {
         fixture
     }
 
-    /// Without `heads`, opens the database as earlier versions did, without prefix filters.
-    fn open(&mut self, heads: bool) {
+    /// Without `prefix_filters`, opens the database as earlier versions did, without prefix filters.
+    fn open(&mut self, prefix_filters: bool) {
         self.database = None;
         let mut database = RocksDatabase::open(self.dir.path(), &specs(), &self.budget).unwrap();
-        if !heads {
+        if !prefix_filters {
             let (families, checkpoints) = (database.families.clone(), database.checkpoints.clone());
             drop(database);
             let names = DB::list_cf(&Options::default(), self.dir.path()).unwrap();
@@ -165,7 +165,7 @@ impl Fixture {
             database
                 .load(
                     family,
-                    &mut |take| rows.try_for_each(|(key, value)| take(key, value)),
+                    &mut |sink| rows.try_for_each(|(key, value)| sink(key, value)),
                     MIN_INGEST_BYTES,
                     checkpoint,
                 )

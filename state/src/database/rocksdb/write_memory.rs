@@ -23,11 +23,11 @@ pub(super) struct WriteMemory {
     written: AtomicU64,
     /// The budget left for memtable Bloom filters, which are allocated in full when a memtable is created.
     filters_left: AtomicUsize,
-    databases: Mutex<Vec<Weak<Account>>>,
+    databases: Mutex<Vec<Weak<MemtableAccount>>>,
 }
 
 /// The memtable usage of one database.
-pub(super) struct Account {
+pub(super) struct MemtableAccount {
     memory: Arc<WriteMemory>,
     families: Vec<Family>,
     filter_bytes: usize,
@@ -56,7 +56,7 @@ impl Family {
 pub(super) struct AddedBytes(Vec<usize>);
 
 impl AddedBytes {
-    pub(super) fn row(&mut self, family: usize, bytes: usize) {
+    pub(super) fn add_row(&mut self, family: usize, bytes: usize) {
         if let Some(added) = self.0.get_mut(family) {
             *added += bytes + ROW_OVERHEAD;
         }
@@ -81,7 +81,7 @@ impl WriteMemory {
     }
 
     /// Registers a database. It gets memtable Bloom filters only if `filter_bytes` fit into the filter budget.
-    pub(super) fn account(self: &Arc<Self>, families: Vec<String>, filter_bytes: usize) -> Arc<Account> {
+    pub(super) fn register(self: &Arc<Self>, families: Vec<String>, filter_bytes: usize) -> Arc<MemtableAccount> {
         let take = |left: usize| left.checked_sub(filter_bytes);
         let has_filter_budget = self.filters_left.fetch_update(Relaxed, Relaxed, take).is_ok();
         let families = families.into_iter().map(|name| Family {
@@ -89,7 +89,7 @@ impl WriteMemory {
             bytes: AtomicUsize::new(0),
             since: AtomicU64::new(0),
         });
-        let account = Arc::new(Account {
+        let account = Arc::new(MemtableAccount {
             memory: Arc::clone(self),
             families: families.collect(),
             filter_bytes: if has_filter_budget { filter_bytes } else { 0 },
@@ -114,7 +114,7 @@ impl WriteMemory {
         let Ok(databases) = self.databases.try_lock() else {
             return;
         };
-        let mut candidates: Vec<Arc<Account>> = databases.iter().filter_map(Weak::upgrade).collect();
+        let mut candidates: Vec<Arc<MemtableAccount>> = databases.iter().filter_map(Weak::upgrade).collect();
         let now = self.written.load(Relaxed);
         candidates.sort_by_cached_key(|account| account.costliest(now).map(|family| family.cost(now)));
         while self.used.load(Relaxed) > self.limit
@@ -127,14 +127,14 @@ impl WriteMemory {
     }
 }
 
-impl Account {
+impl MemtableAccount {
     /// Whether the memtables of this database have filters.
     pub(super) fn has_filters(&self) -> bool {
         self.filter_bytes > 0
     }
 
     /// Returns the memtable limit divided by the number of databases.
-    pub(super) fn share(&self) -> usize {
+    pub(super) fn memtable_share(&self) -> usize {
         self.memory.limit / lock(&self.memory.databases).len().max(1)
     }
 
@@ -215,7 +215,7 @@ impl Account {
     }
 }
 
-impl Drop for Account {
+impl Drop for MemtableAccount {
     fn drop(&mut self) {
         self.families.iter().for_each(|family| self.release_bytes(family));
         self.memory.filters_left.fetch_add(self.filter_bytes, Relaxed);

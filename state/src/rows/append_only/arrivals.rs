@@ -7,9 +7,9 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use smallvec::SmallVec;
 
-use super::log::{Row, each_row};
+use super::log::{Row, for_each_row};
 use super::time_and_sequence::TimeAndSequence;
-use crate::format::keys::{hash_of, is_same};
+use crate::format::keys::{hash_of, keys_equal};
 
 /// The sentinel position that means "no row".
 const NONE: u32 = u32::MAX;
@@ -53,7 +53,7 @@ impl Arrivals {
 
     /// Adds encoded rows that were read from the log (`log.rs`). Returns `None` if they are malformed.
     pub(super) fn add_piece(&mut self, piece: &[u8]) -> Option<()> {
-        each_row(piece, &mut |row| self.push(&row))
+        for_each_row(piece, &mut |row| self.push(&row))
     }
 
     pub(super) fn push(&mut self, row: &Row<'_>) {
@@ -126,7 +126,7 @@ impl Arrivals {
 
 fn has_key(bytes: &[u8], entry: &RowEntry, (key, hash): (&[u8], u64)) -> bool {
     let key_of_entry = || Row::key(bytes.get(entry.offset as usize..)?);
-    entry.hash == hash && key_of_entry().is_some_and(|key_of_entry| is_same(key_of_entry, key))
+    entry.hash == hash && key_of_entry().is_some_and(|key_of_entry| keys_equal(key_of_entry, key))
 }
 
 #[cfg(test)]

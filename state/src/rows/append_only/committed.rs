@@ -150,7 +150,7 @@ impl CommittedRows {
                 let prefix = segments.row_key(row.key, row.suffix.times()[0]);
                 rows.push((row_key(&prefix, row.suffix).into(), row.value.into()));
             };
-            return log::each_row(&value, add).ok_or_else(|| self.malformed());
+            return log::for_each_row(&value, add).ok_or_else(|| self.malformed());
         }
         let Some((prefix, end)) = key.split_last_chunk::<SUFFIX_BYTES>() else {
             return Err(self.malformed());

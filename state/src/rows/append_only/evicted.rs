@@ -140,12 +140,12 @@ impl EvictedRows {
     pub(super) fn add(&mut self, hash: u64, suffix: TimeAndSequence) {
         let span = suffix.time() / self.span_ms;
         // Most rows arrive in time order.
-        let place = match self.spans.last() {
+        let search_result = match self.spans.last() {
             Some((last, _)) if *last == span => Ok(self.spans.len() - 1),
             Some((last, _)) if *last < span => Err(self.spans.len()),
             _ => self.spans.binary_search_by_key(&span, |(span, _)| *span),
         };
-        let index = place.unwrap_or_else(|index| {
+        let index = search_result.unwrap_or_else(|index| {
             self.insert_filter(index, span);
             index
         });

@@ -81,7 +81,7 @@ impl<'r> Row<'r> {
 }
 
 /// Passes each row of a piece to `f`. Returns `None` if the piece is malformed.
-pub(super) fn each_row<'p>(mut piece: &'p [u8], f: &mut dyn FnMut(Row<'p>)) -> Option<()> {
+pub(super) fn for_each_row<'p>(mut piece: &'p [u8], f: &mut dyn FnMut(Row<'p>)) -> Option<()> {
     while !piece.is_empty() {
         let row = Row::read(piece)?;
         piece = piece.get(row.bytes()..)?;
@@ -111,14 +111,14 @@ mod tests {
         let mut piece = Vec::new();
         rows.iter().for_each(|row| row.write(&mut piece));
         let mut found = Vec::new();
-        assert_eq!(each_row(&piece, &mut |row| found.push(row)), Some(()));
+        assert_eq!(for_each_row(&piece, &mut |row| found.push(row)), Some(()));
         assert_eq!(found, rows);
         assert_eq!(Row::key(&piece), Some(&b"k"[..]));
         let first = rows[0].bytes();
         let truncated_lengths = (1..piece.len()).filter(|length| *length != first);
         assert!(
             truncated_lengths
-                .map(|length| each_row(&piece[..length], &mut |_| ()))
+                .map(|length| for_each_row(&piece[..length], &mut |_| ()))
                 .all(|read| read.is_none())
         );
     }

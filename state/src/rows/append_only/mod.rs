@@ -211,7 +211,7 @@ fn evict_to_budget(budget: usize, runs: &mut [Run], evicted: &mut EvictedRows) {
 }
 
 /// Returns whether a changelog key is valid for an append-only store.
-pub(crate) fn is_row(key: &[u8]) -> bool {
+pub(crate) fn is_valid_row_key(key: &[u8]) -> bool {
     split(key, SUFFIX_BYTES).is_some_and(|(_, end)| !chunk::is_chunk(end.into()))
 }
 

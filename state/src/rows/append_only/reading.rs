@@ -159,7 +159,7 @@ impl AppendOnlyRows {
         let sources = Sources {
             database: |range: KeyRange<'_>| committed.page(database, range, reverse, max_rows),
             newer: |range: KeyRange<'_>| in_direction(&ordered, range, reverse).map(|(key, value)| (key, (key, value))),
-            found: |(key, value): (&[u8], &Value)| Some(ScannedRow::untimed(key, value)),
+            decode_newer: |(key, value): (&[u8], &Value)| Some(ScannedRow::untimed(key, value)),
             decode: ScannedRow::untimed,
         };
         let found = page(range, reverse, max_rows, &sources);

@@ -60,7 +60,7 @@ impl Run {
 
     /// Adds the rows of a piece that was read from the log. Returns `None` if the piece is malformed.
     pub(super) fn add_piece(&mut self, piece: &[u8]) -> Option<()> {
-        log::each_row(piece, &mut |row| self.push(&row))?;
+        log::for_each_row(piece, &mut |row| self.push(&row))?;
         self.piece_count += 1;
         self.logged_bytes += piece.len();
         Some(())

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use super::committing::MAX_LOG_ONLY_RUNS;
 use super::*;
-use crate::database::counting::Counting;
+use crate::database::counting::CountingDatabase;
 use crate::database::{BatchWriter, Checkpoint};
 use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
@@ -13,7 +13,7 @@ use crate::{StoreBackend, StoreKind, StoreSpec};
 /// A store and its model.
 struct Fixture {
     rows: AppendOnlyRows,
-    database: Counting,
+    database: CountingDatabase,
     segments: Segments,
     spec: StoreSpec,
     model: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -42,7 +42,7 @@ impl Fixture {
     fn new(spec: &StoreSpec, clean_budget_bytes: usize) -> Self {
         Self {
             rows: AppendOnlyRows::new(spec, 0, clean_budget_bytes).unwrap(),
-            database: Counting::new(),
+            database: CountingDatabase::new(),
             segments: Segments::of(&spec.kind).unwrap(),
             spec: spec.clone(),
             model: BTreeMap::new(),
@@ -84,14 +84,14 @@ impl Fixture {
         let memory_bytes: usize = self.rows.runs.iter().map(Run::memory_bytes).sum();
         assert!(memory_bytes <= self.rows.clean_budget_bytes);
         assert!(self.rows.evicted.memory_bytes() <= self.rows.clean_budget_bytes / 2);
-        let rows = unpacked(&self.spec, self.written()).unwrap().into_iter();
+        let rows = unpacked(&self.spec, self.raw_rows()).unwrap().into_iter();
         let rows = rows.map(|(key, value)| (key.to_vec(), value.to_vec()));
         let readable = rows.filter(|(row, _)| time_of(row) >= readable_from);
         assert!(readable.eq(self.model.clone()));
     }
 
     /// Returns the raw contents of the database: rows, chunks and log pieces.
-    fn written(&self) -> Vec<RawRow> {
+    fn raw_rows(&self) -> Vec<RawRow> {
         let everything = (Bound::Unbounded, Bound::Unbounded);
         self.database.page(0, everything, false, usize::MAX).unwrap()
     }
@@ -156,7 +156,7 @@ impl Fixture {
     }
 
     /// Simulates a restart.
-    fn open(&mut self) {
+    fn restart(&mut self) {
         self.discard();
         self.rows = AppendOnlyRows::new(&self.spec, 0, self.rows.clean_budget_bytes).unwrap();
     }
@@ -183,7 +183,7 @@ impl Fixture {
     }
 
     /// Returns the key of a random existing row. Usually the key is then truncated, or one of its bytes is changed.
-    fn some_row(&self, rng: &mut Rng) -> Vec<u8> {
+    fn random_row_key(&self, rng: &mut Rng) -> Vec<u8> {
         let rows = self.model.len().max(1) as u64;
         let row = self.model.keys().nth(usize::try_from(rng.below(rows)).unwrap());
         let mut row = row.cloned().unwrap_or_default();
@@ -218,7 +218,7 @@ const KEYS: [&str; 8] = [
 /// The number of random steps. `cargo xtask test --quick` builds without RocksDB and runs fewer.
 const STEPS: u32 = if cfg!(feature = "rocksdb") { 3_000 } else { 1_000 };
 
-fn check(spec: &StoreSpec, seed: u64, budget: usize) -> Fixture {
+fn run_random_steps(spec: &StoreSpec, seed: u64, budget: usize) -> Fixture {
     let (mut fixture, mut rng, mut now) = (Fixture::new(spec, budget), Rng(seed), 0);
     for step in 0..STEPS {
         now += i64::try_from(rng.below(5)).unwrap();
@@ -228,14 +228,14 @@ fn check(spec: &StoreSpec, seed: u64, budget: usize) -> Fixture {
         match rng.below(20) {
             0 => fixture.commit(),
             1 if rng.below(4) == 0 => fixture.discard(),
-            1 if rng.below(4) == 0 => fixture.open(),
+            1 if rng.below(4) == 0 => fixture.restart(),
             1 => {
-                let row = fixture.some_row(&mut rng);
+                let row = fixture.random_row_key(&mut rng);
                 fixture.check_row(&row);
             }
             2 if rng.below(2) == 0 => fixture.check_scan(rng.below(2) == 0, None),
             2 => {
-                let mut rows = [fixture.some_row(&mut rng), fixture.some_row(&mut rng)];
+                let mut rows = [fixture.random_row_key(&mut rng), fixture.random_row_key(&mut rng)];
                 rows.sort();
                 fixture.check_scan(rng.below(2) == 0, Some(rows));
             }
@@ -260,19 +260,19 @@ fn reads_match_sorted_map_across_commits_and_discards() {
         (5, 20_000, 1_000),
         (6, 40_000, 100_000),
     ] {
-        let fixture = check(&spec(interval_ms, true), seed, budget);
+        let fixture = run_random_steps(&spec(interval_ms, true), seed, budget);
         // With short segments, the database also holds expired rows.
-        assert!(interval_ms < 100_000 || fixture.written().len() < fixture.model.len() * 9 / 10);
+        assert!(interval_ms < 100_000 || fixture.raw_rows().len() < fixture.model.len() * 9 / 10);
     }
     for (seed, budget) in [(7, 0), (8, 2_000)] {
-        let fixture = check(&spec(1_000, false), seed, budget);
-        let written = fixture.written();
+        let fixture = run_random_steps(&spec(1_000, false), seed, budget);
+        let written = fixture.raw_rows();
         let mut stored = written
             .iter()
             .filter(|(key, _)| log::parse_key(key).is_none())
             .peekable();
         assert!(stored.peek().is_some());
-        assert!(stored.all(|(key, _)| is_row(key)), "a row for each");
+        assert!(stored.all(|(key, _)| is_valid_row_key(key)), "a row for each");
     }
 }
 
@@ -291,14 +291,14 @@ fn short_lived_rows_stay_in_the_log() {
     // The memory budget is large enough for all unexpired rows, so no run is evicted.
     let mut fixture = Fixture::new(&spec(100, true), 1 << 20);
     fill(&mut fixture, 0, 5_000);
-    let written = fixture.written();
+    let written = fixture.raw_rows();
     assert!(written.iter().all(|(key, _)| log::parse_key(key).is_some()));
     let bytes: usize = written.iter().map(|(_, piece)| piece.len()).sum();
     // The log holds the rows of the last 300 ms, which is the retention, plus overhead.
     assert!((300 * 100..2_000 * 200).contains(&bytes), "{bytes}");
     assert_eq!(fixture.read_key("key 499", 4_900, 4_999), (0, 1));
     assert_eq!(fixture.read_key("key 400", 4_901, 4_999), (0, 0));
-    fixture.open();
+    fixture.restart();
     assert_eq!(fixture.read_key("key 499", 4_900, 4_999).1, 1, "the log has them");
 }
 
@@ -319,7 +319,7 @@ fn evicted_runs_are_fetched_and_stored_by_key_when_read() {
     assert_eq!(fixture.read_key("key 8", 0, 30), (0, 1), "it has come with the other");
     assert_eq!(in_log_only(&fixture), log_only_runs - 1);
     fixture.commit();
-    assert!(fixture.written().iter().any(|(key, _)| log::parse_key(key).is_none()));
+    assert!(fixture.raw_rows().iter().any(|(key, _)| log::parse_key(key).is_none()));
     assert_eq!(fixture.read_key("key 7", 0, 30), (1, 1), "from its place");
     fill(&mut fixture, 1_000, 6_000);
     assert_eq!(in_log_only(&fixture), MAX_LOG_ONLY_RUNS);
@@ -333,9 +333,9 @@ fn small_database_is_cached_on_opening() {
         fill(&mut fixture, 0, 1_000);
         (0..1_000).for_each(|n| _ = fixture.read_key(&format!("key {}", n % 500), 0, 999));
         fixture.commit();
-        assert!(fixture.written().iter().all(|(key, _)| log::parse_key(key).is_none()));
+        assert!(fixture.raw_rows().iter().all(|(key, _)| log::parse_key(key).is_none()));
         fixture.rows.set_clean_budget(budget);
-        fixture.open();
+        fixture.restart();
         let _opened = fixture.read_key("key 1", 0, 999);
         assert_eq!(fixture.read_key("key 7", 0, 999), (pages, 2));
         assert_eq!(fixture.read_key("key 7", 1_000, 1_100), (0, 0));

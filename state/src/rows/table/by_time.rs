@@ -39,16 +39,16 @@ pub(super) struct ByTime {
 fn entry(key: &[u8], suffix_bytes: usize) -> Option<(i64, SmallVec<[u8; 64]>)> {
     let (segment, rest) = key.split_first_chunk::<SEGMENT_BYTES>()?;
     let (record_key, suffix) = rest.split_at_checked(rest.len().checked_sub(suffix_bytes)?)?;
-    let (time, behind) = suffix.split_at_checked(TIME_BYTES)?;
+    let (time, after_time) = suffix.split_at_checked(TIME_BYTES)?;
     let mut entry = SmallVec::from_slice(time);
     entry.extend_from_slice(record_key);
-    entry.extend_from_slice(behind);
+    entry.extend_from_slice(after_time);
     Some((i64::from_be_bytes(*segment), entry))
 }
 
 impl ByTime {
     /// Records that a row was inserted or deleted.
-    pub(super) fn changed(&mut self, key: &[u8], suffix_bytes: usize, present: bool) {
+    pub(super) fn record_change(&mut self, key: &[u8], suffix_bytes: usize, present: bool) {
         if self.segments.is_empty() {
             return;
         }
@@ -89,7 +89,7 @@ impl Table {
         self.index_segment(database, segment, from)?;
         // Earlier segments have already been emitted.
         self.by_time.segments = self.by_time.segments.split_off(&segment);
-        let behind = SEGMENT_BYTES + TIME_BYTES;
+        let fixed_bytes = SEGMENT_BYTES + TIME_BYTES;
         let tail = self.groups.suffix_bytes().saturating_sub(TIME_BYTES);
         let Some(known) = self.by_time.segments.get_mut(&segment) else {
             return Ok(());
@@ -104,7 +104,7 @@ impl Table {
             .filter_map(|entry| {
                 let (time, rest) = entry.split_at_checked(TIME_BYTES)?;
                 let (record_key, last) = rest.split_at_checked(rest.len().checked_sub(tail)?)?;
-                let mut key = Vec::with_capacity(behind + rest.len());
+                let mut key = Vec::with_capacity(fixed_bytes + rest.len());
                 key.extend_from_slice(&segment.to_be_bytes());
                 [record_key, time, last]
                     .iter()
@@ -115,7 +115,7 @@ impl Table {
         let mut value = Vec::new();
         for key in keys {
             found.extend(match self.overlay.position(&key) {
-                Some(position) => self.overlay.found(position),
+                Some(position) => self.overlay.scanned_row(position),
                 None => self
                     .read(database, &key, &mut value)?
                     .map(|timestamp| ScannedRow::new(&key, &value, timestamp)),
@@ -147,7 +147,8 @@ impl Table {
         loop {
             let lo = last.as_ref().map(Vec::as_slice);
             let page = self.page(database, (lo, Bound::Excluded(&end[..])), false, PAGE_ROWS)?;
-            page.iter().for_each(|row| index.changed(&row.key, suffix_bytes, true));
+            page.iter()
+                .for_each(|row| index.record_change(&row.key, suffix_bytes, true));
             match page.last() {
                 Some(row) => last = Bound::Excluded(row.key.to_vec()),
                 None => break,

@@ -15,9 +15,9 @@ use super::overlay::Slot;
 use super::{ScannedRow, Table};
 use crate::Result;
 use crate::database::Database;
-use crate::format::keys::{Suffix, place, split};
+use crate::format::keys::{Suffix, search_suffix, split};
 use crate::format::small_bytes::Key;
-use crate::rows::keyed::Keyed;
+use crate::rows::keyed::IndexedMap;
 
 /// An inclusive range of suffixes within one group.
 pub(crate) type Times = (Suffix, Suffix);
@@ -74,7 +74,7 @@ struct Group {
 pub(super) struct Groups {
     /// The suffix length of row keys, or 0 if the store has no windows or sessions.
     suffix_bytes: usize,
-    known: Keyed<Group>,
+    known: IndexedMap<Group>,
     rows: usize,
     /// Whether every uncommitted row is listed in its group. To save work, listing starts at the first read of a group.
     lists_dirty_rows: bool,
@@ -113,7 +113,7 @@ impl Groups {
                 is_complete: false,
             };
         };
-        let member = place(&group.rows, &suffix, GroupRow::suffix).ok();
+        let member = search_suffix(&group.rows, &suffix, GroupRow::suffix).ok();
         let member = member.and_then(|at| group.rows.get(at));
         LookupHints {
             position: member.map_or(NO_POSITION, |member| member.position),
@@ -122,7 +122,7 @@ impl Groups {
     }
 
     /// Records that a row was inserted at this overlay position, or that it was deleted if `position` is `None`.
-    pub(super) fn changed(&mut self, key: &[u8], position: Option<usize>) {
+    pub(super) fn record_change(&mut self, key: &[u8], position: Option<usize>) {
         if !self.lists_dirty_rows {
             return;
         }
@@ -130,7 +130,7 @@ impl Groups {
             return;
         };
         let found = self.known.look_up(group);
-        let Some(known) = found.ok().and_then(|position| self.known.at_mut(position)) else {
+        let Some(known) = found.ok().and_then(|position| self.known.value_at_mut(position)) else {
             if let (Err(hash), Some(position)) = (found, position) {
                 let from = if self.is_unstored(group) {
                     Suffix::FIRST
@@ -144,7 +144,7 @@ impl Groups {
             }
             return;
         };
-        match (place(&known.rows, &suffix, GroupRow::suffix), position) {
+        match (search_suffix(&known.rows, &suffix, GroupRow::suffix), position) {
             (Err(at), Some(position)) => {
                 known.rows.insert(at, GroupRow::new(suffix, position));
                 self.rows += 1;
@@ -158,7 +158,7 @@ impl Groups {
     }
 
     /// Records that a row was evicted from the overlay. Its group is then complete only after that row.
-    pub(super) fn evicted(&mut self, key: &[u8]) {
+    pub(super) fn record_eviction(&mut self, key: &[u8]) {
         if self.known.is_empty() {
             return;
         }
@@ -341,11 +341,11 @@ impl Table {
                 Ok(position) if self.overlay.slot(position).is_none_or(|(_, slot)| slot.value.is_none()) => continue,
                 Ok(position) => position,
                 Err(hash) => {
-                    let (value, timestamp) = self.parts(row);
+                    let (value, timestamp) = self.value_and_timestamp(row);
                     self.insert_clean((key, hash), Some((value, timestamp)), false)
                 }
             };
-            if let Err(at) = place(&rows, &suffix, GroupRow::suffix) {
+            if let Err(at) = search_suffix(&rows, &suffix, GroupRow::suffix) {
                 rows.insert(at, GroupRow::new(suffix, position));
             }
         }
@@ -366,7 +366,7 @@ impl Table {
                 && slot.is_dirty()
                 && slot.value.is_some()
             {
-                self.groups.changed(key, Some(*position));
+                self.groups.record_change(key, Some(*position));
             }
         }
     }
@@ -396,27 +396,27 @@ mod tests {
     #[test]
     fn group_is_complete_after_last_evicted_row() {
         let mut groups = Groups::new(12);
-        groups.changed(&row(1), Some(1));
+        groups.record_change(&row(1), Some(1));
         assert_eq!(groups.bytes(), 0, "no group has been read");
         groups.lists_dirty_rows = true;
-        groups.changed(&row(2), Some(2));
+        groups.record_change(&row(2), Some(2));
         assert_eq!(times(&mut groups, 0, 9), None, "never read");
         let (from, used) = (suffix(0), true);
         let rows = SmallVec::new();
         groups.known.put(b"group", Group { from, rows, used });
         groups.rows = 0;
         for time in [3, 1, 5, 4, 4] {
-            groups.changed(&row(time), Some(7));
+            groups.record_change(&row(time), Some(7));
         }
-        groups.changed(&row(4), None);
+        groups.record_change(&row(4), None);
         assert_eq!(times(&mut groups, 2, 5), Some(vec![3, 5]));
-        groups.evicted(&row(3));
+        groups.record_eviction(&row(3));
         groups.sweep(b"");
         assert_eq!(
             (times(&mut groups, 3, 9), times(&mut groups, 4, 9)),
             (None, Some(vec![5]))
         );
-        groups.changed(&row(2), Some(2));
+        groups.record_change(&row(2), Some(2));
         assert_eq!(groups.rows, 2, "a dirty row is listed whatever is known");
         groups.sweep(b"");
         groups.sweep(b"");

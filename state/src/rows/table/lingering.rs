@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use crate::database::{KeyRange, RawRow, add_newer, directed};
+use crate::database::{KeyRange, RawRow, directed, merge_newer_rows};
 
 use super::overlay::row_bytes;
 
@@ -63,13 +63,13 @@ impl Lingering {
 
     /// Merges the lingering rows in `range` into a page that was read from the database. A row can be in both, because
     /// the database keeps expired segments until the next commit. The start of `range` must not be after its end.
-    pub(super) fn join(&self, page: &mut Vec<RawRow>, range: KeyRange<'_>, reverse: bool, max_rows: usize) {
+    pub(super) fn merge_into(&self, page: &mut Vec<RawRow>, range: KeyRange<'_>, reverse: bool, max_rows: usize) {
         if self.is_empty() {
             return;
         }
         let rows = self.rows.range::<[u8], (Bound<&[u8]>, Bound<&[u8]>)>(range);
         let owned = |(key, row): (&_, &_)| (Box::clone(key), Box::clone(row));
-        add_newer(page, directed(rows, reverse).map(owned), reverse, max_rows);
+        merge_newer_rows(page, directed(rows, reverse).map(owned), reverse, max_rows);
     }
 
     /// Returns the distinct eight-byte prefixes of the keys, in order. In a segmented store, these are the segments.
@@ -79,10 +79,10 @@ impl Lingering {
         while let Some((key, _)) = next {
             let Some(prefix) = key.first_chunk::<8>() else { break };
             prefixes.push(*prefix);
-            let behind = u64::from_be_bytes(*prefix).saturating_add(1).to_be_bytes();
+            let next_prefix = u64::from_be_bytes(*prefix).saturating_add(1).to_be_bytes();
             next = self
                 .rows
-                .range::<[u8], _>((Bound::Included(&behind[..]), Bound::Unbounded))
+                .range::<[u8], _>((Bound::Included(&next_prefix[..]), Bound::Unbounded))
                 .next();
         }
         prefixes

@@ -115,7 +115,7 @@ impl Table {
     #[inline]
     pub(crate) fn get_cached(&mut self, key: &[u8], out: &mut Vec<u8>) -> std::result::Result<Option<i64>, u64> {
         let position = self.overlay.look_up(key)?;
-        Ok(self.copy(position, out).or_else(|| self.copy_lingering(key, out)))
+        Ok(self.copy_value(position, out).or_else(|| self.copy_lingering(key, out)))
     }
 
     /// Like [`get`](Self::get), for a row that is not in memory.
@@ -158,7 +158,7 @@ impl Table {
         self.slot(key).and_then(Slot::pending_position).is_some()
     }
 
-    fn copy(&mut self, position: usize, out: &mut Vec<u8>) -> Option<i64> {
+    fn copy_value(&mut self, position: usize, out: &mut Vec<u8>) -> Option<i64> {
         out.clear();
         let (_, slot) = self.overlay.slot_mut(position)?;
         slot.used = true;
@@ -347,8 +347,9 @@ impl Table {
             }
         }
         if slot.value.is_some() != value.is_some() {
-            self.groups.changed(key, value.map(|_| position));
-            self.by_time.changed(key, self.groups.suffix_bytes(), value.is_some());
+            self.groups.record_change(key, value.map(|_| position));
+            self.by_time
+                .record_change(key, self.groups.suffix_bytes(), value.is_some());
         }
         slot.used = true;
         slot.timestamp = timestamp;
@@ -451,10 +452,15 @@ impl Table {
     }
 
     /// Copies the current key and value of an update's row. Returns the row's timestamp, or `None` if it is deleted.
-    pub(crate) fn row_of(&mut self, update: &PendingUpdate, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Option<i64> {
+    pub(crate) fn copy_update(
+        &mut self,
+        update: &PendingUpdate,
+        key: &mut Vec<u8>,
+        value: &mut Vec<u8>,
+    ) -> Option<i64> {
         key.clear();
         key.extend_from_slice(self.overlay.key(update.row));
-        self.copy(update.row, value)
+        self.copy_value(update.row, value)
     }
 
     /// Returns a row that is deleted from the store but still in the record cache.
@@ -464,12 +470,12 @@ impl Table {
     }
 
     fn decode(&self, key: &[u8], row: &[u8]) -> ScannedRow {
-        let (value, timestamp) = self.parts(row);
+        let (value, timestamp) = self.value_and_timestamp(row);
         ScannedRow::new(key, value, timestamp)
     }
 
     /// Splits a row in database format into value and timestamp.
-    fn parts<'r>(&self, row: &'r [u8]) -> (&'r [u8], i64) {
+    fn value_and_timestamp<'r>(&self, row: &'r [u8]) -> (&'r [u8], i64) {
         match row.split_first_chunk::<8>() {
             Some((time, value)) if self.timestamped => (value, i64::from_be_bytes(*time)),
             _ => (row, -1),
@@ -502,7 +508,7 @@ impl Table {
                 bytes += cost;
             } else {
                 excess = excess.saturating_sub(cost);
-                groups.evicted(key);
+                groups.record_eviction(key);
             }
             keep
         });
@@ -557,13 +563,13 @@ impl HeldRows for Table {
         let sources = Sources {
             database: |range: KeyRange<'_>| {
                 let mut rows = database.page(this.family, range, reverse, max_rows)?;
-                this.lingering.join(&mut rows, range, reverse, max_rows);
+                this.lingering.merge_into(&mut rows, range, reverse, max_rows);
                 Ok(DatabasePage::of(rows, max_rows))
             },
             newer: |range: KeyRange<'_>| in_direction(ordered, range, reverse),
-            found: |position: &usize| {
+            decode_newer: |position: &usize| {
                 this.overlay
-                    .found(*position)
+                    .scanned_row(*position)
                     .or_else(|| this.found_lingering(*position))
             },
             decode: |key: &[u8], row: &[u8]| this.decode(key, row),

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use hashbrown::HashTable;
 
 use super::ScannedRow;
-use crate::format::keys::{hash_of, is_same, sort_by_keys};
+use crate::format::keys::{hash_of, keys_equal, sort_by_keys};
 use crate::format::small_bytes::{Key, Value};
 
 /// The fixed memory cost of a row: its slot and its share of the hash table and the lists.
@@ -145,8 +145,8 @@ impl ExpectedRows {
     /// Advances `next` past the position `found`, if it is expected later. The rows expected before it were not read.
     fn skip_to(&self, found: u32) {
         let next = self.next.get();
-        let left = self.positions.get(next..).unwrap_or_default();
-        if let Some(skipped) = left.iter().position(|position| *position == found) {
+        let remaining = self.positions.get(next..).unwrap_or_default();
+        if let Some(skipped) = remaining.iter().position(|position| *position == found) {
             self.next.set(next + skipped + 1);
         }
     }
@@ -171,7 +171,7 @@ impl Overlay {
             self.last.set(expected);
             return Ok(expected);
         }
-        let is_match = |position: &u32| is_same(key_at(&self.rows, *position), key);
+        let is_match = |position: &u32| keys_equal(key_at(&self.rows, *position), key);
         let hash = hash_of(key);
         let found = *self.positions.find(hash, is_match).ok_or(hash)?;
         self.expected.skip_to(found);
@@ -183,7 +183,7 @@ impl Overlay {
     #[inline]
     fn is_at(&self, position: usize, key: &[u8]) -> bool {
         let row = self.rows.get(position);
-        row.is_some_and(|row| row.slot.is_some() && is_same(&row.key, key))
+        row.is_some_and(|row| row.slot.is_some() && keys_equal(&row.key, key))
     }
 
     #[inline]
@@ -224,7 +224,7 @@ impl Overlay {
     }
 
     /// Returns, for each hash of the last `announce_keys`, whether the overlay certainly has no row for that key.
-    pub(super) fn missing(&self) -> impl Iterator<Item = bool> {
+    pub(super) fn missing_flags(&self) -> impl Iterator<Item = bool> {
         self.expected.positions.iter().map(|position| *position == NO_ROW)
     }
 
@@ -251,7 +251,7 @@ impl Overlay {
             slot: Some(slot),
         };
         match self.rows.get_mut(position as usize) {
-            Some(place) => *place = row,
+            Some(free_row) => *free_row = row,
             None => self.rows.push(row),
         }
         let rows = &self.rows;
@@ -293,7 +293,7 @@ impl Overlay {
     }
 
     /// Returns the row as a scan result, or `None` if it is deleted.
-    pub(super) fn found(&self, position: usize) -> Option<ScannedRow> {
+    pub(super) fn scanned_row(&self, position: usize) -> Option<ScannedRow> {
         let (key, slot) = self.slot(position)?;
         Some(ScannedRow::new(key, slot.value()?, slot.timestamp))
     }
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_are_found_whether_they_were_expected_or_not() {
+    fn lookup_is_correct_with_and_without_prefetch() {
         let mut overlay = Overlay::default();
         let keys: Vec<[u8; 1]> = (0..9).map(|n| [n]).collect();
         for key in &keys {

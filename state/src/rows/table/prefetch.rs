@@ -43,13 +43,13 @@ impl Table {
     /// Returns whether the last [`announce_keys`](Self::announce_keys) missed at least two rows, which justifies a
     /// batch read.
     pub(crate) fn needs_batch_read(&self) -> bool {
-        self.overlay.missing().filter(|missing| *missing).nth(1).is_some()
+        self.overlay.missing_flags().filter(|missing| *missing).nth(1).is_some()
     }
 
     /// Reads the rows that the last [`announce_keys`](Self::announce_keys) did not find in memory. `keys` must pass all
     /// announced keys to its callback, in the order in which they were announced.
     pub(crate) fn prefetch(&mut self, database: &dyn Database, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
-        let (prefetched, mut missing) = (&mut self.prefetched, self.overlay.missing());
+        let (prefetched, mut missing) = (&mut self.prefetched, self.overlay.missing_flags());
         prefetched.clear();
         let Prefetched {
             bytes,

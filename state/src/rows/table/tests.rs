@@ -4,7 +4,7 @@ use super::*;
 use std::ops::Bound;
 
 use crate::database::Checkpoint;
-use crate::database::counting::Counting;
+use crate::database::counting::CountingDatabase;
 use crate::format::keys::Suffix;
 use crate::test_random::Rng;
 
@@ -14,7 +14,7 @@ fn key(n: u32) -> [u8; 4] {
     n.to_be_bytes()
 }
 
-fn commit(table: &mut Table, database: &mut Counting) {
+fn commit(table: &mut Table, database: &mut CountingDatabase) {
     database
         .apply(&mut |batch| {
             table.write(batch, None);
@@ -24,7 +24,7 @@ fn commit(table: &mut Table, database: &mut Counting) {
     table.committed(None);
 }
 
-fn reads(table: &mut Table, database: &Counting, keys: std::ops::Range<u32>) -> usize {
+fn count_reads(table: &mut Table, database: &CountingDatabase, keys: std::ops::Range<u32>) -> usize {
     let before = database.reads.get();
     for n in keys {
         table.get(database, &key(n), &mut Vec::new()).unwrap();
@@ -34,32 +34,32 @@ fn reads(table: &mut Table, database: &Counting, keys: std::ops::Range<u32>) -> 
 
 #[test]
 fn scan_cost_is_independent_of_cached_rows() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     (0..100).for_each(|n| table.put(&key(n), Some(b"v"), -1));
     assert_eq!(table.page(&database, ALL, false, 1_000).unwrap().len(), 100);
     commit(&mut table, &mut database);
-    assert_eq!(reads(&mut table, &database, 0..100), 0, "committed rows stay");
-    assert_eq!(reads(&mut table, &database, 100..101), 1);
-    assert_eq!(reads(&mut table, &database, 100..101), 0, "what was read stays");
+    assert_eq!(count_reads(&mut table, &database, 0..100), 0, "committed rows stay");
+    assert_eq!(count_reads(&mut table, &database, 100..101), 1);
+    assert_eq!(count_reads(&mut table, &database, 100..101), 0, "what was read stays");
     assert_eq!(table.page(&database, ALL, true, 1_000).unwrap().len(), 100);
 }
 
 #[test]
 fn some_used_rows_stay_cached_when_the_budget_is_exceeded() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let budget = 100 * row_bytes(&key(0), Some(b"v"));
     let mut table = Table::new(0, false, 0, budget);
     (0..150).for_each(|n| table.put(&key(n), Some(b"v"), -1));
     commit(&mut table, &mut database);
     assert!(table.bytes <= budget);
-    let missed = reads(&mut table, &database, 0..150);
+    let missed = count_reads(&mut table, &database, 0..150);
     assert!((50..=100).contains(&missed), "{missed} of 150 had to be read");
 }
 
 #[test]
 fn unused_rows_are_evicted_first() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let budget = 100 * row_bytes(&key(0), Some(b"v"));
     let mut table = Table::new(0, false, 0, budget);
     (0..150).for_each(|n| table.put(&key(n), Some(b"v"), -1));
@@ -68,19 +68,19 @@ fn unused_rows_are_evicted_first() {
     for round in 1..20 {
         (0..10).for_each(|n| table.put(&key(n), Some(b"w"), -1));
         (0..30).for_each(|n| table.put(&key(round * 1_000 + n), Some(b"v"), -1));
-        reads(&mut table, &database, 0..10);
+        count_reads(&mut table, &database, 0..10);
         commit(&mut table, &mut database);
     }
     assert!(table.bytes <= budget);
     assert!(
-        reads(&mut table, &database, 19_000..19_030) <= 10,
+        count_reads(&mut table, &database, 19_000..19_030) <= 10,
         "the newest are there"
     );
 }
 
 #[test]
 fn page_copies_only_the_rows_it_returns() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     (0..10).for_each(|n| table.put(&key(2 * n), Some(b"v"), -1));
     commit(&mut table, &mut database);
@@ -92,7 +92,7 @@ fn page_copies_only_the_rows_it_returns() {
 
 #[test]
 fn paging_returns_every_row_despite_uncommitted_deletions() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     (0..100).for_each(|n| table.put(&key(n), Some(b"v"), -1));
     commit(&mut table, &mut database);
@@ -116,7 +116,7 @@ fn paging_returns_every_row_despite_uncommitted_deletions() {
 
 #[test]
 fn smaller_budget_applies_at_next_commit() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let row = row_bytes(&key(0), Some(b"v"));
     let mut table = Table::new(0, false, 0, 1_000 * row);
     (0..100).for_each(|n| table.put(&key(n), Some(b"v"), -1));
@@ -150,7 +150,7 @@ impl BatchWriter for WriteCounts {
 fn growing_session_leaves_no_stale_rows() {
     let row = |end: u64| [&b"segment0key"[..], &end.to_be_bytes(), &[0; 8]].concat();
     let all = (Suffix::FIRST, Suffix::LAST);
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let mut table = Table::new(0, false, 16, 1 << 20);
     for commits in 0..3 {
         for end in 1..=100 {
@@ -181,7 +181,7 @@ fn growing_session_leaves_no_stale_rows() {
 
 #[test]
 fn deleting_a_row_that_was_never_stored_writes_no_tombstone() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     let mut value = Vec::new();
     let deletes = |table: &mut Table| {
@@ -208,7 +208,7 @@ fn deleting_a_row_that_was_never_stored_writes_no_tombstone() {
 
 #[test]
 fn cold_row_is_evicted_on_commit() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     table.put(&key(1), Some(b"v"), -1);
     table.put_cold(&key(2), b"w");
@@ -216,7 +216,7 @@ fn cold_row_is_evicted_on_commit() {
     assert_eq!(table.get(&database, &key(2), &mut value).unwrap(), Some(-1));
     commit(&mut table, &mut database);
     assert_eq!(table.bytes, row_bytes(&key(1), Some(b"v")));
-    assert_eq!(reads(&mut table, &database, 1..3), 1);
+    assert_eq!(count_reads(&mut table, &database, 1..3), 1);
     assert_eq!(
         (table.get(&database, &key(2), &mut value).unwrap(), &*value),
         (Some(-1), &b"w"[..])
@@ -225,7 +225,7 @@ fn cold_row_is_evicted_on_commit() {
 
 #[test]
 fn dirty_bytes_include_commit_cost() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     table.put(&key(0), Some(&[0; 100]), -1);
     let once = table.dirty_bytes();
@@ -242,7 +242,7 @@ fn dirty_bytes_include_commit_cost() {
 /// Returns the times of the rows that `visit_rows_of_key` passes to a visitor that stops after `max_count` rows.
 fn visited_times(
     table: &mut Table,
-    database: &Counting,
+    database: &CountingDatabase,
     group: &[u8],
     times: &(Suffix, Suffix),
     reverse: bool,
@@ -265,7 +265,7 @@ fn group_reads_match_model_with_any_budget() {
     let row = |group: u8, time: u64| [&[0; 7][..], &[group], &time.to_be_bytes(), &[0; 4]].concat();
     let suffix = |time: u64| Suffix::from_time(time.cast_signed());
     for budget_rows in [0, 12, 1_000] {
-        let mut database = Counting::new();
+        let mut database = CountingDatabase::new();
         let mut table = Table::new(0, false, 12, budget_rows * row_bytes(&row(0, 0), Some(b"v")));
         let mut model = BTreeMap::new();
         let mut rng = Rng(1);
@@ -344,7 +344,7 @@ fn time_index_matches_scan_and_scans_each_segment_once() {
         .concat()
     };
     for budget_rows in [20, 10_000] {
-        let mut database = Counting::new();
+        let mut database = CountingDatabase::new();
         let mut table = Table::new(0, false, 12, budget_rows * row_bytes(&row(0, 0), Some(b"v")));
         let (mut model, mut rng, mut returned_rows) = (BTreeMap::new(), Rng(1), 0);
         let mut emitted = 0;

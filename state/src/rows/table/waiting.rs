@@ -225,9 +225,9 @@ mod tests {
         list.replace_context(1, 1, &full_context);
         let order = list.order();
         assert_eq!(order, [2, 0, 1]);
-        let left = order.iter().filter_map(|position| list.take(*position));
-        let left = left.map(|update| update.context);
-        let actual: Vec<_> = left
+        let flushed = order.iter().filter_map(|position| list.take(*position));
+        let flushed = flushed.map(|update| update.context);
+        let actual: Vec<_> = flushed
             .map(|c| (c.topic.to_string(), c.partition, c.offset, c.timestamp, c.headers.len()))
             .collect();
         let expected = [("b", 0, 3, 30, 0), ("a", 1, 4, 40, 0), ("b", 0, 5, 50, 1)];

@@ -10,7 +10,7 @@ mod stored;
 
 use std::ops::Bound;
 
-use self::place::Place;
+use self::place::SortKey;
 use self::rows::{RowLocation, Rows};
 use self::stored::StoredKeyBound;
 use crate::database::{BatchWriter, Database, KeyRange};
@@ -31,7 +31,7 @@ struct Row {
 }
 
 /// The memory used by a row, including spare capacity.
-const ROW_BYTES: usize = size_of::<(Place, Option<Row>)>() * 3 / 2;
+const ROW_BYTES: usize = size_of::<(SortKey, Option<Row>)>() * 3 / 2;
 
 /// Visiting this many rows in order costs about as much as one lookup by key.
 const ROWS_PER_LOOKUP: usize = 8;
@@ -52,7 +52,7 @@ pub(crate) struct TimeOrderedRows {
     dirty: usize,
     /// The keys written since the last commit, so that a small commit need not visit every cached row. `None` if so
     /// many keys were written that visiting every row is cheaper.
-    changed: Option<Vec<Place>>,
+    changed: Option<Vec<SortKey>>,
     dirty_bytes: usize,
     bytes: usize,
     clean_budget_bytes: usize,
@@ -80,7 +80,7 @@ impl TimeOrderedRows {
     /// Writes a row, or deletes the row if `value` is `None`.
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
         match &mut self.changed {
-            Some(changed) if changed.len() * ROWS_PER_LOOKUP * ROW_BYTES < self.bytes => changed.push(Place::of(key)),
+            Some(changed) if changed.len() * ROWS_PER_LOOKUP * ROW_BYTES < self.bytes => changed.push(SortKey::of(key)),
             changed => *changed = None,
         }
         match self.rows.find(key) {
@@ -90,8 +90,8 @@ impl TimeOrderedRows {
     }
 
     fn insert(&mut self, key: &[u8], value: Option<&[u8]>) {
-        let place = Place::of(key);
-        let stored = !self.stored.is_in_memory_from(&place);
+        let sort_key = SortKey::of(key);
+        let stored = !self.stored.is_in_memory_from(&sort_key);
         if value.is_none() && !stored {
             return;
         }
@@ -100,7 +100,7 @@ impl TimeOrderedRows {
             dirty: true,
             stored,
         };
-        self.rows.insert(place, row);
+        self.rows.insert(sort_key, row);
         self.dirty += 1;
         self.bytes += row_bytes(key, value);
         self.dirty_bytes += dirty_row_bytes(key, value);
@@ -133,7 +133,7 @@ impl TimeOrderedRows {
             out.extend_from_slice(row.value.as_deref().unwrap_or_default());
             return Ok(row.value.is_some());
         }
-        if self.stored.is_in_memory_from(&Place::of(key)) {
+        if self.stored.is_in_memory_from(&SortKey::of(key)) {
             return Ok(false);
         }
         database.get(self.family, key, out)
@@ -142,7 +142,7 @@ impl TimeOrderedRows {
     /// Returns whether all rows from a bound onwards are in memory.
     fn has_all_from(&self, lo: Bound<&[u8]>) -> bool {
         match lo {
-            Bound::Included(lo) | Bound::Excluded(lo) => self.stored.is_in_memory_from(&Place::of(lo)),
+            Bound::Included(lo) | Bound::Excluded(lo) => self.stored.is_in_memory_from(&SortKey::of(lo)),
             Bound::Unbounded => matches!(self.stored, StoredKeyBound::UpTo(None)),
         }
     }
@@ -162,11 +162,11 @@ impl TimeOrderedRows {
     fn sweep(&mut self) {
         // A quarter is left free, so that the next commit need not sweep again.
         while self.bytes > self.clean_budget_bytes / 4 * 3 {
-            let Some((place, row)) = self.rows.pop_first() else {
+            let Some((sort_key, row)) = self.rows.pop_first() else {
                 break;
             };
-            self.bytes -= row_bytes(place.key(), row.value.as_deref());
-            self.stored.evicted(place);
+            self.bytes -= row_bytes(sort_key.key(), row.value.as_deref());
+            self.stored.record_eviction(sort_key);
         }
     }
 }
@@ -202,9 +202,11 @@ impl HeldRows for TimeOrderedRows {
             newer: |range: KeyRange<'_>| {
                 this.rows
                     .range(range, reverse)
-                    .map(|(place, row)| (place.key(), (place, row)))
+                    .map(|(sort_key, row)| (sort_key.key(), (sort_key, row)))
             },
-            found: |(place, row): (&Place, &Row)| Some(ScannedRow::untimed(place.key(), row.value.as_deref()?)),
+            decode_newer: |(sort_key, row): (&SortKey, &Row)| {
+                Some(ScannedRow::untimed(sort_key.key(), row.value.as_deref()?))
+            },
             decode: ScannedRow::untimed,
         };
         page(range, reverse, max_rows, &sources)
@@ -216,12 +218,12 @@ impl HeldRows for TimeOrderedRows {
         self.stored.load(database, self.family)?;
         let range = (Bound::Included(lo), Bound::Unbounded);
         if self.has_all_from(range.0) {
-            for (place, row) in self.rows.range(range, false) {
+            for (sort_key, row) in self.rows.range(range, false) {
                 if list.len() == max_rows {
                     break;
                 }
                 if let Some(value) = &row.value {
-                    list.push(place.key(), value);
+                    list.push(sort_key.key(), value);
                 }
             }
             return Ok(());
@@ -234,10 +236,10 @@ impl HeldRows for TimeOrderedRows {
 
     /// Writes the dirty rows in key order.
     fn write(&mut self, batch: &mut dyn BatchWriter, _: Option<&[u8]>) {
-        let write = |(place, row): (&Place, &Row)| match &row.value {
+        let write = |(sort_key, row): (&SortKey, &Row)| match &row.value {
             _ if !row.dirty => {}
-            Some(value) => batch.put(self.family, place.key(), &[], value),
-            None => batch.delete(self.family, place.key()),
+            Some(value) => batch.put(self.family, sort_key.key(), &[], value),
+            None => batch.delete(self.family, sort_key.key()),
         };
         let Some(changed) = &self.changed else {
             return self
@@ -245,24 +247,26 @@ impl HeldRows for TimeOrderedRows {
                 .range((Bound::Unbounded, Bound::Unbounded), false)
                 .for_each(write);
         };
-        let mut places = Vec::from_iter(changed);
-        places.sort_unstable();
-        places.dedup();
+        let mut sort_keys = Vec::from_iter(changed);
+        sort_keys.sort_unstable();
+        sort_keys.dedup();
         let row = |key| self.rows.get(self.rows.find(key)?, key);
-        let rows = places.into_iter().filter_map(|place| Some((place, row(place.key())?)));
+        let rows = sort_keys
+            .into_iter()
+            .filter_map(|sort_key| Some((sort_key, row(sort_key.key())?)));
         rows.for_each(write);
     }
 
     fn committed(&mut self, _: Option<&[u8]>) {
         if let Some(changed) = self.changed.replace(Vec::new()) {
-            changed.iter().for_each(|place| self.mark_clean(place.key()));
+            changed.iter().for_each(|sort_key| self.mark_clean(sort_key.key()));
         } else if self.dirty > 0 {
             let bytes = &mut self.bytes;
-            self.rows.retain(|place, row| {
+            self.rows.retain(|sort_key, row| {
                 row.dirty = false;
                 row.stored = true;
                 if row.value.is_none() {
-                    *bytes -= row_bytes(place.key(), None);
+                    *bytes -= row_bytes(sort_key.key(), None);
                 }
                 row.value.is_some()
             });

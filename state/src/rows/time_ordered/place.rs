@@ -6,12 +6,12 @@ use crate::format::small_bytes::Key;
 
 /// A row key. Two of these compare in the same order as their bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct SortKey {
     start: u128,
     key: Key,
 }
 
-impl Place {
+impl SortKey {
     pub(super) fn of(key: &[u8]) -> Self {
         Self {
             start: leading_bytes(key),
@@ -37,11 +37,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn places_sort_like_their_keys(
+        fn sort_keys_compare_like_their_bytes(
             a in proptest::collection::vec(0..3_u8, 0..24),
             b in proptest::collection::vec(0..3_u8, 0..24),
         ) {
-            prop_assert_eq!(Place::of(&a).cmp(&Place::of(&b)), a.cmp(&b));
+            prop_assert_eq!(SortKey::of(&a).cmp(&SortKey::of(&b)), a.cmp(&b));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 use super::Row;
-use super::place::Place;
+use super::place::SortKey;
 use crate::database::{KeyRange, directed};
 use crate::format::keys::leading_bytes;
 
@@ -19,12 +19,12 @@ pub(super) enum RowLocation {
 #[derive(Default)]
 pub(super) struct Rows {
     /// `None` marks a removed row.
-    in_order: VecDeque<(Place, Option<Row>)>,
+    in_order: VecDeque<(SortKey, Option<Row>)>,
     /// The number of `None` entries in `in_order`. The first entry of `in_order` is never `None`.
     removed: usize,
     /// The greatest length of `in_order` since the last call of `shrink`.
     peak_len: usize,
-    out_of_order: BTreeMap<Place, Row>,
+    out_of_order: BTreeMap<SortKey, Row>,
 }
 
 impl Rows {
@@ -32,7 +32,7 @@ impl Rows {
         if let Some(position) = self.find_in_order(key) {
             return Some(RowLocation::InOrder(position));
         }
-        let is_out_of_order = !self.out_of_order.is_empty() && self.out_of_order.contains_key(&Place::of(key));
+        let is_out_of_order = !self.out_of_order.is_empty() && self.out_of_order.contains_key(&SortKey::of(key));
         is_out_of_order.then_some(RowLocation::OutOfOrder)
     }
 
@@ -45,7 +45,7 @@ impl Rows {
             (Ordering::Equal, _) => 0,
             (_, Ordering::Equal) => self.in_order.len() - 1,
             _ => {
-                let search = |(place, _): &(Place, _)| place.compare(start, key);
+                let search = |(sort_key, _): &(SortKey, _)| sort_key.compare(start, key);
                 self.in_order.binary_search_by(search).ok()?
             }
         };
@@ -56,25 +56,25 @@ impl Rows {
     pub(super) fn get(&self, at: RowLocation, key: &[u8]) -> Option<&Row> {
         match at {
             RowLocation::InOrder(position) => self.in_order.get(position)?.1.as_ref(),
-            RowLocation::OutOfOrder => self.out_of_order.get(&Place::of(key)),
+            RowLocation::OutOfOrder => self.out_of_order.get(&SortKey::of(key)),
         }
     }
 
     pub(super) fn get_mut(&mut self, at: RowLocation, key: &[u8]) -> Option<&mut Row> {
         match at {
             RowLocation::InOrder(position) => self.in_order.get_mut(position)?.1.as_mut(),
-            RowLocation::OutOfOrder => self.out_of_order.get_mut(&Place::of(key)),
+            RowLocation::OutOfOrder => self.out_of_order.get_mut(&SortKey::of(key)),
         }
     }
 
     /// Inserts a row whose key is not present.
-    pub(super) fn insert(&mut self, place: Place, row: Row) {
+    pub(super) fn insert(&mut self, sort_key: SortKey, row: Row) {
         match self.in_order.back() {
-            Some((last, _)) if *last >= place => {
-                self.out_of_order.insert(place, row);
+            Some((last, _)) if *last >= sort_key => {
+                self.out_of_order.insert(sort_key, row);
             }
             _ => {
-                self.in_order.push_back((place, Some(row)));
+                self.in_order.push_back((sort_key, Some(row)));
                 self.peak_len = self.peak_len.max(self.in_order.len());
             }
         }
@@ -83,7 +83,7 @@ impl Rows {
     pub(super) fn remove(&mut self, at: RowLocation, key: &[u8]) {
         match at {
             RowLocation::OutOfOrder => {
-                self.out_of_order.remove(&Place::of(key));
+                self.out_of_order.remove(&SortKey::of(key));
             }
             RowLocation::InOrder(position) => {
                 if let Some((_, row)) = self.in_order.get_mut(position)
@@ -108,7 +108,7 @@ impl Rows {
         }
     }
 
-    pub(super) fn pop_first(&mut self) -> Option<(Place, Row)> {
+    pub(super) fn pop_first(&mut self) -> Option<(SortKey, Row)> {
         let out_of_order = self.out_of_order.first_key_value();
         let is_out_of_order = match (out_of_order, self.in_order.front()) {
             (Some((out_of_order, _)), Some((first, _))) => out_of_order < first,
@@ -117,17 +117,17 @@ impl Rows {
         if is_out_of_order {
             return self.out_of_order.pop_first();
         }
-        let (place, row) = self.in_order.pop_front()?;
+        let (sort_key, row) = self.in_order.pop_front()?;
         self.compact();
-        Some((place, row?))
+        Some((sort_key, row?))
     }
 
     /// Retains the entries that `keep` accepts.
-    pub(super) fn retain(&mut self, mut keep: impl FnMut(&Place, &mut Row) -> bool) {
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(&SortKey, &mut Row) -> bool) {
         self.in_order
-            .retain_mut(|(place, row)| row.as_mut().is_some_and(|row| keep(place, row)));
+            .retain_mut(|(sort_key, row)| row.as_mut().is_some_and(|row| keep(sort_key, row)));
         self.removed = 0;
-        self.out_of_order.retain(|place, row| keep(place, row));
+        self.out_of_order.retain(|sort_key, row| keep(sort_key, row));
     }
 
     /// Shrinks the queue if its peak length since the last call was less than a quarter of its capacity.
@@ -143,7 +143,7 @@ impl Rows {
         &'m self,
         range: KeyRange<'_>,
         reverse: bool,
-    ) -> impl Iterator<Item = (&'m Place, &'m Row)> + use<'m> {
+    ) -> impl Iterator<Item = (&'m SortKey, &'m Row)> + use<'m> {
         let index_of_bound = |bound: Bound<&[u8]>, included: bool, unbounded_index: usize| match bound {
             Bound::Unbounded => unbounded_index,
             Bound::Included(key) => self.count_before(key, !included),
@@ -154,17 +154,17 @@ impl Rows {
             index_of_bound(range.1, false, self.in_order.len()),
         );
         let rows = self.in_order.range(first..end.max(first));
-        let in_order = rows.filter_map(|(place, row)| Some((place, row.as_ref()?)));
+        let in_order = rows.filter_map(|(sort_key, row)| Some((sort_key, row.as_ref()?)));
         let out_of_order = self
             .out_of_order
-            .range((range.0.map(Place::of), range.1.map(Place::of)));
+            .range((range.0.map(SortKey::of), range.1.map(SortKey::of)));
         let mut in_order = directed(in_order, reverse).peekable();
         let mut out_of_order = directed(out_of_order, reverse).peekable();
         std::iter::from_fn(move || {
             let take_out_of_order = match (out_of_order.peek(), in_order.peek()) {
                 (None, _) => false,
                 (Some(_), None) => true,
-                (Some((out_of_order, _)), Some((place, _))) => (out_of_order < place) != reverse,
+                (Some((out_of_order, _)), Some((sort_key, _))) => (out_of_order < sort_key) != reverse,
             };
             if take_out_of_order {
                 out_of_order.next()
@@ -177,7 +177,7 @@ impl Rows {
     /// Counts the entries of `in_order` whose key is less than `key`. With `or_equal`, an equal key also counts.
     fn count_before(&self, key: &[u8], or_equal: bool) -> usize {
         let start = leading_bytes(key);
-        let is_before = |(place, _): &(Place, _)| match place.compare(start, key) {
+        let is_before = |(sort_key, _): &(SortKey, _)| match sort_key.compare(start, key) {
             Ordering::Less => true,
             Ordering::Equal => or_equal,
             Ordering::Greater => false,
@@ -204,7 +204,7 @@ mod tests {
 
     fn thousand_rows() -> Rows {
         let mut rows = Rows::default();
-        (0..1_000).for_each(|n| rows.insert(Place::of(&key(n)), row()));
+        (0..1_000).for_each(|n| rows.insert(SortKey::of(&key(n)), row()));
         rows
     }
 
@@ -217,7 +217,7 @@ mod tests {
         }
         rows.shrink();
         assert!(rows.in_order.capacity() >= 1_000, "as many may come again");
-        rows.insert(Place::of(&key(1)), row());
+        rows.insert(SortKey::of(&key(1)), row());
         rows.shrink();
         rows.shrink();
         assert!(rows.in_order.capacity() < 250);

@@ -1,5 +1,5 @@
 //! An upper bound on the keys that are in the database but not in memory. Reads above the bound skip the database.
-use super::Place;
+use super::SortKey;
 use crate::Result;
 use crate::database::Database;
 
@@ -10,7 +10,7 @@ pub(super) enum StoredKeyBound {
     #[default]
     Unknown,
     /// The inclusive bound, or `None` if every row of the database is also in memory.
-    UpTo(Option<Place>),
+    UpTo(Option<SortKey>),
 }
 
 impl StoredKeyBound {
@@ -19,23 +19,23 @@ impl StoredKeyBound {
         if matches!(self, Self::Unknown) {
             let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
             let last = database.page(family, all, true, 1)?;
-            *self = Self::UpTo(last.first().map(|(key, _)| Place::of(key)));
+            *self = Self::UpTo(last.first().map(|(key, _)| SortKey::of(key)));
         }
         Ok(())
     }
 
     /// Returns whether all rows from this key onwards are known to be in memory.
-    pub(super) fn is_in_memory_from(&self, place: &Place) -> bool {
+    pub(super) fn is_in_memory_from(&self, sort_key: &SortKey) -> bool {
         match self {
             Self::Unknown => false,
-            Self::UpTo(last) => last.as_ref().is_none_or(|last| place > last),
+            Self::UpTo(last) => last.as_ref().is_none_or(|last| sort_key > last),
         }
     }
 
     /// Records that a committed row was evicted.
-    pub(super) fn evicted(&mut self, place: Place) {
-        if self.is_in_memory_from(&place) {
-            *self = Self::UpTo(Some(place));
+    pub(super) fn record_eviction(&mut self, sort_key: SortKey) {
+        if self.is_in_memory_from(&sort_key) {
+            *self = Self::UpTo(Some(sort_key));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::database::counting::Counting;
+use crate::database::counting::CountingDatabase;
 
 const ALL: KeyRange<'static> = (Bound::Unbounded, Bound::Unbounded);
 
@@ -14,7 +14,7 @@ fn key(time: u64) -> Vec<u8> {
     [&time.to_be_bytes()[..], b"\x01key"].concat()
 }
 
-fn commit(rows: &mut TimeOrderedRows, database: &mut Counting) {
+fn commit(rows: &mut TimeOrderedRows, database: &mut CountingDatabase) {
     let write = &mut |batch: &mut dyn BatchWriter| {
         rows.write(batch, None);
         Ok(())
@@ -25,7 +25,7 @@ fn commit(rows: &mut TimeOrderedRows, database: &mut Counting) {
 
 #[test]
 fn rows_removed_before_commit_cause_no_database_access() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let mut before = TimeOrderedRows::new(0, 1 << 20);
     before.put(&key(100), Some(b"before"));
     commit(&mut before, &mut database);
@@ -67,7 +67,7 @@ fn rows_removed_before_commit_cause_no_database_access() {
 
 #[test]
 fn latest_rows_stay_cached_when_the_budget_is_exceeded() {
-    let mut database = Counting::new();
+    let mut database = CountingDatabase::new();
     let budget = 100 * row_bytes(&key(0), Some(b"v"));
     let mut rows = TimeOrderedRows::new(0, budget);
     (0..150).for_each(|n| rows.put(&key(n), Some(b"v")));
@@ -80,7 +80,7 @@ fn latest_rows_stay_cached_when_the_budget_is_exceeded() {
 
 #[test]
 fn a_small_commit_writes_its_rows_without_a_scan() {
-    let (mut database, mut rows) = (Counting::new(), TimeOrderedRows::new(0, 1 << 20));
+    let (mut database, mut rows) = (CountingDatabase::new(), TimeOrderedRows::new(0, 1 << 20));
     (0..1_000).for_each(|n| rows.put(&key(2 * n), Some(b"old")));
     assert!(rows.changed.is_none());
     commit(&mut rows, &mut database);
@@ -124,7 +124,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #[test]
     fn behaves_like_a_sorted_map(steps in steps(), page_rows in 1..12_usize) {
-        let mut database = Counting::new();
+        let mut database = CountingDatabase::new();
         let mut rows = TimeOrderedRows::new(0, 1 << 20);
         let mut model = BTreeMap::new();
         let mut committed = model.clone();
@@ -165,11 +165,11 @@ proptest! {
             prop_assert!(listed.iter().map(|(key, value)| (key, value)).eq(model.range(from..)));
             let backwards = rows.page(&database, ALL, true, 1_000).unwrap();
             prop_assert!(backwards.iter().map(|row| &*row.key).eq(model.keys().rev().map(|key| &**key)));
-            let bytes: usize = rows.rows.range(ALL, false).map(|(place, row)| row_bytes(place.key(), row.value.as_deref())).sum();
+            let bytes: usize = rows.rows.range(ALL, false).map(|(sort_key, row)| row_bytes(sort_key.key(), row.value.as_deref())).sum();
             prop_assert_eq!(rows.bytes, bytes);
             prop_assert_eq!(rows.is_dirty(), rows.rows.range(ALL, false).any(|(_, row)| row.dirty));
             let dirty = rows.rows.range(ALL, false).filter(|(_, row)| row.dirty);
-            let bytes: usize = dirty.map(|(place, row)| dirty_row_bytes(place.key(), row.value.as_deref())).sum();
+            let bytes: usize = dirty.map(|(sort_key, row)| dirty_row_bytes(sort_key.key(), row.value.as_deref())).sum();
             prop_assert_eq!(rows.dirty_bytes(), bytes);
         }
         commit(&mut rows, &mut database);

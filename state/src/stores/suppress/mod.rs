@@ -172,7 +172,7 @@ impl SuppressBuffer {
         old: Option<&[u8]>,
         context: &dyn UpdateContext,
     ) -> Result<()> {
-        self.put_one(key, (time, false), (new, old), context)
+        self.put_update(key, (time, false), (new, old), context)
     }
 
     /// Like `put`, but saves a lookup if all updates of the key have the same `time`, as the updates of a window do.
@@ -187,10 +187,10 @@ impl SuppressBuffer {
         old: Option<&[u8]>,
         context: &dyn UpdateContext,
     ) -> Result<()> {
-        self.put_one(key, (time, true), (new, old), context)
+        self.put_update(key, (time, true), (new, old), context)
     }
 
-    fn put_one(
+    fn put_update(
         &self,
         key: &[u8],
         (time, has_fixed_time): (i64, bool),
@@ -202,7 +202,7 @@ impl SuppressBuffer {
         let Buffers {
             index,
             row,
-            time: place,
+            time: stored_time,
             before,
             after,
         } = &mut buffers;
@@ -212,9 +212,9 @@ impl SuppressBuffer {
         if !is_buffered {
             index_key(key, index);
         }
-        if !is_buffered && self.core.get(index, place)?.is_some() {
+        if !is_buffered && self.core.get(index, stored_time)?.is_some() {
             is_buffered = true;
-            time = self.time(place)?;
+            time = self.time(stored_time)?;
             row_key(time, key, row);
             self.core.get(row, before)?;
         }
@@ -259,16 +259,16 @@ impl SuppressBuffer {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn prior(&self, key: &[u8], out: &mut Vec<u8>) -> Result<Option<bool>> {
-        let (mut place, mut found) = (Vec::new(), Vec::new());
-        index_key(key, &mut place);
-        if self.core.get(&place, &mut found)?.is_none() {
+        let (mut key_buffer, mut found) = (Vec::new(), Vec::new());
+        index_key(key, &mut key_buffer);
+        if self.core.get(&key_buffer, &mut found)?.is_none() {
             return Ok(None);
         }
-        row_key(self.time(&found)?, key, &mut place);
-        if *self.forwarding_row_key.borrow() == place {
+        row_key(self.time(&found)?, key, &mut key_buffer);
+        if *self.forwarding_row_key.borrow() == key_buffer {
             return Ok(None);
         }
-        self.core.get(&place, &mut found)?;
+        self.core.get(&key_buffer, &mut found)?;
         out.clear();
         let value = self.parse(&found)?;
         Ok(Some(
@@ -390,15 +390,15 @@ impl SuppressBuffer {
         unlogged.keys.insert(unlogged.last.as_slice().into());
         let mut keys: Vec<&Key> = unlogged.keys.iter().collect();
         keys.sort_unstable();
-        let (mut place, mut found) = (Vec::new(), Vec::new());
+        let (mut key_buffer, mut found) = (Vec::new(), Vec::new());
         for key in keys {
-            index_key(key, &mut place);
-            if self.core.get(&place, &mut found)?.is_none() {
+            index_key(key, &mut key_buffer);
+            if self.core.get(&key_buffer, &mut found)?.is_none() {
                 self.core.log_untimed(key, None, None)?;
                 continue;
             }
-            row_key(self.time(&found)?, key, &mut place);
-            self.core.get(&place, &mut found)?;
+            row_key(self.time(&found)?, key, &mut key_buffer);
+            self.core.get(&key_buffer, &mut found)?;
             self.core.log_untimed(key, Some(&found), Some(&self.format))?;
         }
         Ok(())

@@ -16,19 +16,25 @@ fn parse<'a>(core: &Core, row: &'a [u8]) -> Result<BufferValue<'a>> {
 
 /// The row key of the update that is buffered for a key.
 fn find(core: &Core, key: &[u8]) -> Result<Option<Vec<u8>>> {
-    let (mut place, mut time) = (Vec::new(), Vec::new());
-    index_key(key, &mut place);
-    if core.get(&place, &mut time)?.is_none() {
+    let (mut key_buffer, mut time) = (Vec::new(), Vec::new());
+    index_key(key, &mut key_buffer);
+    if core.get(&key_buffer, &mut time)?.is_none() {
         return Ok(None);
     }
-    row_key(time_of_index(&time).ok_or_else(|| core.malformed())?, key, &mut place);
-    Ok(Some(place))
+    row_key(
+        time_of_index(&time).ok_or_else(|| core.malformed())?,
+        key,
+        &mut key_buffer,
+    );
+    Ok(Some(key_buffer))
 }
 
 pub(crate) fn read(core: &Core, key: &[u8]) -> Result<Option<Entry>> {
-    let Some(place) = find(core, key)? else { return Ok(None) };
+    let Some(stored_key) = find(core, key)? else {
+        return Ok(None);
+    };
     let mut row = Vec::new();
-    core.get(&place, &mut row)?;
+    core.get(&stored_key, &mut row)?;
     let timestamp = parse(core, &row)?.origin.context().timestamp;
     Ok(Some(Entry {
         value: Some(row),
@@ -37,19 +43,19 @@ pub(crate) fn read(core: &Core, key: &[u8]) -> Result<Option<Entry>> {
 }
 
 fn write(core: &Core, key: &[u8], row: Option<&[u8]>) -> Result<()> {
-    if let Some(place) = find(core, key)? {
-        core.put(&place, None, -1)?;
+    if let Some(stored_key) = find(core, key)? {
+        core.put(&stored_key, None, -1)?;
     }
-    let mut place = Vec::new();
-    index_key(key, &mut place);
+    let mut key_buffer = Vec::new();
+    index_key(key, &mut key_buffer);
     let Some(row) = row else {
-        core.put(&place, None, -1)?;
+        core.put(&key_buffer, None, -1)?;
         return core.log_untimed(key, None, None);
     };
     let time = parse(core, row)?.time;
-    core.put(&place, Some(&time.to_be_bytes()), -1)?;
-    row_key(time, key, &mut place);
-    core.put(&place, Some(row), -1)?;
+    core.put(&key_buffer, Some(&time.to_be_bytes()), -1)?;
+    row_key(time, key, &mut key_buffer);
+    core.put(&key_buffer, Some(row), -1)?;
     core.log_untimed(key, Some(row), Some(&headers()))
 }
 

@@ -33,7 +33,7 @@ impl<'a> Origin<'a> {
             partition,
             headers: (count, rest),
         };
-        let after = origin.each_header(|_, _| ())?;
+        let after = origin.for_each_header(|_, _| ())?;
         let length = rest.len() - after.len();
         origin.headers.1 = rest.get(..length)?;
         *rest = after;
@@ -41,7 +41,7 @@ impl<'a> Origin<'a> {
     }
 
     /// Passes each header name and value to `f` and returns the remaining bytes.
-    fn each_header(&self, mut f: impl FnMut(&'a str, Option<&'a [u8]>)) -> Option<&'a [u8]> {
+    fn for_each_header(&self, mut f: impl FnMut(&'a str, Option<&'a [u8]>)) -> Option<&'a [u8]> {
         let (count, mut rest) = self.headers;
         for _ in 0..count {
             let name = text(take_part(&mut rest)??)?;
@@ -53,7 +53,7 @@ impl<'a> Origin<'a> {
     /// Decodes the headers, and returns an owned `RecordContext`.
     pub(crate) fn context(&self) -> RecordContext {
         let context = RecordContext::new(self.topic.into(), self.partition, self.offset, self.timestamp);
-        self.each_header(|name, value| context.headers.add(name, value));
+        self.for_each_header(|name, value| context.headers.add(name, value));
         context
     }
 }
@@ -123,7 +123,8 @@ impl<'a> BufferValue<'a> {
     /// Returns how many bytes the row counts towards the buffer's size limit, by Kafka Streams' estimate.
     pub(crate) fn size(&self, key: &[u8]) -> u64 {
         let mut bytes = FIXED_BYTES + key.len() + utf16_len(self.origin.topic) + self.values.size();
-        self.origin.each_header(|name, value| bytes += header_size(name, value));
+        self.origin
+            .for_each_header(|name, value| bytes += header_size(name, value));
         bytes as u64
     }
 }

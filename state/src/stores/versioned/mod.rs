@@ -53,7 +53,7 @@ impl Retention {
     }
 
     fn first_live_segment(self, max_timestamp_ms: i64) -> i64 {
-        self.segment(self.oldest(max_timestamp_ms))
+        self.segment(self.history_start(max_timestamp_ms))
     }
 
     /// Returns the row key below which all superseded versions have expired.
@@ -62,7 +62,7 @@ impl Retention {
     }
 
     /// Returns the oldest time that can be queried.
-    pub(crate) fn oldest(self, max_timestamp_ms: i64) -> i64 {
+    pub(crate) fn history_start(self, max_timestamp_ms: i64) -> i64 {
         max_timestamp_ms.saturating_sub(self.history_ms)
     }
 }
@@ -127,12 +127,12 @@ impl VersionedStore {
         if self.core.needs_admission(key, value, context) {
             self.core.admit(key, value, timestamp, context.headers())?;
         }
-        let max_timestamp_ms = self.core.observe(timestamp);
-        let valid_to = if timestamp < self.retention.oldest(max_timestamp_ms) {
+        let max_timestamp_ms = self.core.observe_timestamp(timestamp);
+        let valid_to = if timestamp < self.retention.history_start(max_timestamp_ms) {
             NOT_PUT
         } else {
             let mut row = self.row.take();
-            let valid_to = self.with(|rows| rows.put(key, value, timestamp, &mut row));
+            let valid_to = self.with_rows(|rows| rows.put(key, value, timestamp, &mut row));
             self.row.set(row);
             let valid_to = valid_to?;
             self.core.expire_below(&self.retention.expired_below(max_timestamp_ms));
@@ -143,7 +143,7 @@ impl VersionedStore {
         Ok(valid_to)
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut Rows<'_>) -> Result<T>) -> Result<T> {
+    fn with_rows<T>(&self, f: impl FnOnce(&mut Rows<'_>) -> Result<T>) -> Result<T> {
         self.core.read(|database, table| {
             f(&mut Rows {
                 store: &self.core.spec.name,
@@ -175,7 +175,7 @@ impl VersionedStore {
         let mut row = Vec::new();
         for marker in &markers {
             let key = key_in_marker(&marker.key);
-            let newest = self.with(|rows| {
+            let newest = self.with_rows(|rows| {
                 let newest = rows.newest(key, &mut row)?;
                 Ok(newest.map(|version| (version.from, version.value.is_none())))
             })?;
@@ -224,7 +224,7 @@ impl VersionedStore {
     /// Returns the key's newest version and that version's timestamp. For a deletion, only the timestamp is `Some`.
     fn newest(&self, key: &[u8]) -> Result<(Option<VersionedRow>, Option<i64>)> {
         let mut row = Vec::new();
-        self.with(|rows| {
+        self.with_rows(|rows| {
             let newest = rows.newest(key, &mut row)?;
             let value = newest.and_then(|version| {
                 Some(VersionedRow {
@@ -248,9 +248,9 @@ impl VersionedStore {
             None => Ok(None),
             Some(since) if since <= timestamp => Ok(newest),
             // Only the newest version is returned for a time before the history retention.
-            Some(_) if timestamp < self.retention.oldest(max_timestamp_ms) => Ok(None),
-            Some(since) => self.with(|rows| {
-                rows.at(
+            Some(_) if timestamp < self.retention.history_start(max_timestamp_ms) => Ok(None),
+            Some(since) => self.with_rows(|rows| {
+                rows.version_at(
                     key,
                     timestamp,
                     since,
@@ -269,9 +269,9 @@ impl VersionedStore {
         let (newest, since) = self.newest(key)?;
         let max_timestamp_ms = self.core.max_timestamp_ms();
         let mut found = match since {
-            Some(since) if to >= self.retention.oldest(max_timestamp_ms) => {
+            Some(since) if to >= self.retention.history_start(max_timestamp_ms) => {
                 let first_live_segment = self.retention.first_live_segment(max_timestamp_ms);
-                self.with(|rows| rows.between(key, (from, to), since, first_live_segment))?
+                self.with_rows(|rows| rows.versions_between(key, (from, to), since, first_live_segment))?
             }
             _ => Vec::new(),
         };

@@ -15,7 +15,7 @@ use crate::{
 /// The header of a moved version. Restoration keeps such a version even if it is older than the history retention.
 pub(crate) const MOVED: &str = "millstream-moved";
 /// The value of the `MOVED` header in the tombstone for the old key. That tombstone removes the key with its history.
-const AWAY: &[u8] = b"away";
+const MOVED_AWAY: &[u8] = b"away";
 
 pub(crate) fn read(core: &Rc<Core>, key: &[u8]) -> Result<Option<Entry>> {
     let (row, since) = VersionedStore::new(core.clone()).newest(key)?;
@@ -32,7 +32,7 @@ fn move_header(value: Option<&[u8]>) -> Headers {
 }
 
 /// Passes the versions of a key to `put`, in the order in which they must be logged.
-fn each_version(
+fn for_each_version(
     core: &Rc<Core>,
     key: &[u8],
     newest: &Entry,
@@ -41,7 +41,7 @@ fn each_version(
     let store = VersionedStore::new(core.clone());
     // Log the newest version first, so that a crash never leaves an older version as the newest.
     put(newest.value.as_deref(), newest.timestamp)?;
-    let oldest = store.retention.oldest(core.max_timestamp_ms()).max(0);
+    let oldest = store.retention.history_start(core.max_timestamp_ms()).max(0);
     // Write a tombstone at the end of each version's validity. A version that starts at that time overwrites it.
     let mut versions = std::collections::BTreeMap::new();
     for version in store.history(key, oldest, i64::MAX, true)? {
@@ -71,12 +71,12 @@ pub(crate) fn move_row(
         let value = [value, INTENT.as_bytes()].concat();
         core.log_with_headers(from, Some(&value), newest.timestamp, &move_header(None))?;
     }
-    each_version(core, from, newest, |value, timestamp| {
-        store.with(|rows| rows.put(to, value, timestamp, &mut Vec::new()))?;
+    for_each_version(core, from, newest, |value, timestamp| {
+        store.with_rows(|rows| rows.put(to, value, timestamp, &mut Vec::new()))?;
         core.log_with_headers(to, value, timestamp, &move_header(None))
     })?;
     core.put(&newest_key(from), None, -1)?;
-    core.log_with_headers(from, None, newest.timestamp, &move_header(Some(AWAY)))
+    core.log_with_headers(from, None, newest.timestamp, &move_header(Some(MOVED_AWAY)))
 }
 
 pub(crate) fn log_copy(
@@ -85,7 +85,7 @@ pub(crate) fn log_copy(
     newest: &Entry,
     changelog: &dyn ChangeLogger,
 ) -> Result<()> {
-    each_version(core, from, newest, |value, timestamp| {
+    for_each_version(core, from, newest, |value, timestamp| {
         changelog.log(core.index, to, value, Some(timestamp), Some(&move_header(None)))
     })
 }
@@ -97,15 +97,15 @@ pub(crate) fn log_removal(core: &Rc<Core>, key: &[u8], changelog: &dyn ChangeLog
         key,
         None,
         Some(newest.timestamp),
-        Some(&move_header(Some(AWAY))),
+        Some(&move_header(Some(MOVED_AWAY))),
     )
 }
 
-/// Returns whether restoration should put this changelog record into the store. If the record is the `AWAY` tombstone
+/// Returns whether restoration should put this changelog record into the store. If the record is the `MOVED_AWAY` tombstone
 /// of a moved key, removes that key from `table` and returns `false`.
-pub(crate) fn restores(record: &ChangelogRecord<'_>, oldest: i64, table: &mut Table) -> bool {
+pub(crate) fn filter_restored_record(record: &ChangelogRecord<'_>, oldest: i64, table: &mut Table) -> bool {
     match record.headers.and_then(|headers| headers.last(MOVED)) {
-        Some(header) if header.value.as_deref() == Some(AWAY) => {
+        Some(header) if header.value.as_deref() == Some(MOVED_AWAY) => {
             // Deleting the newest version is enough. Older versions are then unreachable, and expire later.
             table.put(&newest_key(record.key), None, -1);
             false

@@ -35,7 +35,7 @@ pub(super) fn segment_start(segment: i64) -> [u8; 9] {
 }
 
 pub(super) fn newest_key(key: &[u8]) -> Key {
-    Key::of_both(&[NEWEST], key)
+    Key::from_parts(&[NEWEST], key)
 }
 
 /// Returns the key of a deletion marker.
@@ -113,8 +113,8 @@ impl Rows<'_> {
     /// Adds a version that is valid from the time `from`, and returns the end of its validity. `from` must be within
     /// the history retention. An existing version with the same timestamp is replaced. `row` is a scratch buffer.
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>, from: i64, row: &mut Vec<u8>) -> Result<i64> {
-        let place = newest_key(key);
-        let found = self.table.get(self.database, &place, row)?;
+        let row_key = newest_key(key);
+        let found = self.table.get(self.database, &row_key, row)?;
         let newest = found.map(|_| self.decode(row)).transpose()?;
         let replaces_value = newest.is_some_and(|newest| newest.from == from && newest.value.is_some());
         let newest = newest.map(|newest| newest.from);
@@ -127,7 +127,7 @@ impl Rows<'_> {
             _ => {}
         }
         Version { from, value }.encode(row);
-        self.table.put(&place, Some(row), -1);
+        self.table.put(&row_key, Some(row), -1);
         if value.is_none() {
             self.table
                 .put(&marker_key(self.retention.segment(from), key), Some(&[]), -1);
@@ -152,8 +152,8 @@ impl Rows<'_> {
     }
 
     fn supersede(&mut self, key: &[u8], to: i64, row: &[u8]) {
-        let place = superseded_key(self.retention.segment(to), key, to);
-        self.table.put_cold(&place, row);
+        let row_key = superseded_key(self.retention.segment(to), key, to);
+        self.table.put_cold(&row_key, row);
     }
 
     /// Inserts an out-of-order version and returns the end of its validity. The newest version starts at `newest`.
@@ -211,7 +211,7 @@ impl Rows<'_> {
     }
 
     /// Returns the version that was valid at a time within the history retention.
-    pub(super) fn at(
+    pub(super) fn version_at(
         &mut self,
         key: &[u8],
         time: i64,
@@ -225,7 +225,7 @@ impl Rows<'_> {
     }
 
     /// Returns the superseded versions that were valid in an inclusive time range, earliest first.
-    pub(super) fn between(
+    pub(super) fn versions_between(
         &mut self,
         key: &[u8],
         (from, to): (i64, i64),

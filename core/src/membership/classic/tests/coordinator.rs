@@ -7,7 +7,7 @@ use crate::cluster::{
 };
 
 /// The correlation ID that matches a response with its request.
-pub(super) type Token = u64;
+pub(super) type CorrelationId = u64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum State {
@@ -27,8 +27,8 @@ struct Member {
     session_ms: i64,
     rebalance_ms: i64,
     expires_ms: i64,
-    join: Option<Token>,
-    sync: Option<Token>,
+    join: Option<CorrelationId>,
+    sync: Option<CorrelationId>,
     synced: bool,
     assignment: Vec<u8>,
 }
@@ -54,7 +54,7 @@ pub(super) struct Coordinator {
     ids: u32,
     /// Whether the broker supports `JoinGroup` version 9, which notifies a restarted leader that it still leads.
     pub(super) skips_assignment: bool,
-    pub(super) responses: Vec<(Token, Result<ClassicResponse>)>,
+    pub(super) responses: Vec<(CorrelationId, Result<ClassicResponse>)>,
 }
 
 pub(super) fn error_of(code: i32) -> ClusterError {
@@ -82,12 +82,12 @@ impl Coordinator {
         self.group.generation
     }
 
-    pub(super) fn knows(&self, member_id: &str) -> bool {
+    pub(super) fn has_member(&self, member_id: &str) -> bool {
         self.group.members.contains_key(member_id)
     }
 
     pub(super) fn accepts_commits(&self, member_id: &str, generation: i32) -> bool {
-        let known = self.knows(member_id) && generation == self.group.generation;
+        let known = self.has_member(member_id) && generation == self.group.generation;
         known && self.group.state != State::Completing
     }
 
@@ -97,7 +97,8 @@ impl Coordinator {
         self.broker += 1;
         for member in self.group.members.values() {
             let waiting = member.join.iter().chain(&member.sync);
-            self.responses.extend(waiting.map(|token| (*token, Err(error_of(16)))));
+            self.responses
+                .extend(waiting.map(|request_id| (*request_id, Err(error_of(16)))));
         }
         self.group = self.stored.clone();
         for member in self.group.members.values_mut() {
@@ -114,10 +115,10 @@ impl Coordinator {
     }
 
     pub(super) fn tick(&mut self, now_ms: i64) {
-        let silent = |m: &Member| m.join.is_none() && m.sync.is_none() && now_ms >= m.expires_ms;
-        let silent: Vec<_> = self.group.members.iter().filter(|(_, m)| silent(m)).collect();
-        let silent: Vec<_> = silent.into_iter().map(|(id, _)| id.clone()).collect();
-        silent.iter().for_each(|id| self.remove(now_ms, id));
+        let expired = |m: &Member| m.join.is_none() && m.sync.is_none() && now_ms >= m.expires_ms;
+        let expired: Vec<_> = self.group.members.iter().filter(|(_, m)| expired(m)).collect();
+        let expired: Vec<_> = expired.into_iter().map(|(id, _)| id.clone()).collect();
+        expired.iter().for_each(|id| self.remove(now_ms, id));
         if now_ms < self.until_ms {
             return;
         }
@@ -131,24 +132,24 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn handle(&mut self, now_ms: i64, token: Token, request: ClassicRequest) {
+    pub(super) fn handle(&mut self, now_ms: i64, request_id: CorrelationId, request: ClassicRequest) {
         if now_ms < self.loading_until_ms {
-            self.responses.push((token, Err(error_of(16))));
+            self.responses.push((request_id, Err(error_of(16))));
             return;
         }
         let response = match request {
-            ClassicRequest::Join(join) => self.join(now_ms, token, join),
-            ClassicRequest::Sync(sync) => self.sync(now_ms, token, sync),
-            ClassicRequest::Beat(identity) => self.beat(now_ms, &identity).map(Some),
+            ClassicRequest::Join(join) => self.join(now_ms, request_id, join),
+            ClassicRequest::Sync(sync) => self.sync(now_ms, request_id, sync),
+            ClassicRequest::Beat(identity) => self.heartbeat(now_ms, &identity).map(Some),
             ClassicRequest::Leave(identity) => self.leave(now_ms, identity).map(Some),
             _ => unreachable!(),
         };
         if let Some(response) = response.transpose() {
-            self.responses.push((token, response));
+            self.responses.push((request_id, response));
         }
     }
 
-    fn instance(&self, instance_id: &Option<String>) -> Option<String> {
+    fn member_id_of(&self, instance_id: &Option<String>) -> Option<String> {
         let mut members = self.group.members.iter();
         let found = members.find(|(_, m)| instance_id.is_some() && m.instance_id == *instance_id);
         found.map(|(id, _)| id.clone())
@@ -156,7 +157,7 @@ impl Coordinator {
 
     fn member(&mut self, identity: &ClassicIdentity) -> Result<&mut Member> {
         if self
-            .instance(&identity.instance_id)
+            .member_id_of(&identity.instance_id)
             .is_some_and(|id| id != identity.member_id)
         {
             return Err(error_of(82));
@@ -164,32 +165,33 @@ impl Coordinator {
         self.group.members.get_mut(&identity.member_id).ok_or(error_of(25))
     }
 
-    fn join(&mut self, now_ms: i64, token: Token, join: JoinGroup) -> Result<Option<ClassicResponse>> {
+    fn join(&mut self, now_ms: i64, request_id: CorrelationId, join: JoinGroup) -> Result<Option<ClassicResponse>> {
         let mut id = join.identity.member_id.clone();
-        let mut former = None;
+        let mut old_member_id = None;
         let same = if id.is_empty() {
             self.ids += 1;
             let prefix = join.identity.instance_id.as_deref().unwrap_or("client");
             id = format!("{prefix}-{:036}", self.ids);
-            former = self.instance(&join.identity.instance_id);
+            old_member_id = self.member_id_of(&join.identity.instance_id);
             let mut member = Member::default();
-            if let Some(old) = &former {
+            if let Some(old) = &old_member_id {
                 member = self.group.members.remove(old).unwrap();
                 let waiting = member.join.take().into_iter().chain(member.sync.take());
-                self.responses.extend(waiting.map(|token| (token, Err(error_of(82)))));
+                self.responses
+                    .extend(waiting.map(|request_id| (request_id, Err(error_of(82)))));
             }
             self.group.members.insert(id.clone(), member);
             false
         } else {
             self.member(&join.identity)?.subscription == join.protocols[0].1
         };
-        let leads = former.as_ref().unwrap_or(&id) == &self.group.leader;
-        let reported_leader = match &former {
-            Some(old) if leads && !self.skips_assignment => old.clone(),
-            _ if leads => id.clone(),
+        let is_leader = old_member_id.as_ref().unwrap_or(&id) == &self.group.leader;
+        let reported_leader = match &old_member_id {
+            Some(old) if is_leader && !self.skips_assignment => old.clone(),
+            _ if is_leader => id.clone(),
             _ => self.group.leader.clone(),
         };
-        if leads {
+        if is_leader {
             self.group.leader.clone_from(&id);
         }
         let member = self.group.members.get_mut(&id).unwrap();
@@ -199,7 +201,7 @@ impl Coordinator {
         member.rebalance_ms = join.rebalance_timeout_ms.into();
         member.expires_ms = now_ms + member.session_ms;
         let skips_rebalance = match self.group.state {
-            State::Stable => former.is_some() || (same && !leads),
+            State::Stable => old_member_id.is_some() || (same && !is_leader),
             State::Completing => same,
             _ => false,
         };
@@ -207,13 +209,13 @@ impl Coordinator {
             if self.group.state == State::Stable {
                 self.stored = self.group.clone();
             }
-            let mut joined = self.joined(&id, leads);
+            let mut joined = self.joined(&id, is_leader);
             joined.leader = reported_leader;
-            joined.skip_assignment = leads && former.is_some() && self.skips_assignment;
+            joined.skip_assignment = is_leader && old_member_id.is_some() && self.skips_assignment;
             return Ok(Some(ClassicResponse::Joined(joined)));
         }
         // A superseded join or sync gets no response.
-        member.join = Some(token);
+        member.join = Some(request_id);
         if self.group.state != State::Preparing {
             self.prepare(now_ms);
         }
@@ -221,8 +223,8 @@ impl Coordinator {
         Ok(None)
     }
 
-    fn joined(&self, id: &str, leads: bool) -> JoinedGroup {
-        let members = self.group.members.iter().filter(|_| leads);
+    fn joined(&self, id: &str, is_leader: bool) -> JoinedGroup {
+        let members = self.group.members.iter().filter(|_| is_leader);
         JoinedGroup {
             generation: self.group.generation,
             protocol: "millstream".into(),
@@ -241,9 +243,9 @@ impl Coordinator {
 
     fn prepare(&mut self, now_ms: i64) {
         for member in self.group.members.values_mut() {
-            if let Some(token) = member.sync.take() {
+            if let Some(request_id) = member.sync.take() {
                 member.expires_ms = now_ms + member.session_ms;
-                self.responses.push((token, Err(error_of(27))));
+                self.responses.push((request_id, Err(error_of(27))));
             }
             member.synced = false;
             member.assignment.clear();
@@ -288,36 +290,36 @@ impl Coordinator {
         for id in ids {
             let joined = self.joined(&id, id == self.group.leader);
             let member = self.group.members.get_mut(&id).unwrap();
-            if let Some(token) = member.join.take() {
+            if let Some(request_id) = member.join.take() {
                 member.expires_ms = now_ms + member.session_ms;
-                self.responses.push((token, Ok(ClassicResponse::Joined(joined))));
+                self.responses.push((request_id, Ok(ClassicResponse::Joined(joined))));
             }
         }
     }
 
-    fn sync(&mut self, now_ms: i64, token: Token, sync: SyncGroup) -> Result<Option<ClassicResponse>> {
+    fn sync(&mut self, now_ms: i64, request_id: CorrelationId, sync: SyncGroup) -> Result<Option<ClassicResponse>> {
         let (state, generation) = (self.group.state, self.group.generation);
-        let leads = sync.identity.member_id == self.group.leader;
+        let is_leader = sync.identity.member_id == self.group.leader;
         let member = self.member(&sync.identity)?;
         match state {
             _ if sync.identity.generation != generation => return Err(error_of(22)),
             State::Preparing | State::Empty => return Err(error_of(27)),
-            State::Completing => member.sync = Some(token),
+            State::Completing => member.sync = Some(request_id),
             State::Stable => {
                 member.synced = true;
                 member.expires_ms = now_ms + member.session_ms;
                 return Ok(Some(ClassicResponse::Synced(member.assignment.clone())));
             }
         }
-        if leads {
+        if is_leader {
             let assignments: BTreeMap<_, _> = sync.assignments.into_iter().collect();
             for (id, member) in &mut self.group.members {
                 member.assignment = assignments.get(id).cloned().unwrap_or_default();
-                if let Some(token) = member.sync.take() {
+                if let Some(request_id) = member.sync.take() {
                     member.synced = true;
                     member.expires_ms = now_ms + member.session_ms;
                     let synced = ClassicResponse::Synced(member.assignment.clone());
-                    self.responses.push((token, Ok(synced)));
+                    self.responses.push((request_id, Ok(synced)));
                 }
             }
             self.group.state = State::Stable;
@@ -326,7 +328,7 @@ impl Coordinator {
         Ok(None)
     }
 
-    fn beat(&mut self, now_ms: i64, identity: &ClassicIdentity) -> Result<ClassicResponse> {
+    fn heartbeat(&mut self, now_ms: i64, identity: &ClassicIdentity) -> Result<ClassicResponse> {
         let (state, generation) = (self.group.state, self.group.generation);
         let member = self.member(identity)?;
         if identity.generation != generation {
@@ -341,7 +343,7 @@ impl Coordinator {
 
     fn leave(&mut self, now_ms: i64, mut identity: ClassicIdentity) -> Result<ClassicResponse> {
         if identity.member_id.is_empty() {
-            identity.member_id = self.instance(&identity.instance_id).ok_or(error_of(25))?;
+            identity.member_id = self.member_id_of(&identity.instance_id).ok_or(error_of(25))?;
         }
         self.member(&identity)?;
         self.remove(now_ms, &identity.member_id);
@@ -353,7 +355,8 @@ impl Coordinator {
             return;
         };
         let waiting = member.join.into_iter().chain(member.sync);
-        self.responses.extend(waiting.map(|token| (token, Err(error_of(25)))));
+        self.responses
+            .extend(waiting.map(|request_id| (request_id, Err(error_of(25)))));
         if self.group.state != State::Preparing {
             self.prepare(now_ms);
         }

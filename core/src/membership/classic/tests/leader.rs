@@ -26,10 +26,10 @@ pub(super) fn subscription(unique: u8, generation: i32, owned: &TaskLists) -> Ve
 
 /// Decodes an assignment, whose first byte requests an immediate rejoin.
 pub(super) fn assigned(now_ms: i64, bytes: &[u8]) -> Option<Assigned> {
-    let (again, tasks) = bytes.split_first()?;
+    let (rejoin, tasks) = bytes.split_first()?;
     Some(Assigned {
         tasks: lists(tasks.iter().copied()),
-        join_again_ms: (*again == 1).then_some(now_ms),
+        join_again_ms: (*rejoin == 1).then_some(now_ms),
     })
 }
 

@@ -1,10 +1,10 @@
-//! A simulated process (`Actor`): a `ClassicMembership`, and the *driver* that performs its actions with random delays.
+//! A simulated process: a `ClassicMembership`, and the *driver* that performs its actions with random delays.
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    coordinator::{Token, error_of},
+    coordinator::{CorrelationId, error_of},
     leader::{Tasks, assign, assigned, lists, subscription, tasks},
-    world::{BEAT_MS, Event, REBALANCE_MS, SESSION_MS, World},
+    world::{Event, HEARTBEAT_MS, REBALANCE_MS, SESSION_MS, World},
 };
 use crate::{
     cluster::{
@@ -21,7 +21,7 @@ pub(super) enum Command {
     Lost,
 }
 
-pub(super) struct Actor {
+pub(super) struct Process {
     pub(super) machine: ClassicMembership,
     pub(super) instance_id: String,
     /// The running tasks. The value is the task's commit count when this process last opened or committed the task.
@@ -31,14 +31,14 @@ pub(super) struct Actor {
     pub(super) commands: VecDeque<Command>,
     /// Whether an action is unacknowledged.
     pub(super) busy: bool,
-    pub(super) waits_for: Option<Token>,
+    pub(super) waits_for: Option<CorrelationId>,
     pub(super) last_join: Option<(ClassicIdentity, TaskLists)>,
     pub(super) join_failed: bool,
     pub(super) unique: u8,
     pub(super) frozen_until_ms: i64,
     /// The broker that this process believes to be the coordinator.
     pub(super) broker: u32,
-    pub(super) end: Option<Result<()>>,
+    pub(super) exit: Option<Result<()>>,
     pub(super) log: Vec<(i64, ClassicAction)>,
 }
 
@@ -47,11 +47,11 @@ pub(super) fn new_member(instance_id: &str) -> ClassicMembership {
         group_id: "app".into(),
         instance_id: instance_id.into(),
         session_timeout_ms: SESSION_MS,
-        beat_interval_ms: BEAT_MS,
+        beat_interval_ms: HEARTBEAT_MS,
     })
 }
 
-impl Actor {
+impl Process {
     pub(super) fn new(instance_id: &str, broker: u32) -> Self {
         Self {
             machine: new_member(instance_id),
@@ -66,7 +66,7 @@ impl Actor {
             unique: 0,
             frozen_until_ms: 0,
             broker,
-            end: None,
+            exit: None,
             log: Vec::new(),
         }
     }
@@ -74,64 +74,64 @@ impl Actor {
 
 impl World {
     /// Completes the driver's oldest command.
-    pub(super) fn done(&mut self, number: usize) {
-        let actor = self.actors.get_mut(&number).unwrap();
-        match actor.commands.pop_front() {
+    pub(super) fn complete_command(&mut self, number: usize) {
+        let process = self.processes.get_mut(&number).unwrap();
+        match process.commands.pop_front() {
             Some(Command::Revoke(tasks)) => {
                 self.commit(number);
-                let actor = self.actors.get_mut(&number).unwrap();
-                actor.owns.retain(|task, _| !tasks.contains(task));
+                let process = self.processes.get_mut(&number).unwrap();
+                process.owns.retain(|task, _| !tasks.contains(task));
             }
             Some(Command::Assign(tasks)) => {
-                self.check_free(number, &tasks);
-                let actor = self.actors.get_mut(&number).unwrap();
+                self.assert_no_other_owner(number, &tasks);
+                let process = self.processes.get_mut(&number).unwrap();
                 let begin = |task| (task, self.commits[&task]);
-                actor.owns.extend(tasks.into_iter().map(begin));
+                process.owns.extend(tasks.into_iter().map(begin));
             }
-            Some(Command::Lost) | None => actor.owns.clear(),
+            Some(Command::Lost) | None => process.owns.clear(),
         }
-        let actor = &self.actors[&number];
-        let owned = lists(actor.owns.keys().copied());
-        let more = !actor.commands.is_empty();
-        self.after(0, number, Event::Acknowledge(owned));
+        let process = &self.processes[&number];
+        let owned = lists(process.owns.keys().copied());
+        let more = !process.commands.is_empty();
+        self.schedule(0, number, Event::Acknowledge(owned));
         if more {
-            let delay_ms = self.random.below(self.faults.driver_ms);
-            self.after(delay_ms, number, Event::Done);
+            let delay_ms = self.random.next_below(self.faults.driver_ms);
+            self.schedule(delay_ms, number, Event::CommandDone);
         }
     }
 
     fn command(&mut self, number: usize, command: Command) {
         let lost = matches!(command, Command::Lost);
         assert!(
-            !self.actors[&number].busy || lost,
+            !self.processes[&number].busy || lost,
             "{number} is asked for two things: {}",
-            self.show()
+            self.logs()
         );
-        let actor = self.actors.get_mut(&number).unwrap();
-        actor.busy = true;
-        actor.commands.push_back(command);
-        if actor.commands.len() == 1 {
-            let delay_ms = self.random.below(self.faults.driver_ms);
-            self.after(delay_ms, number, Event::Done);
+        let process = self.processes.get_mut(&number).unwrap();
+        process.busy = true;
+        process.commands.push_back(command);
+        if process.commands.len() == 1 {
+            let delay_ms = self.random.next_below(self.faults.driver_ms);
+            self.schedule(delay_ms, number, Event::CommandDone);
         }
     }
 
     pub(super) fn step(&mut self, number: usize, response: Option<Result<Response>>) {
-        let actor = self.actors.get_mut(&number).unwrap();
-        if actor.end.is_some() {
+        let process = self.processes.get_mut(&number).unwrap();
+        if process.exit.is_some() {
             return;
         }
-        for action in actor.machine.step(self.now_ms, response) {
-            let actor = self.actors.get_mut(&number).unwrap();
-            actor.log.push((self.now_ms, action.clone()));
+        for action in process.machine.step(self.now_ms, response) {
+            let process = self.processes.get_mut(&number).unwrap();
+            process.log.push((self.now_ms, action.clone()));
             match action {
                 ClassicAction::Join { identity, owned } => {
                     let join = Some((identity.clone(), owned.clone()));
-                    if !actor.join_failed || actor.last_join != join {
-                        actor.unique = actor.unique.wrapping_add(1);
+                    if !process.join_failed || process.last_join != join {
+                        process.unique = process.unique.wrapping_add(1);
                     }
-                    actor.last_join = join;
-                    let subscription = subscription(actor.unique, identity.generation, &owned);
+                    process.last_join = join;
+                    let subscription = subscription(process.unique, identity.generation, &owned);
                     let join = JoinGroup {
                         identity,
                         session_timeout_ms: SESSION_MS,
@@ -146,65 +146,69 @@ impl World {
                 ClassicAction::Beat(identity) => self.request(number, ClassicRequest::Beat(identity), 2_000),
                 ClassicAction::Leave(identity) => self.request(number, ClassicRequest::Leave(identity), 2_000),
                 ClassicAction::Plan(group) => {
-                    let plan = match self.random.percent(self.faults.plan_fails) {
+                    let plan = match self.random.with_percent_chance(self.faults.plan_failure_percent) {
                         true => Err(error_of(-185)),
                         false => Ok(assign(&group, self.partitions)),
                     };
-                    let delay_ms = self.random.below(self.faults.plan_ms);
-                    self.after(delay_ms, number, Event::Planned(group.generation, plan));
+                    let delay_ms = self.random.next_below(self.faults.plan_ms);
+                    self.schedule(delay_ms, number, Event::Planned(group.generation, plan));
                 }
                 ClassicAction::Revoke(lists) => self.command(number, Command::Revoke(tasks(&lists))),
                 ClassicAction::Assign(lists) => self.command(number, Command::Assign(tasks(&lists))),
                 ClassicAction::Lost => self.command(number, Command::Lost),
-                ClassicAction::Fatal(error) => actor.end = Some(Err(error)),
-                ClassicAction::Left => actor.end = Some(Ok(())),
+                ClassicAction::Fatal(error) => process.exit = Some(Err(error)),
+                ClassicAction::Left => process.exit = Some(Ok(())),
             }
         }
     }
 
     /// Commits the running tasks if the group accepts that, and asserts that no other member has committed them since.
     pub(super) fn commit(&mut self, number: usize) {
-        let actor = self.actors.get_mut(&number).unwrap();
-        let accepted = actor.machine.identity().is_some_and(|identity| {
+        let process = self.processes.get_mut(&number).unwrap();
+        let accepted = process.machine.identity().is_some_and(|identity| {
             self.coordinator
                 .accepts_commits(&identity.member_id, identity.member_epoch)
-                && !actor.holds_commits
+                && !process.holds_commits
         });
         if !accepted {
             return;
         }
-        let mut undone = None;
-        for (task, seen) in &mut actor.owns {
+        let mut overwritten = None;
+        for (task, seen) in &mut process.owns {
             let last = self.commits.get_mut(task).unwrap();
-            undone = undone.or((*seen != *last).then_some(*task));
+            overwritten = overwritten.or((*seen != *last).then_some(*task));
             *last += 1;
             *seen = *last;
         }
         assert!(
-            undone.is_none(),
-            "{number} undoes a commit of {undone:?}: {}",
-            self.show()
+            overwritten.is_none(),
+            "{number} undoes a commit of {overwritten:?}: {}",
+            self.logs()
         );
     }
 
     /// Asserts that no other group member runs these tasks. A removed member may still do so, but cannot commit.
-    fn check_free(&self, taker: usize, tasks: &Tasks) {
-        let member = |a: &Actor| {
+    fn assert_no_other_owner(&self, new_owner: usize, tasks: &Tasks) {
+        let member = |a: &Process| {
             a.machine
                 .identity()
-                .is_some_and(|i| self.coordinator.knows(&i.member_id))
+                .is_some_and(|i| self.coordinator.has_member(&i.member_id))
         };
-        if self.arrived_late || !member(&self.actors[&taker]) {
+        if self.arrived_late || !member(&self.processes[&new_owner]) {
             return;
         }
-        for (number, actor) in &self.actors {
-            let twice = tasks.iter().any(|task| actor.owns.contains_key(task)) && member(actor);
-            assert!(!twice, "{taker} takes what {number} runs, {tasks:?}: {}", self.show());
+        for (number, process) in &self.processes {
+            let is_other_owner = tasks.iter().any(|task| process.owns.contains_key(task)) && member(process);
+            assert!(
+                !is_other_owner,
+                "{new_owner} takes what {number} runs, {tasks:?}: {}",
+                self.logs()
+            );
         }
     }
 }
 
-pub(super) fn read(now_ms: i64, response: ClassicResponse) -> Response {
+pub(super) fn decode_response(now_ms: i64, response: ClassicResponse) -> Response {
     match response {
         ClassicResponse::Joined(group) => Response::Joined(group),
         ClassicResponse::Named(id) => Response::Named(id),

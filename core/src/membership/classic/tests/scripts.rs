@@ -8,7 +8,7 @@ use super::{
     leader::lists,
     process::new_member,
     show::show,
-    world::{BEAT_MS, SESSION_MS},
+    world::{HEARTBEAT_MS, SESSION_MS},
 };
 use crate::{
     cluster::{
@@ -95,7 +95,7 @@ impl Script {
         self.step(None)
     }
 
-    fn check(&mut self, golden: &[&str]) -> &mut Self {
+    fn expect(&mut self, golden: &[&str]) -> &mut Self {
         assert_eq!(std::mem::take(&mut self.log), golden);
         self
     }
@@ -118,12 +118,12 @@ fn fatal() -> ClusterError {
 fn first_member_becomes_leader_and_gets_all_tasks() {
     let mut a = Script::new();
     a.respond(Response::Named("a-1".into())).joined(1, "a-1");
-    a.check(&["join new -1 []", "join a-1 -1 []", "PLAN 1 for 1"]);
+    a.expect(&["join new -1 []", "join a-1 -1 []", "PLAN 1 for 1"]);
     assert_eq!(a.member.identity().map(|identity| identity.member_epoch), Some(1));
     a.wake().planned(1, Ok(vec![("a-1".into(), vec![0, 7])]));
-    a.check(&["beat a-1 1"]);
+    a.expect(&["beat a-1 1"]);
     a.respond(Response::Beaten).synced(&[7]).owns(&[7]);
-    a.check(&["sync a-1 1 with 1", "ASSIGN [7]"]);
+    a.expect(&["sync a-1 1 with 1", "ASSIGN [7]"]);
     assert!(a.member.is_settled() && a.member.is_leader());
 }
 
@@ -135,16 +135,16 @@ fn rebalance_revokes_nothing_before_the_assignment() {
         .synced(&[1])
         .wake()
         .respond(Response::Beaten);
-    a.check(&["join a-1 5 [1, 2]", "sync a-1 6", "REVOKE [2]", "beat a-1 6"]);
+    a.expect(&["join a-1 5 [1, 2]", "sync a-1 6", "REVOKE [2]", "beat a-1 6"]);
     a.owns(&[1]).joined(7, "b-1").synced(&[1]);
-    a.check(&["join a-1 6 [1]", "sync a-1 7"]);
+    a.expect(&["join a-1 6 [1]", "sync a-1 7"]);
 }
 
 #[test]
 fn revocation_during_a_join_causes_another_join() {
     let mut a = Script::settled(&[1, 2]);
     a.fail(27).joined(6, "b-1").synced(&[1]).wake().fail(27);
-    a.check(&[
+    a.expect(&[
         "join a-1 5 [1, 2]",
         "sync a-1 6",
         "REVOKE [2]",
@@ -152,7 +152,7 @@ fn revocation_during_a_join_causes_another_join() {
         "join a-1 6 [1, 2]",
     ]);
     a.owns(&[1]).joined(7, "b-1").synced(&[1]);
-    a.check(&["sync a-1 7", "join a-1 7 [1]"]);
+    a.expect(&["sync a-1 7", "join a-1 7 [1]"]);
 }
 
 #[test]
@@ -161,10 +161,10 @@ fn join_claims_pending_tasks_and_suspends_further_assignment() {
     a.fail(27).joined(6, "b-1").synced(&[1, 3]).wake().fail(27);
     a.log.clear();
     // Task 3 was never claimed, so it may have another owner by now.
-    a.owns(&[1]).check(&[]);
+    a.owns(&[1]).expect(&[]);
     a.joined(7, "b-1")
         .synced(&[1, 4])
-        .check(&["sync a-1 7", "ASSIGN [4]", "join a-1 7 [1, 4]"]);
+        .expect(&["sync a-1 7", "ASSIGN [4]", "join a-1 7 [1, 4]"]);
 }
 
 /// If the member rejoined while it was still opening a revoked task, the group would rebalance again and again.
@@ -173,30 +173,30 @@ fn pending_tasks_are_revoked_before_the_next_join() {
     let mut a = Script::new();
     a.joined(1, "b-1").synced(&[1, 2]).wake().fail(27).joined(2, "b-1");
     a.log.clear();
-    a.synced(&[1]).check(&[]);
-    a.owns(&[1, 2]).owns(&[1]).check(&["REVOKE [2]", "join a-1 2 [1]"]);
+    a.synced(&[1]).expect(&[]);
+    a.owns(&[1, 2]).owns(&[1]).expect(&["REVOKE [2]", "join a-1 2 [1]"]);
 }
 
 #[test]
 fn illegal_generation_causes_a_rejoin_and_keeps_the_tasks() {
     let mut a = Script::settled(&[1, 2]);
     a.fail(22).joined(9, "b-1").fail(22).joined(10, "b-1").synced(&[1, 2]);
-    a.check(&["join a-1 5 [1, 2]", "sync a-1 9", "join a-1 5 [1, 2]", "sync a-1 10"]);
+    a.expect(&["join a-1 5 [1, 2]", "sync a-1 9", "join a-1 5 [1, 2]", "sync a-1 10"]);
     assert!(a.member.is_settled());
 }
 
 #[test]
 fn removed_member_rejoins_after_dropping_its_tasks() {
     let mut a = Script::settled(&[1]);
-    a.fail(25).check(&["LOST"]);
+    a.fail(25).expect(&["LOST"]);
     assert_eq!((a.member.identity(), a.member.next_wake_ms()), (None, i64::MAX));
-    a.owns(&[]).check(&["join new -1 []"]);
+    a.owns(&[]).expect(&["join new -1 []"]);
 }
 
 #[test]
 fn tasks_are_lost_when_the_session_expires() {
     let mut a = Script::settled(&[1]);
-    let sent_ms = a.now_ms - BEAT_MS;
+    let sent_ms = a.now_ms - HEARTBEAT_MS;
     while a.log.last().is_none_or(|line| line != "LOST") {
         a.fail(-195).wake();
     }
@@ -206,7 +206,7 @@ fn tasks_are_lost_when_the_session_expires() {
     b.wake()
         .owns(&[])
         .respond(Response::Beaten)
-        .check(&["LOST", "join new -1 []"]);
+        .expect(&["LOST", "join new -1 []"]);
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn join_that_outlasts_the_session_timeout_keeps_the_tasks() {
     a.fail(27);
     a.now_ms += 10 * i64::from(SESSION_MS);
     a.step(None).fail(-195).wake().joined(6, "b-1").synced(&[1]);
-    a.check(&["join a-1 5 [1]", "join a-1 5 [1]", "sync a-1 6"]);
+    a.expect(&["join a-1 5 [1]", "join a-1 5 [1]", "sync a-1 6"]);
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn missing_assignment_keeps_the_tasks() {
         .respond(Response::Synced(None))
         .joined(7, "b-1")
         .synced(&[1]);
-    a.check(&["join a-1 5 [1]", "sync a-1 6", "join a-1 5 [1]", "sync a-1 7"]);
+    a.expect(&["join a-1 5 [1]", "sync a-1 6", "join a-1 5 [1]", "sync a-1 7"]);
 }
 
 /// The delayed join claims no tasks, so the member's task may go to another member.
@@ -239,7 +239,7 @@ fn delayed_duplicate_join_drops_tasks_without_committing() {
     assert_eq!(a.member.identity().map(|identity| identity.member_epoch), Some(5));
     a.synced(&[1])
         .owns(&[])
-        .check(&["join a-1 5 [1]", "sync a-1 7", "LOST", "ASSIGN [1]"]);
+        .expect(&["join a-1 5 [1]", "sync a-1 7", "LOST", "ASSIGN [1]"]);
     assert_eq!(a.member.identity().map(|identity| identity.member_epoch), Some(7));
 }
 
@@ -261,10 +261,10 @@ fn inconsistent_protocol_is_retried_then_fatal() {
 fn leave_does_not_wait_for_a_pending_join() {
     let mut a = Script::settled(&[1]);
     a.fail(27).leave().owns(&[]).respond(Response::Left);
-    a.check(&["join a-1 5 [1]", "REVOKE [1]", "leave a-1 5", "LEFT"]);
+    a.expect(&["join a-1 5 [1]", "REVOKE [1]", "leave a-1 5", "LEFT"]);
     // The member does not know its ID yet.
     let mut new = Script::new();
-    new.leave().fail(25).check(&["join new -1 []", "leave new -1", "LEFT"]);
+    new.leave().fail(25).expect(&["join new -1 []", "leave new -1", "LEFT"]);
 }
 
 #[test]
@@ -278,16 +278,16 @@ fn leaving_member_does_not_rejoin() {
         .fail(16)
         .wake()
         .respond(Response::Left);
-    a.check(&["REVOKE [1]", "beat a-1 5", "leave a-1 5", "leave a-1 5", "LEFT"]);
+    a.expect(&["REVOKE [1]", "beat a-1 5", "leave a-1 5", "leave a-1 5", "LEFT"]);
 }
 
 #[test]
 fn failed_plan_is_retried_then_causes_a_rejoin() {
     let mut a = Script::new();
     a.joined(1, "a-1").planned(1, Err(error_of(-185))).wake();
-    a.check(&["join new -1 []", "PLAN 1 for 1", "PLAN 1 for 1"]);
+    a.expect(&["join new -1 []", "PLAN 1 for 1", "PLAN 1 for 1"]);
     a.now_ms += 3_000;
-    a.planned(1, Err(error_of(-185))).check(&["join a-1 -1 []"]);
+    a.planned(1, Err(error_of(-185))).expect(&["join a-1 -1 []"]);
 }
 
 /// A generation number can repeat after the coordinator has moved.
@@ -296,9 +296,9 @@ fn plan_for_other_members_is_ignored() {
     let mut a = Script::new();
     a.joined(3, "a-1");
     a.log.clear();
-    a.planned(3, Ok(vec![("b-1".into(), vec![0])])).check(&[]);
+    a.planned(3, Ok(vec![("b-1".into(), vec![0])])).expect(&[]);
     a.planned(3, Ok(vec![("a-1".into(), vec![0])]))
-        .check(&["sync a-1 3 with 1"]);
+        .expect(&["sync a-1 3 with 1"]);
 }
 
 /// The final commit would be rejected while the group waits for the assignment.
@@ -306,9 +306,9 @@ fn plan_for_other_members_is_ignored() {
 fn fatal_plan_error_ends_the_rebalance_and_leaves() {
     let mut a = Script::settled(&[1]);
     a.fail(27).joined(6, "a-1").planned(6, Err(fatal()));
-    a.check(&["join a-1 5 [1]", "PLAN 6 for 1", "REVOKE [1]", "sync a-1 6"]);
+    a.expect(&["join a-1 5 [1]", "PLAN 6 for 1", "REVOKE [1]", "sync a-1 6"]);
     a.respond(Response::Synced(None)).owns(&[]).respond(Response::Left);
-    a.check(&["leave a-1 6", "FATAL error 29"]);
+    a.expect(&["leave a-1 6", "FATAL error 29"]);
 }
 
 #[test]
@@ -317,14 +317,14 @@ fn requested_rejoin_waits_for_pending_actions() {
     a.joined(1, "b-1").synced(&[1]);
     a.log.clear();
     a.member.join_again();
-    a.step(None).check(&[]);
-    a.owns(&[1]).check(&["join a-1 1 [1]"]);
+    a.step(None).expect(&[]);
+    a.owns(&[1]).expect(&["join a-1 1 [1]"]);
 
     a.joined(2, "b-1");
     a.respond(Response::Synced(Some(Assigned {
         tasks: lists([1]),
         join_again_ms: Some(100),
     })));
-    a.wake().check(&["sync a-1 2", "join a-1 2 [1]"]);
+    a.wake().expect(&["sync a-1 2", "join a-1 2 [1]"]);
     assert_eq!(a.now_ms, 100);
 }

@@ -13,13 +13,13 @@ fn show_identity(identity: &ClassicIdentity) -> String {
 }
 
 fn list(lists: &TaskLists) -> String {
-    let copies = lists.standby.len() + lists.warmup.len();
-    let copies = if copies > 0 {
-        format!(" and {copies} copies")
+    let standbys = lists.standby.len() + lists.warmup.len();
+    let standbys = if standbys > 0 {
+        format!(" and {standbys} copies")
     } else {
         String::new()
     };
-    format!("{:?}{copies}", tasks(lists).into_iter().collect::<Vec<_>>())
+    format!("{:?}{standbys}", tasks(lists).into_iter().collect::<Vec<_>>())
 }
 
 pub(super) fn show(action: &ClassicAction) -> String {
