@@ -382,7 +382,7 @@ mod tests {
         );
         assert!(
             !format!("{:?}", Error::from(cause("broken"))).contains("because"),
-            "nothing is said twice"
+            "the message has no repetition"
         );
     }
 

@@ -51,7 +51,7 @@ mod tests {
     fn state_expires_before_tombstones_do() {
         assert!(!is_too_old(21 * 3_600_000, DELETIONS_KEPT_MS));
         assert!(is_too_old(22 * 3_600_000, DELETIONS_KEPT_MS));
-        assert!(!is_too_old(-5, 0), "the clock was put back");
+        assert!(!is_too_old(-5, 0), "the clock was set back");
         assert!(is_too_old(0, 0), "nothing is kept");
     }
 }

@@ -124,7 +124,7 @@ mod tests {
         );
         assert_eq!(lost(None, empty_bounds, true), Some(Lost { stored: None, end: 0 }));
         assert_eq!(lost(None, empty_bounds, false), None, "nothing was ever written");
-        assert_eq!(lost(None, BOUNDS, true), None, "it has what is missing here");
+        assert_eq!(lost(None, BOUNDS, true), None, "the changelog has the data");
         assert_eq!(lost(Some(20), BOUNDS, true), None);
     }
 

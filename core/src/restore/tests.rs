@@ -125,7 +125,7 @@ fn restore(cluster: &MemoryCluster, database: TaskDatabase, limit: Option<i64>) 
             return (task.finish(consumer.as_mut()), restored);
         }
     }
-    panic!("restoring does not end");
+    panic!("restoration does not finish");
 }
 
 fn stored_values(database: TaskDatabase, keys: &[&str]) -> Vec<Option<String>> {

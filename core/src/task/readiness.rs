@@ -136,7 +136,7 @@ mod tests {
         assert_eq!(
             readiness(&mut i, Some(5 * MS), 60 * MS),
             Readiness::At(65 * MS),
-            "it had something meanwhile"
+            "a fetched record restarts the wait"
         );
     }
 }

@@ -324,7 +324,7 @@ mod tests {
         assert_eq!(
             after_power_failure.checkpoint(0).offset,
             Some(2),
-            "rows and marks agree"
+            "the checkpoint matches the rows"
         );
     }
 
@@ -354,7 +354,7 @@ mod tests {
         assert_eq!(disk.cut_power(|_| 0), 2);
         let after = disk.open("0_0", 1).unwrap();
         assert_eq!([b"a", b"b", b"c"].map(|key| has_key(&after, key)), [true, false, false]);
-        assert_eq!(after.checkpoint(0).offset, Some(1), "rows and marks agree");
+        assert_eq!(after.checkpoint(0).offset, Some(1), "the checkpoint matches the rows");
     }
 
     #[test]

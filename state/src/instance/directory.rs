@@ -269,7 +269,7 @@ mod tests {
         let identity = |name| Directory::open(root.path(), name).unwrap().process_id().unwrap();
         let first = identity("app");
         if fs::metadata(root.path()).unwrap().created().is_err() {
-            return assert_eq!(identity("app"), first, "nothing tells a copy here");
+            return assert_eq!(identity("app"), first, "copies are undetectable");
         }
         copy(&root.path().join("app"), &root.path().join("copy"));
         let second = identity("copy");
@@ -277,7 +277,7 @@ mod tests {
         assert_eq!(
             [identity("app"), identity("copy")],
             [first, second],
-            "each keeps what it has"
+            "both keep their process IDs"
         );
     }
 
@@ -295,7 +295,7 @@ mod tests {
             kept
         };
         fs::create_dir(directory.path().join("0_1")).unwrap();
-        assert_eq!(bind_to("a"), 1, "it did not say of which cluster it was");
+        assert_eq!(bind_to("a"), 1, "the state had no cluster ID");
         assert_eq!([bind_to("a"), bind_to("b"), bind_to("b"), bind_to("a")], [2, 0, 2, 0]);
         assert_eq!(directory.process_id().unwrap(), identity);
     }
@@ -340,7 +340,7 @@ mod tests {
         );
         assert!(
             !text.contains("wipe") && !error.is_corruption(),
-            "no task has to go for it"
+            "no task needs to be wiped"
         );
     }
 

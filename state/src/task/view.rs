@@ -349,7 +349,7 @@ mod tests {
         assert!(rows.next().unwrap().is_ok());
         database.wipe(StoreIndex(0)).unwrap();
         database.restore(StoreIndex(0), &records[1_999..], 2).unwrap();
-        assert!(rows.all(|row| row.is_ok()), "the rows that are left");
+        assert!(rows.all(|row| row.is_ok()), "the remaining rows");
         let mut rows = store.range(None, None, false);
         assert_eq!(rows.next().unwrap().unwrap().key[..], keys[1_999]);
         drop(database);

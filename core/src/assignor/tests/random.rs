@@ -187,7 +187,7 @@ proptest! {
             for (id, _) in &assignment.standby {
                 let of_process = claims.iter().enumerate().filter(|(_, subscription)| subscription.0 == *process);
                 let runs = |(other, _): (usize, &Claims)| plan.instructions[&other.to_string()].active.iter().any(|(task, _)| task == id);
-                prop_assert!(!of_process.into_iter().any(runs), "two copies of {id:?} in a process");
+                prop_assert!(!of_process.into_iter().any(runs), "two replicas of {id:?} in a process");
             }
         }
     }

@@ -32,7 +32,7 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
         for (task, partitions) in &assignment.active {
             assert_eq!(*partitions, world.tasks[task].inputs);
             assert!(running.insert(*task, process).is_none(), "{task:?} has two owners");
-            assert!(replicas.insert((*task, process)), "two copies of {task:?} in a process");
+            assert!(replicas.insert((*task, process)), "a process has {task:?} twice");
             for partition in partitions {
                 assert!(assigned.insert(partition.clone()), "{partition:?} is assigned twice");
                 assert!(
@@ -43,8 +43,8 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
         }
         for (task, partitions) in &assignment.standby {
             assert_eq!(*partitions, world.tasks[task].inputs);
-            assert!(world.is_stateful(task), "a copy of {task:?}, which has no state");
-            assert!(replicas.insert((*task, process)), "two copies of {task:?} in a process");
+            assert!(world.is_stateful(task), "a standby of the stateless task {task:?}");
+            assert!(replicas.insert((*task, process)), "a process has {task:?} twice");
         }
     }
     let processes: BTreeSet<u8> = world.threads.values().map(|thread| thread.process).collect();
@@ -69,7 +69,7 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
                 "{task:?} runs where its state is not"
             );
             let standby_count = counts[task] - 1;
-            assert!(standby_count >= wanted, "{task:?} has {standby_count} copies");
+            assert!(standby_count >= wanted, "{task:?} has {standby_count} standbys");
             warmups += standby_count - wanted;
         }
     }
@@ -97,7 +97,7 @@ pub(super) fn check_settled(world: &World) {
     let threads = || world.threads.values();
     assert_even("tasks", threads().map(|t| t.active.len()).collect());
     assert_even(
-        "tasks with state",
+        "stateful tasks",
         threads()
             .map(|t| t.active.iter().filter(|task| world.is_stateful(task)).count())
             .collect(),
@@ -106,7 +106,7 @@ pub(super) fn check_settled(world: &World) {
     for process in &processes {
         let own = threads().filter(|t| t.process == *process);
         assert_even(
-            "tasks and copies",
+            "active and standby tasks",
             own.map(|t| t.active.len() + t.standby.len()).collect(),
         );
     }
@@ -124,7 +124,7 @@ pub(super) fn check_settled(world: &World) {
         } else {
             0
         };
-        assert_eq!(standby_hosts.len(), wanted, "copies of {task:?}");
+        assert_eq!(standby_hosts.len(), wanted, "standbys of {task:?}");
         let zones = |processes: &mut dyn Iterator<Item = &u8>| {
             processes.map(|p| world.zones.get(p)).collect::<BTreeSet<_>>().len()
         };
@@ -141,6 +141,6 @@ pub(super) fn check_settled(world: &World) {
     assert_eq!(rebalances, 1);
     for (id, thread) in &world.threads {
         assert_eq!(rebalanced.threads[id].active, thread.active, "tasks of {id}");
-        assert_eq!(rebalanced.threads[id].standby, thread.standby, "copies of {id}");
+        assert_eq!(rebalanced.threads[id].standby, thread.standby, "standbys of {id}");
     }
 }

@@ -198,7 +198,7 @@ impl World {
                 return (number, plan);
             }
         }
-        panic!("the group does not come to rest: {self:?}");
+        panic!("the group does not settle: {self:?}");
     }
 
     /// Advances every replica by this many records.

@@ -214,7 +214,7 @@ fn lost_response_causes_revocation_and_rejoin_with_the_same_id() {
     assert_eq!(
         a.member.identity().map(|i| i.member_epoch),
         Some(3),
-        "the last commit needs the epoch of the moment"
+        "the last commit needs the current epoch"
     );
     a.owns(&[]).respond(3, Some(&[0, 1, 2]));
     let t = start_ms + 1_303;

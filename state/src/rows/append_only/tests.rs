@@ -313,10 +313,10 @@ fn evicted_runs_are_fetched_and_stored_by_key_when_read() {
     assert_eq!(
         fixture.read_key("key 7", 700, 999),
         (0, 0),
-        "it has left, but no row of that time"
+        "the key has no evicted row in this range"
     );
     assert_eq!(fixture.read_key("key 7", 0, 30), (1, 1));
-    assert_eq!(fixture.read_key("key 8", 0, 30), (0, 1), "it has come with the other");
+    assert_eq!(fixture.read_key("key 8", 0, 30), (0, 1), "loaded with key 7");
     assert_eq!(in_log_only(&fixture), log_only_runs - 1);
     fixture.commit();
     assert!(fixture.raw_rows().iter().any(|(key, _)| log::parse_key(key).is_none()));

@@ -417,7 +417,7 @@ mod tests {
             (None, Some(vec![5]))
         );
         groups.record_change(&row(2), Some(2));
-        assert_eq!(groups.rows, 2, "a dirty row is listed whatever is known");
+        assert_eq!(groups.rows, 2, "a dirty row is always listed");
         groups.sweep(b"");
         groups.sweep(b"");
         assert_eq!(times(&mut groups, 4, 9), None, "not read recently");

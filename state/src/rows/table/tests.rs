@@ -41,7 +41,7 @@ fn scan_cost_is_independent_of_cached_rows() {
     commit(&mut table, &mut database);
     assert_eq!(count_reads(&mut table, &database, 0..100), 0, "committed rows stay");
     assert_eq!(count_reads(&mut table, &database, 100..101), 1);
-    assert_eq!(count_reads(&mut table, &database, 100..101), 0, "what was read stays");
+    assert_eq!(count_reads(&mut table, &database, 100..101), 0, "still cached");
     assert_eq!(table.page(&database, ALL, true, 1_000).unwrap().len(), 100);
 }
 

@@ -53,7 +53,7 @@ fn rows_removed_before_commit_cause_no_database_access() {
     }
     let mut list = RowList::default();
     rows.list(&database, &key(101), 9, &mut list).unwrap();
-    assert_eq!((list.len(), database.pages.get()), (1, 1), "all of it is in memory");
+    assert_eq!((list.len(), database.pages.get()), (1, 1), "all rows are in memory");
     rows.list(&database, &key(100), 9, &mut list).unwrap();
     assert_eq!((list.len(), database.pages.get()), (2, 2));
     rows.put(&key(500), None);
@@ -62,7 +62,7 @@ fn rows_removed_before_commit_cause_no_database_access() {
     assert_eq!(database.rows.page(0, ALL, false, 9).unwrap(), []);
     rows.reset();
     assert!(!rows.get(&database, &key(501), &mut out).unwrap());
-    assert_eq!(database.pages.get(), 3, "nothing is known any more");
+    assert_eq!(database.pages.get(), 3, "a reset forces a read");
 }
 
 #[test]

@@ -104,7 +104,7 @@ impl World {
         let lost = matches!(command, Command::Lost);
         assert!(
             !self.processes[&number].busy || lost,
-            "{number} is asked for two things: {}",
+            "{number} gets a second command: {}",
             self.logs()
         );
         let process = self.processes.get_mut(&number).unwrap();
@@ -201,7 +201,7 @@ impl World {
             let is_other_owner = tasks.iter().any(|task| process.owns.contains_key(task)) && member(process);
             assert!(
                 !is_other_owner,
-                "{new_owner} takes what {number} runs, {tasks:?}: {}",
+                "{new_owner} gets tasks of {number}, {tasks:?}: {}",
                 self.logs()
             );
         }

@@ -77,7 +77,7 @@ fn run_seed(seed: u64) {
     world.run(QUIET_PERIOD_MS);
     assert!(
         world.is_settled() && world.coordinator.generation() == generation,
-        "never rests: {}",
+        "never settles: {}",
         world.logs()
     );
     for process in world.processes.values() {
