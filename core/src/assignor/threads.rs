@@ -39,23 +39,16 @@ pub(super) fn assign_members(
         }
     }
     let mut member_tasks = MemberTasks::default();
-    for (process_index, process) in group.processes.iter().enumerate() {
-        let running = running.get(process_index).map_or(&[][..], Vec::as_slice);
-        let standby_tasks = standby_tasks.get(process_index).map_or(&[][..], Vec::as_slice);
-        assign_within_process(
-            process_index,
-            process,
-            running,
-            standby_tasks,
-            sticky,
-            &mut member_tasks,
-        );
+    for (index, process) in group.processes.iter().enumerate() {
+        let running = running.get(index).map_or(&[][..], Vec::as_slice);
+        let standby_tasks = standby_tasks.get(index).map_or(&[][..], Vec::as_slice);
+        assign_within_process(index, process, running, standby_tasks, sticky, &mut member_tasks);
     }
     member_tasks
 }
 
 fn assign_within_process(
-    process_index: usize,
+    index: usize,
     process: &Process,
     running: &[&Task<'_>],
     standby_tasks: &[&Task<'_>],
@@ -66,7 +59,7 @@ fn assign_within_process(
     let index_in_process = |member: &usize| process.members.contains(member).then(|| member - start);
     let holder = |task: &Task<'_>| {
         task.progress
-            .get(process_index)
+            .get(index)
             .and_then(|progress| index_in_process(&progress.holder?))
     };
     let item = |task: &Task<'_>, owner| {

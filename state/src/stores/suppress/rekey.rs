@@ -16,17 +16,13 @@ fn parse<'a>(core: &Core, row: &'a [u8]) -> Result<BufferValue<'a>> {
 
 /// The row key of the update that is buffered for a key.
 fn find(core: &Core, key: &[u8]) -> Result<Option<Vec<u8>>> {
-    let (mut key_buffer, mut time) = (Vec::new(), Vec::new());
-    index_key(key, &mut key_buffer);
-    if core.get(&key_buffer, &mut time)?.is_none() {
+    let (mut buffer, mut time) = (Vec::new(), Vec::new());
+    index_key(key, &mut buffer);
+    if core.get(&buffer, &mut time)?.is_none() {
         return Ok(None);
     }
-    row_key(
-        time_of_index(&time).ok_or_else(|| core.malformed())?,
-        key,
-        &mut key_buffer,
-    );
-    Ok(Some(key_buffer))
+    row_key(time_of_index(&time).ok_or_else(|| core.malformed())?, key, &mut buffer);
+    Ok(Some(buffer))
 }
 
 pub(crate) fn read(core: &Core, key: &[u8]) -> Result<Option<Entry>> {
@@ -46,16 +42,16 @@ fn write(core: &Core, key: &[u8], row: Option<&[u8]>) -> Result<()> {
     if let Some(stored_key) = find(core, key)? {
         core.put(&stored_key, None, -1)?;
     }
-    let mut key_buffer = Vec::new();
-    index_key(key, &mut key_buffer);
+    let mut buffer = Vec::new();
+    index_key(key, &mut buffer);
     let Some(row) = row else {
-        core.put(&key_buffer, None, -1)?;
+        core.put(&buffer, None, -1)?;
         return core.log_untimed(key, None, None);
     };
     let time = parse(core, row)?.time;
-    core.put(&key_buffer, Some(&time.to_be_bytes()), -1)?;
-    row_key(time, key, &mut key_buffer);
-    core.put(&key_buffer, Some(row), -1)?;
+    core.put(&buffer, Some(&time.to_be_bytes()), -1)?;
+    row_key(time, key, &mut buffer);
+    core.put(&buffer, Some(row), -1)?;
     core.log_untimed(key, Some(row), Some(&headers()))
 }
 
