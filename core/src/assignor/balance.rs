@@ -42,7 +42,6 @@ pub(super) enum Readiness {
     Ready,
     /// The lag, in records.
     Behind(i64),
-    /// The assignee has no usable state.
     NoState,
 }
 
@@ -50,7 +49,6 @@ pub(super) enum Readiness {
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     pub(super) task: TaskId,
-    /// The current assignee.
     pub(super) owner: Option<usize>,
     /// How much of the task's state each assignee has, by assignee index. A missing entry means no state.
     pub(super) readiness: Vec<Readiness>,

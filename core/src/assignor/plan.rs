@@ -78,7 +78,6 @@ fn add_tasks(assignments: &mut [Instructions], group: &Group<'_>, tasks: &[Task<
     assignments.iter_mut().for_each(|assignment| assignment.standby.sort());
 }
 
-/// Adds all query endpoints to every assignment.
 fn add_endpoints(assignments: &mut [Instructions], group: &Group<'_>) {
     let mut endpoints = BTreeMap::<&(String, u16), QueryEndpoint>::new();
     for (member, assignment) in group.members.iter().zip(assignments.iter()) {

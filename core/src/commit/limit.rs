@@ -147,7 +147,6 @@ mod tests {
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(10);
-    /// The size of a transaction that is not limited.
     const UNLIMITED_SIZE: u64 = 100_000;
 
     struct Thread {

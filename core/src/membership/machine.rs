@@ -355,7 +355,6 @@ impl Membership {
         }
     }
 
-    /// Returns whether the driver must act before the next heartbeat.
     fn waits_for_driver(&self) -> bool {
         // A removed member must drop its tasks before it rejoins, and a leaving member never rejoins.
         self.epoch == requests::JOIN && (self.pending != Pending::Nothing || self.phase == Phase::Leaving)

@@ -2,7 +2,6 @@
 use super::MemberConfig;
 use crate::cluster::{HeartbeatRequest, TaskLists};
 
-/// The member epoch of a join request.
 pub(super) const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 /// The endpoint epoch for which the broker always returns the endpoints.

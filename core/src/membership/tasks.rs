@@ -1,7 +1,6 @@
 //! Set operations on task lists, applied separately to active, standby and warm-up tasks.
 use crate::cluster::{TaskId, TaskLists};
 
-/// Returns the sorted difference.
 pub(super) fn difference(a: &TaskLists, b: &TaskLists) -> TaskLists {
     combine(a, b, |a, b| {
         let b = sorted(b.to_vec());
@@ -12,7 +11,6 @@ pub(super) fn difference(a: &TaskLists, b: &TaskLists) -> TaskLists {
     })
 }
 
-/// Returns the sorted union.
 pub(super) fn union(a: &TaskLists, b: &TaskLists) -> TaskLists {
     combine(a, b, |a, b| [a, b].concat())
 }

@@ -17,7 +17,6 @@ use crate::{
     task::partition_of,
 };
 
-/// The number of keys that one step handles.
 pub(super) const PAGE_KEYS: usize = 256;
 /// The number of keys per store that are rechecked as a sample once a full check has passed.
 const SAMPLE_KEYS: usize = 16;

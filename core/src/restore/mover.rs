@@ -118,7 +118,6 @@ impl Peers<'_> {
 #[derive(Default)]
 pub struct Mover {
     stores: Vec<MovingStore>,
-    /// The index of the store that is being sent.
     store_index: usize,
     /// Whether all copies are committed, so that the originals may be deleted.
     is_deleting: bool,

@@ -45,7 +45,6 @@ impl Changelog {
     }
 }
 
-/// The restoration progress of one store.
 struct StoreProgress {
     store: StoreIndex,
     partition: TopicPartition,

@@ -56,13 +56,11 @@ fn producer(cluster: &MemoryCluster) -> Box<dyn Producer> {
     producer
 }
 
-/// One transaction that writes these rows.
 fn write_transaction(producer: &mut dyn Producer, rows: &[(&str, Option<&str>)], commit: bool) {
     begin_and_write(producer, rows, None);
     end_transaction(producer, commit);
 }
 
-/// Begins a transaction and flushes these rows.
 fn begin_and_write(producer: &mut dyn Producer, rows: &[(&str, Option<&str>)], headers: Option<&Headers>) {
     producer.begin_transaction().unwrap();
     let topic = producer.topic("app-store-changelog").unwrap();

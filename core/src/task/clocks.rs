@@ -32,7 +32,6 @@ const REFRESH_INTERVAL_MS: i64 = 3_600_000;
 pub(super) struct ClockLog {
     /// The encoded clocks that were last written to each store's changelog.
     logged: BTreeMap<StoreIndex, Vec<u8>>,
-    /// The wall-clock time of the last refresh.
     refreshed_ms: i64,
     /// Whether the task has done work that may have changed the clocks since they were logged.
     pub(super) may_have_changed: bool,

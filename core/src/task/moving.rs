@@ -105,7 +105,6 @@ impl Input {
         self.limit.is_some_and(|limit| self.end >= Some(limit))
     }
 
-    /// Buffers the records below the limit.
     pub(super) fn add_records_below(&mut self, limit: i64, records: Box<dyn RecordBatch>) {
         let len = (0..records.len())
             .take_while(|n| records.get(*n).offset < limit)

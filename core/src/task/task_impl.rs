@@ -78,7 +78,6 @@ pub struct Task {
     pub(super) selector: RecordSelector,
     /// Whether the task has done any work since the last commit.
     pub(super) dirty: bool,
-    /// Whether the last commit included work.
     pub(super) committed_work: bool,
     /// Whether `log_progress` has sent records after the last commit. The next commit must flush those records.
     pub(super) awaits_flush: bool,

@@ -7,9 +7,7 @@ use crate::Result;
 
 pub(crate) struct CountingDatabase {
     pub(crate) rows: MemoryDatabase,
-    /// The number of calls of `get`.
     pub(crate) reads: Cell<usize>,
-    /// The number of calls of `page`.
     pub(crate) pages: Cell<usize>,
 }
 

@@ -151,7 +151,6 @@ pub(crate) fn write_row(batch: &mut dyn BatchWriter, family: usize, key: &[u8], 
     }
 }
 
-/// Writes rows, or deletes them.
 pub(crate) fn write_rows(batch: &mut dyn BatchWriter, family: usize, rows: SortedRows<'_>) -> Result<()> {
     rows(&mut |key, value| {
         write_row(batch, family, key, &[], value);

@@ -45,7 +45,6 @@ pub(crate) struct RocksDatabase {
     path: PathBuf,
     families: Vec<String>,
     checkpoints: Vec<Checkpoint>,
-    /// The options of each family.
     family_options: Vec<Options>,
     /// Tracks the memory of this database's memtables. `None` in a read-only handle.
     account: Option<Arc<MemtableAccount>>,

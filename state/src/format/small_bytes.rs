@@ -18,7 +18,6 @@ pub(crate) enum Packed<const N: usize> {
 }
 
 impl<const N: usize> Packed<N> {
-    /// The concatenation of two parts.
     pub(crate) fn from_parts(first: &[u8], second: &[u8]) -> Self {
         let length = first.len() + second.len();
         let mut bytes = [0; N];
@@ -36,7 +35,6 @@ impl<const N: usize> Packed<N> {
         if length <= N { 0 } else { length }
     }
 
-    /// Whether there is no allocation.
     pub(crate) fn is_inline(&self) -> bool {
         matches!(self, Self::Inline(..))
     }

@@ -30,7 +30,6 @@ struct Inner {
 /// The names of the open tasks, each with whether its rows are on disk.
 type OpenTasks = Arc<Mutex<HashMap<String, bool>>>;
 
-/// Ensures that a task is open at most once.
 pub(crate) struct TaskLock {
     open: OpenTasks,
     task: String,

@@ -71,7 +71,6 @@ impl<T> IndexedMap<T> {
         position
     }
 
-    /// Adds or replaces a value.
     pub(crate) fn put(&mut self, key: &[u8], value: T) {
         match self.get_mut(key) {
             Some(known) => *known = value,

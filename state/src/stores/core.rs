@@ -63,7 +63,6 @@ pub(crate) type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<()>;
 
 /// The structure that holds a store's rows instead of `Core::table`, if the store has a special access pattern.
 enum SpecializedRows {
-    /// The store uses the general-purpose table.
     UsesTable,
     AppendOnly(RefCell<AppendOnlyRows>),
     TimeOrdered(RefCell<TimeOrderedRows>),
@@ -241,7 +240,6 @@ impl Core {
         Ok(())
     }
 
-    /// Returns the highest timestamp written.
     pub(crate) fn max_timestamp_ms(&self) -> i64 {
         self.drop_stale_rows();
         self.max_timestamp_ms.get()
@@ -297,7 +295,6 @@ impl Core {
         rows!(self, |rows| HeldRows::has_time_index(rows))
     }
 
-    /// Whether a commit would change rows.
     pub(crate) fn is_dirty(&self) -> bool {
         rows!(self, |rows| HeldRows::is_dirty(rows))
     }

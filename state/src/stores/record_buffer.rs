@@ -207,7 +207,6 @@ impl RecordBuffer {
     }
 }
 
-/// The time in a row's key.
 pub(crate) fn time_of(row_key: &[u8]) -> Option<i64> {
     let time = row_key.get(1..)?.first_chunk::<8>()?;
     Some(i64::from_be_bytes(*time))

@@ -13,7 +13,6 @@ pub(crate) struct Published {
 
 pub(crate) struct PublishedStores {
     pub(crate) stores: Vec<Published>,
-    /// Set when a reader has found corrupt rows.
     pub(crate) is_corrupt: AtomicBool,
 }
 

@@ -460,7 +460,6 @@ impl Keys {
         }
     }
 
-    /// Returns the key if the range has only one.
     fn single(&self) -> Option<&Rc<[u8]>> {
         self.lo.as_ref().filter(|_| self.lo == self.hi)
     }

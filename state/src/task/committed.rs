@@ -392,7 +392,6 @@ impl TaskDatabase {
         Ok(())
     }
 
-    /// Returns the eviction order of an LRU store.
     pub(crate) fn recency(&mut self, store: StoreIndex) -> Option<&mut Recency> {
         self.recency.get_mut(store.0 as usize)
     }

@@ -21,7 +21,6 @@ use crate::{
     SuppressBuffer, TaskDatabase, VersionedStore, WindowStore,
 };
 
-/// The default row cache size of a store.
 const DEFAULT_ROW_CACHE_BYTES: usize = 2 << 20;
 /// The minimum row cache size of a store, which is enough for its hot keys.
 const MIN_ROW_CACHE_BYTES: usize = 64 << 10;

@@ -8,9 +8,7 @@ use crate::task::runs::Runs;
 
 /// The size of a row's header, which holds the lengths of its key and value.
 const HEAD_BYTES: usize = 2 * size_of::<u32>();
-/// The value length that marks a deletion.
 pub(super) const DELETED: u32 = u32::MAX;
-/// The memory that a row needs for sorting.
 const SORT_ENTRY_BYTES: usize = size_of::<SortEntry>();
 
 /// A row's sort entry: eight bytes of its key, from after the common prefix, and the row's offset in `BulkLoad::bytes`.

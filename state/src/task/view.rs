@@ -197,7 +197,7 @@ impl SharedReaders {
     }
 }
 
-/// The persistent database (`database_index` is 0) or the in-memory database (1). It takes the lock separately for each read.
+/// The persistent database (`database_index` is 0) or the in-memory database (1). Each read takes the lock separately.
 struct BorrowedDatabase {
     shared: Arc<SharedReaders>,
     database_index: usize,

@@ -308,7 +308,6 @@ prop_compose! {
     }
 }
 
-/// A small, deterministic set of cases.
 fn fixed_seed_config() -> ProptestConfig {
     ProptestConfig {
         cases: 64,

@@ -10,7 +10,6 @@ use crate::{
     cluster::{TaskId, TopicPartition, classic::JoinedMember},
 };
 
-/// A changelog that is longer than the acceptable recovery lag.
 const LONG_LOG: Option<i64> = Some(1_000_000);
 
 fn active(assignment: &Instructions) -> Vec<TaskId> {
@@ -21,7 +20,6 @@ fn standby(assignment: &Instructions) -> Vec<TaskId> {
     assignment.standby.iter().map(|(task, _)| *task).collect()
 }
 
-/// Returns the number of active tasks of each member.
 fn active_task_counts(world: &World) -> Vec<usize> {
     world.threads.values().map(|thread| thread.active.len()).collect()
 }

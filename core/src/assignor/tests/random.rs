@@ -14,18 +14,13 @@ use crate::{
 
 #[derive(Clone, Debug)]
 enum Change {
-    /// A process starts or restarts.
     Start(u8, usize),
     Stop(u8),
-    /// A process stops and loses its disk.
     LoseDisk(u8),
-    /// One thread dies.
     KillThread(prop::sample::Index),
     /// Each changelog grows by this many records, which no replica reads.
     Write(i64),
-    /// Each replica reads this many records.
     Read(i64),
-    /// One thread misses the result of a rebalance.
     MissRebalance(prop::sample::Index),
 }
 
@@ -135,7 +130,6 @@ fn joined((at, (process, generation, owned, positions)): (usize, &Claims), world
     member(&at.to_string(), &subscription)
 }
 
-/// A small, deterministic set of cases.
 fn fixed_seed_config() -> ProptestConfig {
     ProptestConfig {
         cases: 60,

@@ -79,7 +79,6 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
     assert!(plan.instructions.values().filter(probes).count() <= 1);
 }
 
-/// Checks that the join order does not affect the assignment.
 pub(super) fn check_join_order_independence(world: &World) {
     let mut joined = world.joined();
     joined.reverse();

@@ -60,7 +60,6 @@ pub(super) struct World {
     pub(super) threads: BTreeMap<String, Thread>,
     /// The changelog position of each task, by process.
     pub(super) disks: BTreeMap<u8, BTreeMap<TaskId, i64>>,
-    /// The zone of each process.
     pub(super) zones: BTreeMap<u8, String>,
     pub(super) generation: i32,
 }
@@ -201,7 +200,6 @@ impl World {
         panic!("the group does not settle: {self:?}");
     }
 
-    /// Advances every replica by this many records.
     pub(super) fn advance_replicas(&mut self, records: i64) {
         for thread in self.threads.values() {
             let disk = self.disks.get_mut(&thread.process).unwrap();
@@ -229,7 +227,6 @@ impl World {
         panic!("the group does not settle: {self:?}");
     }
 
-    /// Returns the process of each active task.
     pub(super) fn owners(&self) -> BTreeMap<TaskId, u8> {
         self.threads
             .values()
@@ -237,7 +234,6 @@ impl World {
             .collect()
     }
 
-    /// Returns each standby task with its process.
     pub(super) fn standbys(&self) -> BTreeSet<(TaskId, u8)> {
         self.threads
             .values()

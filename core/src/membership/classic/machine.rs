@@ -62,7 +62,6 @@ pub(super) struct Planning {
     pub(super) group: JoinedGroup,
     since_ms: i64,
     failures: u32,
-    /// When to retry.
     pub(super) retry_at_ms: i64,
 }
 
@@ -103,9 +102,7 @@ pub struct ClassicMembership {
     pub(super) join_again_ms: i64,
 
     pub(super) in_flight: Option<InFlight>,
-    /// The earliest time for the next request.
     pub(super) next_request_ms: i64,
-    /// The number of consecutive failed requests.
     pub(super) failures: u32,
     /// FENCED_INSTANCE_ID is not fatal for a request sent before this time. The member's own earlier join may cause it.
     pub(super) self_fencing_until_ms: i64,
@@ -123,7 +120,6 @@ pub struct ClassicMembership {
     pub(super) blocking_since_ms: Option<i64>,
     /// When the first leave was sent.
     pub(super) leave_since_ms: Option<i64>,
-    /// The error that caused the member to leave.
     pub(super) failure: Option<ClusterError>,
 }
 

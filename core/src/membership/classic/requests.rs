@@ -128,7 +128,6 @@ impl ClassicMembership {
         }
     }
 
-    /// Returns whether the driver must act before the next request.
     pub(super) fn waits_for_driver(&self) -> bool {
         self.pending == Pending::Drop && self.phase == Phase::Joining
     }

@@ -42,8 +42,8 @@ impl OffsetMetadata {
         metadata
     }
 
-    /// Adds a request to move rows to committed metadata. It edits the envelope, because a round trip through
-    /// `OffsetMetadata` would lose the entries of earlier releases.
+    /// Returns the offset metadata `text` with its move phase set to `Drain`, which requests a move of rows. It edits
+    /// the envelope, because a round trip through `OffsetMetadata` would lose the entries of earlier releases.
     pub(in crate::task) fn request_move(text: &str, limit: i64) -> String {
         let mut envelope = CommittedMetadata::decode(text);
         let entries = &mut envelope.processors;

@@ -39,7 +39,6 @@ const FIXED_NAMES: [&str; 12] = [
     names::REWOUND,
     names::STREAM_TIME,
 ];
-/// The sizes of a checkpoint's fields.
 const CHECKPOINT_FIELD_BYTES: [usize; 8] = [8, 8, 4, 8, 8, 8, 8, 8];
 
 /// The bases of delta encoding: zero, the partition time and the previous value. A value is stored as a varint

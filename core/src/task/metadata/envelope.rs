@@ -14,7 +14,6 @@ const COMPACT_VERSION: u8 = b'M';
 pub(super) const MAX_METADATA_BYTES: usize = 4096;
 /// The number of bytes before the first entry.
 pub(super) const HEAD_BYTES: usize = 13;
-/// The size of an entry without its name.
 pub(super) const ENTRY_BYTES: usize = 12;
 
 /// The decoded metadata of a committed offset.

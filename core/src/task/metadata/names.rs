@@ -49,7 +49,7 @@ pub(super) enum ClockPart {
     Ahead = b'n',
     /// The clock's current time, if it is earlier than `Newest`.
     Behind = b'b',
-    /// This and `StampPosition` are the upper and lower 64 bits of `SavedClock::stamp`, the position of interrupted work.
+    /// This and `StampPosition` are the upper and lower 64 bits of `SavedClock::stamp`, where work was interrupted.
     StampTime = b't',
     StampPosition = b'p',
     Rows = b's',

@@ -15,7 +15,6 @@ pub(in crate::task) struct Checkpoint {
     /// A record has been processed if it is not after this position and its offset is below `skip_below`.
     pub(super) last_released: MergePosition,
     pub(super) skip_below: i64,
-    /// The next offset to read.
     pub(in crate::task) read_offset: i64,
     /// A stamp below which all upstream tasks have promised to send nothing more, as of offset `read_offset`.
     pub(super) min_promise: Stamp,

@@ -55,7 +55,7 @@ pub(super) struct Lane {
     pub(super) blocked: Option<(LanePosition, Duration)>,
 }
 
-/// The turn of a lane's first buffered record (`head`), and the earliest turn that a future record can have (`bound`).
+/// The position of a lane's first buffered record (`head`), and the lowest possible one of a future record (`bound`).
 pub(super) struct LaneOutlook {
     pub(super) head: LanePosition,
     pub(super) bound: LanePosition,

@@ -127,7 +127,7 @@ impl Merge {
         was_read
     }
 
-    /// Sets the writers to wait for. `writer_counts[n]` is how many upstream tasks write with the `WriterId::number` `n`.
+    /// Sets the writers to wait for. `writer_counts[n]` upstream tasks write with the `WriterId::number` `n`.
     pub(super) fn set_expected_writers(&mut self, writer_counts: &[i32]) {
         if self.writer_counts == writer_counts {
             return;

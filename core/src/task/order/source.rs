@@ -26,7 +26,6 @@ pub(in crate::task) struct Source {
     /// `(count, last offset)` of the late records since the last warning. A record is late if it is older than
     /// `complete` by more than `slack_ms`, the configured tolerance for disorder.
     pub(super) late_records: (u64, i64),
-    /// The largest delay among the `late_records`.
     pub(super) delay_ms: i64,
     /// Like `late_records`, for timestamps that are too far ahead.
     pub(super) implausible_records: (u64, i64),

@@ -266,7 +266,6 @@ impl Output {
         self.track_error(self.with_producer(|p| p.poll_flush()))
     }
 
-    /// Waits until all records are acknowledged.
     fn await_acknowledgements(&self) -> Result<()> {
         for _ in 0..MAX_ACK_WAITS {
             if let Step::Done(()) = self.poll_producer_flush()? {

@@ -119,7 +119,6 @@ impl Grouped {
         self.rows = remaining_rows;
     }
 
-    /// All keys, in no order.
     pub(super) fn keys(&self) -> impl Iterator<Item = Key> {
         let groups = self.shards.iter().flat_map(HashMap::iter);
         groups.flat_map(|(group, rows)| {

@@ -18,7 +18,7 @@ pub(crate) struct MemoryDatabase {
 }
 
 impl MemoryDatabase {
-    /// Creates empty families. Unlike `for_stores`, it does not group window and session rows, which affects only speed.
+    /// Creates empty families. Unlike `for_stores`, it does not group window and session rows, which only costs time.
     pub(crate) fn new(families: usize) -> Self {
         Self {
             families: vec![Family::new(0); families],
@@ -26,7 +26,6 @@ impl MemoryDatabase {
         }
     }
 
-    /// Creates a family for each store.
     pub(crate) fn for_stores(specs: &[StoreSpec]) -> Self {
         let families = specs.iter().map(|spec| Family::new(suffix_bytes(&spec.kind)));
         Self {

@@ -29,7 +29,6 @@ pub(super) fn raise_limit() -> usize {
     usize::MAX
 }
 
-/// Returns the number of files that each database may keep open.
 pub(super) fn limit_per_database(limit: usize, databases: usize) -> i32 {
     let share = (limit.saturating_sub(RESERVED_DESCRIPTORS) / databases).saturating_sub(FIXED_DESCRIPTORS);
     i32::try_from(share.clamp(PER_DATABASE.0, PER_DATABASE.1)).unwrap_or(i32::MAX)

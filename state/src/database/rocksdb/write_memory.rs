@@ -11,7 +11,6 @@ use rocksdb::{DB, FlushOptions};
 
 use super::backlog::{self, PAUSE_AT_MEMTABLES};
 
-/// The memtable overhead per row.
 const ROW_OVERHEAD: usize = 32;
 
 pub(super) struct WriteMemory {
@@ -26,7 +25,6 @@ pub(super) struct WriteMemory {
     databases: Mutex<Vec<Weak<MemtableAccount>>>,
 }
 
-/// The memtable usage of one database.
 pub(super) struct MemtableAccount {
     memory: Arc<WriteMemory>,
     families: Vec<Family>,
@@ -148,7 +146,6 @@ impl MemtableAccount {
         *lock(&self.database) = None;
     }
 
-    /// Returns zeroed counters for the next batch.
     pub(super) fn new_counters(&self) -> AddedBytes {
         AddedBytes(vec![0; self.families.len()])
     }

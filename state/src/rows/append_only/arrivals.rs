@@ -11,7 +11,6 @@ use super::log::{Row, for_each_row};
 use super::time_and_sequence::TimeAndSequence;
 use crate::format::keys::{hash_of, keys_equal};
 
-/// The sentinel position that means "no row".
 const NONE: u32 = u32::MAX;
 
 /// The suffix and the value of each row that a lookup has found.
@@ -27,11 +26,9 @@ pub(super) struct Arrivals {
 }
 
 struct RowEntry {
-    /// The hash of the key.
     hash: u64,
     /// The highest time among this row and the earlier rows of its key. A lookup stops if this is before its range.
     max_time: u64,
-    /// The offset of the row in the buffer.
     offset: u32,
     /// The position of the key's previous row, or [`NONE`].
     previous: u32,
@@ -118,7 +115,6 @@ impl Arrivals {
         &self.bytes
     }
 
-    /// Returns the memory usage in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         self.bytes.capacity() + self.entries.capacity() * size_of::<RowEntry>() + self.last.allocation_size()
     }

@@ -17,7 +17,6 @@ use crate::{Result, StateError, StoreSpec};
 const MAX_ROWS_PER_PREFIX: usize = 1_024;
 /// The assumed number of rows per chunk. A page of `n` rows reads `n / ROWS_PER_CHUNK` database rows.
 const ROWS_PER_CHUNK: usize = 8;
-/// The number of log pieces per read.
 const PIECES_PER_READ: usize = 16;
 
 /// Receives the number of a run and one piece of that run. Returns `None` if the piece is malformed.

@@ -185,7 +185,6 @@ impl EvictedRows {
         self.spans.drain(..dropped_filters);
     }
 
-    /// Returns the memory usage in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         self.spans.iter().map(|(_, filter)| filter.memory_bytes()).sum()
     }

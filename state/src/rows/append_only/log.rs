@@ -74,7 +74,6 @@ impl<'r> Row<'r> {
         rest.get(..u32::from_be_bytes(*length) as usize)
     }
 
-    /// Returns the encoded size.
     pub(super) fn bytes(&self) -> usize {
         LENGTHS_BYTES + SUFFIX_BYTES + self.key.len() + self.value.len()
     }

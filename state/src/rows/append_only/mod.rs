@@ -42,7 +42,6 @@ const RUN_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=16 << 20;
 /// The page size for loading database rows into memory.
 const PAGE_ROWS: usize = 1_024;
 
-/// The rows of an append-only store.
 pub(crate) struct AppendOnlyRows {
     committed: CommittedRows,
     /// The runs, oldest first.
@@ -50,7 +49,6 @@ pub(crate) struct AppendOnlyRows {
     evicted: EvictedRows,
     /// Whether the runs in the log have been loaded.
     is_open: bool,
-    /// The highest time of all rows.
     max_timestamp_ms: i64,
     /// Rows before this time have expired. It is updated when the store is opened and at each commit.
     readable_from: i64,
@@ -210,7 +208,6 @@ fn evict_to_budget(budget: usize, runs: &mut [Run], evicted: &mut EvictedRows) {
     }
 }
 
-/// Returns whether a changelog key is valid for an append-only store.
 pub(crate) fn is_valid_row_key(key: &[u8]) -> bool {
     split(key, SUFFIX_BYTES).is_some_and(|(_, end)| !chunk::is_chunk(end.into()))
 }

@@ -167,7 +167,6 @@ impl AppendOnlyRows {
         found
     }
 
-    /// Sorts the in-memory rows by key.
     fn by_key(&self) -> BTreeMap<Key, Value> {
         let segments = self.segments();
         let rows = self.runs.iter().filter_map(|run| run.rows.as_ref());

@@ -100,7 +100,6 @@ impl Run {
         self.logged_bytes += added;
     }
 
-    /// Passes the key of each logged piece to `f`.
     pub(super) fn for_each_piece_key(&self, f: &mut dyn FnMut(&[u8])) {
         (0..self.piece_count).for_each(|piece| f(&log::key(self.number, piece)));
     }
@@ -124,7 +123,6 @@ impl Run {
         logged.saturating_sub(self.piece_count.into())
     }
 
-    /// Returns the memory usage in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         self.rows.as_ref().map_or(0, Arrivals::memory_bytes)
     }

@@ -10,7 +10,6 @@ use crate::rows::segments::Segments;
 use crate::test_random::Rng;
 use crate::{StoreBackend, StoreKind, StoreSpec};
 
-/// A store and its model.
 struct Fixture {
     rows: AppendOnlyRows,
     database: CountingDatabase,
@@ -155,7 +154,6 @@ impl Fixture {
         assert!(found == expected);
     }
 
-    /// Simulates a restart.
     fn restart(&mut self) {
         self.discard();
         self.rows = AppendOnlyRows::new(&self.spec, 0, self.rows.clean_budget_bytes).unwrap();

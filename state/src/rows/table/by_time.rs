@@ -16,9 +16,7 @@ use crate::rows::held::HeldRows;
 
 const SEGMENT_BYTES: usize = 8;
 const TIME_BYTES: usize = 8;
-/// The memory used by one index entry.
 const ROW_BYTES: usize = size_of::<Key>() * 3 / 2;
-/// The number of rows per database read.
 const PAGE_ROWS: usize = 1_024;
 
 #[derive(Default)]

@@ -38,7 +38,6 @@ struct GroupRow {
     position: u32,
 }
 
-/// The sentinel position that means "no row".
 const NO_POSITION: u32 = u32::MAX;
 
 impl GroupRow {

@@ -49,7 +49,6 @@ impl ScannedRow {
         }
     }
 
-    /// A row without a timestamp.
     pub(crate) fn untimed(key: &[u8], value: &[u8]) -> Self {
         Self::new(key, value, -1)
     }
@@ -64,7 +63,6 @@ pub(crate) struct Table {
     /// Whether rows begin with an 8-byte timestamp.
     timestamped: bool,
     overlay: Overlay,
-    /// Positions of the dirty rows.
     dirty: Vec<usize>,
     /// The dirty rows in key order. Built by the first scan after a commit.
     ordered: Option<SortedDirtyRows>,
@@ -474,7 +472,6 @@ impl Table {
         ScannedRow::new(key, value, timestamp)
     }
 
-    /// Splits a row in database format into value and timestamp.
     fn value_and_timestamp<'r>(&self, row: &'r [u8]) -> (&'r [u8], i64) {
         match row.split_first_chunk::<8>() {
             Some((time, value)) if self.timestamped => (value, i64::from_be_bytes(*time)),

@@ -94,7 +94,6 @@ impl Slot {
     }
 }
 
-/// Returns the memory used by a row.
 pub(super) fn row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     let value = value.map_or(0, <[u8]>::len);
     ROW_BYTES + Key::heap_bytes(key.len()) + Value::heap_bytes(value)

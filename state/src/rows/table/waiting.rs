@@ -129,7 +129,6 @@ impl PendingUpdates {
         }
     }
 
-    /// Returns the sequence number of the update.
     pub(super) fn sequence(&self, position: u32) -> Option<u64> {
         self.newest.get(position as usize).map(|newest| newest.sequence)
     }

@@ -44,7 +44,6 @@ fn dirty_row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     row_bytes(key, value) + commit_bytes(key, value)
 }
 
-/// The rows of a time-ordered store.
 pub(crate) struct TimeOrderedRows {
     family: usize,
     rows: Rows,

@@ -67,7 +67,6 @@ impl Rows {
         }
     }
 
-    /// Inserts a row whose key is not present.
     pub(super) fn insert(&mut self, sort_key: SortKey, row: Row) {
         match self.in_order.back() {
             Some((last, _)) if *last >= sort_key => {
@@ -122,7 +121,6 @@ impl Rows {
         Some((sort_key, row?))
     }
 
-    /// Retains the entries that `keep` accepts.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&SortKey, &mut Row) -> bool) {
         self.in_order
             .retain_mut(|(sort_key, row)| row.as_mut().is_some_and(|row| keep(sort_key, row)));

@@ -9,7 +9,6 @@ use crate::database::counting::CountingDatabase;
 
 const ALL: KeyRange<'static> = (Bound::Unbounded, Bound::Unbounded);
 
-/// A time followed by a suffix.
 fn key(time: u64) -> Vec<u8> {
     [&time.to_be_bytes()[..], b"\x01key"].concat()
 }

@@ -55,7 +55,6 @@ fn write(core: &Core, key: &[u8], row: Option<&[u8]>) -> Result<()> {
     core.log_untimed(key, Some(row), Some(&headers()))
 }
 
-/// The headers of a row's changelog record.
 pub(crate) fn headers() -> Headers {
     let format = Headers::new();
     format.add(FORMAT.0, Some(FORMAT.1));

@@ -40,7 +40,6 @@ impl<'a> Origin<'a> {
         Some(origin)
     }
 
-    /// Passes each header name and value to `f` and returns the remaining bytes.
     fn for_each_header(&self, mut f: impl FnMut(&'a str, Option<&'a [u8]>)) -> Option<&'a [u8]> {
         let (count, mut rest) = self.headers;
         for _ in 0..count {
@@ -90,7 +89,6 @@ impl Values<'_> {
     }
 }
 
-/// A parsed row.
 pub(crate) struct BufferValue<'a> {
     pub(crate) origin: Origin<'a>,
     pub(crate) values: Values<'a>,
@@ -99,7 +97,6 @@ pub(crate) struct BufferValue<'a> {
 }
 
 impl<'a> BufferValue<'a> {
-    /// Returns `None` if the bytes are malformed.
     pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let mut rest = bytes;
         let origin = Origin::parse(&mut rest)?;
@@ -129,7 +126,6 @@ impl<'a> BufferValue<'a> {
     }
 }
 
-/// Appends the bytes of a row.
 pub(crate) fn encode(context: &RecordContext, values: Values<'_>, time: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&context.timestamp.to_be_bytes());
     out.extend_from_slice(&context.offset.to_be_bytes());

@@ -61,7 +61,6 @@ impl Retention {
         segment_start(self.first_live_segment(max_timestamp_ms))
     }
 
-    /// Returns the oldest time that can be queried.
     pub(crate) fn history_start(self, max_timestamp_ms: i64) -> i64 {
         max_timestamp_ms.saturating_sub(self.history_ms)
     }
@@ -83,7 +82,6 @@ pub struct VersionedStore {
     core: Rc<Core>,
     retention: Retention,
     reclaimed: RefCell<ReclaimProgress>,
-    /// A buffer for building rows.
     row: Cell<Vec<u8>>,
 }
 

@@ -101,7 +101,7 @@ pub(crate) fn log_removal(core: &Rc<Core>, key: &[u8], changelog: &dyn ChangeLog
     )
 }
 
-/// Returns whether restoration should put this changelog record into the store. If the record is the `MOVED_AWAY` tombstone
+/// Returns whether restoration applies this changelog record to the store. If the record is the `MOVED_AWAY` tombstone
 /// of a moved key, removes that key from `table` and returns `false`.
 pub(crate) fn filter_restored_record(record: &ChangelogRecord<'_>, oldest: i64, table: &mut Table) -> bool {
     match record.headers.and_then(|headers| headers.last(MOVED)) {

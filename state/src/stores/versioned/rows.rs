@@ -24,7 +24,6 @@ use crate::{Result, StateError};
 const SUPERSEDED: u8 = 0;
 pub(crate) const NEWEST: u8 = 1;
 const MARKER: u8 = 2;
-/// The number of rows per database read.
 const PAGE_ROWS: usize = 256;
 
 /// Returns the first row key of a segment of superseded versions.
@@ -38,7 +37,6 @@ pub(super) fn newest_key(key: &[u8]) -> Key {
     Key::from_parts(&[NEWEST], key)
 }
 
-/// Returns the key of a deletion marker.
 pub(super) fn marker_key(segment: i64, key: &[u8]) -> Vec<u8> {
     [&[MARKER], &segment.to_be_bytes()[..], key].concat()
 }
@@ -83,13 +81,11 @@ impl<'a> Version<'a> {
     }
 }
 
-/// A version that has been superseded.
 pub(super) struct Superseded {
     to: i64,
     row: Rc<[u8]>,
 }
 
-/// The rows of a store.
 pub(crate) struct Rows<'a> {
     pub(crate) store: &'a str,
     pub(crate) database: &'a dyn Database,

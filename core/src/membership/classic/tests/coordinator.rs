@@ -6,7 +6,6 @@ use crate::cluster::{
     classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup, JoinedGroup, JoinedMember, SyncGroup},
 };
 
-/// The correlation ID that matches a response with its request.
 pub(super) type CorrelationId = u64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

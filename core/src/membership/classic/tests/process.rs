@@ -29,7 +29,6 @@ pub(super) struct Process {
     /// Whether commits are suspended, which they are from the JoinGroup response until the SyncGroup response.
     pub(super) holds_commits: bool,
     pub(super) commands: VecDeque<Command>,
-    /// Whether an action is unacknowledged.
     pub(super) busy: bool,
     pub(super) waits_for: Option<CorrelationId>,
     pub(super) last_join: Option<(ClassicIdentity, TaskLists)>,
@@ -73,7 +72,6 @@ impl Process {
 }
 
 impl World {
-    /// Completes the driver's oldest command.
     pub(super) fn complete_command(&mut self, number: usize) {
         let process = self.processes.get_mut(&number).unwrap();
         match process.commands.pop_front() {

@@ -42,7 +42,6 @@ pub(super) enum Event {
     Request(CorrelationId, ClassicRequest),
     Response(CorrelationId, Result<ClassicResponse>),
     Planned(i32, Result<Vec<(String, Vec<u8>)>>),
-    /// The driver finishes its oldest command.
     CommandDone,
     Acknowledge(TaskLists),
 }
@@ -106,7 +105,6 @@ impl World {
         self.processes.remove(&number).unwrap().instance_id
     }
 
-    /// Suspends a process.
     pub(super) fn freeze(&mut self, number: usize, for_ms: i64) {
         let process = self.processes.get_mut(&number).unwrap();
         process.frozen_until_ms = process.frozen_until_ms.max(self.now_ms + for_ms);
@@ -181,7 +179,6 @@ impl World {
             .any(|(_, action)| show(action).contains(what))
     }
 
-    /// Formats the action log of each process.
     pub(super) fn logs(&self) -> String {
         let line = |(at_ms, action): &(i64, ClassicAction)| format!("{at_ms} {}\n", show(action));
         let log = |a: &Process| a.log.iter().map(line).collect::<String>();
