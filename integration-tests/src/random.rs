@@ -25,7 +25,7 @@ impl Lcg {
     }
 
     /// Returns a number in `0..end`.
-    pub fn below(&mut self, end: u64) -> u64 {
+    pub fn next_below(&mut self, end: u64) -> u64 {
         (self.step() >> 33) % end
     }
 }

@@ -28,7 +28,7 @@ impl<'a> Args<'a> {
         )
     }
 
-    pub(crate) fn need(self, field: &str) -> Result<&'a str, String> {
+    pub(crate) fn required(self, field: &str) -> Result<&'a str, String> {
         self.text(field)
             .ok_or_else(|| format!("field {field} is missing in {}", self.0))
     }
@@ -45,7 +45,7 @@ impl<'a> Args<'a> {
         self.get(field).and_then(Json::as_bool)
     }
 
-    pub(crate) fn part(self, field: &str) -> Option<Args<'a>> {
+    pub(crate) fn nested(self, field: &str) -> Option<Args<'a>> {
         self.get(field).map(Args)
     }
 
@@ -59,7 +59,7 @@ impl<'a> Args<'a> {
     }
 
     /// Returns an error if the object has a field that is not in `known`.
-    pub(crate) fn only(self, known: &[&str]) -> Result<(), String> {
+    pub(crate) fn allow_fields(self, known: &[&str]) -> Result<(), String> {
         let mut fields = self.0.as_object().into_iter().flatten();
         match fields.find(|(name, v)| !v.is_null() && !known.contains(&name.as_str())) {
             Some((name, _)) => Err(format!("unknown field {name} in {}", self.0)),
@@ -67,13 +67,13 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// Like `only`, but also accepts `id`, `op` and `from`, which are common to all topology steps that have an input.
-    pub(crate) fn only_step(self, known: &[&str]) -> Result<(), String> {
-        self.only(&[known, &["id", "op", "from"]].concat())
+    /// Like `allow_fields`, but also accepts `id`, `op` and `from`, which are common to all topology steps that have an input.
+    pub(crate) fn allow_step_fields(self, known: &[&str]) -> Result<(), String> {
+        self.allow_fields(&[known, &["id", "op", "from"]].concat())
     }
 
-    /// Like `only_step`, and also accepts the names of the key and value serdes.
-    pub(crate) fn only_step_with_serdes(self, known: &[&str]) -> Result<(), String> {
-        self.only_step(&[known, &["key_serde", "value_serde"]].concat())
+    /// Like `allow_step_fields`, and also accepts the names of the key and value serdes.
+    pub(crate) fn allow_step_and_serde_fields(self, known: &[&str]) -> Result<(), String> {
+        self.allow_step_fields(&[known, &["key_serde", "value_serde"]].concat())
     }
 }

@@ -112,29 +112,29 @@ fn is_empty_json(json: &Json) -> bool {
     }
 }
 
-/// Describes the first difference between two JSON values at the path `at`. Numbers are compared numerically.
-fn values_difference(at: &str, want: &Json, got: &Json) -> Option<String> {
+/// Describes the first difference between two JSON values at the path `path`. Numbers are compared numerically.
+fn values_difference(path: &str, want: &Json, got: &Json) -> Option<String> {
     match (want, got) {
-        _ if at.is_empty() && is_empty_json(want) && is_empty_json(got) => None,
+        _ if path.is_empty() && is_empty_json(want) && is_empty_json(got) => None,
         (Json::Object(w), Json::Object(g)) => {
             let missing = w.iter().find_map(|(name, value)| {
-                values_difference(&format!("{at}/{name}"), value, g.get(name).unwrap_or(&Json::Null))
+                values_difference(&format!("{path}/{name}"), value, g.get(name).unwrap_or(&Json::Null))
             });
             missing.or_else(|| {
                 g.iter()
                     .find(|(name, _)| !w.contains_key(*name))
-                    .map(|(name, v)| format!("{at}/{name} is too much: {}", excerpt(v)))
+                    .map(|(name, v)| format!("{path}/{name} is too much: {}", excerpt(v)))
             })
         }
         (Json::Array(w), Json::Array(g)) => (0..w.len().max(g.len())).find_map(|i| match (w.get(i), g.get(i)) {
-            (Some(w), Some(g)) => values_difference(&format!("{at}/{i}"), w, g),
-            (Some(w), None) => Some(format!("{at}/{i} is missing: {}", excerpt(w))),
-            (None, Some(g)) => Some(format!("{at}/{i} is too much: {}", excerpt(g))),
+            (Some(w), Some(g)) => values_difference(&format!("{path}/{i}"), w, g),
+            (Some(w), None) => Some(format!("{path}/{i} is missing: {}", excerpt(w))),
+            (None, Some(g)) => Some(format!("{path}/{i} is too much: {}", excerpt(g))),
             (None, None) => None,
         }),
         (Json::Number(w), Json::Number(g)) if w.as_f64() == g.as_f64() && w.as_i64() == g.as_i64() => None,
         _ if want == got => None,
-        _ => Some(format!("{at}: expected {} but got {}", excerpt(want), excerpt(got))),
+        _ => Some(format!("{path}: expected {} but got {}", excerpt(want), excerpt(got))),
     }
 }
 

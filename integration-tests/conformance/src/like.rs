@@ -15,13 +15,13 @@ use crate::{
 };
 
 /// A Rust type for keys or values that converts to and from `Dyn`.
-pub(crate) trait Like: Clone + Send + Sync + Sized + 'static {
+pub(crate) trait DynConvert: Clone + Send + Sync + Sized + 'static {
     fn to_dyn(&self) -> Dyn;
     /// Returns `None` if `value` does not have this type. Java would throw a `ClassCastException`.
     fn from_dyn(value: Dyn) -> Option<Self>;
 }
 
-impl Like for Dyn {
+impl DynConvert for Dyn {
     fn to_dyn(&self) -> Dyn {
         self.clone()
     }
@@ -38,11 +38,11 @@ pub(crate) fn nullable(value: Dyn) -> Nullable {
 }
 
 /// Returns the value of one side of a join, or null if there is no matching record.
-pub(crate) fn or_null(side: Option<&impl Like>) -> Dyn {
-    side.map_or(Dyn::Null, Like::to_dyn)
+pub(crate) fn or_null(side: Option<&impl DynConvert>) -> Dyn {
+    side.map_or(Dyn::Null, DynConvert::to_dyn)
 }
 
-impl Like for i64 {
+impl DynConvert for i64 {
     fn to_dyn(&self) -> Dyn {
         Dyn::Long(*self)
     }
@@ -54,7 +54,7 @@ impl Like for i64 {
     }
 }
 
-impl<T: Like> Like for Option<T> {
+impl<T: DynConvert> DynConvert for Option<T> {
     fn to_dyn(&self) -> Dyn {
         self.as_ref().map_or(Dyn::Null, T::to_dyn)
     }
@@ -67,7 +67,7 @@ impl<T: Like> Like for Option<T> {
     }
 }
 
-impl<T: Like> Like for Windowed<T> {
+impl<T: DynConvert> DynConvert for Windowed<T> {
     fn to_dyn(&self) -> Dyn {
         Dyn::Windowed {
             key: Box::new(self.key.to_dyn()),
@@ -86,20 +86,23 @@ impl<T: Like> Like for Windowed<T> {
     }
 }
 
-/// Implements `Serde<T>` for any `Like` type `T`, by delegating to the `SerdeKind` that the test case names.
+/// Implements `Serde<T>` for any `DynConvert` type `T`, by delegating to the `SerdeKind` that the test case names.
 #[derive(Clone, Debug)]
-pub(crate) struct LikeSerde<T> {
+pub(crate) struct DynSerde<T> {
     kind: SerdeKind,
-    of: PhantomData<fn() -> T>,
+    marker: PhantomData<fn() -> T>,
 }
 
-impl<T> LikeSerde<T> {
+impl<T> DynSerde<T> {
     pub(crate) fn new(kind: SerdeKind) -> Self {
-        Self { kind, of: PhantomData }
+        Self {
+            kind,
+            marker: PhantomData,
+        }
     }
 }
 
-impl<T: Like> Serde<T> for LikeSerde<T> {
+impl<T: DynConvert> Serde<T> for DynSerde<T> {
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.kind.encode(&value.to_dyn(), out).map_err(|e| match e {
             CodecError::WrongType => SerdeError::wrong_type(e.to_string()),

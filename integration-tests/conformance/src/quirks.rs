@@ -2,12 +2,12 @@
 use serde_json::Value as Json;
 
 const CORRECTIONS: &str = include_str!("../corrections.jsonl");
-const MANUAL: &str = include_str!("../../../docs/from-kafka-streams.md");
+const DOCUMENTATION: &str = include_str!("../../../docs/from-kafka-streams.md");
 const HEADING: &str = "## Quirks that Millstream does not share";
 
 /// Returns the names of the deviating cases, from the manual's table below `HEADING`.
 pub(crate) fn deviating() -> Vec<&'static str> {
-    let section = MANUAL.split_once(HEADING).map_or("", |(_, rest)| rest);
+    let section = DOCUMENTATION.split_once(HEADING).map_or("", |(_, rest)| rest);
     let section = section.split("\n## ").next().unwrap_or_default();
     section
         .lines()

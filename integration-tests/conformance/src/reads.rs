@@ -51,13 +51,13 @@ fn row(mut cells: Vec<Json>, timestamped: bool, timestamp: i64) -> Json {
 }
 
 /// Formats the raw rows of one store as JSON.
-struct View<'a> {
+struct RowFormatter<'a> {
     serdes: &'a StoreSerdes,
     timestamped: bool,
     window_size_ms: i64,
 }
 
-impl View<'_> {
+impl RowFormatter<'_> {
     fn key_value(&self, rows: impl Iterator<Item = millstream_state::Result<millstream_state::Row>>) -> Rows {
         rows.map(|r| {
             let r = r.map_err(store_error)?;
@@ -106,7 +106,7 @@ impl View<'_> {
     }
 
     /// Formats the result of a lookup. `timestamp` is `None` if the lookup found nothing.
-    fn found(&self, value: &[u8], timestamp: Option<i64>) -> Result<Json, String> {
+    fn lookup_result(&self, value: &[u8], timestamp: Option<i64>) -> Result<Json, String> {
         let Some(timestamp) = timestamp else {
             return Ok(Json::Null);
         };
@@ -115,7 +115,7 @@ impl View<'_> {
     }
 }
 
-fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> View<'a> {
+fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> RowFormatter<'a> {
     let (timestamped, window_size_ms) = match kind {
         StoreKind::KeyValue { timestamped } | StoreKind::Lru { timestamped, .. } => (*timestamped, 0),
         StoreKind::Window {
@@ -125,7 +125,7 @@ fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> View<'a> 
         } => (*timestamped, *window_size_ms),
         _ => (false, 0),
     };
-    View {
+    RowFormatter {
         serdes: catalogue.serdes(name),
         timestamped,
         window_size_ms,
@@ -188,7 +188,7 @@ struct Query<'a> {
 
 impl<'a> Query<'a> {
     fn of(args: Args<'a>) -> Result<Self, String> {
-        args.only(&[
+        args.allow_fields(&[
             "store",
             "op",
             "key",
@@ -229,8 +229,8 @@ impl<'a> Query<'a> {
 
 /// Runs one `read` event and returns its result.
 pub(crate) fn read(driver: &TopologyTestDriver, catalogue: &Catalogue, args: Args<'_>) -> Result<Json, String> {
-    let name = args.need("store")?;
-    let op = args.need("op")?;
+    let name = args.required("store")?;
+    let op = args.required("op")?;
     let query = Query::of(args)?;
     let Ok(spec) = driver.store_spec(name) else {
         return Ok(json!("no such store"));
@@ -250,7 +250,7 @@ pub(crate) fn read(driver: &TopologyTestDriver, catalogue: &Catalogue, args: Arg
                 "fetch-one" => {
                     let mut value = Vec::new();
                     let found = store.get(query.key()?, from, &mut value).map_err(store_error)?;
-                    return view.found(&value, found);
+                    return view.lookup_result(&value, found);
                 }
                 "fetch" => view.windows(store.fetch(query.key()?, from, to, false), true)?,
                 "backward-fetch" => view.windows(store.fetch(query.key()?, from, to, true), true)?,
@@ -292,13 +292,18 @@ pub(crate) fn read(driver: &TopologyTestDriver, catalogue: &Catalogue, args: Arg
     Ok(Json::Array(rows))
 }
 
-fn read_key_value(store: &Rc<KeyValueStore>, view: &View<'_>, op: &str, query: &Query<'_>) -> Result<Json, String> {
+fn read_key_value(
+    store: &Rc<KeyValueStore>,
+    view: &RowFormatter<'_>,
+    op: &str,
+    query: &Query<'_>,
+) -> Result<Json, String> {
     let (lo, hi) = (query.lo.as_deref(), query.hi.as_deref());
     let rows = match op {
         "get" => {
             let mut value = Vec::new();
             let found = store.get(query.key()?, &mut value).map_err(store_error)?;
-            return view.found(&value, found);
+            return view.lookup_result(&value, found);
         }
         "count" => return Ok(json!(store.approximate_count().map_err(store_error)?)),
         "all" => store.range(None, None, false),
@@ -311,7 +316,13 @@ fn read_key_value(store: &Rc<KeyValueStore>, view: &View<'_>, op: &str, query: &
     view.key_value(rows).map(Json::Array)
 }
 
-fn read_versioned(state: &TaskState, name: &str, view: &View<'_>, op: &str, query: &Query<'_>) -> Result<Json, String> {
+fn read_versioned(
+    state: &TaskState,
+    name: &str,
+    view: &RowFormatter<'_>,
+    op: &str,
+    query: &Query<'_>,
+) -> Result<Json, String> {
     let store = state
         .versioned(name)
         .ok_or_else(|| format!("no versioned store {name}"))?;
@@ -323,10 +334,10 @@ fn read_versioned(state: &TaskState, name: &str, view: &View<'_>, op: &str, quer
                 None => store.get(key),
             };
             // Unlike Millstream, Kafka Streams does not report `valid_to` for a single-version lookup.
-            let alone = found
+            let version = found
                 .map_err(store_error)?
                 .map(|row| VersionedRow { valid_to: None, ..row });
-            alone.map_or(Ok(Json::Null), |row| view.version(&row))
+            version.map_or(Ok(Json::Null), |row| view.version(&row))
         }
         "history" => {
             let from = query.args.long_or("from_ms", i64::MIN);

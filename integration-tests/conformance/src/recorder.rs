@@ -12,7 +12,7 @@ use crate::value::Dyn;
 #[derive(Debug)]
 pub(crate) struct Recorder {
     /// The index of the test case's event that is being processed, or -1 before the first event.
-    at: AtomicI64,
+    event_index: AtomicI64,
     peeks: Mutex<Vec<Json>>,
     branches: Mutex<Map<String, Json>>,
 }
@@ -20,7 +20,7 @@ pub(crate) struct Recorder {
 impl Default for Recorder {
     fn default() -> Self {
         Self {
-            at: AtomicI64::new(-1),
+            event_index: AtomicI64::new(-1),
             peeks: Mutex::default(),
             branches: Mutex::default(),
         }
@@ -28,16 +28,16 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn at(&self) -> i64 {
-        self.at.load(Ordering::Relaxed)
+    pub(crate) fn event_index(&self) -> i64 {
+        self.event_index.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_at(&self, event: i64) {
-        self.at.store(event, Ordering::Relaxed);
+    pub(crate) fn set_event_index(&self, event: i64) {
+        self.event_index.store(event, Ordering::Relaxed);
     }
 
     pub(crate) fn peek(&self, id: Option<&str>, key: &Dyn, value: &Dyn) {
-        let seen = json!({"at": self.at(), "id": id, "key": key.to_json(), "value": value.to_json()});
+        let seen = json!({"at": self.event_index(), "id": id, "key": key.to_json(), "value": value.to_json()});
         self.peeks.lock().unwrap_or_else(PoisonError::into_inner).push(seen);
     }
 

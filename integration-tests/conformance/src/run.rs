@@ -15,7 +15,7 @@ use crate::{
     serdes::SerdeKind,
     steps::{self, BuildFailure, Catalogue},
     topics,
-    value::{Dyn, base64, unbase64},
+    value::{Dyn, base64, decode_base64},
 };
 
 /// Returns the result object, or the reason why the case cannot be interpreted.
@@ -67,7 +67,7 @@ pub(crate) fn run(case: &Json) -> Result<Json, String> {
         Err(Failure::Unsupported(why)) => return Err(why),
         Err(Failure::Driver(error)) => {
             let error = json!({
-                "phase": "run", "at": recorder.at(), "category": category(&error), "message": error.to_string(),
+                "phase": "run", "at": recorder.event_index(), "category": category(&error), "message": error.to_string(),
             });
             out.insert("error".into(), error);
         }
@@ -134,22 +134,22 @@ impl Run<'_> {
         let mut seen = driver.dropped_records();
         self.dropped.extend((0..seen).map(|_| -1));
         let events = self.case["events"].as_array().into_iter().flatten();
-        for (at, event) in (0_i64..).zip(events) {
-            self.recorder.set_at(at);
-            let outcome = self.event(driver, event, at);
+        for (index, event) in (0_i64..).zip(events) {
+            self.recorder.set_event_index(index);
+            let outcome = self.event(driver, event, index);
             self.collect(driver);
             outcome?;
             let now = driver.dropped_records();
-            self.dropped.extend((seen..now).map(|_| at));
+            self.dropped.extend((seen..now).map(|_| index));
             seen = now;
         }
         Ok(())
     }
 
-    fn event(&mut self, driver: &TopologyTestDriver, event: &Json, at: i64) -> Result<(), Failure> {
+    fn event(&mut self, driver: &TopologyTestDriver, event: &Json, index: i64) -> Result<(), Failure> {
         let args = Args(event);
         if let Some(topic) = args.text("topic") {
-            args.only(&["topic", "key", "value", "ts", "headers", "key64", "value64"])?;
+            args.allow_fields(&["topic", "key", "value", "ts", "headers", "key64", "value64"])?;
             let key = self.bytes(args, topic, "key")?;
             let value = self.bytes(args, topic, "value")?;
             let headers = Headers::new();
@@ -162,9 +162,9 @@ impl Run<'_> {
             driver.pipe_bytes(topic, key.as_deref(), value.as_deref(), args.long_or("ts", 0), &headers)?;
         } else if let Some(by) = args.long("advance_ms") {
             driver.advance_wall_clock(Duration::from_millis(u64::try_from(by).unwrap_or(0)))?;
-        } else if let Some(read) = args.part("read") {
+        } else if let Some(read) = args.nested("read") {
             let result = reads::read(driver, &self.catalogue, read)?;
-            self.reads.push(json!({"at": at, "result": result}));
+            self.reads.push(json!({"at": index, "result": result}));
         } else {
             return Err(Failure::Unsupported(format!("unknown event {event}")));
         }
@@ -173,7 +173,7 @@ impl Run<'_> {
 
     fn bytes(&self, event: Args<'_>, topic: &str, part: &str) -> Result<Option<Vec<u8>>, String> {
         if let Some(raw) = event.text(&format!("{part}64")) {
-            return unbase64(raw).map(Some);
+            return decode_base64(raw).map(Some);
         }
         let Some(json) = event.get(part) else { return Ok(None) };
         let serde = steps::topic_serde(self.case, topic, part);
@@ -188,15 +188,15 @@ impl Run<'_> {
 
     /// Collects the records produced since the last event.
     fn collect(&mut self, driver: &TopologyTestDriver) {
-        let at = self.recorder.at();
-        driver.for_each_produced(|record| self.produced.push(record_json(at, record)));
+        let index = self.recorder.event_index();
+        driver.for_each_produced(|record| self.produced.push(record_json(index, record)));
         driver.clear_produced();
     }
 }
 
-fn record_json(at: i64, record: ProducedRef<'_>) -> Json {
+fn record_json(index: i64, record: ProducedRef<'_>) -> Json {
     let mut out = json!({
-        "at": at, "topic": record.topic, "ts": record.timestamp,
+        "at": index, "topic": record.topic, "ts": record.timestamp,
         "key64": record.key.map(base64), "value64": record.value.map(base64),
     });
     let mut headers = Vec::new();
@@ -220,7 +220,7 @@ fn record_json(at: i64, record: ProducedRef<'_>) -> Json {
 fn decode(case: &Json, topic: &str, part: &str, bytes: &Json) -> Json {
     let decoded = bytes.as_str().map(|text| {
         let serde = SerdeKind::parse(steps::topic_serde(case, topic, part))?.lenient();
-        serde.decode(&unbase64(text)?).map_err(|e| e.to_string())
+        serde.decode(&decode_base64(text)?).map_err(|e| e.to_string())
     });
     match decoded {
         None => Json::Null,

@@ -81,7 +81,7 @@ impl Dyn {
                 .map(Self::Int)
                 .ok_or_else(type_error),
             "double" => json.as_f64().map(Self::Double).ok_or_else(type_error),
-            "bytes" => unbase64(json.as_str().ok_or_else(type_error)?).map(Self::Bytes),
+            "bytes" => decode_base64(json.as_str().ok_or_else(type_error)?).map(Self::Bytes),
             _ => Ok(Self::Text(
                 json.as_str().map_or_else(|| json.to_string(), str::to_owned),
             )),
@@ -93,7 +93,7 @@ pub(crate) fn base64(bytes: &[u8]) -> String {
     STANDARD.encode(bytes)
 }
 
-pub(crate) fn unbase64(text: &str) -> Result<Vec<u8>, String> {
+pub(crate) fn decode_base64(text: &str) -> Result<Vec<u8>, String> {
     STANDARD.decode(text).map_err(|e| format!("{text}: {e}"))
 }
 

@@ -196,7 +196,7 @@ impl AppProcess {
     }
 
     /// Waits for the final report of an exited process and returns the number of records that it processed.
-    pub fn processed_at_its_end(&self, limit: Duration) -> Option<u64> {
+    pub fn wait_for_processed_count(&self, limit: Duration) -> Option<u64> {
         let deadline = Instant::now() + limit;
         loop {
             // The last output lines may still be unread after the process has exited.

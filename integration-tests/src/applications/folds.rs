@@ -14,7 +14,7 @@ type Value = Vec<u8>;
 
 /// The expected output, and how to compare it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum ExpectedOutput {
     /// The records of each partition, compared in order.
     Partitions(BTreeMap<i32, Vec<(Key, Option<Value>)>>),
     /// The values of each key, compared in order.
@@ -42,7 +42,7 @@ pub enum Shape {
     CountsAtLeast(BTreeMap<Key, i64>),
 }
 
-impl Shape {
+impl ExpectedOutput {
     /// Drops the ordering requirement. This is for runs in which the records of one key may be in several partitions.
     pub fn in_any_order(self) -> Self {
         match self {
@@ -63,7 +63,7 @@ impl Shape {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expected {
     /// The output.
-    pub shape: Shape,
+    pub shape: ExpectedOutput,
     /// The final rows of stores, by name.
     pub stores: BTreeMap<&'static str, BTreeMap<Key, Value>>,
 }
@@ -123,7 +123,7 @@ fn records<'a>(inputs: &'a Inputs<'a>, topic: &str) -> impl Iterator<Item = &'a 
     partitions.flatten().copied()
 }
 
-fn relay(inputs: &Inputs<'_>, exactly_once: bool) -> Shape {
+fn relay(inputs: &Inputs<'_>, exactly_once: bool) -> ExpectedOutput {
     if !exactly_once {
         let mut values = BTreeMap::<Key, Vec<Value>>::new();
         for record in records(inputs, "in") {
@@ -132,11 +132,11 @@ fn relay(inputs: &Inputs<'_>, exactly_once: bool) -> Shape {
                 .or_default()
                 .push(value(record).unwrap_or_default());
         }
-        return Shape::Contains { values, ordered: true };
+        return ExpectedOutput::Contains { values, ordered: true };
     }
     let partitions = inputs.get("in").cloned().unwrap_or_default();
     let elements = |records: Vec<&Record>| records.into_iter().map(|r| (key(r), value(r))).collect();
-    Shape::Partitions(partitions.into_iter().map(|(p, r)| (p, elements(r))).collect())
+    ExpectedOutput::Partitions(partitions.into_iter().map(|(p, r)| (p, elements(r))).collect())
 }
 
 /// Counts the records of each key.
@@ -148,22 +148,25 @@ fn count_by_key(inputs: &Inputs<'_>, key: impl Fn(&Record) -> Option<Key>) -> BT
     counts
 }
 
-fn counts(of: BTreeMap<Key, i64>, exactly_once: bool, only_last: bool) -> (Shape, Stores) {
-    let rows = of.iter().map(|(k, n)| (k.clone(), n.to_be_bytes().to_vec())).collect();
+fn counts(totals: BTreeMap<Key, i64>, exactly_once: bool, only_last: bool) -> (ExpectedOutput, Stores) {
+    let rows = totals
+        .iter()
+        .map(|(k, n)| (k.clone(), n.to_be_bytes().to_vec()))
+        .collect();
     let shape = if !exactly_once {
-        Shape::CountsAtLeast(of)
+        ExpectedOutput::CountsAtLeast(totals)
     } else if only_last {
         let last = |n: i64| Some(n.to_be_bytes().to_vec());
-        Shape::Last(of.into_iter().map(|(k, n)| (k, last(n))).collect())
+        ExpectedOutput::Last(totals.into_iter().map(|(k, n)| (k, last(n))).collect())
     } else {
         let running = |n: i64| (1..=n).map(|i| i.to_be_bytes().to_vec()).collect();
-        Shape::Keys(of.into_iter().map(|(k, n)| (k, running(n))).collect())
+        ExpectedOutput::Keys(totals.into_iter().map(|(k, n)| (k, running(n))).collect())
     };
     (shape, BTreeMap::from([("counts", rows)]))
 }
 
 /// A window's count is emitted once, when a later record of its partition reaches the window's end.
-fn suppressed_counts(inputs: &Inputs<'_>) -> Shape {
+fn suppressed_counts(inputs: &Inputs<'_>) -> ExpectedOutput {
     let mut results = BTreeMap::new();
     for records in inputs.get("in").into_iter().flat_map(BTreeMap::values) {
         let (mut counts, mut now) = (BTreeMap::<(i64, Key), i64>::new(), i64::MIN);
@@ -180,12 +183,12 @@ fn suppressed_counts(inputs: &Inputs<'_>) -> Shape {
             }
         }
     }
-    Shape::Keys(results)
+    ExpectedOutput::Keys(results)
 }
 
 /// Computes session counts. A record merges all sessions within the inactivity gap of its timestamp. The old sessions
 /// are emitted as deleted, with a count of 0. Then the merged session is emitted, with their total count plus one.
-fn sessions(inputs: &Inputs<'_>) -> Shape {
+fn sessions(inputs: &Inputs<'_>) -> ExpectedOutput {
     // The sessions of each key, as `(start, end, count)`.
     let mut open = BTreeMap::<Key, Vec<(i64, i64, i64)>>::new();
     let mut results = BTreeMap::<Key, Vec<Value>>::new();
@@ -210,10 +213,10 @@ fn sessions(inputs: &Inputs<'_>) -> Shape {
         *of_key = others;
         of_key.push((start, end, count));
     }
-    Shape::Keys(results)
+    ExpectedOutput::Keys(results)
 }
 
-fn numbers(inputs: &Inputs<'_>) -> Shape {
+fn numbers(inputs: &Inputs<'_>) -> ExpectedOutput {
     let mut results = BTreeMap::<Key, Vec<Value>>::new();
     for record in records(inputs, "in") {
         let number = match value(record) {
@@ -224,7 +227,7 @@ fn numbers(inputs: &Inputs<'_>) -> Shape {
             results.entry(key(record)).or_default().push(number.into_bytes());
         }
     }
-    Shape::Keys(results)
+    ExpectedOutput::Keys(results)
 }
 
 fn last_rows(inputs: &Inputs<'_>, topic: &str) -> BTreeMap<Key, Value> {
@@ -238,7 +241,7 @@ fn last_rows(inputs: &Inputs<'_>, topic: &str) -> BTreeMap<Key, Value> {
     rows
 }
 
-fn stream_table(inputs: &Inputs<'_>, ordered: bool) -> (Shape, Stores) {
+fn stream_table(inputs: &Inputs<'_>, ordered: bool) -> (ExpectedOutput, Stores) {
     let mut sequences = BTreeMap::<Key, (Vec<Value>, Vec<Value>)>::new();
     for record in records(inputs, "in") {
         let values = &mut sequences.entry(key(record)).or_default().0;
@@ -255,12 +258,12 @@ fn stream_table(inputs: &Inputs<'_>, ordered: bool) -> (Shape, Stores) {
     }
     let rows = last_rows(inputs, "table");
     (
-        Shape::Versioned { sequences, ordered },
+        ExpectedOutput::Versioned { sequences, ordered },
         BTreeMap::from([("table-rows", rows)]),
     )
 }
 
-fn tables(inputs: &Inputs<'_>) -> (Shape, Stores) {
+fn tables(inputs: &Inputs<'_>) -> (ExpectedOutput, Stores) {
     let (left, right) = (last_rows(inputs, "left"), last_rows(inputs, "right"));
     let keys = ["left", "right"].map(|topic| records(inputs, topic).map(key));
     let last = keys.into_iter().flatten().map(|key| {
@@ -268,11 +271,11 @@ fn tables(inputs: &Inputs<'_>) -> (Shape, Stores) {
         let joined = pair.map(|(l, r)| [l, &b"|"[..], r].concat());
         (key, joined)
     });
-    let shape = Shape::Last(last.collect());
+    let shape = ExpectedOutput::Last(last.collect());
     (shape, BTreeMap::from([("left-rows", left), ("right-rows", right)]))
 }
 
-fn stream_join(inputs: &Inputs<'_>, exactly_once: bool) -> Shape {
+fn stream_join(inputs: &Inputs<'_>, exactly_once: bool) -> ExpectedOutput {
     let mut pairs = BTreeMap::<Key, Vec<Value>>::new();
     for left in records(inputs, "left") {
         for right in records(inputs, "right").filter(|r| r.key == left.key) {
@@ -283,8 +286,8 @@ fn stream_join(inputs: &Inputs<'_>, exactly_once: bool) -> Shape {
         }
     }
     match exactly_once {
-        true => Shape::Sets(pairs),
-        false => Shape::Contains {
+        true => ExpectedOutput::Sets(pairs),
+        false => ExpectedOutput::Contains {
             values: pairs,
             ordered: false,
         },

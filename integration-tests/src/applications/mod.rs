@@ -5,7 +5,7 @@
 mod folds;
 mod topologies;
 
-pub use folds::{Expected, Inputs, Shape, fold};
+pub use folds::{Expected, ExpectedOutput, Inputs, fold};
 #[cfg(feature = "mutants")]
 pub(crate) use topologies::{Number, topology_with};
 pub use topologies::{SESSION_GAP_MS, TABLE_KEYS, rekeyed, topology, window_of};

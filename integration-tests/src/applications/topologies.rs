@@ -56,7 +56,7 @@ pub(crate) fn topology_with(
             .windowed_by(SessionWindows::of(Duration::from_millis(SESSION_GAP_MS.unsigned_abs())).grace(GRACE))
             .count()
             .to_stream()
-            .map(named_session)
+            .map(format_session_key)
             .to(OUTPUT),
         Application::Numbers => builder
             .stream(Consumed::topic("in").with(StringSerde, number))
@@ -115,7 +115,7 @@ fn named(window: &Windowed<String>, count: &Option<i64>) -> (String, i64) {
 }
 
 /// Formats a session key as `key@start-end`. The tombstone of a merged session becomes a count of 0.
-fn named_session(session: &Windowed<String>, count: &Option<i64>) -> (String, i64) {
+fn format_session_key(session: &Windowed<String>, count: &Option<i64>) -> (String, i64) {
     let Window { start, end } = session.window;
     (format!("{}@{start}-{end}", session.key), count.unwrap_or_default())
 }

@@ -8,8 +8,8 @@ use millstream::cluster::{
 
 use super::{
     Outcome, TestNames,
-    clients::{LIMIT, Wakes, admin, create, eventually, producer, recreate, retried},
-    member::{Member, settle, tasks, topology_reading},
+    clients::{LIMIT, WakeCounter, admin, create_topics, eventually, producer, recreate_topic, with_retries},
+    member::{Member, await_tasks, tasks, topology_reading},
 };
 
 /// A subscription that brokers can parse: version 0 of the consumer protocol, no topics, no user data.
@@ -18,29 +18,29 @@ const SUBSCRIPTION: [u8; 10] = [0, 0, 0, 0, 0, 0, 255, 255, 255, 255];
 /// A topic is listed with its partitions until it is deleted.
 pub fn a_topic_is_described_until_it_is_deleted(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topic = names.topic("t");
-    let asked = [names.topic("missing"), topic.clone()];
-    create(cluster, &[(topic.clone(), 8)])?;
+    let requested = [names.topic("missing"), topic.clone()];
+    create_topics(cluster, &[(topic.clone(), 8)])?;
     let mut admin = admin(cluster)?;
     assert!(admin.cluster_id(LIMIT)?.is_some_and(|id| !id.is_empty()));
     assert!(admin.topics(LIMIT)?.contains(&topic));
     let partitions: Vec<_> = (0..8).map(|partition| names.partition("t", partition)).collect();
-    assert_eq!(admin.partitions(&asked, LIMIT)?, partitions);
-    assert!(matches!(admin.topic_ids(&asked, LIMIT)?[..], [None, Some(_)]));
-    assert!(!admin.single_replicas(&asked, LIMIT)?.contains(&asked[0]));
+    assert_eq!(admin.partitions(&requested, LIMIT)?, partitions);
+    assert!(matches!(admin.topic_ids(&requested, LIMIT)?[..], [None, Some(_)]));
+    assert!(!admin.single_replicas(&requested, LIMIT)?.contains(&requested[0]));
     assert!(admin.auto_create_topics(slice::from_ref(&topic), LIMIT)?.is_empty());
 
     admin.delete_topics(slice::from_ref(&topic), LIMIT)?;
     eventually("the topic to be deleted", || {
         Ok((!admin.topics(LIMIT)?.contains(&topic)).then_some(()))
     })?;
-    assert_eq!(admin.topic_ids(&asked, LIMIT)?, [None, None]);
+    assert_eq!(admin.topic_ids(&requested, LIMIT)?, [None, None]);
     Ok(())
 }
 
 /// Changing one setting of a topic keeps the others.
-pub fn topic_settings_are_changed_one_by_one(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn altering_one_topic_config_keeps_the_others(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topic = names.topic("t");
-    create(cluster, &[(topic.clone(), 1)])?;
+    create_topics(cluster, &[(topic.clone(), 1)])?;
     let mut admin = admin(cluster)?;
     let settings = [("retention.ms", "86400001"), ("max.message.bytes", "64000")];
     for (name, value) in settings {
@@ -58,11 +58,11 @@ pub fn topic_settings_are_changed_one_by_one(cluster: &dyn Cluster, names: &Test
 /// `partition_count_now` bypasses the producer's cached metadata.
 pub fn a_producer_refreshes_a_partition_count(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topic = names.topic("t");
-    create(cluster, &[(topic.clone(), 2)])?;
+    create_topics(cluster, &[(topic.clone(), 2)])?;
     let mut producer = producer(cluster)?;
     let handle = producer.topic(&topic)?;
     assert_eq!(producer.partition_count(handle)?, 2);
-    recreate(cluster, &topic, 8)?;
+    recreate_topic(cluster, &topic, 8)?;
     eventually("the new partition count", || {
         Ok((producer.partition_count_now(handle)? == 8).then_some(()))
     })?;
@@ -71,9 +71,9 @@ pub fn a_producer_refreshes_a_partition_count(cluster: &dyn Cluster, names: &Tes
 
 /// The admin client lists a member's tasks. Heartbeat responses report which endpoint hosts which partitions.
 pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("in"), 2)])?;
+    create_topics(cluster, &[(names.topic("in"), 2)])?;
     let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin")?;
-    assert_eq!(retried("members", || groups.members(&names.group(), LIMIT))?, None);
+    assert_eq!(with_retries("members", || groups.members(&names.group(), LIMIT))?, None);
     assert_eq!(groups.protocol(&names.group(), LIMIT)?, None);
     let mut standbys = |count: &str| {
         let setting = [("streams.num.standby.replicas".to_owned(), count.to_owned())];
@@ -87,7 +87,7 @@ pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &Tes
         user_endpoint: Some(("localhost".into(), 7_001)),
         ..member.join_request()
     })?;
-    settle(&mut [&mut member], &[2])?;
+    await_tasks(&mut [&mut member], &[2])?;
     let endpoint = eventually("the member's endpoint", || {
         member.beat()?;
         let mut endpoints = member.client.take_endpoints().into_iter().flatten();
@@ -98,7 +98,7 @@ pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &Tes
     let mut group = groups.members(&names.group(), LIMIT)?.ok_or("no group")?;
     assert_eq!((group.kind, group.members.len()), (GroupKind::Streams, 1));
     assert_eq!(groups.protocol(&names.group(), LIMIT)?, Some(GroupKind::Streams));
-    assert!(retried("groups", || groups.groups(LIMIT))?.contains(&names.group()));
+    assert!(with_retries("groups", || groups.groups(LIMIT))?.contains(&names.group()));
     group.members[0].tasks.active.sort_unstable();
     assert_eq!(group.members[0].tasks.active, tasks(0..2));
     Ok(())
@@ -106,9 +106,9 @@ pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &Tes
 
 /// The only member of a classic group completes `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`.
 pub fn a_classic_member_gets_the_leaders_assignment(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    let mut member = cluster.classic_member("behaviour", &names.group(), Arc::new(Wakes::default()))?;
+    let mut member = cluster.classic_member("behaviour", &names.group(), Arc::new(WakeCounter::default()))?;
     let mut call = |request: ClassicRequest| {
-        retried("the coordinator", || {
+        with_retries("the coordinator", || {
             member.send(request.clone());
             eventually("a response", || member.poll().transpose())
         })

@@ -21,15 +21,15 @@ pub(super) const LIMIT: Duration = Duration::from_secs(30);
 
 /// Counts wake-ups.
 #[derive(Default)]
-pub(super) struct Wakes(AtomicU64);
+pub(super) struct WakeCounter(AtomicU64);
 
-impl Waker for Wakes {
+impl Waker for WakeCounter {
     fn wake(&self) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
 }
 
-impl Wakes {
+impl WakeCounter {
     pub(super) fn count(&self) -> u64 {
         self.0.load(Ordering::SeqCst)
     }
@@ -60,7 +60,7 @@ pub(super) fn eventually<T>(what: &str, mut poll: impl FnMut() -> Result<Option<
 }
 
 /// Calls `step` until it returns `Step::Done`. Errors of class `ErrorClass::Retry` are ignored.
-pub(super) fn finish<T>(what: &str, mut step: impl FnMut() -> Result<Step<T>>) -> Result<T> {
+pub(super) fn poll_until_done<T>(what: &str, mut step: impl FnMut() -> Result<Step<T>>) -> Result<T> {
     eventually(what, || match step() {
         Ok(Step::Done(value)) => Ok(Some(value)),
         Ok(Step::Pending) => Ok(None),
@@ -70,8 +70,8 @@ pub(super) fn finish<T>(what: &str, mut step: impl FnMut() -> Result<Step<T>>) -
 }
 
 /// Repeats a call while it fails with `ErrorClass::Retry`.
-pub(super) fn retried<T>(what: &str, mut call: impl FnMut() -> Result<T>) -> Result<T> {
-    finish(what, || call().map(Step::Done))
+pub(super) fn with_retries<T>(what: &str, mut call: impl FnMut() -> Result<T>) -> Result<T> {
+    poll_until_done(what, || call().map(Step::Done))
 }
 
 pub(super) fn admin(cluster: &dyn Cluster) -> Result<Box<dyn Admin>> {
@@ -79,22 +79,22 @@ pub(super) fn admin(cluster: &dyn Cluster) -> Result<Box<dyn Admin>> {
 }
 
 /// Creates topics and waits until they are visible to clients.
-pub(super) fn create(cluster: &dyn Cluster, topics: &[(String, i32)]) -> Result<()> {
+pub(super) fn create_topics(cluster: &dyn Cluster, topics: &[(String, i32)]) -> Result<()> {
     let info = |(name, partitions): &(String, i32)| TopicInfo::new(name, *partitions, -1, &[]);
-    create_with(cluster, &topics.iter().map(info).collect::<Vec<_>>())
+    create_topics_with(cluster, &topics.iter().map(info).collect::<Vec<_>>())
 }
 
 /// Deletes a topic and creates another one of the same name.
-pub(super) fn recreate(cluster: &dyn Cluster, topic: &str, partitions: i32) -> Result<()> {
+pub(super) fn recreate_topic(cluster: &dyn Cluster, topic: &str, partitions: i32) -> Result<()> {
     let (mut admin, names) = (admin(cluster)?, [topic.to_owned()]);
     admin.delete_topics(&names, LIMIT)?;
     eventually("the topic to be deleted", || {
         Ok(admin.partition_counts(&names, LIMIT)?.is_empty().then_some(()))
     })?;
-    create(cluster, &[(topic.to_owned(), partitions)])
+    create_topics(cluster, &[(topic.to_owned(), partitions)])
 }
 
-pub(super) fn create_with(cluster: &dyn Cluster, topics: &[TopicInfo]) -> Result<()> {
+pub(super) fn create_topics_with(cluster: &dyn Cluster, topics: &[TopicInfo]) -> Result<()> {
     let mut admin = admin(cluster)?;
     admin.create_topics(topics, LIMIT)?;
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
@@ -106,14 +106,14 @@ pub(super) fn create_with(cluster: &dyn Cluster, topics: &[TopicInfo]) -> Result
 
 pub(super) fn producer(cluster: &dyn Cluster) -> Result<Box<dyn Producer>> {
     let config = ProducerConfig::new("behaviour", None, LIMIT);
-    cluster.producer(&config, Arc::new(Wakes::default()))
+    cluster.producer(&config, Arc::new(WakeCounter::default()))
 }
 
 /// Creates and initialises a transactional producer.
 pub(super) fn transactional(cluster: &dyn Cluster, id: &str, timeout: Duration) -> Result<Box<dyn Producer>> {
     let config = ProducerConfig::new("behaviour", Some(id), timeout);
-    let mut producer = cluster.producer(&config, Arc::new(Wakes::default()))?;
-    finish("init_transactions", || producer.poll_init_transactions())?;
+    let mut producer = cluster.producer(&config, Arc::new(WakeCounter::default()))?;
+    poll_until_done("init_transactions", || producer.poll_init_transactions())?;
     Ok(producer)
 }
 
@@ -132,7 +132,7 @@ pub(super) fn send_record(producer: &mut dyn Producer, record: &ProducerRecord<'
 }
 
 pub(super) fn flush(producer: &mut dyn Producer) -> Result<()> {
-    finish("flush", || producer.poll_flush())
+    poll_until_done("flush", || producer.poll_flush())
 }
 
 /// Sends a record for each value, with the value also as its key, and waits until all records are acknowledged.
@@ -145,13 +145,13 @@ pub(super) fn produce(cluster: &dyn Cluster, to: &TopicPartition, values: &[&str
 }
 
 pub(super) fn consumer(cluster: &dyn Cluster, isolation: Isolation) -> Result<Box<dyn Consumer>> {
-    consumer_waking(cluster, isolation, Arc::new(Wakes::default()))
+    consumer_with_waker(cluster, isolation, Arc::new(WakeCounter::default()))
 }
 
-pub(super) fn consumer_waking(
+pub(super) fn consumer_with_waker(
     cluster: &dyn Cluster,
     isolation: Isolation,
-    waker: Arc<Wakes>,
+    waker: Arc<WakeCounter>,
 ) -> Result<Box<dyn Consumer>> {
     cluster.consumer(&ConsumerConfig::new("behaviour", isolation), waker)
 }
@@ -223,7 +223,7 @@ pub(super) fn texts(seen: &[ConsumedRecord]) -> Vec<String> {
 }
 
 /// Returns the log start offset, last stable offset and high watermark.
-pub(super) fn ends(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<(i64, i64, i64)> {
+pub(super) fn log_offsets(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<(i64, i64, i64)> {
     let mut admin = admin(cluster)?;
     let of = |admin: &mut dyn Admin, isolation| -> Result<(i64, i64)> {
         let response = admin.offsets(std::slice::from_ref(partition), isolation, LIMIT)?;
@@ -243,7 +243,7 @@ pub(super) fn wait_for_end(cluster: &dyn Cluster, partition: &TopicPartition, en
     eventually(
         &format!("{}-{} to end at {end}", partition.topic, partition.partition),
         || {
-            let (_, stable, high) = ends(cluster, partition)?;
+            let (_, stable, high) = log_offsets(cluster, partition)?;
             Ok((stable == end && high == end).then_some(()))
         },
     )
@@ -260,5 +260,5 @@ pub(super) fn request_once(client: &mut dyn GroupClient, request: GroupRequest) 
 
 /// Sends a request, retrying on `Retry` while the coordinator is unknown or loading.
 pub(super) fn request_with_retries(client: &mut dyn GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
-    retried("a response that is not Retry", || request_once(client, request.clone()))
+    with_retries("a response that is not Retry", || request_once(client, request.clone()))
 }

@@ -6,8 +6,8 @@ use millstream::cluster::{
 
 use super::{
     Outcome, TestNames,
-    clients::{LIMIT, admin, create},
-    member::{Member, assert_rejected, beat_until, joined, settle, tasks, topology_reading},
+    clients::{LIMIT, admin, create_topics},
+    member::{Member, assert_rejected, await_tasks, heartbeat_until, join_group, tasks, topology_reading},
 };
 
 const MISSING_SOURCE_TOPICS: i8 = 1;
@@ -20,9 +20,9 @@ fn status(response: &HeartbeatResponse, code: i8) -> Option<&str> {
 }
 
 /// The first member is assigned all tasks. After it has acknowledged them, responses do not repeat the assignment.
-pub fn the_first_member_gets_every_task_once(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 4)])?;
-    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 4)?;
+pub fn first_member_is_assigned_all_tasks_once(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 4)])?;
+    let mut member = join_group(cluster, names, "m", &topology_reading(&[names.topic("t")]), 4)?;
     assert_eq!(member.owned.active, tasks(0..4));
     let epoch = member.identity.member_epoch;
     for _ in 0..3 {
@@ -35,18 +35,18 @@ pub fn the_first_member_gets_every_task_once(cluster: &dyn Cluster, names: &Test
 }
 
 /// The status `MISSING_SOURCE_TOPICS` names the topic. Once the topic exists, the member gets tasks without rejoining.
-pub fn a_missing_source_topic_is_a_status_until_it_exists(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn missing_source_topic_is_reported_until_created(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topic = names.topic("t");
     let mut member = Member::new(cluster, names, "m", &topology_reading(std::slice::from_ref(&topic)))?;
     member.join()?;
-    beat_until(&mut [&mut member], "the status", |_, responses| {
+    heartbeat_until(&mut [&mut member], "the status", |_, responses| {
         responses
             .iter()
             .all(|a| status(a, MISSING_SOURCE_TOPICS).is_some_and(|d| d.contains(&topic)))
     })?;
     assert!(member.owned.active.is_empty());
-    create(cluster, &[(topic, 3)])?;
-    let responses = beat_until(&mut [&mut member], "tasks", |members, responses| {
+    create_topics(cluster, &[(topic, 3)])?;
+    let responses = heartbeat_until(&mut [&mut member], "tasks", |members, responses| {
         members.iter().all(|m| m.owned.active.len() == 3)
             && responses.iter().all(|a| status(a, MISSING_SOURCE_TOPICS).is_none())
     })?;
@@ -60,7 +60,7 @@ fn internal(name: &str, policy: &str) -> TopicInfo {
 
 /// A repartition topic has as many partitions as its largest upstream topic. A changelog has one partition per task.
 pub fn internal_topics_are_created_with_derived_partition_counts(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 3), (names.topic("u"), 5)])?;
+    create_topics(cluster, &[(names.topic("t"), 3), (names.topic("u"), 5)])?;
     let repartition = names.topic("by-name-repartition");
     let changelog = names.topic("counts-changelog");
     let topology = TopologyDescription {
@@ -79,7 +79,7 @@ pub fn internal_topics_are_created_with_derived_partition_counts(cluster: &dyn C
             },
         ],
     };
-    let member = joined(cluster, names, "m", &topology, 10)?;
+    let member = join_group(cluster, names, "m", &topology, 10)?;
     let task = |subtopology| move |partition| TaskId { subtopology, partition };
     let expected: Vec<TaskId> = (0..5).map(task(0)).chain((0..5).map(task(1))).collect();
     assert_eq!(member.owned.active, expected);
@@ -90,9 +90,9 @@ pub fn internal_topics_are_created_with_derived_partition_counts(cluster: &dyn C
 }
 
 /// If co-partitioned topics have different partition counts, the heartbeat status names both topics and both counts.
-pub fn copartitioned_topics_of_different_size_are_a_status(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn copartitioning_mismatch_is_reported_as_status(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let (left, right) = (names.topic("left"), names.topic("right"));
-    create(cluster, &[(left.clone(), 2), (right.clone(), 4)])?;
+    create_topics(cluster, &[(left.clone(), 2), (right.clone(), 4)])?;
     let mut topology = topology_reading(&[left.clone(), right.clone()]);
     for subtopology in &mut topology.subtopologies {
         subtopology.copartition_groups = vec![CopartitionGroup {
@@ -102,7 +102,7 @@ pub fn copartitioned_topics_of_different_size_are_a_status(cluster: &dyn Cluster
     }
     let mut member = Member::new(cluster, names, "m", &topology)?;
     member.join()?;
-    beat_until(&mut [&mut member], "the status", |_, responses| {
+    heartbeat_until(&mut [&mut member], "the status", |_, responses| {
         let names_both = |d: &str| d.contains(&format!("{left}=2")) && d.contains(&format!("{right}=4"));
         responses
             .iter()
@@ -114,8 +114,8 @@ pub fn copartitioned_topics_of_different_size_are_a_status(cluster: &dyn Cluster
 
 /// The first member determines the group's topology, which persists after all members have left.
 pub fn another_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1), (names.topic("u"), 1)])?;
-    let mut first = joined(cluster, names, "a", &topology_reading(&[names.topic("t")]), 1)?;
+    create_topics(cluster, &[(names.topic("t"), 1), (names.topic("u"), 1)])?;
+    let mut first = join_group(cluster, names, "a", &topology_reading(&[names.topic("t")]), 1)?;
     let mut second = Member::new(
         cluster,
         names,
@@ -135,17 +135,14 @@ pub fn another_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) ->
 
 /// To change a group's topology, an admin client reads the committed offsets, deletes the group and commits the offsets
 /// again. The coordinator rejects the deletion and the commit while the group has members.
-pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
-    cluster: &dyn Cluster,
-    names: &TestNames,
-) -> Outcome {
+pub fn recreated_group_accepts_a_new_topology_and_offsets(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let (group, topics) = (names.group(), [names.topic("t"), names.topic("u")]);
-    create(cluster, &topics.clone().map(|t| (t, 1)))?;
+    create_topics(cluster, &topics.clone().map(|t| (t, 1)))?;
     let mut groups = cluster.group_admin("behaviour")?.ok_or("groups cannot be looked at")?;
     assert_eq!(groups.describe(&group, LIMIT)?, None);
     groups.delete(&group, LIMIT)?;
     let old = topology_reading(&topics[..1]);
-    let mut first = joined(cluster, names, "a", &old, 1)?;
+    let mut first = join_group(cluster, names, "a", &old, 1)?;
     let description = groups.describe(&group, LIMIT)?.ok_or("there is a group")?;
     assert_eq!((description.members, description.topology.as_ref()), (1, Some(&old)));
     let at = |topic: &String| OffsetToCommit::new(TopicPartition::new(topic.as_str(), 0), 0, "kept");
@@ -166,7 +163,7 @@ pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
         None,
         "offsets alone are no streams group"
     );
-    joined(cluster, names, "b", &topology_reading(&topics), 1)?;
+    join_group(cluster, names, "b", &topology_reading(&topics), 1)?;
     assert_eq!(groups.committed(&group, LIMIT)?.len(), 2);
     Ok(())
 }
@@ -174,14 +171,14 @@ pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
 /// The coordinator compares topic lists in order. The same topics in another order count as a different topology.
 pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topics = [names.topic("t"), names.topic("u")];
-    create(cluster, &topics.clone().map(|t| (t, 1)))?;
+    create_topics(cluster, &topics.clone().map(|t| (t, 1)))?;
     let sorted = topology_reading(&topics);
     let mut reversed = sorted.clone();
     reversed
         .subtopologies
         .iter_mut()
         .for_each(|s| s.source_topics.reverse());
-    joined(cluster, names, "a", &sorted, 1)?;
+    join_group(cluster, names, "a", &sorted, 1)?;
     let outcome = Member::new(cluster, names, "b", &reversed)?.join();
     assert_rejected(&outcome, ErrorClass::Fatal, 42);
     assert!(Member::new(cluster, names, "c", &sorted)?.join().is_ok());
@@ -190,14 +187,14 @@ pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster,
 
 /// When one member requests an application shutdown, all members receive that status. No member loses its tasks.
 pub fn a_shutdown_request_reaches_every_member(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 2)])?;
+    create_topics(cluster, &[(names.topic("t"), 2)])?;
     let topology = topology_reading(&[names.topic("t")]);
-    let mut first = joined(cluster, names, "a", &topology, 2)?;
+    let mut first = join_group(cluster, names, "a", &topology, 2)?;
     let mut second = Member::new(cluster, names, "b", &topology)?;
     second.join()?;
-    settle(&mut [&mut first, &mut second], &[1, 1])?;
+    await_tasks(&mut [&mut first, &mut second], &[1, 1])?;
     second.request_shutdown()?;
-    beat_until(&mut [&mut first, &mut second], "the status", |_, responses| {
+    heartbeat_until(&mut [&mut first, &mut second], "the status", |_, responses| {
         responses
             .iter()
             .all(|a| status(a, SHUTDOWN_APPLICATION).is_some_and(|d| d.contains('b')))
@@ -208,7 +205,7 @@ pub fn a_shutdown_request_reaches_every_member(cluster: &dyn Cluster, names: &Te
 
 /// A join fails fatally if it has no topology, no rebalance timeout or no source topics, or if it claims to own tasks.
 pub fn a_join_without_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let mut member = Member::new(cluster, names, "m", &topology_reading(&[names.topic("t")]))?;
     let mut requests = [member.join_request(), member.join_request(), member.join_request()];
     requests[0].topology = None;
@@ -228,9 +225,9 @@ pub fn a_join_without_topology_is_rejected(cluster: &dyn Cluster, names: &TestNa
 
 /// A heartbeat from an unknown member fails with `UNKNOWN_MEMBER_ID` (25). The member must drop its tasks and rejoin.
 pub fn a_heartbeat_of_an_unknown_member_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let topology = topology_reading(&[names.topic("t")]);
-    let member = joined(cluster, names, "a", &topology, 1)?;
+    let member = join_group(cluster, names, "a", &topology, 1)?;
     let mut unknown_member = Member::new(cluster, names, "b", &topology)?;
     unknown_member.identity.member_epoch = member.identity.member_epoch;
     let outcome = unknown_member.beat();

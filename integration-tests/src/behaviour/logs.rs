@@ -12,24 +12,24 @@ use millstream::cluster::{
 use super::{
     Outcome, TestNames,
     clients::{
-        LIMIT, Wakes, admin, consumer, create, create_with, drain, eventually, finish, flush, produce, producer,
-        recreate, retried, send, transactional,
+        LIMIT, WakeCounter, admin, consumer, create_topics, create_topics_with, drain, eventually, flush,
+        poll_until_done, produce, producer, recreate_topic, send, transactional, with_retries,
     },
 };
 
 /// The consumer reports the log start offset, the end offset and the same topic ID as the admin client.
-pub fn a_consumer_knows_the_bounds_and_the_id_of_its_log(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn consumer_reports_log_offsets_and_topic_id(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 5);
-    create(cluster, &[(names.topic("t"), 8)])?;
+    create_topics(cluster, &[(names.topic("t"), 8)])?;
     produce(cluster, &partition, &["a", "b", "c"])?;
     let mut admin = admin(cluster)?;
     admin.delete_records(&[(partition.clone(), 1)], LIMIT)?;
     let config = ConsumerConfig::new("behaviour", Isolation::ReadCommitted);
-    let mut consumer = cluster.consumer_of(&names.group(), &config, Arc::new(Wakes::default()))?;
+    let mut consumer = cluster.consumer_of(&names.group(), &config, Arc::new(WakeCounter::default()))?;
     consumer.assign(&partition, StartOffset::Earliest)?;
     drain(&mut *consumer, &partition)?;
     assert_eq!(consumer.end(&partition), Some(3));
-    assert_eq!(retried("bounds", || consumer.bounds(&partition))?, Some((1, 3)));
+    assert_eq!(with_retries("bounds", || consumer.bounds(&partition))?, Some((1, 3)));
     let id = consumer.topic_id(&partition).ok_or("no topic ID")?;
     assert_eq!(admin.topic_ids(&[names.topic("t")], LIMIT)?, [Some(id)]);
 
@@ -44,14 +44,14 @@ pub fn a_consumer_knows_the_bounds_and_the_id_of_its_log(cluster: &dyn Cluster, 
 /// so only the topic ID reveals the change. The consumer must fail instead of continuing at that offset.
 pub fn a_recreated_topic_is_not_continued_at_the_old_position(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     produce(cluster, &partition, &["old"; 2])?;
     let mut consumer = consumer(cluster, Isolation::ReadCommitted)?;
     consumer.assign(&partition, StartOffset::Earliest)?;
     drain(&mut *consumer, &partition)?;
     let old = consumer.topic_id(&partition).ok_or("no topic ID")?;
 
-    recreate(cluster, &partition.topic, 1)?;
+    recreate_topic(cluster, &partition.topic, 1)?;
     produce(cluster, &partition, &["new"; 5])?;
     fetch_until_error(&mut *consumer, &partition)?;
     let records = eventually("the new topic", || {
@@ -67,7 +67,7 @@ pub fn a_recreated_topic_is_not_continued_at_the_old_position(cluster: &dyn Clus
 /// A position beyond the end offset of its leader epoch is reported as log truncation.
 pub fn a_position_is_validated_by_its_leader_epoch(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     produce(cluster, &partition, &["a", "b", "c"])?;
     let mut first = consumer(cluster, Isolation::ReadCommitted)?;
     first.assign(&partition, StartOffset::Earliest)?;
@@ -91,7 +91,7 @@ pub fn a_position_is_validated_by_its_leader_epoch(cluster: &dyn Cluster, names:
 /// If fetches from a partition keep failing, the consumer reports the partition and its last error to `ReadFailures`.
 pub fn an_unreadable_partition_is_reported(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let (partition, failures) = (names.partition("t", 0), ReadFailures::default());
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let mut consumer = consumer(cluster, Isolation::ReadCommitted)?;
     consumer.report_failures_to(failures.clone());
     let report = eventually("a report", || {
@@ -107,10 +107,10 @@ pub fn an_unreadable_partition_is_reported(cluster: &dyn Cluster, names: &TestNa
 
 /// A record exceeds the topic's `max.message.bytes`. Either sending fails with `ErrorClass::Refused`, or `take_refused`
 /// identifies the record afterwards.
-pub fn a_record_that_the_broker_rejects_is_named(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn rejected_record_is_identified(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
     let topic = TopicInfo::new(&names.topic("t"), 1, -1, &[("max.message.bytes", "200")]);
-    create_with(cluster, &[topic])?;
+    create_topics_with(cluster, &[topic])?;
     let mut producer = producer(cluster)?;
     let value: String = (0..1_000).map(|n: u32| n.to_string()).collect();
     let sent = send(&mut *producer, &partition, "k", &value).and_then(|()| flush(&mut *producer));
@@ -123,8 +123,8 @@ pub fn a_record_that_the_broker_rejects_is_named(cluster: &dyn Cluster, names: &
 }
 
 /// `measure` rejects a record above the producer's own limit without sending it.
-pub fn a_record_is_measured_before_it_is_sent(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+pub fn oversized_record_is_rejected_before_sending(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let mut producer = producer(cluster)?;
     let topic = producer.topic(&names.topic("t"))?;
     let incompressible: Vec<u8> = (0..400_000_u64)
@@ -140,14 +140,14 @@ pub fn a_record_is_measured_before_it_is_sent(cluster: &dyn Cluster, names: &Tes
 }
 
 /// After a commit that needed no retry, `is_settled` returns true: the producer may begin another transaction.
-pub fn a_clean_commit_leaves_the_producer_settled(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+pub fn producer_is_reusable_after_a_clean_commit(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     // A busy broker can cause a retry. The producer is then not reusable, so each attempt creates a new producer.
     Ok(eventually("a clean commit", || {
         let mut producer = transactional(cluster, &names.transactional_id("a"), LIMIT)?;
         producer.begin_transaction()?;
         send(&mut *producer, &names.partition("t", 0), "k", "v")?;
-        finish("commit", || {
+        poll_until_done("commit", || {
             producer.poll_commit(&[], &GroupIdentity::non_member(&names.group()))
         })?;
         Ok(producer.is_settled().then_some(()))

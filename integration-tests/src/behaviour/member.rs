@@ -12,7 +12,7 @@ use millstream::cluster::{
 
 use super::{
     TestNames,
-    clients::{LIMIT, Wakes, request_with_retries, timeout_error},
+    clients::{LIMIT, WakeCounter, request_with_retries, timeout_error},
 };
 
 pub(super) const REBALANCE_TIMEOUT_MS: i32 = 60_000;
@@ -37,7 +37,7 @@ impl Member {
         topology: &TopologyDescription,
     ) -> Result<Self> {
         Ok(Member {
-            client: cluster.group("behaviour", &names.group(), Arc::new(Wakes::default()))?,
+            client: cluster.group("behaviour", &names.group(), Arc::new(WakeCounter::default()))?,
             identity: GroupIdentity::new(&names.group(), name, 0),
             topology: Arc::new(topology.clone()),
             owned: TaskLists::default(),
@@ -154,7 +154,7 @@ fn sorted(mut lists: TaskLists) -> TaskLists {
 }
 
 /// Sends a heartbeat for each member in turn, until `done` returns true. Returns each member's last response.
-pub(super) fn beat_until(
+pub(super) fn heartbeat_until(
     members: &mut [&mut Member],
     what: &str,
     mut done: impl FnMut(&[&mut Member], &[HeartbeatResponse]) -> bool,
@@ -176,7 +176,7 @@ pub(super) fn beat_until(
 }
 
 /// Creates a member, joins the group, and sends heartbeats until the member has acknowledged `count` active tasks.
-pub(super) fn joined(
+pub(super) fn join_group(
     cluster: &dyn Cluster,
     names: &TestNames,
     name: &str,
@@ -185,13 +185,13 @@ pub(super) fn joined(
 ) -> Result<Member> {
     let mut member = Member::new(cluster, names, name, topology)?;
     member.join()?;
-    settle(&mut [&mut member], &[count])?;
+    await_tasks(&mut [&mut member], &[count])?;
     Ok(member)
 }
 
 /// Sends heartbeats until `members[i]` has acknowledged `counts[i]` active tasks, for every `i`.
-pub(super) fn settle(members: &mut [&mut Member], counts: &[usize]) -> Result<()> {
-    beat_until(members, "tasks to be spread", |members, _| {
+pub(super) fn await_tasks(members: &mut [&mut Member], counts: &[usize]) -> Result<()> {
+    heartbeat_until(members, "tasks to be spread", |members, _| {
         let owns = |(m, count): (&&mut Member, &usize)| m.owned.active.len() == *count && !m.unacknowledged;
         members.iter().zip(counts).all(owns)
     })?;

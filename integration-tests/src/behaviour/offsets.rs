@@ -9,10 +9,10 @@ use millstream::cluster::{
 use super::{
     Outcome, TestNames,
     clients::{
-        LIMIT, Wakes, create, eventually, finish, flush, request_once, request_with_retries, send, timeout_error,
-        transactional,
+        LIMIT, WakeCounter, create_topics, eventually, flush, poll_until_done, request_once, request_with_retries,
+        send, timeout_error, transactional,
     },
-    member::{Member, beat_until, joined, settle, topology_reading},
+    member::{Member, await_tasks, heartbeat_until, join_group, topology_reading},
 };
 
 fn offset(partition: &TopicPartition, offset: i64, metadata: &str) -> OffsetToCommit {
@@ -52,21 +52,21 @@ fn committed(
 }
 
 fn commit_transaction(producer: &mut dyn Producer, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<()> {
-    finish("commit", || producer.poll_commit(offsets, identity))
+    poll_until_done("commit", || producer.poll_commit(offsets, identity))
 }
 
 /// Members and non-members can fetch committed offsets and metadata. A partition without a commit has no offset.
 pub fn offsets_are_committed_with_their_metadata(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 2)])?;
+    create_topics(cluster, &[(names.topic("t"), 2)])?;
     let (p0, p1) = (names.partition("t", 0), names.partition("t", 1));
-    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 2)?;
+    let mut member = join_group(cluster, names, "m", &topology_reading(&[names.topic("t")]), 2)?;
     let identity = member.identity.clone();
     let all = [p0.clone(), p1];
     assert_eq!(committed(&mut *member.client, Some(&identity), &all)?, []);
     commit(&mut *member.client, &identity, &[offset(&p0, 7, "AgAAAAAAAAAB")])?;
     let expected = [(0, 7, "AgAAAAAAAAAB".to_owned())];
     assert_eq!(committed(&mut *member.client, Some(&identity), &all)?, expected);
-    let mut non_member = cluster.group("behaviour", &names.group(), Arc::new(Wakes::default()))?;
+    let mut non_member = cluster.group("behaviour", &names.group(), Arc::new(WakeCounter::default()))?;
     assert_eq!(committed(&mut *non_member, None, &all)?, expected);
     commit(&mut *member.client, &identity, &[offset(&p0, 3, "")])?;
     assert_eq!(
@@ -78,13 +78,10 @@ pub fn offsets_are_committed_with_their_metadata(cluster: &dyn Cluster, names: &
 }
 
 /// Offsets are committed or aborted with their transaction.
-pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
-    cluster: &dyn Cluster,
-    names: &TestNames,
-) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
+pub fn offsets_commit_or_abort_with_their_transaction(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let (source, out) = (names.partition("t", 0), names.partition("out", 0));
-    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
+    let mut member = join_group(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
     let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
     producer.begin_transaction()?;
@@ -123,10 +120,10 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
 
 /// An offset fetch with `require_stable` returns the last committed offset or a `Retry` error. It never returns the
 /// offset of an open transaction. A fetch immediately after a commit returns the newly committed offset.
-pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
+pub fn stable_offset_fetch_ignores_open_transactions(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let (source, out) = (names.partition("t", 0), names.partition("out", 0));
-    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
+    let mut member = join_group(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
     let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
     let fetch = || GroupRequest::FetchOffsets {
@@ -160,10 +157,10 @@ pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names
 }
 
 /// A commit is rejected if its member epoch is newer than the current epoch, or older than the task's assignment.
-pub fn a_wrong_epoch_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
+pub fn commit_with_a_wrong_epoch_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let source = names.partition("t", 0);
-    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
+    let mut member = join_group(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
     for epoch in [identity.member_epoch + 1, 0, identity.member_epoch - 1] {
         let wrong_identity = GroupIdentity {
@@ -177,10 +174,10 @@ pub fn a_wrong_epoch_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -
 }
 
 /// A client that is not a group member cannot commit.
-pub fn an_unknown_member_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
+pub fn commit_by_an_unknown_member_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let source = names.partition("t", 0);
-    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
+    let mut member = join_group(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
     let non_member = GroupIdentity {
         member_id: "stranger".into(),
@@ -218,27 +215,27 @@ fn assert_commit_rejected(
 }
 
 /// After a rebalance, a commit with the old member epoch is accepted only for the tasks that the member has kept.
-pub fn an_old_epoch_commits_what_was_kept(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 2)])?;
+pub fn old_epoch_commits_only_retained_tasks(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 2)])?;
     let topology = topology_reading(&[names.topic("t")]);
-    let mut first = joined(cluster, names, "a", &topology, 2)?;
+    let mut first = join_group(cluster, names, "a", &topology, 2)?;
     let old = first.identity.clone();
     let mut second = Member::new(cluster, names, "b", &topology)?;
     second.join()?;
-    settle(&mut [&mut first, &mut second], &[1, 1])?;
-    beat_until(&mut [&mut first], "the new epoch", |members, _| {
+    await_tasks(&mut [&mut first, &mut second], &[1, 1])?;
+    heartbeat_until(&mut [&mut first], "the new epoch", |members, _| {
         members.iter().all(|m| m.identity.member_epoch > old.member_epoch)
     })?;
     let kept = first.owned.active.first().map_or(0, |t| t.partition);
-    let (mine, theirs) = (names.partition("t", kept), names.partition("t", 1 - kept));
-    commit(&mut *first.client, &old, &[offset(&mine, 4, "")])?;
+    let (retained, revoked) = (names.partition("t", kept), names.partition("t", 1 - kept));
+    commit(&mut *first.client, &old, &[offset(&retained, 4, "")])?;
     let both = commit(
         &mut *first.client,
         &old,
-        &[offset(&mine, 5, ""), offset(&theirs, 5, "")],
+        &[offset(&retained, 5, ""), offset(&revoked, 5, "")],
     );
     assert!(matches!(&both, Err(e) if e.class == ErrorClass::Migrated), "{both:?}");
-    let all = [mine, theirs];
+    let all = [retained, revoked];
     eventually("the offsets", || {
         Ok((committed(&mut *first.client, None, &all)? == [(kept, 4, String::new())]).then_some(()))
     })?;
@@ -246,17 +243,17 @@ pub fn an_old_epoch_commits_what_was_kept(cluster: &dyn Cluster, names: &TestNam
 }
 
 /// A member that has left the group can no longer commit.
-pub fn a_member_that_left_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
+pub fn commit_after_leaving_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let topology = topology_reading(&[names.topic("t")]);
-    let mut gone = joined(cluster, names, "a", &topology, 1)?;
-    let identity = gone.identity.clone();
-    let mut stays = Member::new(cluster, names, "b", &topology)?;
-    stays.join()?;
-    gone.leave()?;
-    assert_commit_rejected(cluster, names, &mut gone, &identity)?;
-    settle(&mut [&mut stays], &[1])?;
-    stays.leave()?;
-    assert_commit_rejected(cluster, names, &mut gone, &identity)?;
+    let mut departed = join_group(cluster, names, "a", &topology, 1)?;
+    let identity = departed.identity.clone();
+    let mut remaining = Member::new(cluster, names, "b", &topology)?;
+    remaining.join()?;
+    departed.leave()?;
+    assert_commit_rejected(cluster, names, &mut departed, &identity)?;
+    await_tasks(&mut [&mut remaining], &[1])?;
+    remaining.leave()?;
+    assert_commit_rejected(cluster, names, &mut departed, &identity)?;
     Ok(())
 }

@@ -6,15 +6,15 @@ use millstream::cluster::{Cluster, ClusterError, ErrorClass, TopologyDescription
 
 use super::{
     Outcome, TestNames,
-    clients::{LIMIT, create},
-    member::{Member, assert_rejected, beat_until, joined, settle, tasks, topology_reading},
+    clients::{LIMIT, create_topics},
+    member::{Member, assert_rejected, await_tasks, heartbeat_until, join_group, tasks, topology_reading},
 };
 
 /// A task is assigned to the second member only after the first has acknowledged its revocation.
 pub fn a_second_member_gets_half_the_tasks_after_their_revocation(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 4)])?;
+    create_topics(cluster, &[(names.topic("t"), 4)])?;
     let topology = topology_reading(&[names.topic("t")]);
-    let mut first = joined(cluster, names, "a", &topology, 4)?;
+    let mut first = join_group(cluster, names, "a", &topology, 4)?;
     let mut second = Member::new(cluster, names, "b", &topology)?;
     second.join()?;
     // The first member receives its reduced assignment but does not acknowledge it.
@@ -31,7 +31,7 @@ pub fn a_second_member_gets_half_the_tasks_after_their_revocation(cluster: &dyn 
         assert!(second.owned.active.is_empty(), "nothing has been revoked yet");
     }
     let kept = first.owned.active.clone();
-    settle(&mut [&mut first, &mut second], &[2, 2])?;
+    await_tasks(&mut [&mut first, &mut second], &[2, 2])?;
     assert_eq!(first.owned.active, kept, "the keeper keeps");
     let mut all = [first.owned.active.clone(), second.owned.active.clone()].concat();
     all.sort_unstable();
@@ -41,27 +41,27 @@ pub fn a_second_member_gets_half_the_tasks_after_their_revocation(cluster: &dyn 
 
 /// After a member leaves, the others receive its tasks with their next heartbeats.
 pub fn tasks_of_a_leaving_member_are_reassigned(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 4)])?;
+    create_topics(cluster, &[(names.topic("t"), 4)])?;
     let topology = topology_reading(&[names.topic("t")]);
-    let mut first = joined(cluster, names, "a", &topology, 4)?;
+    let mut first = join_group(cluster, names, "a", &topology, 4)?;
     let mut second = Member::new(cluster, names, "b", &topology)?;
     second.join()?;
-    settle(&mut [&mut first, &mut second], &[2, 2])?;
+    await_tasks(&mut [&mut first, &mut second], &[2, 2])?;
     assert_eq!(first.leave()?.member_epoch, -1);
-    settle(&mut [&mut second], &[4])?;
-    let again = first.leave();
-    assert_rejected(&again, ErrorClass::Migrated, 25);
+    await_tasks(&mut [&mut second], &[4])?;
+    let second_leave = first.leave();
+    assert_rejected(&second_leave, ErrorClass::Migrated, 25);
     Ok(())
 }
 
 /// A member stops sending heartbeats. After the session timeout, the coordinator removes it and reassigns its tasks.
-pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 2)])?;
+pub fn session_expiry_reassigns_tasks(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 2)])?;
     let topology = topology_reading(&[names.topic("t")]);
-    let mut silent = joined(cluster, names, "a", &topology, 2)?;
+    let mut silent = join_group(cluster, names, "a", &topology, 2)?;
     let mut other = Member::new(cluster, names, "b", &topology)?;
     other.join()?;
-    settle(&mut [&mut silent, &mut other], &[1, 1])?;
+    await_tasks(&mut [&mut silent, &mut other], &[1, 1])?;
     let last_beat = Instant::now();
     let limit = names.session_timeout() + LIMIT;
     while other.owned.active.len() < 2 {
@@ -80,15 +80,15 @@ pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames)
     let woken = silent.beat();
     assert_rejected(&woken, ErrorClass::Migrated, 25);
     silent.join()?;
-    settle(&mut [&mut silent, &mut other], &[1, 1])?;
+    await_tasks(&mut [&mut silent, &mut other], &[1, 1])?;
     Ok(())
 }
 
 /// A heartbeat with a wrong epoch fails with `FENCED_MEMBER_EPOCH` (110). The member rejoins and gets its tasks again.
 pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 2)])?;
+    create_topics(cluster, &[(names.topic("t"), 2)])?;
     let topology = topology_reading(&[names.topic("t")]);
-    let mut member = joined(cluster, names, "m", &topology, 2)?;
+    let mut member = join_group(cluster, names, "m", &topology, 2)?;
     let epoch = member.identity.member_epoch;
     // Even the previous epoch is rejected here. The coordinator accepts it as the result of a lost response only if the
     // heartbeat lists the owned tasks, and these heartbeats do not.
@@ -100,18 +100,18 @@ pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn C
     let response = member.join()?;
     assert_eq!(member.owned.active, tasks(0..2), "complete lists in the join response");
     assert_eq!(response.member_epoch, epoch, "nothing else has changed");
-    settle(&mut [&mut member], &[2])?;
+    await_tasks(&mut [&mut member], &[2])?;
     Ok(())
 }
 
 /// A member that does not revoke its tasks in time is removed, even if it keeps sending heartbeats.
 pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 2)])?;
+    create_topics(cluster, &[(names.topic("t"), 2)])?;
     let topology = topology_reading(&[names.topic("t")]);
     let mut unresponsive = Member::new(cluster, names, "a", &topology)?;
     unresponsive.rebalance_timeout_ms = 2_000;
     unresponsive.join()?;
-    settle(&mut [&mut unresponsive], &[2])?;
+    await_tasks(&mut [&mut unresponsive], &[2])?;
     let mut other = Member::new(cluster, names, "b", &topology)?;
     other.join()?;
     let start = Instant::now();
@@ -129,7 +129,7 @@ pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cl
         "{rejection}"
     );
     assert!(start.elapsed() > Duration::from_millis(1_500), "not before the timeout");
-    beat_until(&mut [&mut other], "the tasks", |members, _| {
+    heartbeat_until(&mut [&mut other], "the tasks", |members, _| {
         members.iter().all(|m| m.owned.active.len() == 2)
     })?;
     Ok(())
@@ -139,9 +139,9 @@ pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cl
 /// old connection, the member misses it. No later response repeats it, even if the heartbeat lists the owned tasks. The
 /// member can learn the assignment only by describing the group or by rejoining.
 pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 4)])?;
+    create_topics(cluster, &[(names.topic("t"), 4)])?;
     let topology = topology_reading(&[names.topic("t")]);
-    let mut member = joined(cluster, names, "a", &topology, 4)?;
+    let mut member = join_group(cluster, names, "a", &topology, 4)?;
     let epoch = member.identity.member_epoch;
     let describe = |member: &mut Member| -> Result<_, ClusterError> {
         let seen = member.describe_member()?.unwrap_or_default();
@@ -153,7 +153,7 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
     let mut other = Member::new(cluster, names, "b", &topology)?;
     assert_eq!(other.describe_member()?, None, "not a member yet");
     other.join()?;
-    let mut late = delayed_beats(cluster, names, &topology, &member, 2, &mut || other.beat().map(|_| ()))?;
+    let mut late = send_delayed_heartbeats(cluster, names, &topology, &member, 2, &mut || other.beat().map(|_| ()))?;
     for owned in [None, Some(member.owned.clone())] {
         assert_eq!(member.beat_with(owned)?.assigned, None);
     }
@@ -163,11 +163,11 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
         member.owned.active, late.owned.active,
         "a join gets the whole assignment"
     );
-    settle(&mut [&mut member, &mut other], &[2, 2])?;
+    await_tasks(&mut [&mut member, &mut other], &[2, 2])?;
 
     // Then it misses an assignment of more tasks.
     other.leave()?;
-    late = delayed_beats(cluster, names, &topology, &member, 4, &mut || Ok(()))?;
+    late = send_delayed_heartbeats(cluster, names, &topology, &member, 4, &mut || Ok(()))?;
     let response = member.beat_with(Some(member.owned.clone()))?;
     assert_eq!(
         (response.member_epoch, response.assigned),
@@ -175,26 +175,26 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
     );
     assert_eq!(describe(&mut member)?, (late.identity.member_epoch, tasks(0..4)));
     member.join()?;
-    settle(&mut [&mut member], &[4])?;
+    await_tasks(&mut [&mut member], &[4])?;
     Ok(())
 }
 
 /// Simulates delayed heartbeats of `member`, by sending heartbeats with its identity over a second connection until a
-/// response assigns `count` tasks. Calls `meanwhile` after each heartbeat.
-fn delayed_beats(
+/// response assigns `count` tasks. Calls `after_heartbeat` after each heartbeat.
+fn send_delayed_heartbeats(
     cluster: &dyn Cluster,
     names: &TestNames,
     topology: &TopologyDescription,
     member: &Member,
     count: usize,
-    meanwhile: &mut dyn FnMut() -> Result<(), ClusterError>,
+    after_heartbeat: &mut dyn FnMut() -> Result<(), ClusterError>,
 ) -> Result<Member, ClusterError> {
     let mut late = Member::new(cluster, names, &member.identity.member_id, topology)?;
     late.identity = member.identity.clone();
     let start = Instant::now();
     while late.owned.active.len() != count {
         late.beat_without_acknowledging()?;
-        meanwhile()?;
+        after_heartbeat()?;
         assert!(start.elapsed() < LIMIT, "the group never assigned {count} tasks");
         std::thread::sleep(Duration::from_millis(20));
     }

@@ -12,8 +12,8 @@ use millstream::cluster::{
 use super::{
     Outcome, TestNames,
     clients::{
-        LIMIT, Wakes, admin, consumer, consumer_waking, create, drain, ends, eventually, flush, produce, producer,
-        read_all, send, send_record, texts,
+        LIMIT, WakeCounter, admin, consumer, consumer_with_waker, create_topics, drain, eventually, flush, log_offsets,
+        produce, producer, read_all, send, send_record, texts,
     },
 };
 
@@ -21,7 +21,7 @@ const READ: Isolation = Isolation::ReadUncommitted;
 
 /// The offsets of each partition start at 0 and have no gaps.
 pub fn records_arrive_in_order_with_their_offsets(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 2)])?;
+    create_topics(cluster, &[(names.topic("t"), 2)])?;
     let (first, second) = (names.partition("t", 0), names.partition("t", 1));
     let mut producer = producer(cluster)?;
     for i in 0..1_000 {
@@ -46,8 +46,8 @@ pub fn records_arrive_in_order_with_their_offsets(cluster: &dyn Cluster, names: 
 }
 
 /// `offsets_since` returns the first offset whose timestamp is at least the target, or `None` if all records are older.
-pub fn an_offset_is_found_by_its_time(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+pub fn offsets_are_looked_up_by_timestamp(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     let mut admin = admin(cluster)?;
     let mut since = |time: i64| admin.offsets_since(std::slice::from_ref(&partition), time, LIMIT);
@@ -68,7 +68,7 @@ pub fn an_offset_is_found_by_its_time(cluster: &dyn Cluster, names: &TestNames) 
 
 /// Null and empty keys, values and header values stay distinct. Headers keep their order and duplicates.
 pub fn timestamps_headers_nulls_and_empty_bytes_are_kept(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let mut producer = producer(cluster)?;
     let topic = producer.topic(&names.topic("t"))?;
     let headers = Headers::default();
@@ -114,7 +114,7 @@ pub fn timestamps_headers_nulls_and_empty_bytes_are_kept(cluster: &dyn Cluster, 
 
 /// A record without a timestamp gets the send time.
 pub fn a_record_without_timestamp_gets_the_time_of_sending(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let now = || {
         SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -139,7 +139,7 @@ pub fn a_record_without_timestamp_gets_the_time_of_sending(cluster: &dyn Cluster
 
 /// The consumer returns `Fetched::End` for an empty partition, and again each time it has read the new records.
 pub fn the_end_is_reported_again_after_more_records(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     let mut consumer = consumer(cluster, READ)?;
     consumer.assign(&partition, StartOffset::Earliest)?;
@@ -173,7 +173,7 @@ fn drain_to(
 /// after every piece and never catch up.
 pub fn a_backlog_is_not_split_at_former_end_offsets(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     const PIECES: usize = 20;
-    create(cluster, &[(names.topic("t"), 2)])?;
+    create_topics(cluster, &[(names.topic("t"), 2)])?;
     let (partition, other) = (names.partition("t", 0), names.partition("t", 1));
     let mut consumer = consumer(cluster, READ)?;
     consumer.assign(&partition, StartOffset::Earliest)?;
@@ -215,8 +215,8 @@ pub fn a_backlog_is_not_split_at_former_end_offsets(cluster: &dyn Cluster, names
 }
 
 /// Seeking in either direction discards prefetched records.
-pub fn seek_reads_again(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+pub fn seek_discards_prefetched_records(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     produce(cluster, &partition, &["a", "b", "c", "d"])?;
     let mut consumer = consumer(cluster, READ)?;
@@ -258,8 +258,8 @@ fn fetch_error(
 }
 
 /// A fetch from an out-of-range offset fails with `ErrorClass::Corrupted`. The consumer does not reset the offset.
-pub fn an_offset_that_does_not_exist_is_corrupted(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+pub fn out_of_range_fetch_fails_as_corrupted(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     produce(cluster, &partition, &["a", "b", "c"])?;
     assert_eq!(fetch_error(cluster, &partition, 100)?, ErrorClass::Corrupted);
@@ -267,13 +267,13 @@ pub fn an_offset_that_does_not_exist_is_corrupted(cluster: &dyn Cluster, names: 
 }
 
 /// Deleting records advances the log start offset, and lower offsets are out of range.
-pub fn deleted_records_are_gone(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+pub fn deleting_records_advances_the_log_start_offset(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     produce(cluster, &partition, &["a", "b", "c", "d", "e"])?;
     admin(cluster)?.delete_records(&[(partition.clone(), 3)], LIMIT)?;
     eventually("the start to move", || {
-        Ok((ends(cluster, &partition)?.0 == 3).then_some(()))
+        Ok((log_offsets(cluster, &partition)?.0 == 3).then_some(()))
     })?;
     let (seen, end) = read_all(cluster, READ, &partition)?;
     assert_eq!((texts(&seen), end), (vec!["d".to_owned(), "e".to_owned()], 5));
@@ -283,7 +283,7 @@ pub fn deleted_records_are_gone(cluster: &dyn Cluster, names: &TestNames) -> Out
 }
 
 /// Looking up the partition count of a missing topic fails with an error that names the topic, and does not create it.
-pub fn a_missing_topic_is_named(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+pub fn missing_topic_error_names_the_topic(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let mut producer = producer(cluster)?;
     let missing = names.topic("missing");
     let outcome = producer
@@ -301,7 +301,7 @@ pub fn a_missing_topic_is_named(cluster: &dyn Cluster, names: &TestNames) -> Out
 
 /// The highest acknowledged offset of each written partition is reported once.
 pub fn acknowledged_offsets_are_reported_once(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 3)])?;
+    create_topics(cluster, &[(names.topic("t"), 3)])?;
     let mut producer = producer(cluster)?;
     for i in 0..10 {
         send(&mut *producer, &names.partition("t", i % 2 * 2), "k", "v")?;
@@ -320,10 +320,10 @@ pub fn acknowledged_offsets_are_reported_once(cluster: &dyn Cluster, names: &Tes
 
 /// A new record wakes a waiting consumer.
 pub fn a_waiting_consumer_is_woken(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
-    let wakes = Arc::new(Wakes::default());
-    let mut consumer = consumer_waking(cluster, READ, Arc::clone(&wakes))?;
+    let wakes = Arc::new(WakeCounter::default());
+    let mut consumer = consumer_with_waker(cluster, READ, Arc::clone(&wakes))?;
     consumer.assign(&partition, StartOffset::Earliest)?;
     drain(&mut *consumer, &partition)?;
     // Wait for delayed wake-ups from start-up.

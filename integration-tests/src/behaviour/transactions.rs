@@ -6,8 +6,8 @@ use millstream::cluster::{Cluster, ErrorClass, GroupIdentity, Isolation, Produce
 use super::{
     Outcome, TestNames,
     clients::{
-        LIMIT, consumer, create, drain, ends, eventually, finish, flush, produce, read_all, send, texts, transactional,
-        wait_for_end,
+        LIMIT, consumer, create_topics, drain, eventually, flush, log_offsets, poll_until_done, produce, read_all,
+        send, texts, transactional, wait_for_end,
     },
 };
 
@@ -16,19 +16,16 @@ const COMMITTED: Isolation = Isolation::ReadCommitted;
 /// Commits without offsets.
 fn commit(producer: &mut dyn Producer) -> Result<()> {
     let non_member = GroupIdentity::non_member("behaviour-no-group");
-    finish("commit", || producer.poll_commit(&[], &non_member))
+    poll_until_done("commit", || producer.poll_commit(&[], &non_member))
 }
 
 fn abort(producer: &mut dyn Producer) -> Result<()> {
-    finish("abort", || producer.poll_abort())
+    poll_until_done("abort", || producer.poll_abort())
 }
 
 /// Committed records are visible. Each commit marker occupies one offset, and the reported end offset includes it.
-pub fn committed_records_are_visible_and_the_end_is_behind_the_marker(
-    cluster: &dyn Cluster,
-    names: &TestNames,
-) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+pub fn commit_exposes_records_and_appends_a_marker(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
     for round in 0..2 {
@@ -47,7 +44,7 @@ pub fn committed_records_are_visible_and_the_end_is_behind_the_marker(
 
 /// Aborted records are visible only with `read_uncommitted`. Markers are never visible.
 pub fn aborted_records_are_invisible(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
     let rounds = [
@@ -77,8 +74,8 @@ pub fn aborted_records_are_invisible(cluster: &dyn Cluster, names: &TestNames) -
 
 /// A `read_committed` consumer stops at the first record of an open transaction until the transaction ends. Later
 /// records are invisible too, even those of other producers.
-pub fn an_open_transaction_holds_readers_back(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+pub fn open_transaction_blocks_read_committed(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     produce(cluster, &partition, &["before"])?;
     let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
@@ -86,7 +83,7 @@ pub fn an_open_transaction_holds_readers_back(cluster: &dyn Cluster, names: &Tes
     send(&mut *producer, &partition, "k", "inside")?;
     flush(&mut *producer)?;
     produce(cluster, &partition, &["after"])?;
-    assert_eq!(ends(cluster, &partition)?, (0, 1, 3));
+    assert_eq!(log_offsets(cluster, &partition)?, (0, 1, 3));
 
     let mut reader = consumer(cluster, COMMITTED)?;
     reader.assign(&partition, StartOffset::Earliest)?;
@@ -108,7 +105,7 @@ pub fn an_open_transaction_holds_readers_back(cluster: &dyn Cluster, names: &Tes
 /// Initializing a second producer with the same transactional ID aborts the open transaction of the first producer, and
 /// fences that producer permanently.
 pub fn a_second_producer_fences_the_first(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     let id = names.transactional_id("p");
     let mut first = transactional(cluster, &id, LIMIT)?;
@@ -136,14 +133,14 @@ pub fn a_second_producer_fences_the_first(cluster: &dyn Cluster, names: &TestNam
 }
 
 /// An abandoned transaction blocks consumers for at most its timeout plus the coordinator's check interval.
-pub fn a_forgotten_transaction_is_aborted(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+pub fn abandoned_transaction_times_out(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     let mut producer = transactional(cluster, &names.transactional_id("p"), Duration::from_secs(1))?;
     producer.begin_transaction()?;
     send(&mut *producer, &partition, "k", "forgotten")?;
     flush(&mut *producer)?;
-    assert_eq!(ends(cluster, &partition)?.1, 0, "open");
+    assert_eq!(log_offsets(cluster, &partition)?.1, 0, "open");
     wait_for_end(cluster, &partition, 2)?;
     let (seen, end) = read_all(cluster, COMMITTED, &partition)?;
     assert_eq!((seen.len(), end), (0, 2));
@@ -166,20 +163,20 @@ pub fn a_forgotten_transaction_is_aborted(cluster: &dyn Cluster, names: &TestNam
 
 /// Committing or aborting an empty transaction succeeds and writes nothing.
 pub fn an_empty_transaction_commits(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
     producer.begin_transaction()?;
     commit(&mut *producer)?;
     producer.begin_transaction()?;
     abort(&mut *producer)?;
-    assert_eq!(ends(cluster, &names.partition("t", 0))?, (0, 0, 0));
+    assert_eq!(log_offsets(cluster, &names.partition("t", 0))?, (0, 0, 0));
     Ok(())
 }
 
 /// Two producers interleave their records. One commits and the other aborts, and then they swap roles. Only the
 /// committed records are visible.
 pub fn interleaved_transactions_are_isolated(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
-    create(cluster, &[(names.topic("t"), 1)])?;
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     let mut left = transactional(cluster, &names.transactional_id("left"), LIMIT)?;
     let mut right = transactional(cluster, &names.transactional_id("right"), LIMIT)?;

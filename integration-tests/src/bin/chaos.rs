@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use millstream_integration_tests::chaos::{
-    Attempt, Outcome, RunFacts, Scenario, World, document, share_that_fits, table, write_between,
+    ChaosEnv, ChaosResult, Outcome, RunInfo, Scenario, format_report, format_table, fraction_that_fits,
+    write_between_markers,
 };
 use millstream_integration_tests::kafka::KAFKA_VERSION;
 
@@ -27,7 +28,7 @@ struct Mutation {
     first: u64,
     count: u64,
     /// The time within which the application must recover from a fault. It can be short, because failure is expected.
-    within: Duration,
+    recovery_bound: Duration,
     librdkafka: bool,
     /// The maximum number of runs. At least one run must detect the bug.
     attempts: u32,
@@ -40,7 +41,7 @@ const fn mutation(mutant: &'static str, scenario: &'static str, first: u64, coun
         scenario,
         first,
         count,
-        within: MUTATION_RECOVERY_BOUND,
+        recovery_bound: MUTATION_RECOVERY_BOUND,
         librdkafka: false,
         attempts: 1,
     }
@@ -63,7 +64,7 @@ const MUTATIONS: [Mutation; 15] = [
     // A second process fences the first one. With this bug the first process still recovers, but only after the commit
     // timeout, so the test needs a shorter time limit.
     Mutation {
-        within: Duration::from_secs(8),
+        recovery_bound: Duration::from_secs(8),
         ..mutation("FencedIsRetried", "R10", 1, 1)
     },
     mutation("UnknownIsCommitted", "R21", 1, 1),
@@ -101,7 +102,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn select_scenarios(names: &[String]) -> Attempt<Vec<Scenario>> {
+fn select_scenarios(names: &[String]) -> ChaosResult<Vec<Scenario>> {
     let all = Scenario::all();
     if names.is_empty() {
         return Ok(all);
@@ -115,19 +116,19 @@ fn select_scenarios(names: &[String]) -> Attempt<Vec<Scenario>> {
     Ok(all.into_iter().filter(wanted).collect())
 }
 
-fn run(options: &Options) -> Attempt<bool> {
+fn run(options: &Options) -> ChaosResult<bool> {
     let begin = Instant::now();
     let app = std::env::current_exe()?.with_file_name("counting-app");
     if options.mutants {
         #[cfg(feature = "mutants")]
-        return detects_mutants(&mut World::start(&app, options.seed)?, &options.scenarios);
+        return detects_mutants(&mut ChaosEnv::start(&app, options.seed)?, &options.scenarios);
         #[cfg(not(feature = "mutants"))]
         return Err("--mutants needs the feature `mutants`".into());
     }
     let scenarios = select_scenarios(&options.scenarios)?;
     let limit = Duration::from_secs(60 * options.minutes);
-    let share = share_that_fits(&scenarios, limit);
-    let planned = |scenario: &Scenario| options.count.unwrap_or_else(|| scenario.count_at(share)).max(1);
+    let fraction = fraction_that_fits(&scenarios, limit);
+    let planned = |scenario: &Scenario| options.count.unwrap_or_else(|| scenario.count_at(fraction)).max(1);
     let estimate: Duration = scenarios
         .iter()
         .map(|scenario| scenario.estimate(planned(scenario)))
@@ -145,26 +146,26 @@ fn run(options: &Options) -> Attempt<bool> {
     if options.list {
         return Ok(true);
     }
-    let mut world = World::start(&app, options.seed)?;
+    let mut env = ChaosEnv::start(&app, options.seed)?;
     if options.classic {
-        world.use_classic_groups();
+        env.use_classic_groups();
     }
     if options.librdkafka {
-        world.use_librdkafka();
+        env.use_librdkafka();
     }
     if options.operators {
-        world.use_operators();
+        env.use_operators();
     }
-    let outcomes = run_all(&mut world, &scenarios, options, begin, limit)?;
-    let text = document(&facts(options, &outcomes, begin), &outcomes);
+    let outcomes = run_all(&mut env, &scenarios, options, begin, limit)?;
+    let text = format_report(&run_info(options, &outcomes, begin), &outcomes);
     println!("\n{text}");
     if let Some(path) = &options.write {
-        write_between(path, &text)?;
+        write_between_markers(path, &text)?;
         println!("written to {}", path.display());
     }
     let violations: usize = outcomes.iter().map(|o| o.violations.len()).sum();
     if violations > 0
-        && let Some(dir) = world.keep()
+        && let Some(dir) = env.keep_logs()
     {
         println!("state and logs of the applications are in {}", dir.display());
     }
@@ -176,7 +177,7 @@ fn minutes(time: Duration) -> f64 {
 }
 
 /// Collects the details needed to interpret and reproduce the run.
-fn facts(options: &Options, outcomes: &[Outcome], begin: Instant) -> RunFacts {
+fn run_info(options: &Options, outcomes: &[Outcome], begin: Instant) -> RunInfo {
     let mut command = "cargo xtask chaos".to_owned();
     match options.count {
         Some(count) => write!(command, " --count {count}"),
@@ -200,7 +201,7 @@ fn facts(options: &Options, outcomes: &[Outcome], begin: Instant) -> RunFacts {
     let full: u64 = outcomes.iter().map(|o| o.full_count).sum();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let (_, librdkafka) = rdkafka::util::get_rdkafka_version();
-    RunFacts {
+    RunInfo {
         command,
         took: begin.elapsed(),
         percent: 100.0 * injected as f64 / full.max(1) as f64,
@@ -213,7 +214,7 @@ fn facts(options: &Options, outcomes: &[Outcome], begin: Instant) -> RunFacts {
 
 /// Checks that each injected bug makes its scenario fail, and that the scenario passes without the bug.
 #[cfg(feature = "mutants")]
-fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
+fn detects_mutants(env: &mut ChaosEnv, scenarios: &[String]) -> ChaosResult<bool> {
     let begin = Instant::now();
     let mut all = true;
     let mut controls = Vec::new();
@@ -227,7 +228,7 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
             scenario: id,
             first,
             count,
-            within,
+            recovery_bound,
             librdkafka,
             attempts,
         } = **mutation;
@@ -235,13 +236,13 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
             .into_iter()
             .next()
             .ok_or("no such scenario")?;
-        world.set_recovery_bound(within);
-        world.use_native_client();
+        env.set_recovery_bound(recovery_bound);
+        env.use_native_client();
         if librdkafka {
-            world.use_librdkafka();
+            env.use_librdkafka();
         }
         if !controls.contains(&(id, first, count)) {
-            let outcome = scenario.run_from(world, first, count);
+            let outcome = scenario.run_from(env, first, count);
             let violation = outcome.violations.first();
             match violation {
                 None => println!("{id} from {first}, {count} times, without a bug: passed"),
@@ -250,15 +251,15 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
             all &= violation.is_none();
             controls.push((id, first, count));
         }
-        world.set_environment(&[("MILLSTREAM_MUTANT", mutant)]);
+        env.set_environment(&[("MILLSTREAM_MUTANT", mutant)]);
         let detected = (1..=attempts).find_map(|attempt| {
-            let outcome = scenario.run_from(world, first, count);
-            if let (None, Some(error)) = (outcome.detection(), outcome.violations.first()) {
+            let outcome = scenario.run_from(env, first, count);
+            if let (None, Some(error)) = (outcome.first_app_violation(), outcome.violations.first()) {
                 println!("  {mutant}: harness error in attempt {attempt}: {error}");
             }
-            Some((attempt, outcome.detection()?.clone()))
+            Some((attempt, outcome.first_app_violation()?.clone()))
         });
-        world.set_environment(&[]);
+        env.set_environment(&[]);
         match &detected {
             Some((attempt, violation)) => {
                 println!("  {mutant}: {id} failed as expected in attempt {attempt}: {violation}")
@@ -280,12 +281,12 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
 
 /// Runs the scenarios in order. Before each scenario, the fault counts are scaled to fit the time that remains.
 fn run_all(
-    world: &mut World,
+    env: &mut ChaosEnv,
     scenarios: &[Scenario],
     options: &Options,
     begin: Instant,
     limit: Duration,
-) -> Attempt<Vec<Outcome>> {
+) -> ChaosResult<Vec<Outcome>> {
     let mut history = open(options.history.as_deref())?;
     let mut outcomes: Vec<Outcome> = Vec::new();
     let (mut took, mut estimated) = (Duration::ZERO, Duration::ZERO);
@@ -297,20 +298,20 @@ fn run_all(
             (took.as_secs_f64() / estimated.as_secs_f64()).clamp(0.5, 3.0)
         };
         let rest = scenarios.get(index..).unwrap_or_default();
-        let share = share_that_fits(rest, limit.saturating_sub(begin.elapsed()).div_f64(pace));
-        let count = options.count.unwrap_or_else(|| scenario.count_at(share)).max(1);
+        let fraction = fraction_that_fits(rest, limit.saturating_sub(begin.elapsed()).div_f64(pace));
+        let count = options.count.unwrap_or_else(|| scenario.count_at(fraction)).max(1);
         let started = Instant::now();
-        let outcome = scenario.run(world, count);
+        let outcome = scenario.run(env, count);
         took += started.elapsed();
         estimated += scenario.estimate(count);
-        println!("{}", outcome.line());
+        println!("{}", outcome.summary_line());
         for violation in &outcome.violations {
             println!("    VIOLATION {violation}");
         }
         let to_go = rest
             .iter()
             .skip(1)
-            .map(|r| r.estimate(options.count.unwrap_or_else(|| r.count_at(share))));
+            .map(|r| r.estimate(options.count.unwrap_or_else(|| r.count_at(fraction))));
         println!(
             "    {} of {} rows, {:.1} min so far, about {:.1} min to go",
             index + 1,
@@ -323,13 +324,13 @@ fn run_all(
         }
         outcomes.push(outcome);
         if let Some(path) = &options.table {
-            std::fs::write(path, table(&outcomes))?;
+            std::fs::write(path, format_table(&outcomes))?;
         }
     }
     Ok(outcomes)
 }
 
-fn open(history: Option<&Path>) -> Attempt<Option<std::fs::File>> {
+fn open(history: Option<&Path>) -> ChaosResult<Option<std::fs::File>> {
     let open = |path| std::fs::OpenOptions::new().create(true).append(true).open(path);
     Ok(history.map(open).transpose()?)
 }

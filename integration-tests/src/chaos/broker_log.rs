@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::path::Path;
 
-use super::Attempt;
+use super::ChaosResult;
 
 const LOAD_FAILURE: &str = "Failed to load metadata from __consumer_offsets";
 
@@ -19,7 +19,7 @@ pub(super) struct LogPosition(u64);
 
 impl LogPosition {
     /// Returns whether the broker has logged a failure to load a group partition since the last call.
-    pub(super) fn has_load_failure(&mut self, log: &Path) -> Attempt<bool> {
+    pub(super) fn has_load_failure(&mut self, log: &Path) -> ChaosResult<bool> {
         let mut file = BufReader::new(File::open(log)?);
         file.seek(SeekFrom::Start(self.0))?;
         let (mut line, mut found) = (Vec::new(), false);

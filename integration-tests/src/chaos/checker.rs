@@ -12,7 +12,7 @@ use rdkafka::message::Message;
 use rdkafka::types::RDKafkaErrorCode;
 use rdkafka::{Offset, TopicPartitionList};
 
-use super::Attempt;
+use super::ChaosResult;
 use super::feeder::{KEYS, key, key_index};
 use crate::applications::OUTPUT;
 use crate::fold::decode_i64;
@@ -38,7 +38,7 @@ impl ResultsRead {
         }
     }
 
-    fn result(&mut self, name: &str, value: Option<&[u8]>) {
+    fn check_result(&mut self, name: &str, value: Option<&[u8]>) {
         let number = value.and_then(decode_i64);
         let slot = key_index(name).and_then(|i| self.results.get_mut(i));
         let (Some(number), Some(slot)) = (number, slot) else {
@@ -59,7 +59,7 @@ impl ResultsRead {
     }
 
     /// Describes the first six keys that have fewer results than `wanted`.
-    pub(super) fn missing(&self, wanted: &[u64]) -> String {
+    pub(super) fn describe_missing(&self, wanted: &[u64]) -> String {
         let incomplete_keys = self.results.iter().zip(wanted).enumerate();
         let incomplete_keys: Vec<String> = incomplete_keys
             .filter(|(_, (seen, wanted))| seen < wanted)
@@ -81,7 +81,7 @@ pub(super) struct OutputChecker {
 }
 
 impl OutputChecker {
-    pub(super) fn start(bootstrap: &str, topic: &str, partitions: i32, history: Arc<Recorder>) -> Attempt<Self> {
+    pub(super) fn start(bootstrap: &str, topic: &str, partitions: i32, history: Arc<Recorder>) -> ChaosResult<Self> {
         let consumer: BaseConsumer = ClientConfig::new()
             .set("bootstrap.servers", bootstrap)
             .set("client.id", "witness")
@@ -132,11 +132,11 @@ impl OutputChecker {
 
     /// Stops the checker and returns the number of results of each key.
     pub(super) fn finish(&mut self) -> Vec<u64> {
-        self.end();
+        self.stop_thread();
         self.seen().results.clone()
     }
 
-    fn end(&mut self) {
+    fn stop_thread(&mut self) {
         self.stop.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
             // A panic of the thread can be ignored here, because the caller then finds that results are missing.
@@ -147,7 +147,7 @@ impl OutputChecker {
 
 impl Drop for OutputChecker {
     fn drop(&mut self) {
-        self.end();
+        self.stop_thread();
     }
 }
 
@@ -160,7 +160,7 @@ fn watch(consumer: &BaseConsumer, seen: &Mutex<ResultsRead>, stop: &AtomicBool, 
         match consumer.poll(Duration::from_millis(50)) {
             Some(Ok(message)) => {
                 let name = message.key().map(String::from_utf8_lossy).unwrap_or_default();
-                lock(seen).result(&name, message.payload());
+                lock(seen).check_result(&name, message.payload());
                 let record = Record::new(
                     OUTPUT,
                     message.partition(),
@@ -192,7 +192,7 @@ mod tests {
     fn seen(results: &[(&str, i64)]) -> ResultsRead {
         let mut seen = ResultsRead::new();
         for (name, value) in results {
-            seen.result(name, Some(&value.to_be_bytes()));
+            seen.check_result(name, Some(&value.to_be_bytes()));
         }
         seen
     }

@@ -10,13 +10,13 @@ use rdkafka::config::ClientConfig;
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 
-use super::Attempt;
+use super::ChaosResult;
 
 /// The number of keys in the input.
 pub(super) const KEYS: usize = 48;
 /// The number of records that the feeder sends between two pauses. Each of them has a different key.
-const RECORDS_PER_TURN: usize = 16;
-const PAUSE_BETWEEN_TURNS: Duration = Duration::from_millis(40);
+const RECORDS_PER_BATCH: usize = 16;
+const PAUSE_BETWEEN_BATCHES: Duration = Duration::from_millis(40);
 /// The delivery timeout. It is longer than any fault, because an expired record would leave a gap in its key's values.
 const DELIVERY_LIMIT_MS: &str = "600000";
 const FLUSH_LIMIT: Duration = Duration::from_secs(60);
@@ -65,12 +65,12 @@ impl ProducerContext for FailureCounter {
 pub(super) struct Feeder {
     counts: Arc<Counts>,
     stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<Attempt>>,
+    thread: Option<JoinHandle<ChaosResult>>,
 }
 
 impl Feeder {
     /// Starts the feeder. With a transactional ID, it writes in transactions and aborts some of them.
-    pub(super) fn start(bootstrap: &str, topic: &str, transactional_id: Option<&str>) -> Attempt<Self> {
+    pub(super) fn start(bootstrap: &str, topic: &str, transactional_id: Option<&str>) -> ChaosResult<Self> {
         let counts = Arc::new(Counts::default());
         let stop = Arc::new(AtomicBool::new(false));
         let mut config = ClientConfig::new();
@@ -107,7 +107,7 @@ impl Feeder {
     }
 
     /// Stops once all records are acknowledged. Returns the number of records for each key.
-    pub(super) fn finish(mut self) -> Attempt<Vec<u64>> {
+    pub(super) fn finish(mut self) -> ChaosResult<Vec<u64>> {
         self.stop.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
             thread.join().map_err(|_| "the feeder has panicked")??;
@@ -131,15 +131,15 @@ fn feed(
     transactional: bool,
     counts: &Counts,
     stop: &AtomicBool,
-) -> Attempt {
+) -> ChaosResult {
     let mut next = 0;
-    for turn in 1_u64.. {
+    for batch in 1_u64.. {
         if stop.load(Ordering::Acquire) {
             break;
         }
-        let keys = (0..RECORDS_PER_TURN).map(|i| (next + i) % KEYS);
+        let keys = (0..RECORDS_PER_BATCH).map(|i| (next + i) % KEYS);
         if transactional {
-            in_transaction(producer, topic, keys, turn % ABORT_EVERY == 0, counts)?;
+            send_transaction(producer, topic, keys, batch % ABORT_EVERY == 0, counts)?;
         } else {
             for index in keys {
                 let count = counts.sent.get(index).ok_or("no such key")?;
@@ -147,22 +147,22 @@ fn feed(
                 count.fetch_add(1, Ordering::AcqRel);
             }
         }
-        next = (next + RECORDS_PER_TURN) % KEYS;
+        next = (next + RECORDS_PER_BATCH) % KEYS;
         producer.poll(Duration::ZERO);
-        thread::sleep(PAUSE_BETWEEN_TURNS);
+        thread::sleep(PAUSE_BETWEEN_BATCHES);
     }
     producer.flush(FLUSH_LIMIT)?;
     Ok(())
 }
 
 /// Writes one transaction. The values of an aborted transaction are not numbers, so reading one would corrupt a count.
-fn in_transaction(
+fn send_transaction(
     producer: &BaseProducer<FailureCounter>,
     topic: &str,
     keys: impl Iterator<Item = usize> + Clone,
     abort: bool,
     counts: &Counts,
-) -> Attempt {
+) -> ChaosResult {
     producer.begin_transaction()?;
     for index in keys.clone() {
         let count = counts.sent.get(index).ok_or("no such key")?.load(Ordering::Acquire);
@@ -185,15 +185,18 @@ fn in_transaction(
     Ok(())
 }
 
-fn send(producer: &BaseProducer<FailureCounter>, topic: &str, index: usize, value: &str) -> Attempt {
+fn send(producer: &BaseProducer<FailureCounter>, topic: &str, index: usize, value: &str) -> ChaosResult {
     let key = key(index);
     let mut record = BaseRecord::<str, str>::to(topic).key(&key).payload(value);
     loop {
         match producer.send(record) {
             Ok(()) => return Ok(()),
-            Err((rdkafka::error::KafkaError::MessageProduction(rdkafka::types::RDKafkaErrorCode::QueueFull), back)) => {
+            Err((
+                rdkafka::error::KafkaError::MessageProduction(rdkafka::types::RDKafkaErrorCode::QueueFull),
+                unsent,
+            )) => {
                 producer.poll(Duration::from_millis(20));
-                record = back;
+                record = unsent;
             }
             Err((error, _)) => return Err(error.into()),
         }

@@ -1,7 +1,7 @@
 //! Chaos tests, which check the processing guarantees on Kafka under process, broker and network faults.
 //!
-//! A [`World`] is three JVM brokers on loopback behind a proxy. A [`Scenario`] repeatedly injects one
-//! kind of fault into a [`Scene`]. A scene consists of application processes that count records through a repartition
+//! A [`ChaosEnv`] is three JVM brokers on loopback behind a proxy. A [`Scenario`] repeatedly injects one
+//! kind of fault into a [`TestApp`]. A scene consists of application processes that count records through a repartition
 //! topic, a feeder that writes continuously, and a checker that validates committed results during the faults. At the
 //! end, `verify` compares input, results, changelog, offsets and open transactions with the *reference fold*, which is
 //! the expected result computed from the input alone. A scenario that injected nothing or compared nothing fails.
@@ -18,9 +18,9 @@ mod world;
 
 use std::time::Duration;
 
-pub use report::{Outcome, RunFacts, document, table, write_between};
-pub use scene::{Scene, SceneOptions};
-pub use world::World;
+pub use report::{Outcome, RunInfo, format_report, format_table, write_between_markers};
+pub use scene::{TestApp, TestAppOptions};
+pub use world::ChaosEnv;
 
 /// The time allowed for lag to return to zero after a fault has been cleared.
 ///
@@ -35,7 +35,7 @@ const SETUP_AND_TEARDOWN_SECONDS: f64 = 15.0;
 
 /// The result of a harness operation. An `ApplicationFailure` error means that the application under test misbehaved.
 /// Any other error means that the harness failed, for example because it could not inject the fault.
-pub type Attempt<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+pub type ChaosResult<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 /// An error that ends a scenario and is caused by the application, not by the harness.
 #[derive(Debug, thiserror::Error)]
@@ -53,13 +53,13 @@ pub struct Scenario {
     pub full_count: u64,
     /// The estimated duration of one injection and its recovery.
     pub seconds_each: f64,
-    run: fn(&mut Execution<'_>) -> Attempt,
+    run: fn(&mut Execution<'_>) -> ChaosResult,
 }
 
 /// The state of a running scenario.
 pub struct Execution<'w> {
     /// Brokers and proxy.
-    pub world: &'w mut World,
+    pub env: &'w mut ChaosEnv,
     /// The number of faults to inject.
     pub count: u64,
     /// The index of the first injection. The index selects a *variant* of the fault, such as a kill or a clean stop.
@@ -75,16 +75,16 @@ impl Scenario {
     }
 
     /// Runs the scenario and records failures in the outcome. Starts at a random variant.
-    pub fn run(&self, world: &mut World, count: u64) -> Outcome {
-        let first = world.random(self.full_count);
-        self.run_from(world, first, count)
+    pub fn run(&self, env: &mut ChaosEnv, count: u64) -> Outcome {
+        let first = env.random(self.full_count);
+        self.run_from(env, first, count)
     }
 
     /// Like [`run`](Self::run), starting at variant `first`.
-    pub fn run_from(&self, world: &mut World, first: u64, count: u64) -> Outcome {
+    pub fn run_from(&self, env: &mut ChaosEnv, first: u64, count: u64) -> Outcome {
         let started = std::time::Instant::now();
         let mut scenario = Execution {
-            world,
+            env,
             count,
             first,
             outcome: Outcome::new(self),
@@ -92,15 +92,15 @@ impl Scenario {
         let done = (self.run)(&mut scenario);
         let mut outcome = scenario.outcome;
         if let Err(error) = done {
-            outcome.ended_by(&*error);
+            outcome.record_fatal_error(&*error);
         }
         outcome.finish(started.elapsed());
         outcome
     }
 
-    /// Returns the number of injections when only the fraction `share` of a full run is executed. The minimum is one.
-    pub fn count_at(&self, share: f64) -> u64 {
-        let scaled = (self.full_count as f64 * share).round();
+    /// Returns the number of injections when only the fraction `fraction` of a full run is executed. The minimum is one.
+    pub fn count_at(&self, fraction: f64) -> u64 {
+        let scaled = (self.full_count as f64 * fraction).round();
         (scaled as u64).clamp(1, self.full_count)
     }
 
@@ -111,11 +111,11 @@ impl Scenario {
 }
 
 /// Returns the largest fraction of each scenario's `full_count` that fits into `time`, with at least one fault each.
-pub fn share_that_fits(scenarios: &[Scenario], time: Duration) -> f64 {
-    let total = |share: f64| -> f64 {
+pub fn fraction_that_fits(scenarios: &[Scenario], time: Duration) -> f64 {
+    let total = |fraction: f64| -> f64 {
         scenarios
             .iter()
-            .map(|r| r.estimate(r.count_at(share)).as_secs_f64())
+            .map(|r| r.estimate(r.count_at(fraction)).as_secs_f64())
             .sum()
     };
     let (mut low, mut high) = (0.0, 1.0);
@@ -140,8 +140,8 @@ mod tests {
     #[test]
     fn every_scenario_runs_at_least_once() {
         let scenarios = Scenario::all();
-        let share = share_that_fits(&scenarios, Duration::from_secs(1));
-        assert!(scenarios.iter().all(|r| r.count_at(share) >= 1));
+        let fraction = fraction_that_fits(&scenarios, Duration::from_secs(1));
+        assert!(scenarios.iter().all(|r| r.count_at(fraction) >= 1));
         assert!(scenarios.iter().all(|r| r.count_at(1.0) == r.full_count));
     }
 
@@ -149,9 +149,9 @@ mod tests {
     fn scaled_run_fills_the_time_budget() {
         let scenarios = Scenario::all();
         let hour = Duration::from_secs(3_600);
-        let share = share_that_fits(&scenarios, hour);
-        let total: Duration = scenarios.iter().map(|r| r.estimate(r.count_at(share))).sum();
-        assert!(total <= hour && share > 0.0, "{total:?}");
+        let fraction = fraction_that_fits(&scenarios, hour);
+        let total: Duration = scenarios.iter().map(|r| r.estimate(r.count_at(fraction))).sum();
+        assert!(total <= hour && fraction > 0.0, "{total:?}");
     }
 
     #[test]

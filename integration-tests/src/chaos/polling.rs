@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::Attempt;
+use super::ChaosResult;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Polls at least once, until there is a result. Returns `None` on timeout.
-pub(super) fn within<T>(limit: Duration, mut poll: impl FnMut() -> Attempt<Option<T>>) -> Attempt<Option<T>> {
+pub(super) fn poll_for<T>(limit: Duration, mut poll: impl FnMut() -> ChaosResult<Option<T>>) -> ChaosResult<Option<T>> {
     let deadline = Instant::now() + limit;
     loop {
         let result = poll()?;
@@ -19,6 +19,6 @@ pub(super) fn within<T>(limit: Duration, mut poll: impl FnMut() -> Attempt<Optio
 }
 
 /// Polls until the condition holds. Returns `false` on timeout.
-pub(super) fn wait_until(limit: Duration, mut poll: impl FnMut() -> Attempt<bool>) -> Attempt<bool> {
-    Ok(within(limit, || Ok(poll()?.then_some(())))?.is_some())
+pub(super) fn wait_until(limit: Duration, mut poll: impl FnMut() -> ChaosResult<bool>) -> ChaosResult<bool> {
+    Ok(poll_for(limit, || Ok(poll()?.then_some(())))?.is_some())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{ApplicationFailure, Attempt, Scenario};
+use super::{ApplicationFailure, ChaosResult, Scenario};
 
 /// The results of one scenario.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -54,35 +54,35 @@ impl Outcome {
         }
     }
 
-    pub(super) fn violation(&mut self, sentence: impl Into<String>) {
-        self.violations.push(sentence.into());
+    pub(super) fn violation(&mut self, message: impl Into<String>) {
+        self.violations.push(message.into());
     }
 
     /// Fails the scenario because the harness itself failed. A mutation test does not count this as a detected bug.
-    pub(super) fn harness_error(&mut self, sentence: impl Into<String>) {
+    pub(super) fn harness_error(&mut self, message: impl Into<String>) {
         if self.leading_harness_errors == self.violations.len() {
             self.leading_harness_errors += 1;
         }
-        self.violation(sentence);
+        self.violation(message);
     }
 
     /// Records the error that has ended the scenario early.
-    pub(super) fn ended_by(&mut self, error: &(dyn std::error::Error + 'static)) {
-        let sentence = format!("the scenario could not continue: {error}");
+    pub(super) fn record_fatal_error(&mut self, error: &(dyn std::error::Error + 'static)) {
+        let message = format!("the scenario could not continue: {error}");
         if error.is::<ApplicationFailure>() {
-            self.violation(sentence);
+            self.violation(message);
         } else {
-            self.harness_error(sentence);
+            self.harness_error(message);
         }
     }
 
     /// Returns the first violation that is not a harness error. A mutation test needs one to count a bug as detected.
-    pub fn detection(&self) -> Option<&String> {
+    pub fn first_app_violation(&self) -> Option<&String> {
         self.violations.get(self.leading_harness_errors)
     }
 
     /// Declares `what` as an event that must occur at least once in the scenario, and counts it if it `happened`.
-    pub(super) fn sometimes(&mut self, what: &'static str, happened: bool) {
+    pub(super) fn require_event(&mut self, what: &'static str, happened: bool) {
         *self.sometimes.entry(what).or_default() += u64::from(happened);
         self.checked.push(what);
     }
@@ -138,7 +138,7 @@ impl Outcome {
     }
 
     /// Formats a one-line summary for progress output.
-    pub fn line(&self) -> String {
+    pub fn summary_line(&self) -> String {
         let recovery = self.recovery().map_or(String::new(), |(p50, max)| {
             format!(", recovery p50 {p50} ms, max {max} ms")
         });
@@ -155,7 +155,7 @@ impl Outcome {
 }
 
 /// The table of a run in Markdown.
-pub fn table(outcomes: &[Outcome]) -> String {
+pub fn format_table(outcomes: &[Outcome]) -> String {
     let mut text = String::from(
         "| Scenario | Fault | Injected (full) | Results compared | Violations | Recovery p50 / max | Observed |\n\
          | --- | --- | --- | --- | --- | --- | --- |\n",
@@ -181,7 +181,7 @@ pub fn table(outcomes: &[Outcome]) -> String {
 
 /// The details needed to interpret and reproduce a run.
 #[derive(Clone, Debug)]
-pub struct RunFacts {
+pub struct RunInfo {
     /// The command line.
     pub command: String,
     /// The duration of the run.
@@ -193,19 +193,19 @@ pub struct RunFacts {
 }
 
 /// Formats a run for `chaos-results.md`.
-pub fn document(facts: &RunFacts, outcomes: &[Outcome]) -> String {
+pub fn format_report(info: &RunInfo, outcomes: &[Outcome]) -> String {
     let injected: u64 = outcomes.iter().map(|o| o.injected).sum();
     let compared: u64 = outcomes.iter().map(|o| o.compared).sum();
     let violations: usize = outcomes.iter().map(|o| o.violations.len()).sum();
     let mut text = format!(
         "`{}`: {:.0} minutes, {:.1} % of the full counts.\n{}\n\n\
          **{} rows, {injected} faults, {compared} results compared, {violations} violations.**\n\n{}",
-        facts.command,
-        facts.took.as_secs_f64() / 60.0,
-        facts.percent,
-        facts.setting,
+        info.command,
+        info.took.as_secs_f64() / 60.0,
+        info.percent,
+        info.setting,
         outcomes.len(),
-        table(outcomes)
+        format_table(outcomes)
     );
     for o in outcomes.iter().filter(|o| !o.violations.is_empty()) {
         let first = o.violations.first().map(String::as_str).unwrap_or_default();
@@ -221,7 +221,7 @@ const END: &str = "<!-- chaos:end -->";
 ///
 /// # Errors
 /// When the file cannot be read or written, or has no markers.
-pub fn write_between(file: &Path, text: &str) -> Attempt {
+pub fn write_between_markers(file: &Path, text: &str) -> ChaosResult {
     let old = std::fs::read_to_string(file).map_err(|error| format!("reading {}: {error}", file.display()))?;
     let new = splice(&old, text).ok_or_else(|| format!("{} lacks the markers {BEGIN} and {END}", file.display()))?;
     std::fs::write(file, new).map_err(|error| format!("writing {}: {error}", file.display()))?;
@@ -259,13 +259,13 @@ mod tests {
 
     #[test]
     fn report_lists_totals_and_violations() {
-        let facts = RunFacts {
+        let info = RunInfo {
             command: "cargo xtask chaos".to_owned(),
             took: Duration::from_secs(90),
             percent: 1.0,
             setting: "Here.".to_owned(),
         };
-        let text = document(&facts, &[outcome(&[]), outcome(&["it broke"])]);
+        let text = format_report(&info, &[outcome(&[]), outcome(&["it broke"])]);
         assert!(
             text.contains("2 rows, 4 faults, 60 results compared, 1 violations"),
             "{text}"
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn scenario_without_injections_fails() {
         let mut nothing = Outcome::new(&Scenario::all()[0]);
-        nothing.sometimes("it rained", false);
+        nothing.require_event("it rained", false);
         nothing.finish(Duration::ZERO);
         assert_eq!(nothing.violations.len(), 3);
     }
@@ -287,11 +287,16 @@ mod tests {
     #[test]
     fn a_harness_error_fails_the_scenario_but_detects_no_bug() {
         let mut outcome = Outcome::new(&Scenario::all()[0]);
-        outcome.ended_by(&std::io::Error::other("the proxy has no port"));
-        outcome.sometimes("a commit was lost", false);
+        outcome.record_fatal_error(&std::io::Error::other("the proxy has no port"));
+        outcome.require_event("a commit was lost", false);
         outcome.finish(Duration::ZERO);
-        assert_eq!((outcome.violations.len(), outcome.detection()), (4, None));
-        outcome.ended_by(&ApplicationFailure("instance 0 does not run".into()));
-        assert!(outcome.detection().unwrap().ends_with("instance 0 does not run"));
+        assert_eq!((outcome.violations.len(), outcome.first_app_violation()), (4, None));
+        outcome.record_fatal_error(&ApplicationFailure("instance 0 does not run".into()));
+        assert!(
+            outcome
+                .first_app_violation()
+                .unwrap()
+                .ends_with("instance 0 does not run")
+        );
     }
 }

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use super::feeder::Feeder;
 use super::verify::{Expectation, describe_offsets, verify};
-use super::world::World;
+use super::world::ChaosEnv;
 use super::{ApplicationFailure, checker::OutputChecker};
-use super::{Attempt, Execution, Outcome, RECOVERY_BOUND};
+use super::{ChaosResult, Execution, Outcome, RECOVERY_BOUND};
 use crate::app::{AppEvent, AppOptions, AppProcess};
 use crate::applications::Application;
-use crate::history::{About, Event, History, Recorder, check};
+use crate::history::{Event, History, Recorder, RunHeader, check};
 use crate::kafka::Access;
 
 pub(super) const PARTITIONS: i32 = 3;
@@ -36,7 +36,7 @@ const COUNT_ONLY: [&str; 4] = ["R05", "R06", "R35", "R38"];
 
 /// The configuration of a scene.
 #[derive(Clone, Debug)]
-pub struct SceneOptions {
+pub struct TestAppOptions {
     /// The initial number of instances.
     pub instances: usize,
     /// Whether the input is written in transactions, some of which are aborted.
@@ -47,7 +47,7 @@ pub struct SceneOptions {
     pub state_memory_bytes: usize,
 }
 
-impl Default for SceneOptions {
+impl Default for TestAppOptions {
     fn default() -> Self {
         Self {
             instances: 2,
@@ -59,15 +59,15 @@ impl Default for SceneOptions {
 }
 
 /// The running application, with its input feeder and output checker.
-pub struct Scene {
+pub struct TestApp {
     /// `application.id`; topics are named after it.
     pub(super) id: String,
-    options: SceneOptions,
+    options: TestAppOptions,
     environment: Vec<(String, String)>,
     /// The fixed arguments. They precede `options.arguments`, which scenarios can change.
     arguments: Vec<String>,
     access: Access,
-    app: PathBuf,
+    app_binary: PathBuf,
     root: PathBuf,
     instances: Vec<Option<AppProcess>>,
     feeder: Option<Feeder>,
@@ -77,54 +77,54 @@ pub struct Scene {
 
 impl Execution<'_> {
     /// Creates the topics and starts the feeder, the output checker and the instances.
-    pub(super) fn scene(&mut self, options: SceneOptions) -> Attempt<Scene> {
+    pub(super) fn start_app(&mut self, options: TestAppOptions) -> ChaosResult<TestApp> {
         self.restart_failed_brokers()?;
-        let id = self.world.next_scene(self.outcome.id);
-        let root = self.world.dir().join(&id);
+        let id = self.env.next_application_id(self.outcome.id);
+        let root = self.env.dir().join(&id);
         std::fs::create_dir_all(&root)?;
         // Accept timestamps far in the future.
         let any_time = [("message.timestamp.after.max.ms", "9223372036854775807")];
-        let observer = &self.world.observer;
+        let observer = &self.env.observer;
         observer.create_topic_with(&format!("{id}-in"), PARTITIONS, &any_time)?;
         observer.create_topic(&format!("{id}-out"), PARTITIONS)?;
-        let direct = self.world.server.bootstrap();
-        let mut about = About::new(Application::Count, format!("{id}, {}", self.outcome.fault), true);
+        let direct = self.env.server.bootstrap();
+        let mut about = RunHeader::new(Application::Count, format!("{id}, {}", self.outcome.fault), true);
         about.recovery_bound_ms = u64::try_from(RECOVERY_BOUND.as_millis()).ok();
         let history = Arc::new(Recorder::create(&root.join(HISTORY), &about)?);
         let transactional_id = format!("{id}-feeder");
         let transactional_id = options.transactional_input.then_some(transactional_id.as_str());
-        let mut scene = Scene {
+        let mut app = TestApp {
             feeder: Some(Feeder::start(direct, &format!("{id}-in"), transactional_id)?),
             checker: OutputChecker::start(direct, &format!("{id}-out"), PARTITIONS, Arc::clone(&history))?,
             history,
-            access: self.world.access.clone(),
-            app: self.world.app.clone(),
-            environment: self.world.environment.clone(),
-            arguments: self.world.arguments.clone(),
+            access: self.env.access.clone(),
+            app_binary: self.env.app_binary.clone(),
+            environment: self.env.environment.clone(),
+            arguments: self.env.arguments.clone(),
             id,
             root,
             instances: Vec::new(),
             options,
         };
-        if self.world.operators && !COUNT_ONLY.contains(&self.outcome.id) {
-            scene.arguments.push("--operators".to_owned());
+        if self.env.operators && !COUNT_ONLY.contains(&self.outcome.id) {
+            app.arguments.push("--operators".to_owned());
         }
-        for index in 0..scene.options.instances {
-            scene.start(index, &[])?;
+        for index in 0..app.options.instances {
+            app.start(index, &[])?;
         }
-        scene.wait_until_all_run()?;
-        Ok(scene)
+        app.wait_until_all_running()?;
+        Ok(app)
     }
 
     /// Injects `self.count` faults, and waits for recovery after each. `inject` receives the round number, which
-    /// selects the variant of the fault, and returns once the fault has ended. If an event that `Outcome::sometimes`
+    /// selects the variant of the fault, and returns once the fault has ended. If an event that `Outcome::require_event`
     /// requires has still not occurred at the end, the last round that could have caused it is repeated.
     #[expect(clippy::print_stdout, reason = "reports the progress of a long scenario")]
-    pub(super) fn rounds(
+    pub(super) fn inject_faults(
         &mut self,
-        scene: &mut Scene,
-        mut inject: impl FnMut(&mut Self, &mut Scene, u64) -> Attempt,
-    ) -> Attempt {
+        app: &mut TestApp,
+        mut inject: impl FnMut(&mut Self, &mut TestApp, u64) -> ChaosResult,
+    ) -> ChaosResult {
         let mut last_progress = Instant::now();
         // For each required event, the last round in which it could have occurred.
         let mut variants = BTreeMap::new();
@@ -142,15 +142,15 @@ impl Execution<'_> {
                 println!("    {}: {done} of {} injections", self.outcome.id, self.count);
             }
             let fault = Event::Fault {
-                who: scene.id.clone(),
+                who: app.id.clone(),
                 what: format!("injection {round}"),
             };
-            scene.history.add(fault)?;
-            inject(self, scene, round)?;
+            app.history.add(fault)?;
+            inject(self, app, round)?;
             variants.extend(self.outcome.checked.drain(..).map(|event| (event, round)));
             self.outcome.injected += 1;
-            scene.history.add(Event::Cleared)?;
-            if !self.recovers(scene)? {
+            app.history.add(Event::Cleared)?;
+            if !self.wait_for_recovery(app)? {
                 break;
             }
         }
@@ -159,39 +159,39 @@ impl Execution<'_> {
 
     /// Waits for the results of all input sent so far, and checks that no instance exited. Returns `false` if either
     /// check fails, or if the scenario has any other violation.
-    pub(super) fn recovers(&mut self, scene: &mut Scene) -> Attempt<bool> {
-        let wanted = scene.sent();
-        if let Some(after) = self.results(scene, &wanted)? {
+    pub(super) fn wait_for_recovery(&mut self, app: &mut TestApp) -> ChaosResult<bool> {
+        let wanted = app.sent();
+        if let Some(after) = self.wait_for_counts(app, &wanted)? {
             self.outcome.record_recovery(after);
-            scene.history.add(Event::Recovered)?;
-        } else if scene.checker.seen().violations.is_empty() {
-            let missing = scene.checker.seen().missing(&wanted);
-            let offsets = describe_offsets(&self.world.observer, &scene.id);
-            let bound = self.world.recovery_bound;
+            app.history.add(Event::Recovered)?;
+        } else if app.checker.seen().violations.is_empty() {
+            let missing = app.checker.seen().describe_missing(&wanted);
+            let offsets = describe_offsets(&self.env.observer, &app.id);
+            let bound = self.env.recovery_bound;
             self.outcome.violation(format!(
                 "not recovered within {bound:?}: results missing in {missing}; {offsets}"
             ));
         }
-        for (index, error) in scene.take_exited_instances() {
+        for (index, error) in app.take_exited_instances() {
             self.outcome
                 .violation(format!("instance {index} exited unexpectedly: {error}"));
         }
-        let seen = std::mem::take(&mut scene.checker.seen().violations);
+        let seen = std::mem::take(&mut app.checker.seen().violations);
         self.outcome.violations.extend(seen);
         Ok(self.outcome.violations.is_empty())
     }
 
     /// Waits until each key has the `wanted` number of results. Returns the elapsed time, or `None` after a timeout or
     /// a violation. If a broker's group coordinator has failed, the broker is restarted and the timeout starts again.
-    fn results(&mut self, scene: &Scene, wanted: &[u64]) -> Attempt<Option<Duration>> {
-        let bound = self.world.recovery_bound;
+    fn wait_for_counts(&mut self, app: &TestApp, wanted: &[u64]) -> ChaosResult<Option<Duration>> {
+        let bound = self.env.recovery_bound;
         let (mut since, mut restarts) = (Instant::now(), 0);
         loop {
-            let left = bound.saturating_sub(since.elapsed());
-            if scene.checker.wait_for(wanted, left.min(LOG_CHECK_INTERVAL)) {
+            let remaining = bound.saturating_sub(since.elapsed());
+            if app.checker.wait_for(wanted, remaining.min(LOG_CHECK_INTERVAL)) {
                 return Ok(Some(since.elapsed()));
             }
-            if left.is_zero() || !scene.checker.seen().violations.is_empty() {
+            if remaining.is_zero() || !app.checker.seen().violations.is_empty() {
                 return Ok(None);
             }
             if restarts < MAX_BROKER_RESTARTS && self.restart_failed_brokers()? {
@@ -202,42 +202,42 @@ impl Execution<'_> {
     }
 
     /// Restarts brokers whose group coordinator has failed, and records that in the report.
-    fn restart_failed_brokers(&mut self) -> Attempt<bool> {
-        let restarts = self.world.restart_failed_brokers()?;
+    fn restart_failed_brokers(&mut self) -> ChaosResult<bool> {
+        let restarts = self.env.restart_failed_brokers()?;
         for _ in 0..restarts {
-            self.outcome.sometimes(BROKER_RESTARTED, true);
+            self.outcome.require_event(BROKER_RESTARTED, true);
         }
         Ok(restarts > 0)
     }
 
     /// Stops the input, waits for its results, and compares the final output and state with the expected counts.
-    pub(super) fn close(&mut self, mut scene: Scene) -> Attempt {
+    pub(super) fn close(&mut self, mut app: TestApp) -> ChaosResult {
         // Let the feeder send every key once more after the last fault, so that a wrong row in the store is noticed.
         std::thread::sleep(Duration::from_millis(500));
-        let feeder = scene.feeder.take().ok_or("the scene has no feeder any more")?;
+        let feeder = app.feeder.take().ok_or("the scene has no feeder any more")?;
         let sent = feeder.finish()?;
-        if self.results(&scene, &sent)?.is_none() && scene.checker.seen().violations.is_empty() {
-            let missing = scene.checker.seen().missing(&sent);
+        if self.wait_for_counts(&app, &sent)?.is_none() && app.checker.seen().violations.is_empty() {
+            let missing = app.checker.seen().describe_missing(&sent);
             self.outcome
                 .violation(format!("results are missing at the end: {missing}"));
         }
-        let seen = std::mem::take(&mut scene.checker.seen().violations);
+        let seen = std::mem::take(&mut app.checker.seen().violations);
         self.outcome.violations.extend(seen);
-        let seen = scene.checker.finish();
+        let seen = app.checker.finish();
         let expectation = Expectation {
-            application_id: &scene.id,
+            application_id: &app.id,
             sent: &sent,
             seen: &seen,
             transaction_timeout: Duration::from_millis(TRANSACTION_TIMEOUT_MS),
-            history: &scene.history,
+            history: &app.history,
         };
-        let compared = verify(&self.world.observer, &expectation, &mut self.outcome)?;
+        let compared = verify(&self.env.observer, &expectation, &mut self.outcome)?;
         self.outcome.compared += compared;
-        scene.stop_all(&mut self.outcome)?;
+        app.stop_all(&mut self.outcome)?;
         // Also run the simulator's checkers on the recorded events, as an independent check.
-        let history = Arc::try_unwrap(scene.history).map_err(|_| "the history is still being written")?;
+        let history = Arc::try_unwrap(app.history).map_err(|_| "the history is still being written")?;
         history.finish()?;
-        let report = check(&History::read(&scene.root.join(HISTORY))?);
+        let report = check(&History::read(&app.root.join(HISTORY))?);
         let violations = report.violations().iter().take(10).map(ToString::to_string);
         self.outcome.violations.extend(violations);
         Ok(())
@@ -246,24 +246,24 @@ impl Execution<'_> {
     /// Runs the standard sequence: set up a scene, inject the faults, and verify.
     pub(super) fn run_standard(
         &mut self,
-        options: SceneOptions,
-        inject: impl FnMut(&mut Self, &mut Scene, u64) -> Attempt,
-    ) -> Attempt {
-        let mut scene = self.scene(options)?;
-        self.rounds(&mut scene, inject)?;
-        self.close(scene)
+        options: TestAppOptions,
+        inject: impl FnMut(&mut Self, &mut TestApp, u64) -> ChaosResult,
+    ) -> ChaosResult {
+        let mut app = self.start_app(options)?;
+        self.inject_faults(&mut app, inject)?;
+        self.close(app)
     }
 }
 
-impl Scene {
+impl TestApp {
     /// Returns the client ID prefix of all instances.
-    pub(super) fn clients(&self) -> String {
+    pub(super) fn client_id_prefix(&self) -> String {
         format!("{}-i", self.id)
     }
 
     /// Returns the client ID prefix of one instance.
     pub(super) fn client(&self, index: usize) -> String {
-        format!("{}{index}-", self.clients())
+        format!("{}{index}-", self.client_id_prefix())
     }
 
     pub(super) fn state_dir(&self, index: usize) -> PathBuf {
@@ -275,18 +275,18 @@ impl Scene {
     }
 
     /// Returns a topic name. `role` is `in`, `out`, or the suffix of an internal topic.
-    pub(super) fn topic(&self, world: &World, role: &str) -> Attempt<String> {
+    pub(super) fn topic(&self, env: &ChaosEnv, role: &str) -> ChaosResult<String> {
         if matches!(role, "in" | "out") {
             return Ok(format!("{}-{role}", self.id));
         }
         let prefix = format!("{}-", self.id);
-        let mut all = world.observer.topics()?.into_iter();
+        let mut all = env.observer.topics()?.into_iter();
         all.find(|t| t.starts_with(&prefix) && t.ends_with(role))
             .ok_or_else(|| format!("the application has no topic of kind {role}").into())
     }
 
     /// Returns the transactional ID of an instance's only stream thread.
-    pub(super) fn transactional_id(&self, index: usize) -> Attempt<String> {
+    pub(super) fn transactional_id(&self, index: usize) -> ChaosResult<String> {
         let file = self
             .state_dir(index)
             .join(&self.id)
@@ -298,13 +298,13 @@ impl Scene {
     }
 
     /// Starts an instance on its previous state, if any.
-    pub(super) fn start(&mut self, index: usize, environment: &[(&str, &str)]) -> Attempt {
+    pub(super) fn start(&mut self, index: usize, environment: &[(&str, &str)]) -> ChaosResult {
         let options = self.app_options(index, environment);
         self.start_as(index, &options)
     }
 
     /// Starts an instance under a wrapper program, such as a tracer.
-    pub(super) fn start_under(&mut self, index: usize, runner: &[String]) -> Attempt {
+    pub(super) fn start_under(&mut self, index: usize, runner: &[String]) -> ChaosResult {
         let options = AppOptions {
             runner: runner.to_vec(),
             ..self.app_options(index, &[])
@@ -313,14 +313,14 @@ impl Scene {
     }
 
     /// Starts an instance with additional arguments.
-    pub(super) fn start_with(&mut self, index: usize, arguments: &[&str]) -> Attempt {
+    pub(super) fn start_with(&mut self, index: usize, arguments: &[&str]) -> ChaosResult {
         let mut options = self.app_options(index, &[]);
         options.arguments.extend(arguments.iter().map(|a| (*a).to_owned()));
         self.start_as(index, &options)
     }
 
-    fn start_as(&mut self, index: usize, options: &AppOptions) -> Attempt {
-        let process = AppProcess::start(&self.app, options, &self.log(index))?;
+    fn start_as(&mut self, index: usize, options: &AppOptions) -> ChaosResult {
+        let process = AppProcess::start(&self.app_binary, options, &self.log(index))?;
         if self.instances.len() <= index {
             self.instances.resize_with(index + 1, || None);
         }
@@ -329,9 +329,9 @@ impl Scene {
     }
 
     /// Starts a second process on the state directory of an instance. The scene does not manage it.
-    pub(super) fn launch_twin(&self, index: usize) -> Attempt<AppProcess> {
+    pub(super) fn start_duplicate(&self, index: usize) -> ChaosResult<AppProcess> {
         let options = self.app_options(index, &[]);
-        Ok(AppProcess::start(&self.app, &options, &self.log(index))?)
+        Ok(AppProcess::start(&self.app_binary, &options, &self.log(index))?)
     }
 
     fn app_options(&self, index: usize, environment: &[(&str, &str)]) -> AppOptions {
@@ -339,7 +339,7 @@ impl Scene {
         let mut arguments = vec![
             "--sequenced".to_owned(),
             "--client-id".to_owned(),
-            format!("{}{index}", self.clients()),
+            format!("{}{index}", self.client_id_prefix()),
             "--transaction-timeout-ms".to_owned(),
             TRANSACTION_TIMEOUT_MS.to_string(),
         ];
@@ -363,18 +363,18 @@ impl Scene {
         self.options.arguments = arguments.iter().map(|a| (*a).to_owned()).collect();
     }
 
-    pub(super) fn process(&mut self, index: usize) -> Attempt<&mut AppProcess> {
+    pub(super) fn process(&mut self, index: usize) -> ChaosResult<&mut AppProcess> {
         let slot = self.instances.get_mut(index).and_then(Option::as_mut);
         slot.ok_or_else(|| format!("instance {index} does not run").into())
     }
 
     /// Removes an instance from the scene and hands its process to the caller.
-    pub(super) fn take(&mut self, index: usize) -> Attempt<AppProcess> {
+    pub(super) fn take(&mut self, index: usize) -> ChaosResult<AppProcess> {
         let slot = self.instances.get_mut(index).and_then(Option::take);
         slot.ok_or_else(|| format!("instance {index} does not run").into())
     }
 
-    pub(super) fn kill(&mut self, index: usize) -> Attempt {
+    pub(super) fn kill(&mut self, index: usize) -> ChaosResult {
         Ok(self.take(index)?.kill()?)
     }
 
@@ -386,12 +386,12 @@ impl Scene {
     }
 
     /// Waits until an instance is RUNNING. Returns the milliseconds since its start and the number of restored records.
-    pub(super) fn wait_until_running(&mut self, index: usize) -> Attempt<(u64, u64)> {
+    pub(super) fn wait_until_running(&mut self, index: usize) -> ChaosResult<(u64, u64)> {
         let running = self.process(index)?.wait_until_running(START_LIMIT);
         running.ok_or_else(|| ApplicationFailure(format!("instance {index} does not run after {START_LIMIT:?}")).into())
     }
 
-    pub(super) fn wait_until_all_run(&mut self) -> Attempt {
+    pub(super) fn wait_until_all_running(&mut self) -> ChaosResult {
         for index in 0..self.instances.len() {
             if self.instances.get(index).is_some_and(Option::is_some) {
                 self.wait_until_running(index)?;
@@ -406,12 +406,12 @@ impl Scene {
     }
 
     /// Waits until each key has this many committed results, so that there is state to restore.
-    pub(super) fn wait_for_results(&self, of_each_key: u64) -> Attempt {
+    pub(super) fn wait_for_results(&self, of_each_key: u64) -> ChaosResult {
         let wanted = vec![of_each_key; self.sent().len()];
         if self.checker.wait_for(&wanted, Duration::from_secs(30)) {
             return Ok(());
         }
-        Err(ApplicationFailure(format!("no results: {}", self.checker.seen().missing(&wanted))).into())
+        Err(ApplicationFailure(format!("no results: {}", self.checker.seen().describe_missing(&wanted))).into())
     }
 
     /// Removes the instances that exited without being killed, and returns their indices and errors.
@@ -426,7 +426,7 @@ impl Scene {
         ended
     }
 
-    fn stop_all(&mut self, outcome: &mut Outcome) -> Attempt {
+    fn stop_all(&mut self, outcome: &mut Outcome) -> ChaosResult {
         for (index, process) in self.instances.iter_mut().enumerate() {
             let Some(process) = process.take() else { continue };
             outcome.record_memory_usage(process.peak_memory_bytes().unwrap_or_default());

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::feeder::key_index;
 use super::polling::wait_until;
-use super::{Attempt, Outcome};
+use super::{ChaosResult, Outcome};
 use crate::applications::OUTPUT;
 use crate::fold::{PerKey, compare, decode_i64, running_counts};
 use crate::history::{Event, Record, Recorder};
@@ -27,10 +27,15 @@ pub(super) struct Expectation<'a> {
 const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Returns the number of results compared, and adds violations to the outcome.
-pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt<u64> {
+pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> ChaosResult<u64> {
     let id = expected.application_id;
     let input = observer.read_committed(&format!("{id}-in"))?;
-    let fold = running_counts(input.iter().filter(|r| is_valid(r)).map(ObservedRecord::key_text));
+    let fold = running_counts(
+        input
+            .iter()
+            .filter(|r| is_feeder_record(r))
+            .map(ObservedRecord::key_text),
+    );
     let sent_total: u64 = expected.sent.iter().sum();
     let expected_total = fold.values().map(Vec::len).sum::<usize>() as u64;
     if expected_total != sent_total {
@@ -39,9 +44,9 @@ pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &
         ));
     }
     let output = observer.read_committed(&format!("{id}-out"))?;
-    record_found(expected.history, INPUT, input.iter().filter(|r| is_valid(r)))?;
+    record_found(expected.history, INPUT, input.iter().filter(|r| is_feeder_record(r)))?;
     record_found(expected.history, OUTPUT, output.iter())?;
-    let results = results(&output);
+    let results = counts_by_key(&output);
     let compared = match compare(&fold, &results) {
         Ok(compared) => compared as u64,
         Err(violations) => {
@@ -56,16 +61,16 @@ pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &
             "the witness saw {total} results during the run, {expected_total} are right"
         ));
     }
-    changelogs(observer, id, &fold, outcome)?;
-    offsets(observer, expected, outcome)?;
-    open_transactions(observer, expected, outcome)?;
+    check_changelogs(observer, id, &fold, outcome)?;
+    check_offsets(observer, expected, outcome)?;
+    check_no_open_transactions(observer, expected, outcome)?;
     Ok(compared)
 }
 
 /// The name of the input topic in the history file, which the history checker expects whatever the real name is.
 const INPUT: &str = "in";
 
-fn record_found<'a>(history: &Recorder, topic: &str, records: impl Iterator<Item = &'a ObservedRecord>) -> Attempt {
+fn record_found<'a>(history: &Recorder, topic: &str, records: impl Iterator<Item = &'a ObservedRecord>) -> ChaosResult {
     for r in records {
         let record = Record::new(topic, r.partition, r.offset, r.key.as_deref(), r.value.as_deref());
         history.add(Event::Found(record.at_ms(r.timestamp_ms)))?;
@@ -73,7 +78,7 @@ fn record_found<'a>(history: &Recorder, topic: &str, records: impl Iterator<Item
     Ok(())
 }
 
-fn record_end_state(history: &Recorder, committed: &[Option<(i64, String)>], ends: &[(i64, i64)]) -> Attempt {
+fn record_end_state(history: &Recorder, committed: &[Option<(i64, String)>], ends: &[(i64, i64)]) -> ChaosResult {
     for ((partition, committed), (_, end)) in (0..).zip(committed).zip(ends) {
         history.add(Event::AtRest {
             topic: INPUT.to_owned(),
@@ -89,11 +94,11 @@ fn record_end_state(history: &Recorder, committed: &[Option<(i64, String)>], end
 }
 
 /// Returns true for the feeder's records, and false for the malformed records that some scenarios inject.
-fn is_valid(record: &ObservedRecord) -> bool {
+fn is_feeder_record(record: &ObservedRecord) -> bool {
     key_index(record.key_text()).is_some() && record.value_text().parse::<u64>().is_ok()
 }
 
-fn results(records: &[ObservedRecord]) -> PerKey {
+fn counts_by_key(records: &[ObservedRecord]) -> PerKey {
     let mut results = PerKey::new();
     for record in records {
         let value = record.value.as_deref().and_then(decode_i64);
@@ -106,7 +111,7 @@ fn results(records: &[ObservedRecord]) -> PerKey {
     results
 }
 
-fn internal(observer: &Observer, id: &str, suffix: &str) -> Attempt<Vec<String>> {
+fn internal_topics(observer: &Observer, id: &str, suffix: &str) -> ChaosResult<Vec<String>> {
     let all = observer.topics()?.into_iter();
     Ok(all
         .filter(|t| t.starts_with(&format!("{id}-")) && t.ends_with(suffix))
@@ -114,8 +119,8 @@ fn internal(observer: &Observer, id: &str, suffix: &str) -> Attempt<Vec<String>>
 }
 
 /// Checks that the last changelog value of each key equals the key's expected final count.
-fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcome) -> Attempt {
-    let topics = internal(observer, id, "-counts-changelog")?;
+fn check_changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcome) -> ChaosResult {
+    let topics = internal_topics(observer, id, "-counts-changelog")?;
     if topics.is_empty() {
         outcome.violation("there is no changelog to compare");
     }
@@ -142,9 +147,9 @@ fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcom
 }
 
 /// Checks that each committed offset is the end offset, even if the partition ends with a control record.
-fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt {
+fn check_offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> ChaosResult {
     let id = expected.application_id;
-    let mut topics = internal(observer, id, "-repartition")?;
+    let mut topics = internal_topics(observer, id, "-repartition")?;
     // Skip ordered repartition topics. They receive time markers even without input, so their end offsets keep moving.
     topics.retain(|topic| !topic.starts_with(&format!("{id}-ordered-")));
     topics.push(format!("{id}-in"));
@@ -184,10 +189,10 @@ pub(super) fn describe_offsets(observer: &Observer, id: &str) -> String {
     texts.join("; ")
 }
 
-fn open_transactions(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt {
+fn check_no_open_transactions(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> ChaosResult {
     let id = expected.application_id;
-    let mut topics = internal(observer, id, "-changelog")?;
-    topics.extend(internal(observer, id, "-repartition")?);
+    let mut topics = internal_topics(observer, id, "-changelog")?;
+    topics.extend(internal_topics(observer, id, "-repartition")?);
     topics.push(format!("{id}-out"));
     let limit = expected.transaction_timeout + SETTLE_LIMIT;
     for topic in topics {

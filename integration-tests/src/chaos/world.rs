@@ -6,8 +6,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::broker_log::LogPosition;
-use super::polling::{wait_until, within};
-use super::{Attempt, RECOVERY_BOUND};
+use super::polling::{poll_for, wait_until};
+use super::{ChaosResult, RECOVERY_BOUND};
 use crate::kafka::{Access, KafkaServer, Observer, Security, ServerConfig, free_ports};
 use crate::proxy::{Proxy, Route};
 
@@ -22,14 +22,14 @@ const BROKER_EXPIRY_LIMIT: Duration = Duration::from_secs(60);
 const IN_SYNC_LIMIT: Duration = Duration::from_secs(60);
 
 /// The environment that all scenarios share.
-pub struct World {
+pub struct ChaosEnv {
     pub(super) server: KafkaServer,
     pub(super) proxy: Proxy,
     /// The connection settings of applications, which go through the proxy.
     pub(super) access: Access,
     pub(super) observer: Observer,
     /// The binary `counting-app`.
-    pub(super) app: PathBuf,
+    pub(super) app_binary: PathBuf,
     /// Environment variables of every application process.
     pub(super) environment: Vec<(String, String)>,
     /// Arguments of every application process.
@@ -41,16 +41,16 @@ pub struct World {
     /// The read position in each broker's log file.
     logs_read: [LogPosition; BROKERS],
     dir: Option<TempDir>,
-    scenes: u32,
+    apps_started: u32,
     random: u64,
 }
 
-impl World {
+impl ChaosEnv {
     /// Starts brokers and proxy. `app` is the binary `counting-app`; the seed decides every random choice of the run.
     ///
     /// # Errors
     /// When the brokers fail to start, or the cluster is external.
-    pub fn start(app: &Path, seed: u64) -> Attempt<Self> {
+    pub fn start(app: &Path, seed: u64) -> ChaosResult<Self> {
         let ports = free_ports(2 * BROKERS)?;
         let mut config = ServerConfig::new(BROKERS)
             .heap_mib(256)
@@ -90,14 +90,14 @@ impl World {
             proxy,
             access,
             observer,
-            app: app.to_owned(),
+            app_binary: app.to_owned(),
             environment: Vec::new(),
             arguments: Vec::new(),
             operators: false,
             recovery_bound: RECOVERY_BOUND,
             dir: Some(TempDir::with_prefix("millstream-chaos-")?),
             logs_read: [LogPosition::default(); BROKERS],
-            scenes: 0,
+            apps_started: 0,
             random: seed | 1,
         })
     }
@@ -136,9 +136,9 @@ impl World {
     }
 
     /// Returns a unique application ID for the next run of the scenario, such as `r01-3`.
-    pub(super) fn next_scene(&mut self, scenario: &str) -> String {
-        self.scenes += 1;
-        format!("{}-{}", scenario.to_lowercase(), self.scenes)
+    pub(super) fn next_application_id(&mut self, scenario: &str) -> String {
+        self.apps_started += 1;
+        format!("{}-{}", scenario.to_lowercase(), self.apps_started)
     }
 
     /// Returns the directory for application state and logs.
@@ -147,7 +147,7 @@ impl World {
     }
 
     /// Stops the brokers, and keeps state and logs for debugging. Returns the applications' directory.
-    pub fn keep(&mut self) -> Option<PathBuf> {
+    pub fn keep_logs(&mut self) -> Option<PathBuf> {
         self.server.keep_logs();
         self.dir.take().map(TempDir::keep)
     }
@@ -167,8 +167,8 @@ impl World {
     }
 
     /// Returns the zero-based index of the broker that leads a partition.
-    pub(super) fn leader(&self, topic: &str, partition: i32) -> Attempt<usize> {
-        let leader = within(LEADER_LIMIT, || {
+    pub(super) fn leader(&self, topic: &str, partition: i32) -> ChaosResult<usize> {
+        let leader = poll_for(LEADER_LIMIT, || {
             let leaders = self.observer.leaders(topic).unwrap_or_default();
             let node = leaders.get(usize::try_from(partition)?).copied();
             Ok(node.and_then(|n| usize::try_from(n - 1).ok()))
@@ -177,17 +177,17 @@ impl World {
     }
 
     /// Returns the broker that coordinates a group.
-    pub(super) fn group_coordinator(&self, group: &str) -> Attempt<usize> {
+    pub(super) fn group_coordinator(&self, group: &str) -> ChaosResult<usize> {
         self.leader("__consumer_offsets", coordinator_partition(group))
     }
 
     /// Returns the broker that coordinates a transactional ID.
-    pub(super) fn transaction_coordinator(&self, id: &str) -> Attempt<usize> {
+    pub(super) fn transaction_coordinator(&self, id: &str) -> ChaosResult<usize> {
         self.leader("__transaction_state", coordinator_partition(id))
     }
 
     /// Restarts brokers that [failed to load](super::broker_log) a group partition. Returns their number.
-    pub(super) fn restart_failed_brokers(&mut self) -> Attempt<u64> {
+    pub(super) fn restart_failed_brokers(&mut self) -> ChaosResult<u64> {
         let logs = self.server.logs();
         let mut restarts = 0;
         for (broker, (log, position)) in logs.iter().zip(&mut self.logs_read).enumerate() {
@@ -209,7 +209,7 @@ impl World {
     /// In Kafka 4.3.1, a transaction coordinator then acts on such a write and commits the offsets of a transaction.
     /// The controller later moves the leadership. The new coordinator never saw the commit, and aborts the records of
     /// that transaction. Clients cannot detect this (docs/guarantees.md).
-    pub(super) fn kill_until_noticed(&mut self, broker: usize) -> Attempt {
+    pub(super) fn kill_and_await_fencing(&mut self, broker: usize) -> ChaosResult {
         self.server.kill_broker(broker)?;
         let node = i32::try_from(broker + 1)?;
         if wait_until(BROKER_EXPIRY_LIMIT, || {
@@ -222,7 +222,7 @@ impl World {
     }
 
     /// Waits until every replica is in sync. Only then may another broker be stopped.
-    pub(super) fn wait_in_sync(&self) -> Attempt {
+    pub(super) fn wait_in_sync(&self) -> ChaosResult {
         if wait_until(IN_SYNC_LIMIT, || {
             Ok(self.observer.all_in_sync(BROKERS).unwrap_or(false))
         })? {

@@ -46,20 +46,20 @@ pub fn check(history: &History) -> Report {
     }
     compare::output(&expected.shape, &output, &mut report);
     report.finish_output_comparison();
-    nothing_acknowledged_is_lost(&produced, &found, &mut report);
-    visible_records_persist(&seen, &found, &mut report);
-    replaced_producers_commit_nothing(&found, &mut report);
-    end_state::offsets(history, &mut report);
-    end_state::recovery(history, &mut report);
-    end_state::stores(history, &expected, &mut report);
+    check_no_acknowledged_loss(&produced, &found, &mut report);
+    check_visible_records_persist(&seen, &found, &mut report);
+    check_producer_fencing(&found, &mut report);
+    end_state::check_offsets(history, &mut report);
+    end_state::check_recovery(history, &mut report);
+    end_state::check_stores(history, &expected, &mut report);
     report
 }
 
-fn partitions<'a>(history: &'a History, of: impl Fn(&'a Event) -> Option<&'a Record>) -> Partitions<'a> {
+fn partitions<'a>(history: &'a History, select: impl Fn(&'a Event) -> Option<&'a Record>) -> Partitions<'a> {
     let mut partitions = Partitions::new();
-    for record in history.events.iter().filter_map(|timed| of(&timed.event)) {
-        let place = (&*record.topic, record.partition);
-        partitions.entry(place).or_default().push(record);
+    for record in history.events.iter().filter_map(|timed| select(&timed.event)) {
+        let topic_partition = (&*record.topic, record.partition);
+        partitions.entry(topic_partition).or_default().push(record);
     }
     partitions
 }
@@ -69,11 +69,13 @@ fn same_key_and_value(a: &Record, b: &Record) -> bool {
 }
 
 /// Checks that every acknowledged record is in the topic, in acknowledgement order.
-fn nothing_acknowledged_is_lost(produced: &Partitions<'_>, found: &Partitions<'_>, report: &mut Report) {
-    for (place @ (topic, partition), produced) in produced {
-        let mut ahead = found.get(place).map_or(&[][..], Vec::as_slice).iter();
+fn check_no_acknowledged_loss(produced: &Partitions<'_>, found: &Partitions<'_>, report: &mut Report) {
+    for (topic_partition @ (topic, partition), produced) in produced {
+        let mut remaining = found.get(topic_partition).map_or(&[][..], Vec::as_slice).iter();
         report.compared(Invariant::NoLoss, produced.len());
-        let lost = produced.iter().position(|p| !ahead.any(|f| same_key_and_value(p, f)));
+        let lost = produced
+            .iter()
+            .position(|p| !remaining.any(|f| same_key_and_value(p, f)));
         if let Some(lost) = lost {
             let what = format!("acknowledged record {lost} of {topic}-{partition} is not in the topic");
             report.violated(Invariant::NoLoss, what);
@@ -82,10 +84,10 @@ fn nothing_acknowledged_is_lost(produced: &Partitions<'_>, found: &Partitions<'_
 }
 
 /// Checks that every record that a `read_committed` consumer saw during the faults is still at the same offset.
-fn visible_records_persist(seen: &Partitions<'_>, found: &Partitions<'_>, report: &mut Report) {
-    for (place @ (topic, partition), seen) in seen {
+fn check_visible_records_persist(seen: &Partitions<'_>, found: &Partitions<'_>, report: &mut Report) {
+    for (topic_partition @ (topic, partition), seen) in seen {
         let found: BTreeMap<i64, &Record> = found
-            .get(place)
+            .get(topic_partition)
             .map_or(&[][..], Vec::as_slice)
             .iter()
             .map(|r| (r.offset, *r))
@@ -108,7 +110,7 @@ fn visible_records_persist(seen: &Partitions<'_>, found: &Partitions<'_>, report
 }
 
 /// Checks that the epochs of a producer never decrease within a partition.
-fn replaced_producers_commit_nothing(found: &Partitions<'_>, report: &mut Report) {
+fn check_producer_fencing(found: &Partitions<'_>, report: &mut Report) {
     for ((topic, partition), records) in found {
         let mut epochs = BTreeMap::new();
         for record in records {

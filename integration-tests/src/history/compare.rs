@@ -4,37 +4,39 @@ use std::collections::BTreeMap;
 
 use super::event::{Bytes, Record};
 use super::report::{Invariant, Report};
-use crate::applications::Shape;
+use crate::applications::ExpectedOutput;
 use crate::fold::decode_i64;
 
 type PerKey = BTreeMap<Vec<u8>, Vec<Vec<u8>>>;
 
 /// Reports lost, duplicated and differing records. `shape` holds the expected output and selects how it is compared.
-pub(super) fn output(shape: &Shape, output: &[&Record], report: &mut Report) {
+pub(super) fn output(shape: &ExpectedOutput, output: &[&Record], report: &mut Report) {
     match shape {
-        Shape::Partitions(expected) => partitions(expected, output, report),
-        Shape::Keys(expected) => {
+        ExpectedOutput::Partitions(expected) => compare_partitions(expected, output, report),
+        ExpectedOutput::Keys(expected) => {
             let found = per_key(output);
             for (key, expected) in expected {
-                sequence(&name(key), expected, values(&found, key), report);
+                compare_sequence(&name(key), expected, values(&found, key), report);
                 report.compared(Invariant::Order, expected.len());
             }
             report_unexpected_keys(&found, |key| expected.contains_key(key), report);
         }
-        Shape::Sets(expected) => {
+        ExpectedOutput::Sets(expected) => {
             let found = per_key(output);
             for (key, expected) in expected {
                 let (mut expected, mut found) = (expected.clone(), values(&found, key).to_vec());
                 expected.sort();
                 found.sort();
-                sequence(&name(key), &expected, &found, report);
+                compare_sequence(&name(key), &expected, &found, report);
             }
             report_unexpected_keys(&found, |key| expected.contains_key(key), report);
         }
-        Shape::Last(expected) => last(expected, output, report),
-        Shape::Versioned { sequences, ordered } => versions(sequences, *ordered, &per_key(output), report),
-        Shape::Contains { values, ordered } => contains(values, *ordered, &per_key(output), report),
-        Shape::CountsAtLeast(expected) => {
+        ExpectedOutput::Last(expected) => compare_last_values(expected, output, report),
+        ExpectedOutput::Versioned { sequences, ordered } => {
+            compare_join_versions(sequences, *ordered, &per_key(output), report)
+        }
+        ExpectedOutput::Contains { values, ordered } => check_contains_all(values, *ordered, &per_key(output), report),
+        ExpectedOutput::CountsAtLeast(expected) => {
             let found = per_key(output);
             for (key, at_least) in expected {
                 let last = values(&found, key).last().and_then(|v| decode_i64(v)).unwrap_or(0);
@@ -82,7 +84,7 @@ fn report_unexpected_keys(found: &PerKey, known: impl Fn(&[u8]) -> bool, report:
 }
 
 /// Compares element by element. A shorter output is reported as a loss, and a longer one as a duplicate.
-fn sequence(place: &str, expected: &[Vec<u8>], found: &[Vec<u8>], report: &mut Report) {
+fn compare_sequence(label: &str, expected: &[Vec<u8>], found: &[Vec<u8>], report: &mut Report) {
     report.compared(Invariant::NoLoss, expected.len());
     report.compared(Invariant::NoDuplicates, expected.len().min(found.len()));
     let differs = expected.iter().zip(found).position(|(e, f)| e != f);
@@ -90,7 +92,7 @@ fn sequence(place: &str, expected: &[Vec<u8>], found: &[Vec<u8>], report: &mut R
         let [e, f] = [expected, found].map(|side| side.get(at).map_or(String::new(), |v| format_value(v)));
         format!(", element {at} is {f} instead of {e}")
     });
-    let counts = format!("{place}: {} results instead of {}{at}", found.len(), expected.len());
+    let counts = format!("{label}: {} results instead of {}{at}", found.len(), expected.len());
     if found.len() < expected.len() {
         report.violated(Invariant::NoLoss, counts);
     } else if found.len() > expected.len() || differs.is_some() {
@@ -101,7 +103,7 @@ fn sequence(place: &str, expected: &[Vec<u8>], found: &[Vec<u8>], report: &mut R
 /// A key and an optional value.
 type KeyValue = (Vec<u8>, Option<Vec<u8>>);
 
-fn partitions(expected: &BTreeMap<i32, Vec<KeyValue>>, output: &[&Record], report: &mut Report) {
+fn compare_partitions(expected: &BTreeMap<i32, Vec<KeyValue>>, output: &[&Record], report: &mut Report) {
     let mut found = BTreeMap::<i32, Vec<Vec<u8>>>::new();
     // Encodes key and value as one byte string. A flag byte distinguishes a null value from an empty value.
     let element =
@@ -114,7 +116,7 @@ fn partitions(expected: &BTreeMap<i32, Vec<KeyValue>>, output: &[&Record], repor
     for (partition, expected) in expected {
         let expected: Vec<Vec<u8>> = expected.iter().map(|(k, v)| element(k, v.as_deref())).collect();
         let found = found.remove(partition).unwrap_or_default();
-        sequence(&format!("partition {partition}"), &expected, &found, report);
+        compare_sequence(&format!("partition {partition}"), &expected, &found, report);
         report.compared(Invariant::Order, expected.len());
     }
     for partition in found.keys() {
@@ -123,7 +125,7 @@ fn partitions(expected: &BTreeMap<i32, Vec<KeyValue>>, output: &[&Record], repor
     }
 }
 
-fn last(expected: &BTreeMap<Vec<u8>, Option<Vec<u8>>>, output: &[&Record], report: &mut Report) {
+fn compare_last_values(expected: &BTreeMap<Vec<u8>, Option<Vec<u8>>>, output: &[&Record], report: &mut Report) {
     let mut found = BTreeMap::new();
     for record in output {
         let key = record.key.as_ref().map(|k| k.0.clone()).unwrap_or_default();
@@ -148,7 +150,7 @@ fn last(expected: &BTreeMap<Vec<u8>, Option<Vec<u8>>>, output: &[&Record], repor
 /// For one key of a stream-table join: `(the stream's values, the successive versions of the table's row)`.
 type Versions = (Vec<Vec<u8>>, Vec<Vec<u8>>);
 
-fn versions(expected: &BTreeMap<Vec<u8>, Versions>, ordered: bool, found: &PerKey, report: &mut Report) {
+fn compare_join_versions(expected: &BTreeMap<Vec<u8>, Versions>, ordered: bool, found: &PerKey, report: &mut Report) {
     for (key, (elements, versions)) in expected {
         let (mut firsts, mut from) = (Vec::new(), 0);
         for value in values(found, key) {
@@ -170,12 +172,12 @@ fn versions(expected: &BTreeMap<Vec<u8>, Versions>, ordered: bool, found: &PerKe
             }
             report.compared(Invariant::Order, 1);
         }
-        sequence(&name(key), elements, &firsts, report);
+        compare_sequence(&name(key), elements, &firsts, report);
     }
     report_unexpected_keys(found, |key| expected.contains_key(key), report);
 }
 
-fn contains(expected: &BTreeMap<Vec<u8>, Vec<Vec<u8>>>, ordered: bool, found: &PerKey, report: &mut Report) {
+fn check_contains_all(expected: &BTreeMap<Vec<u8>, Vec<Vec<u8>>>, ordered: bool, found: &PerKey, report: &mut Report) {
     for (key, expected) in expected {
         let found = values(found, key);
         let mut firsts: BTreeMap<&[u8], usize> = BTreeMap::new();

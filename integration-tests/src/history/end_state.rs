@@ -12,7 +12,7 @@ use crate::applications::{Application, Expected};
 
 /// Checks that no transaction is open at the end, and that the committed offsets have reached the end offsets. Under
 /// exactly-once, also checks that a committed offset never decreases.
-pub(super) fn offsets(history: &History, report: &mut Report) {
+pub(super) fn check_offsets(history: &History, report: &mut Report) {
     let mut last: BTreeMap<(&str, i32), i64> = BTreeMap::new();
     for timed in &history.events {
         match &timed.event {
@@ -55,7 +55,7 @@ pub(super) fn offsets(history: &History, report: &mut Report) {
 }
 
 /// Checks the time from the end of all faults until all input was processed.
-pub(super) fn recovery(history: &History, report: &mut Report) {
+pub(super) fn check_recovery(history: &History, report: &mut Report) {
     let Some(bound_ms) = history.about.recovery_bound_ms else {
         return;
     };
@@ -93,7 +93,7 @@ struct Change<'a> {
 }
 
 /// Checks that each store equals its changelog up to its checkpoint. A store that has caught up must equal the fold.
-pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report) {
+pub(super) fn check_stores(history: &History, expected: &Expected, report: &mut Report) {
     let mut rows: BTreeMap<(&str, StorePartition<'_>), Rows> = BTreeMap::new();
     // For each instance and store partition: `(checkpoint, end offset of the changelog)`.
     let mut checkpoints: BTreeMap<(&str, StorePartition<'_>), (i64, i64)> = BTreeMap::new();
@@ -136,21 +136,24 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
     }
     let mut complete: BTreeMap<&str, BTreeMap<i32, &Rows>> = BTreeMap::new();
     let nothing = Rows::new();
-    for ((who, place), (checkpoint, end)) in &checkpoints {
-        let (store, partition) = *place;
-        let rows = rows.get(&(*who, *place)).unwrap_or(&nothing);
-        let of = format!("store {store}-{partition} of {who}");
+    for ((who, store_partition), (checkpoint, end)) in &checkpoints {
+        let (store, partition) = *store_partition;
+        let rows = rows.get(&(*who, *store_partition)).unwrap_or(&nothing);
+        let label = format!("store {store}-{partition} of {who}");
         if checkpoint > end {
-            let what = format!("{of} has the checkpoint {checkpoint}, but its changelog ends at {end}");
+            let what = format!("{label} has the checkpoint {checkpoint}, but its changelog ends at {end}");
             report.violated(Invariant::ChangelogIsStore, what);
         }
-        let changes = changes.get(place).map_or(&[][..], Vec::as_slice);
-        let below: Vec<Change<'_>> = changes.iter().filter(|c| c.offset < *checkpoint).copied().collect();
-        let replayed = replay(&below);
+        let changes = changes.get(store_partition).map_or(&[][..], Vec::as_slice);
+        let applied: Vec<Change<'_>> = changes.iter().filter(|c| c.offset < *checkpoint).copied().collect();
+        let replayed = replay(&applied);
         report.compared(Invariant::ChangelogIsStore, rows.len().max(replayed.len()));
-        let may_be_stale = |key: &[u8]| !history.about.exactly_once && last_written_by_another_producer(&below, key);
+        let may_be_stale = |key: &[u8]| !history.about.exactly_once && last_written_by_another_producer(&applied, key);
         if let Some(what) = difference(rows, &replayed, may_be_stale) {
-            report.violated(Invariant::ChangelogIsStore, format!("{of} below {checkpoint}: {what}"));
+            report.violated(
+                Invariant::ChangelogIsStore,
+                format!("{label} below {checkpoint}: {what}"),
+            );
         }
         if changes.iter().all(|c| c.offset < *checkpoint) {
             complete.entry(store).or_default().insert(partition, rows);
@@ -164,9 +167,9 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
 /// Returns whether the last change of `key` and the last change of the whole changelog have different producers. Under
 /// at-least-once, two instances may briefly own the same task. Neither sees the other's writes, so the store's row for
 /// such a key may be older than the changelog's.
-fn last_written_by_another_producer(below: &[Change<'_>], key: &[u8]) -> bool {
-    let owner = below.last().and_then(|last| last.writer);
-    let last = below.iter().rev().find(|change| change.key.0 == key);
+fn last_written_by_another_producer(applied: &[Change<'_>], key: &[u8]) -> bool {
+    let owner = applied.last().and_then(|last| last.writer);
+    let last = applied.iter().rev().find(|change| change.key.0 == key);
     last.is_some_and(|last| last.writer != owner)
 }
 

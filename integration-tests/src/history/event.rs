@@ -6,7 +6,7 @@ use crate::applications::Application;
 
 /// The first line of a history, which describes the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct About {
+pub struct RunHeader {
     /// The application under test. It determines how the expected output is computed from the input.
     pub application: Application,
     /// Where the history comes from, such as a simulation seed or a chaos scenario.
@@ -21,7 +21,7 @@ pub struct About {
     pub recovery_bound_ms: Option<u64>,
 }
 
-impl About {
+impl RunHeader {
     /// Creates a description without a recovery bound.
     pub fn new(application: Application, source: impl Into<String>, exactly_once: bool) -> Self {
         Self {
@@ -36,7 +36,7 @@ impl About {
 
 /// An event, and the time at which it was recorded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Timed {
+pub struct TimedEvent {
     /// Milliseconds since the beginning of the run.
     pub at_ms: u64,
     /// The event.

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-use super::event::{About, Event, Timed};
+use super::event::{Event, RunHeader, TimedEvent};
 
 /// The events of one run, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct History {
     /// The description of the run.
-    pub about: About,
+    pub about: RunHeader,
     /// The events, in order.
-    pub events: Vec<Timed>,
+    pub events: Vec<TimedEvent>,
 }
 
 /// An error reading or writing a history.
@@ -46,7 +46,7 @@ pub enum HistoryError {
 
 impl History {
     /// Creates an empty history.
-    pub fn new(about: About) -> Self {
+    pub fn new(about: RunHeader) -> Self {
         Self {
             about,
             events: Vec::new(),
@@ -55,7 +55,7 @@ impl History {
 
     /// Appends an event.
     pub fn add(&mut self, at_ms: u64, event: Event) {
-        self.events.push(Timed { at_ms, event });
+        self.events.push(TimedEvent { at_ms, event });
     }
 
     /// Reads a file.
@@ -110,7 +110,7 @@ impl Recorder {
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn create(path: &Path, about: &About) -> Result<Self, HistoryError> {
+    pub fn create(path: &Path, about: &RunHeader) -> Result<Self, HistoryError> {
         let file = File::create(path).map_err(|source| HistoryError::Io {
             path: path.to_owned(),
             source,
@@ -130,7 +130,7 @@ impl Recorder {
     /// When it cannot be written.
     pub fn add(&self, event: Event) -> Result<(), HistoryError> {
         let at_ms = u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.line(&Timed { at_ms, event })
+        self.line(&TimedEvent { at_ms, event })
     }
 
     fn line(&self, line: &impl serde::Serialize) -> Result<(), HistoryError> {
@@ -165,7 +165,7 @@ mod tests {
     use crate::history::Record;
 
     fn history() -> History {
-        let mut history = History::new(About::new(Application::Count, "a test", true));
+        let mut history = History::new(RunHeader::new(Application::Count, "a test", true));
         history.add(3, Event::Found(Record::new("in", 0, 0, Some(b"k"), None).at_ms(5)));
         history.add(4, Event::Cleared);
         history.add(

@@ -16,9 +16,9 @@
 //!
 //! ```
 //! use millstream_integration_tests::applications::Application;
-//! use millstream_integration_tests::history::{About, Event, History, Record, check};
+//! use millstream_integration_tests::history::{Event, History, Record, RunHeader, check};
 //!
-//! let mut history = History::new(About::new(Application::Relay, "a test", true));
+//! let mut history = History::new(RunHeader::new(Application::Relay, "a test", true));
 //! for (offset, value) in [(0, "a"), (1, "b")] {
 //!     let record = |topic| Record::new(topic, 0, offset, Some(b"key"), Some(value.as_bytes()));
 //!     history.add(0, Event::Found(record("in")));
@@ -39,7 +39,7 @@ mod report;
 mod tamper;
 
 pub use check::check;
-pub use event::{About, Bytes, Event, Record, Timed, Writer};
+pub use event::{Bytes, Event, Record, RunHeader, TimedEvent, Writer};
 pub use file::{History, HistoryError, Recorder};
 pub use report::{Invariant, Report, Violation};
 pub use tamper::Tampering;

@@ -1,6 +1,6 @@
 //! Tests the history checkers: injects one error into the recorded events of a correct run, which must then fail.
 
-use super::event::{Bytes, Event, Record, Timed};
+use super::event::{Bytes, Event, Record, TimedEvent};
 use super::file::History;
 use super::report::Invariant;
 use crate::applications::OUTPUT;
@@ -79,7 +79,7 @@ impl Tampering {
     }
 
     /// Injects the error. Returns `false` if the history has no suitable event.
-    pub fn spoil(self, history: &mut History) -> bool {
+    pub fn tamper(self, history: &mut History) -> bool {
         match self {
             Self::Duplicate => edit_first_output(history, |events, at| {
                 let mut again = events[at].clone();
@@ -121,11 +121,11 @@ impl Tampering {
                     .retain(|e| !matches!(&e.event, Event::Found(_) | Event::Seen(_) | Event::Produced(_)));
                 true
             }
-            _ => self.spoil_rest(history),
+            _ => self.tamper_with_others(history),
         }
     }
 
-    fn spoil_rest(self, history: &mut History) -> bool {
+    fn tamper_with_others(self, history: &mut History) -> bool {
         let found = history.events.iter_mut().any(|timed| self.tamper_with_event(timed));
         match self {
             Self::NoRecovery => remove(history, |event| matches!(event, Event::Recovered)),
@@ -147,7 +147,7 @@ impl Tampering {
     }
 
     /// Injects the error into this event and returns true, or returns false if the error does not apply to the event.
-    fn tamper_with_event(self, timed: &mut Timed) -> bool {
+    fn tamper_with_event(self, timed: &mut TimedEvent) -> bool {
         match (self, &mut timed.event) {
             (
                 Self::OffsetTooHigh,
@@ -166,12 +166,12 @@ impl Tampering {
     }
 }
 
-type Events = Vec<Timed>;
+type Events = Vec<TimedEvent>;
 
-fn any(history: &mut History, which: impl Fn(&Event) -> bool, spoil: impl FnOnce(&mut Events, usize)) -> bool {
+fn any(history: &mut History, which: impl Fn(&Event) -> bool, tamper: impl FnOnce(&mut Events, usize)) -> bool {
     let at = history.events.iter().position(|timed| which(&timed.event));
     if let Some(at) = at {
-        spoil(&mut history.events, at);
+        tamper(&mut history.events, at);
     }
     at.is_some()
 }
@@ -180,12 +180,12 @@ fn remove(history: &mut History, which: impl Fn(&Event) -> bool) -> bool {
     any(history, which, |events, at| drop(events.remove(at)))
 }
 
-/// Applies `spoil` to the first output record.
-fn edit_first_output(history: &mut History, spoil: impl FnOnce(&mut Events, usize)) -> bool {
+/// Applies `tamper` to the first output record.
+fn edit_first_output(history: &mut History, tamper: impl FnOnce(&mut Events, usize)) -> bool {
     any(
         history,
         |event| matches!(event, Event::Found(record) if record.topic == OUTPUT),
-        spoil,
+        tamper,
     )
 }
 
@@ -216,7 +216,7 @@ fn swap(history: &mut History) -> bool {
 
 /// Sets the producer epoch of one output record to the maximum, so that the producer's next record looks fenced.
 fn inject_zombie_record(history: &mut History) -> bool {
-    let written = |timed: &Timed| match &timed.event {
+    let written = |timed: &TimedEvent| match &timed.event {
         Event::Found(Record {
             topic,
             partition,

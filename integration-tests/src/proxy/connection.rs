@@ -101,13 +101,17 @@ impl Link {
             let (link, from_broker) = (Arc::clone(&self), Arc::clone(&from_broker));
             async move {
                 let mut from_broker = from_broker.lock().await;
-                link.until_closed(link.responses(&mut from_broker, to_client)).await;
+                link.until_closed(link.relay_responses(&mut from_broker, to_client))
+                    .await;
                 drop(from_broker);
                 link.end();
                 link.responses_ended.notify_one();
             }
         });
-        let held = self.until_closed(self.requests(from_client, to_broker)).await.flatten();
+        let held = self
+            .until_closed(self.relay_requests(from_client, to_broker))
+            .await
+            .flatten();
         self.end();
         if let Some(held) = held {
             self.responses_ended.notified().await;
@@ -141,36 +145,36 @@ impl Link {
         })
     }
 
-    /// Waits while a `Wall` (a simulated network partition) blocks this client in this direction.
+    /// Waits while a `NetworkPartition` (a simulated network partition) blocks this client in this direction.
     async fn wait_while_blocked(&self, side: Side, client_id: &str) {
-        let mut walls = self.shared.walls.subscribe();
+        let mut partitions = self.shared.partitions.subscribe();
         let mut counted = Vec::new();
         loop {
-            let blocking_walls: Vec<u64> = walls
+            let blocking_partitions: Vec<u64> = partitions
                 .borrow_and_update()
                 .iter()
-                .filter(|(_, wall)| wall.blocks(side, self.broker, client_id))
+                .filter(|(_, partition)| partition.blocks(side, self.broker, client_id))
                 .map(|(id, _)| *id)
                 .collect();
-            if blocking_walls.is_empty() {
+            if blocking_partitions.is_empty() {
                 return;
             }
-            let new = blocking_walls.iter().copied().filter(|id| !counted.contains(id));
-            self.shared.spy(|spy| spy.hold_back(new));
-            counted = blocking_walls;
-            if walls.changed().await.is_err() {
+            let new = blocking_partitions.iter().copied().filter(|id| !counted.contains(id));
+            self.shared.stats(|stats| stats.count_blocked_frame(new));
+            counted = blocking_partitions;
+            if partitions.changed().await.is_err() {
                 return;
             }
         }
     }
 
     /// Forwards requests until the client disconnects, a rule cuts the connection, or a request is held.
-    async fn requests(&self, mut from: impl AsyncRead + Unpin, mut to: OwnedWriteHalf) -> Option<HeldRequest> {
+    async fn relay_requests(&self, mut from: impl AsyncRead + Unpin, mut to: OwnedWriteHalf) -> Option<HeldRequest> {
         loop {
             let request = frame::read(&mut from).await.ok()?;
             let head = RequestHead::parse(&request)?;
             self.wait_while_blocked(Side::Request, &head.client_id).await;
-            self.shared.spy(|spy| spy.request(&head));
+            self.shared.stats(|stats| stats.record_request(&head));
             let (action, rule) = self.matching_rule(Side::Request, &head).unzip();
             match action {
                 Some(Action::Drop) => continue,
@@ -195,7 +199,7 @@ impl Link {
         }
     }
 
-    async fn responses(&self, from: &mut OwnedReadHalf, mut to: impl AsyncWrite + Unpin) -> Option<()> {
+    async fn relay_responses(&self, from: &mut OwnedReadHalf, mut to: impl AsyncWrite + Unpin) -> Option<()> {
         loop {
             let mut response = frame::read(from).await.ok()?;
             let head = frame::correlation_at(&response, 0).and_then(|c| self.pending().remove(&c));
@@ -220,7 +224,7 @@ impl Link {
                     },
                     None => {}
                 }
-                self.shared.spy(|spy| spy.record_response(&head));
+                self.shared.stats(|stats| stats.record_response(&head));
             }
             frame::write(&mut to, &response, None).await.ok()?;
         }

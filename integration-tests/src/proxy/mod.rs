@@ -2,8 +2,8 @@
 //!
 //! Each broker advertises a proxy port (`ServerConfig::second_listener`), so all application traffic passes through the
 //! proxy without address rewriting. The proxy terminates TLS, so that it can parse each request and response (*frame*).
-//! A [`Rule`] matches frames by API, client and broker, and drops, cuts, delays, holds or rewrites them. A [`Wall`]
-//! simulates a network partition. Use [`Armed::matched`] to confirm that a fault was injected.
+//! A [`Rule`] matches frames by API, client and broker, and drops, cuts, delays, holds or rewrites them. A [`NetworkPartition`]
+//! simulates a network partition. Use [`RuleGuard::matched`] to confirm that a fault was injected.
 
 mod connection;
 mod frame;
@@ -21,19 +21,19 @@ use tokio_rustls::TlsAcceptor;
 
 pub use frame::api;
 use rules::ActiveRule;
-pub use rules::{Action, Armed, Line, Rule, Side, Wall};
-use spy::Spy;
+pub use rules::{Action, NetworkPartition, Rule, RuleGuard, Side, SlowLink};
+use spy::TrafficStats;
 
 /// State shared by all connections.
 struct Shared {
     rules: Mutex<Vec<Arc<ActiveRule>>>,
-    walls: watch::Sender<Vec<(u64, Wall)>>,
-    spy: Mutex<Spy>,
+    partitions: watch::Sender<Vec<(u64, NetworkPartition)>>,
+    stats: Mutex<TrafficStats>,
 }
 
 impl Shared {
-    fn spy<T>(&self, f: impl FnOnce(&mut Spy) -> T) -> T {
-        f(&mut self.spy.lock().unwrap_or_else(PoisonError::into_inner))
+    fn stats<T>(&self, f: impl FnOnce(&mut TrafficStats) -> T) -> T {
+        f(&mut self.stats.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     fn remove_rule(&self, rule: &Arc<ActiveRule>) {
@@ -73,8 +73,8 @@ impl Proxy {
             .build()?;
         let shared = Arc::new(Shared {
             rules: Mutex::default(),
-            walls: watch::Sender::new(Vec::new()),
-            spy: Mutex::default(),
+            partitions: watch::Sender::new(Vec::new()),
+            stats: Mutex::default(),
         });
         for (broker, route) in routes.iter().copied().enumerate() {
             let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, route.listen)))?;
@@ -106,18 +106,20 @@ impl Proxy {
     }
 
     /// Activates a rule until the returned value is dropped. If several rules match a frame, the oldest one applies.
-    pub fn arm(&self, rule: Rule) -> Armed {
+    pub fn arm(&self, rule: Rule) -> RuleGuard {
         let active = Arc::new(ActiveRule::new(rule));
         let mut rules = self.shared.rules.lock().unwrap_or_else(PoisonError::into_inner);
         rules.push(Arc::clone(&active));
-        Armed::new(active, Arc::clone(&self.shared))
+        RuleGuard::new(active, Arc::clone(&self.shared))
     }
 
     /// Blocks traffic until the returned value is dropped. New connections are accepted but receive nothing.
-    pub fn wall(&self, wall: Wall) -> Standing {
-        let id = self.shared.spy(Spy::add_wall);
-        self.shared.walls.send_modify(|walls| walls.push((id, wall)));
-        Standing {
+    pub fn partition_network(&self, partition: NetworkPartition) -> PartitionGuard {
+        let id = self.shared.stats(TrafficStats::add_partition);
+        self.shared
+            .partitions
+            .send_modify(|partitions| partitions.push((id, partition)));
+        PartitionGuard {
             id,
             shared: Arc::clone(&self.shared),
         }
@@ -125,32 +127,32 @@ impl Proxy {
 
     /// Returns the number of requests of an API that the proxy has seen.
     pub fn seen(&self, api_key: i16) -> u64 {
-        self.shared.spy(|spy| spy.seen(api_key))
+        self.shared.stats(|stats| stats.seen(api_key))
     }
 
     /// Returns whether a producer whose client ID starts with `client` has an open transaction.
     pub fn in_transaction(&self, client: &str) -> bool {
-        self.shared.spy(|spy| spy.in_transaction(client))
+        self.shared.stats(|stats| stats.in_transaction(client))
     }
 }
 
-/// The guard of an active [`Wall`]. Dropping it ends the network partition.
-pub struct Standing {
+/// The guard of an active [`NetworkPartition`]. Dropping it ends the network partition.
+pub struct PartitionGuard {
     id: u64,
     shared: Arc<Shared>,
 }
 
-impl Standing {
+impl PartitionGuard {
     /// Returns the number of frames blocked so far.
     pub fn matched(&self) -> u64 {
-        self.shared.spy(|spy| spy.held_back(self.id))
+        self.shared.stats(|stats| stats.blocked_frames(self.id))
     }
 }
 
-impl Drop for Standing {
+impl Drop for PartitionGuard {
     fn drop(&mut self) {
         self.shared
-            .walls
-            .send_modify(|walls| walls.retain(|(id, _)| *id != self.id));
+            .partitions
+            .send_modify(|partitions| partitions.retain(|(id, _)| *id != self.id));
     }
 }

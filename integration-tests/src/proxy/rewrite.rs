@@ -12,7 +12,7 @@ use super::frame::api;
 
 /// The reason why a response was not rewritten.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NotRewritten {
+pub(super) enum RewriteError {
     #[error("the proxy cannot rewrite responses of this API")]
     UnknownApi,
     #[error("the response cannot be decoded or encoded: {0}")]
@@ -20,7 +20,7 @@ pub(super) enum NotRewritten {
 }
 
 /// Sets every error code in the response to `code`.
-pub(super) fn rewrite(api_key: i16, version: i16, response: &[u8], code: i16) -> Result<Vec<u8>, NotRewritten> {
+pub(super) fn rewrite(api_key: i16, version: i16, response: &[u8], code: i16) -> Result<Vec<u8>, RewriteError> {
     match api_key {
         api::PRODUCE => reencode(response, version, |r: &mut ProduceResponse| {
             let partitions = r.responses.iter_mut().flat_map(|t| &mut t.partition_responses);
@@ -71,26 +71,26 @@ pub(super) fn rewrite(api_key: i16, version: i16, response: &[u8], code: i16) ->
         api::STREAMS_GROUP_HEARTBEAT => overwrite_error_code(response, 9, code),
         // Byte 9 is the number of groups plus one. Only a response for exactly one group is supported.
         api::STREAMS_GROUP_DESCRIBE if response.get(9) == Some(&2) => overwrite_error_code(response, 10, code),
-        _ => Err(NotRewritten::UnknownApi),
+        _ => Err(RewriteError::UnknownApi),
     }
 }
 
 /// Overwrites the error code at byte `at`, for APIs that the `kafka-protocol` crate cannot decode. Their responses
 /// start with nine bytes: the correlation ID (4), empty tagged fields (1) and the throttle time (4).
-fn overwrite_error_code(response: &[u8], at: usize, code: i16) -> Result<Vec<u8>, NotRewritten> {
+fn overwrite_error_code(response: &[u8], at: usize, code: i16) -> Result<Vec<u8>, RewriteError> {
     let mut rewritten = response.to_vec();
     match rewritten.get_mut(at..at + 2) {
         Some(field) => field.copy_from_slice(&code.to_be_bytes()),
-        None => return Err(NotRewritten::Malformed("too short".to_owned())),
+        None => return Err(RewriteError::Malformed("too short".to_owned())),
     }
     Ok(rewritten)
 }
 
-fn reencode<R>(response: &[u8], version: i16, edit: impl FnOnce(&mut R)) -> Result<Vec<u8>, NotRewritten>
+fn reencode<R>(response: &[u8], version: i16, edit: impl FnOnce(&mut R)) -> Result<Vec<u8>, RewriteError>
 where
     R: Decodable + Encodable + HeaderVersion,
 {
-    let malformed = |e: &dyn std::fmt::Display| NotRewritten::Malformed(e.to_string());
+    let malformed = |e: &dyn std::fmt::Display| RewriteError::Malformed(e.to_string());
     let header_version = R::header_version(version);
     let mut bytes = Bytes::copy_from_slice(response);
     let header = ResponseHeader::decode(&mut bytes, header_version).map_err(|e| malformed(&e))?;
@@ -146,10 +146,10 @@ mod tests {
 
     #[test]
     fn rewriting_an_unsupported_response_fails() {
-        assert!(matches!(rewrite(3, 1, &[], 1), Err(NotRewritten::UnknownApi)));
+        assert!(matches!(rewrite(3, 1, &[], 1), Err(RewriteError::UnknownApi)));
         assert!(matches!(
             rewrite(api::END_TXN, 1, &[0], 1),
-            Err(NotRewritten::Malformed(_))
+            Err(RewriteError::Malformed(_))
         ));
     }
 }

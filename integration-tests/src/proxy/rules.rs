@@ -30,8 +30,8 @@ pub enum Action {
     /// Delays the frame and all frames after it.
     Delay(Duration),
     /// Simulates a slow link, with a delay that varies per frame and grows with its size.
-    Slow(Line),
-    /// Closes the client's connection and keeps the request back. On [`Armed::release`], the request is delivered over
+    Slow(SlowLink),
+    /// Closes the client's connection and keeps the request back. On [`RuleGuard::release`], the request is delivered over
     /// the original connection to the broker. Applies only to requests.
     Hold,
     /// Replaces every error code with this one. Applies only to responses.
@@ -40,14 +40,14 @@ pub enum Action {
 
 /// The properties of a slow link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct SlowLink {
     /// The maximum latency of a frame.
     pub latency: Duration,
     /// The bandwidth.
     pub bytes_per_second: u32,
 }
 
-impl Line {
+impl SlowLink {
     /// Returns the delay of the `n`-th frame. Multiples of the golden ratio spread latencies evenly and repeatably.
     fn delay(self, n: u64, bytes: usize) -> Duration {
         const GOLDEN_RATIO: f64 = 0.618_033_988_749_895;
@@ -201,12 +201,12 @@ impl ActiveRule {
 }
 
 /// The guard of an active rule. Dropping it removes the rule and releases any request that the rule holds back.
-pub struct Armed {
+pub struct RuleGuard {
     active: Arc<ActiveRule>,
     shared: Arc<Shared>,
 }
 
-impl Armed {
+impl RuleGuard {
     pub(super) fn new(active: Arc<ActiveRule>, shared: Arc<Shared>) -> Self {
         Self { active, shared }
     }
@@ -241,7 +241,7 @@ impl Armed {
     }
 }
 
-impl Drop for Armed {
+impl Drop for RuleGuard {
     fn drop(&mut self) {
         self.shared.remove_rule(&self.active);
         self.release();
@@ -261,7 +261,7 @@ fn wait(limit: Duration, mut done: impl FnMut() -> bool) -> bool {
 
 /// A network partition, which blocks the matching connections.
 #[derive(Clone, Debug, Default)]
-pub struct Wall {
+pub struct NetworkPartition {
     /// The client ID prefix to block. Empty blocks all clients.
     pub client: String,
     /// The brokers to block. `None` blocks all.
@@ -270,7 +270,7 @@ pub struct Wall {
     pub side: Option<Side>,
 }
 
-impl Wall {
+impl NetworkPartition {
     pub(super) fn blocks(&self, side: Side, broker: usize, client_id: &str) -> bool {
         self.side.is_none_or(|s| s == side)
             && self.brokers.as_ref().is_none_or(|all| all.contains(&broker))
@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn slow_link_delay_varies_up_to_its_latency_and_grows_with_size() {
-        let line = Line {
+        let line = SlowLink {
             latency: Duration::from_millis(400),
             bytes_per_second: 1_000,
         };

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::frame::{RequestHead, api};
 
 #[derive(Debug, Default)]
-pub(super) struct Spy {
+pub(super) struct TrafficStats {
     seen: BTreeMap<i16, u64>,
     clients_in_transaction: BTreeSet<String>,
-    held_back: BTreeMap<u64, u64>,
+    blocked_frames: BTreeMap<u64, u64>,
 }
 
-impl Spy {
-    pub(super) fn request(&mut self, head: &RequestHead) {
+impl TrafficStats {
+    pub(super) fn record_request(&mut self, head: &RequestHead) {
         *self.seen.entry(head.api_key).or_default() += 1;
     }
 
@@ -45,20 +45,20 @@ impl Spy {
         self.clients_in_transaction.iter().any(|c| c.starts_with(client))
     }
 
-    /// Returns an unused ID for a new `Wall` (a network partition), and starts counting the frames that it blocks.
-    pub(super) fn add_wall(&mut self) -> u64 {
-        let id = self.held_back.len() as u64;
-        self.held_back.insert(id, 0);
+    /// Returns an unused ID for a new `NetworkPartition` (a network partition), and starts counting the frames that it blocks.
+    pub(super) fn add_partition(&mut self) -> u64 {
+        let id = self.blocked_frames.len() as u64;
+        self.blocked_frames.insert(id, 0);
         id
     }
 
-    pub(super) fn hold_back(&mut self, walls: impl Iterator<Item = u64>) {
-        for wall in walls {
-            *self.held_back.entry(wall).or_default() += 1;
+    pub(super) fn count_blocked_frame(&mut self, partitions: impl Iterator<Item = u64>) {
+        for partition in partitions {
+            *self.blocked_frames.entry(partition).or_default() += 1;
         }
     }
 
-    pub(super) fn held_back(&self, wall: u64) -> u64 {
-        self.held_back.get(&wall).copied().unwrap_or_default()
+    pub(super) fn blocked_frames(&self, partition: u64) -> u64 {
+        self.blocked_frames.get(&partition).copied().unwrap_or_default()
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use millstream::testing::{Failure, Run};
 
 use super::combinations::{self, Combination, Mode, Pairs};
-use super::{MUST_HAPPEN, Scenario, clean_shutdown, history, lifecycle, operators, scenario};
+use super::{REQUIRED_EVENTS, Scenario, clean_shutdown, history, lifecycle, operators, scenario};
 use crate::history::{Invariant, Report, check};
 
 const LIFECYCLE: &str = "lifecycle";
@@ -27,7 +27,7 @@ pub struct Batch {
 
 /// The totals of a batch.
 #[derive(Clone, Debug, Default)]
-pub struct Tally {
+pub struct BatchTotals {
     /// Simulations that were run.
     pub runs: u64,
     /// Simulations of each scenario.
@@ -54,7 +54,7 @@ pub struct Tally {
 ///
 /// # Errors
 /// A description of the violation.
-pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut Tally) -> Result<Report, String> {
+pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut BatchTotals) -> Result<Report, String> {
     let (happened, outcome) = match scenario.simulator.run(seed) {
         Ok(run) => {
             tally.steps += run.steps();
@@ -63,7 +63,7 @@ pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut Tally) -> Result<Rep
             let report = check(&history(&scenario.about, run.observed(), &BTreeMap::new()));
             let outcome = report
                 .verdict()
-                .and_then(|_| clean_shutdown::nothing_was_repeated(scenario, &run))
+                .and_then(|_| clean_shutdown::check_no_reprocessing(scenario, &run))
                 .map(|()| report);
             (run.happened().clone(), outcome)
         }
@@ -75,18 +75,18 @@ pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut Tally) -> Result<Rep
     outcome
 }
 
-impl Tally {
+impl BatchTotals {
     /// Returns the events that must occur in a large batch, but did not.
     pub fn never_happened(&self) -> Vec<&'static str> {
         let happened = |what: &&&str| self.happened.get(**what).is_some_and(|n| *n > 0);
         let expected: &[&str] = if self.is_lifecycle() {
-            &lifecycle::MUST_HAPPEN
+            &lifecycle::REQUIRED_EVENTS
         } else if self.is_operators() {
-            &operators::MUST_HAPPEN
+            &operators::REQUIRED_EVENTS
         } else if self.is_combinations() {
-            &combinations::MUST_HAPPEN
+            &combinations::REQUIRED_EVENTS
         } else {
-            &MUST_HAPPEN[..]
+            &REQUIRED_EVENTS[..]
         };
         expected.iter().filter(|what| !happened(what)).copied().collect()
     }
@@ -170,7 +170,7 @@ impl Tally {
                 let outcome = run_seed(&scenario, seed, self);
                 (scenario.name, outcome)
             }
-            Err(refused) => ("none".to_owned(), Err(refused)),
+            Err(rejected) => ("none".to_owned(), Err(rejected)),
         };
         *self.scenarios.entry(name.clone()).or_default() += 1;
         match outcome {
@@ -210,15 +210,15 @@ fn merge_counts<K: Ord>(into: &mut BTreeMap<K, u64>, from: BTreeMap<K, u64>) {
 
 /// Runs the seeds. Every five seconds, `progress` is called with the numbers of finished and failed seeds. When a seed
 /// fails, `failure` is called immediately with the seed and its violation.
-pub fn run_batch(batch: &Batch, progress: impl Fn(u64, u64) + Sync, failure: impl Fn(u64, &str) + Sync) -> Tally {
+pub fn run_batch(batch: &Batch, progress: impl Fn(u64, u64) + Sync, failure: impl Fn(u64, &str) + Sync) -> BatchTotals {
     let next = AtomicU64::new(batch.seeds.start);
     let (done, failed) = (AtomicU64::new(0), AtomicU64::new(0));
     let stop = AtomicBool::new(false);
-    let total = Mutex::new(Tally::default());
+    let total = Mutex::new(BatchTotals::default());
     std::thread::scope(|scope| {
         for _ in 0..batch.threads.max(1) {
             scope.spawn(|| {
-                let mut tally = Tally::default();
+                let mut tally = BatchTotals::default();
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= batch.seeds.end {

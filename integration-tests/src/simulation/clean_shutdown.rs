@@ -9,7 +9,7 @@ use crate::applications::Application;
 ///
 /// # Errors
 /// Reports the expected and actual numbers of processed records.
-pub(super) fn nothing_was_repeated(scenario: &Scenario, run: &Run) -> Result<(), String> {
+pub(super) fn check_no_reprocessing(scenario: &Scenario, run: &Run) -> Result<(), String> {
     let (mut produced, mut stops) = (0, 0);
     for observed in run.observed() {
         match &observed.what {

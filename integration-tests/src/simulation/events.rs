@@ -1,7 +1,7 @@
 //! The events that a large batch of simulations must cover.
 
 /// The names of the simulator events that must each occur in a large batch. A fault that never occurred was not tested.
-pub const MUST_HAPPEN: [&str; 58] = [
+pub const REQUIRED_EVENTS: [&str; 58] = [
     "EndTxn arrives late",
     "InitProducerId arrives late",
     "Produce arrives late",

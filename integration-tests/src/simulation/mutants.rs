@@ -10,7 +10,7 @@ use millstream::testing::{Faults, Mutant};
 use super::combinations::{Combination, Mode};
 use super::mutation::search_and_print;
 use super::scenarios::scenario_with;
-use super::{Scenario, Tally, history, run_seed, scenario};
+use super::{BatchTotals, Scenario, history, run_seed, scenario};
 use crate::applications::{self, Application, Number};
 use crate::history::{Event, History, Tampering, check};
 
@@ -80,7 +80,7 @@ fn detect(mutant: Mutant, seeds: &Range<u64>) -> Option<(u64, String)> {
             }
             mutated.simulator = mutated.simulator.faults(faults);
         }
-        let violation = run_seed(&mutated, seed, &mut Tally::default()).err()?;
+        let violation = run_seed(&mutated, seed, &mut BatchTotals::default()).err()?;
         Some((seed, violation))
     })
 }
@@ -132,7 +132,7 @@ pub fn detects_all(seeds: &Range<u64>) -> bool {
 fn detects_tampering(tampering: Tampering, seeds: &Range<u64>) -> bool {
     let tampered = seeds.clone().find_map(|seed| {
         let mut history = valid_history(seed)?;
-        tampering.spoil(&mut history).then_some(history)
+        tampering.tamper(&mut history).then_some(history)
     });
     tampered.is_some_and(|history| is_reported(tampering, &history))
 }
@@ -150,7 +150,7 @@ fn deduplication_hides_a_duplicate(seeds: &Range<u64>) -> bool {
         return false;
     };
     let good = check(&history).violations().is_empty();
-    let tampered = Tampering::Duplicate.spoil(&mut history);
+    let tampered = Tampering::Duplicate.tamper(&mut history);
     let sees = |history: &History| is_reported(Tampering::Duplicate, history);
     let mut deduplicated = history.clone();
     let mut found = BTreeSet::new();

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use millstream::testing::{Observation, Observed, SeenRecord};
 
-use crate::history::{About, Bytes, Event, History, Record, Writer};
+use crate::history::{Bytes, Event, History, Record, RunHeader, Writer};
 
 /// Returns the history of a simulation. `happened` holds the simulator's event counts, which are appended at the end.
-pub fn history(about: &About, observed: &[Observed], happened: &BTreeMap<&'static str, u64>) -> History {
+pub fn history(about: &RunHeader, observed: &[Observed], happened: &BTreeMap<&'static str, u64>) -> History {
     let mut history = History::new(about.clone());
     for Observed { at_ms, what } in observed {
         if let Some(event) = event(what) {
@@ -38,8 +38,8 @@ fn instance(number: usize) -> String {
     format!("instance {number}")
 }
 
-fn event(of: &Observation) -> Option<Event> {
-    Some(match of {
+fn event(observation: &Observation) -> Option<Event> {
+    Some(match observation {
         Observation::Produced(seen) => Event::Produced(record(seen)),
         Observation::Seen(seen) => Event::Seen(record(seen)),
         Observation::Found { record: seen, writer } => Event::Found(Record {
@@ -83,8 +83,8 @@ fn event(of: &Observation) -> Option<Event> {
     })
 }
 
-fn state_event(of: &Observation) -> Option<Event> {
-    Some(match of {
+fn state_event(observation: &Observation) -> Option<Event> {
+    Some(match observation {
         Observation::Row {
             instance: who,
             store,

@@ -8,7 +8,7 @@ use millstream::testing::{Faults, Simulator};
 use millstream::{ErrorKind, StreamsConfig};
 
 use crate::applications::{self, Application, OUTPUT};
-use crate::history::About;
+use crate::history::RunHeader;
 use crate::random::Lcg;
 
 use super::input;
@@ -23,21 +23,21 @@ pub struct Scenario {
     /// The configured simulator.
     pub simulator: Simulator,
     /// The description of the run, which is the first line of its history file.
-    pub about: About,
+    pub about: RunHeader,
 }
 
 /// A random number generator for choosing settings. It is independent of the generator that the simulator uses.
-pub(super) struct Draw(Lcg);
+pub(super) struct SettingsRng(Lcg);
 
-impl Draw {
+impl SettingsRng {
     pub(super) fn new(seed: u64) -> Self {
         let mut draw = Self(Lcg::new(seed.wrapping_mul(2).wrapping_add(1), Lcg::MMIX_INCREMENT));
-        draw.below(2);
+        draw.next_below(2);
         draw
     }
 
-    pub(super) fn below(&mut self, end: u64) -> u64 {
-        self.0.below(end)
+    pub(super) fn next_below(&mut self, end: u64) -> u64 {
+        self.0.next_below(end)
     }
 }
 
@@ -73,15 +73,19 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
         0..CLASSIC_SEEDS => GroupProtocol::Streams,
         _ => GroupProtocol::Classic,
     };
-    let mut draw = Draw::new(seed % CLASSIC_SEEDS);
+    let mut draw = SettingsRng::new(seed % CLASSIC_SEEDS);
     let application = pick(&mut draw, &Application::ALL);
-    let exactly_once = !(application.detects_duplicates() && draw.below(6) == 0);
-    let partitions = 1 + draw.below(4) as i32;
-    let instances = 1 + draw.below(4) as usize;
-    let threads = 1 + draw.below(2) as usize;
-    let standbys = if instances > 1 { draw.below(3) as usize / 2 } else { 0 };
+    let exactly_once = !(application.detects_duplicates() && draw.next_below(6) == 0);
+    let partitions = 1 + draw.next_below(4) as i32;
+    let instances = 1 + draw.next_below(4) as usize;
+    let threads = 1 + draw.next_below(2) as usize;
+    let standbys = if instances > 1 {
+        draw.next_below(3) as usize / 2
+    } else {
+        0
+    };
     let commit_ms = pick(&mut draw, &[20, 100, 100, 500, 3_000]);
-    let records = 50 + draw.below(200);
+    let records = 50 + draw.next_below(200);
     let cache_bytes = match application {
         // Only this application has a record cache. With caches, a table-table join could keep a result whose rows were
         // deleted on both sides between two commits, as in Kafka Streams.
@@ -127,7 +131,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
     }
     let suffix = if exactly_once { "" } else { " at least once" };
     let name = format!("{}{suffix}", application.name());
-    let mut about = About::new(application, format!("simulation of seed {seed}"), exactly_once);
+    let mut about = RunHeader::new(application, format!("simulation of seed {seed}"), exactly_once);
     about.partitions_added = uses_admin_changes && !application.growing_topics().is_empty();
     about.recovery_bound_ms = Some(simulator.recovery_bound_ms());
     Ok(Scenario {
@@ -136,7 +140,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
              {records} records a topic, commit every {commit_ms} ms"
         ),
         name,
-        simulator: watch::watched(simulator, application, exactly_once),
+        simulator: watch::with_output_checks(simulator, application, exactly_once),
         about,
     })
 }
@@ -190,6 +194,6 @@ fn faults_without_zombies() -> Faults {
     }
 }
 
-pub(super) fn pick<T: Copy>(draw: &mut Draw, of: &[T]) -> T {
-    of[draw.below(of.len() as u64) as usize]
+pub(super) fn pick<T: Copy>(draw: &mut SettingsRng, of: &[T]) -> T {
+    of[draw.next_below(of.len() as u64) as usize]
 }

@@ -7,7 +7,7 @@ use millstream::testing::{SeenRecord, Simulator};
 use crate::applications::{Application, OUTPUT};
 
 /// Adds the checks that run on the output during the faults.
-pub(super) fn watched(simulator: Simulator, application: Application, exactly_once: bool) -> Simulator {
+pub(super) fn with_output_checks(simulator: Simulator, application: Application, exactly_once: bool) -> Simulator {
     if !exactly_once {
         return simulator;
     }

@@ -206,12 +206,12 @@ fn assert_the_same_decisions(instances: usize) {
 
 mod extended {
     #[test]
-    fn one_instance_decides_the_same_live_from_a_backlog_and_after_a_reset() {
+    fn live_backlog_and_reset_runs_match_on_one_instance() {
         super::assert_the_same_decisions(1);
     }
 
     #[test]
-    fn three_instances_decide_the_same_live_from_a_backlog_and_after_a_reset() {
+    fn live_backlog_and_reset_runs_match_on_three_instances() {
         super::assert_the_same_decisions(3);
     }
 }

@@ -17,7 +17,7 @@ use crate::support::{TIMEOUT, exactly_once, until};
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Copies numbers from one topic to another.
-fn copying(from: &str, to: &str) -> Topology {
+fn copy_topology(from: &str, to: &str) -> Topology {
     let builder = StreamsBuilder::new();
     builder.stream::<String, i64>(from).to(to);
     builder.build().unwrap()
@@ -48,7 +48,7 @@ fn assert_error_mentions(error: &Error, kind: ErrorKind, parts: &[&str]) {
 fn a_missing_topic(server: &KafkaServer, runtime: &Runtime) {
     let dir = tempfile::tempdir().unwrap();
     let start = Instant::now();
-    let started = runtime.block_on(app(server, "missing", &dir).start(copying("nowhere", "nowhere-else")));
+    let started = runtime.block_on(app(server, "missing", &dir).start(copy_topology("nowhere", "nowhere-else")));
     assert!(start.elapsed() < DEADLINE, "{:?}", start.elapsed());
     assert_error_mentions(
         &started.unwrap_err(),
@@ -62,7 +62,7 @@ fn deleted_topic(server: &KafkaServer, runtime: &Runtime) {
     observer.create_topics(&["leaving", "left"], 2).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let app = runtime
-        .block_on(app(server, "leaving-app", &dir).start(copying("leaving", "left")))
+        .block_on(app(server, "leaving-app", &dir).start(copy_topology("leaving", "left")))
         .unwrap();
     runtime.block_on(app.until_running(TIMEOUT)).unwrap();
     observer.delete_topic("leaving").unwrap();
@@ -80,19 +80,19 @@ fn recreated_topic(server: &KafkaServer, runtime: &Runtime) {
     observer.produce("returning", &first).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let app = runtime
-        .block_on(app(server, "returning-app", &dir).start(copying("returning", "returned")))
+        .block_on(app(server, "returning-app", &dir).start(copy_topology("returning", "returned")))
         .unwrap();
-    until_written(&observer, "returned", &["a", "b", "c"]);
+    wait_for_output(&observer, "returned", &["a", "b", "c"]);
     observer.delete_topic("returning").unwrap();
     std::thread::sleep(Duration::from_secs(2));
     observer.create_topic("returning", 1).unwrap();
     // The committed offset is beyond the end of the new topic, so the offset reset policy applies.
     observer.produce("returning", &[number("d", 2)]).unwrap();
-    until_written(&observer, "returned", &["a", "b", "c", "d"]);
+    wait_for_output(&observer, "returned", &["a", "b", "c", "d"]);
     runtime.block_on(app.close(CloseOptions::default())).unwrap();
 }
 
-fn until_written(observer: &Observer, topic: &str, expected: &[&str]) {
+fn wait_for_output(observer: &Observer, topic: &str, expected: &[&str]) {
     let read = || observer.read_committed(topic).unwrap();
     until(&format!("{topic} has {expected:?}"), || read().len() >= expected.len());
     assert_eq!(read().iter().map(|r| r.key_text()).collect::<Vec<_>>(), expected);
@@ -110,7 +110,7 @@ fn undeserializable_record(server: &KafkaServer, runtime: &Runtime) {
     observer.produce("unread", &records).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let broken = runtime
-        .block_on(app(server, "unread-app", &dir).start(copying("unread", "read")))
+        .block_on(app(server, "unread-app", &dir).start(copy_topology("unread", "read")))
         .unwrap();
     let error = wait_for_failure(&broken);
     assert_error_mentions(
@@ -125,8 +125,10 @@ fn undeserializable_record(server: &KafkaServer, runtime: &Runtime) {
         ..Handlers::default()
     };
     let repaired = app(server, "unread-app", &dir).handlers(skipping);
-    let repaired = runtime.block_on(repaired.start(copying("unread", "read"))).unwrap();
-    until_written(&observer, "read", &["before", "after"]);
+    let repaired = runtime
+        .block_on(repaired.start(copy_topology("unread", "read")))
+        .unwrap();
+    wait_for_output(&observer, "read", &["before", "after"]);
     runtime.block_on(repaired.close(CloseOptions::default())).unwrap();
 }
 
@@ -191,7 +193,7 @@ fn rows_and_dead_letters_that_are_too_large(server: &KafkaServer, runtime: &Runt
         let caught_up = runtime.block_on(app.until_caught_up(TIMEOUT));
         assert!(caught_up.is_ok(), "{id}: {caught_up:?}");
         runtime.block_on(app.close(CloseOptions::default())).unwrap();
-        until_written(&observer, &out, expected);
+        wait_for_output(&observer, &out, expected);
         let changelog = observer.read_committed(&format!("{id}-rows-changelog")).unwrap();
         assert!(changelog.iter().all(|row| expected.contains(&row.key_text())), "{id}");
         let letters = observer.read_committed(&dead).unwrap();

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use millstream::Client;
 use millstream::cluster::memory::{MemoryCluster, MemoryClusterConfig, SystemClock};
 use millstream_integration_tests::{
-    behaviour::{ALL, OVER_A_NETWORK, TestNames},
+    behaviour::{ALL, KAFKA_CLIENT_ONLY, TestNames},
     kafka::{Access, KafkaServer, ServerConfig},
 };
 
@@ -63,6 +63,6 @@ fn every_scenario_holds_with(client: Client) {
     };
     let cluster = access.connect_with(client, &[]).unwrap();
     let names = |name: &str| TestNames::new(unique(name), session);
-    run_all(&[OVER_A_NETWORK, ALL].concat(), &cluster, names, 6);
+    run_all(&[KAFKA_CLIENT_ONLY, ALL].concat(), &cluster, names, 6);
     drop(server);
 }

@@ -52,7 +52,7 @@ impl Feeder {
 }
 
 /// Waits until the instance has processed further records and committed.
-fn until_it_commits(app: &KafkaStreams) {
+fn wait_for_commit(app: &KafkaStreams) {
     let before = app.metrics();
     until("the instance processes and commits", || {
         assert!(app.error().is_none(), "{:?}", app.error());
@@ -142,7 +142,7 @@ fn a_version_with_reordered_subtopologies_counts_nothing_twice_in_a_classic_grou
         runtime.block_on(app.record_cache_bytes(0).start(counts_of(topics)))
     };
     let old = start(0, ["orders", "visits"]).unwrap();
-    until_it_commits(&old);
+    wait_for_commit(&old);
 
     let rejected = start(1, ["visits", "orders"]).and_then(|new| {
         until("the new version fails or gets a task", || {
@@ -151,14 +151,14 @@ fn a_version_with_reordered_subtopologies_counts_nothing_twice_in_a_classic_grou
         runtime.block_on(new.close(CloseOptions::default()))
     });
     assert_eq!(rejected.unwrap_err().kind(), ErrorKind::TopologyChanged);
-    until_it_commits(&old);
+    wait_for_commit(&old);
 
     // The new version reuses the static membership and the state directory of the old version.
     runtime
         .block_on(old.close(CloseOptions::default().remain_in_group()))
         .unwrap();
     let new = start(0, ["visits", "orders"]).unwrap();
-    until_it_commits(&new);
+    wait_for_commit(&new);
     let records = feeder.stop();
     runtime.block_on(new.until_caught_up(TIMEOUT)).unwrap();
     runtime.block_on(new.close(CloseOptions::default())).unwrap();
@@ -207,11 +207,11 @@ mod extended {
         };
         let dirs = [(); 4].map(|()| tempdir().unwrap());
         let mut apps: Vec<KafkaStreams> = dirs[..3].iter().map(start).collect();
-        apps.iter().for_each(until_it_commits);
+        apps.iter().for_each(wait_for_commit);
 
         for broker in 0..3 {
             server.stop_broker(broker).unwrap();
-            apps.iter().for_each(until_it_commits);
+            apps.iter().for_each(wait_for_commit);
             server.start_broker(broker).unwrap();
             until("all replicas are in sync", || observer.all_in_sync(3).unwrap_or(false));
         }
@@ -219,7 +219,7 @@ mod extended {
         for dir in [&dirs[0], &dirs[1], &dirs[3]] {
             close(apps.remove(0));
             apps.push(start(dir));
-            apps.iter().for_each(until_it_commits);
+            apps.iter().for_each(wait_for_commit);
         }
 
         let payments = feeder.stop();

@@ -7,7 +7,7 @@ use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
 
 /// Runs an example in a new tokio runtime. Create the `KafkaServer` outside of it: the test harness has its own
 /// runtime, and tokio forbids dropping one runtime inside another.
-fn wait<T>(example: impl Future<Output = T>) -> T {
+fn block_on<T>(example: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().unwrap().block_on(example)
 }
 
@@ -17,11 +17,11 @@ fn with_connection(server: &KafkaServer, arguments: &[&[&str]]) -> Vec<String> {
     own.chain(server.access().arguments()).collect()
 }
 
-fn words(guarantee: &[&str]) {
+fn run_word_count(guarantee: &[&str]) {
     let server = KafkaServer::start(1).unwrap();
     let input = ["word_count", "--generate", "--repeat", "50"];
     let arguments = word_count::Arguments::parse_from(with_connection(&server, &[&input, guarantee]));
-    let counts = wait(word_count::run(&arguments)).unwrap();
+    let counts = block_on(word_count::run(&arguments)).unwrap();
     assert_eq!(counts.get("the"), Some(&300));
     assert_eq!(counts.values().sum::<i64>(), 1_350);
     let observer = server.observer().unwrap();
@@ -33,19 +33,19 @@ fn words(guarantee: &[&str]) {
 
 #[test]
 fn words_are_counted_at_least_once() {
-    words(&[]);
+    run_word_count(&[]);
 }
 
 #[test]
 fn words_are_counted_exactly_once() {
-    words(&["--exactly-once"]);
+    run_word_count(&["--exactly-once"]);
 }
 
-fn fraud(guarantee: &[&str]) {
-    fraud_on(&KafkaServer::start(1).unwrap(), guarantee);
+fn run_fraud(guarantee: &[&str]) {
+    run_fraud_on(&KafkaServer::start(1).unwrap(), guarantee);
 }
 
-fn fraud_on(server: &KafkaServer, options: &[&str]) {
+fn run_fraud_on(server: &KafkaServer, options: &[&str]) {
     let input = [
         "fraud_detection",
         "--generate",
@@ -56,7 +56,7 @@ fn fraud_on(server: &KafkaServer, options: &[&str]) {
     ];
     let arguments = with_connection(server, &[&input, options]);
     // `fraud::run` returns an error unless all generated fraud is detected.
-    let summary = wait(fraud::run(&fraud::Arguments::parse_from(arguments))).unwrap();
+    let summary = block_on(fraud::run(&fraud::Arguments::parse_from(arguments))).unwrap();
     assert!(summary.of(Kind::Burst) > 0, "{summary}");
     let written = server.observer().unwrap().read_committed(fraud::ALERTS).unwrap();
     assert_eq!(written.len() as u64, summary.alerts());
@@ -64,17 +64,17 @@ fn fraud_on(server: &KafkaServer, options: &[&str]) {
 
 #[test]
 fn fraud_is_detected_at_least_once() {
-    fraud(&[]);
+    run_fraud(&[]);
 }
 
 #[test]
 fn fraud_is_detected_exactly_once() {
-    fraud(&["--exactly-once"]);
+    run_fraud(&["--exactly-once"]);
 }
 
 /// Runs two more instances alongside the one that generates the input.
 fn run_with_two_more_instances<T>(example: impl Future<Output = T>, other: impl Fn() -> Instance) -> T {
-    wait(async {
+    block_on(async {
         let others = [other(), other()].map(tokio::spawn);
         let result = example.await;
         others.iter().for_each(tokio::task::JoinHandle::abort);
@@ -92,7 +92,7 @@ mod extended {
         for guarantee in [&["--exactly-once"][..], &[]] {
             // Each run needs its own cluster, because the runs under both guarantees write to the same topics.
             let server = KafkaServer::start_with(&config).unwrap();
-            fraud_on(&server, &[classic, guarantee].concat());
+            run_fraud_on(&server, &[classic, guarantee].concat());
         }
     }
 
@@ -123,7 +123,7 @@ mod extended {
     }
 
     #[test]
-    fn three_instances_judge_every_click() {
+    fn three_instances_classify_every_click() {
         let server = KafkaServer::start(1).unwrap();
         let common = ["recommendations", "--exactly-once", "--threads", "1"];
         let generate_options = ["--generate", "--visits", "300", "--people", "100"];

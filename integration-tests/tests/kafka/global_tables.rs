@@ -8,14 +8,14 @@ use millstream_integration_tests::kafka::{Access, KafkaServer, NewRecord, Observ
 
 use crate::support::{TIMEOUT, until, wait_for};
 
-struct World<'a> {
+struct TestEnv<'a> {
     observer: Observer,
     access: &'a Access,
     guarantee: ProcessingGuarantee,
     id: &'static str,
 }
 
-impl World<'_> {
+impl TestEnv<'_> {
     fn topic(&self, name: &str) -> String {
         format!("{}-{name}", self.id)
     }
@@ -49,84 +49,86 @@ impl World<'_> {
         app
     }
 
-    fn out(&self, visitor: &str) -> Vec<String> {
+    fn read_output(&self, visitor: &str) -> Vec<String> {
         let out = self.observer.read_committed(&self.topic("out")).unwrap();
         let of_visitor = out.iter().filter(|r| r.key_text() == visitor);
         of_visitor.map(|r| r.value_text().to_owned()).collect()
     }
 
     /// Sends a visit and returns its join result.
-    fn visit(&self, visitor: &str, city: &str) -> String {
-        let before = self.out(visitor).len();
+    fn send_visit(&self, visitor: &str, city: &str) -> String {
+        let before = self.read_output(visitor).len();
         self.observer
             .produce(&self.topic("visits"), &[NewRecord::new(visitor, city)])
             .unwrap();
         wait_for(&format!("{visitor} arrives in {city}"), || {
-            self.out(visitor).get(before).cloned()
+            self.read_output(visitor).get(before).cloned()
         })
     }
 
     /// Retries until the join returns `name`, because global table updates are not ordered with the stream.
-    fn until_join_returns(&self, visitor: &str, city: &str, name: &str) {
+    fn wait_for_join_result(&self, visitor: &str, city: &str, name: &str) {
         until(&format!("{visitor} finds {name} in {city}"), || {
-            self.visit(visitor, city) == name
+            self.send_visit(visitor, city) == name
         });
     }
 
-    fn cities(&self, cities: impl Iterator<Item = (String, &'static str)>) {
+    fn write_cities(&self, cities: impl Iterator<Item = (String, &'static str)>) {
         let cities: Vec<NewRecord> = cities.map(|(code, name)| NewRecord::new(code, name)).collect();
         self.observer.produce(&self.topic("cities"), &cities).unwrap();
     }
 }
 
-fn scenario(world: &World<'_>) {
+fn scenario(env: &TestEnv<'_>) {
     for (name, partitions) in [("visits", 4), ("cities", 3), ("out", 2)] {
-        world.observer.create_topic(&world.topic(name), partitions).unwrap();
+        env.observer.create_topic(&env.topic(name), partitions).unwrap();
     }
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    world.cities((0..5_000).map(|code| (format!("c{code}"), "old")));
-    let first = runtime.block_on(world.start(dir.path()));
+    env.write_cities((0..5_000).map(|code| (format!("c{code}"), "old")));
+    let first = runtime.block_on(env.start(dir.path()));
     assert_eq!(first.metrics().records_restored, 5_000);
     // The table is fully restored before the first record is processed.
     for (visitor, city) in [("a", "c0"), ("b", "c4999"), ("c", "c2500")] {
-        assert_eq!(world.visit(visitor, city), "old");
+        assert_eq!(env.send_visit(visitor, city), "old");
     }
-    world.cities([("c0".to_owned(), "new")].into_iter());
+    env.write_cities([("c0".to_owned(), "new")].into_iter());
     for visitor in ["a", "c"] {
-        world.until_join_returns(visitor, "c0", "new");
+        env.wait_for_join_result(visitor, "c0", "new");
     }
     let tombstone = NewRecord {
         value: None,
         ..NewRecord::new("c1", "")
     };
-    world.observer.produce(&world.topic("cities"), &[tombstone]).unwrap();
-    world.until_join_returns("d", "c1", "?");
+    env.observer.produce(&env.topic("cities"), &[tombstone]).unwrap();
+    env.wait_for_join_result("d", "c1", "?");
     runtime.block_on(first.close(CloseOptions::default())).unwrap();
 
     // Write one committed and one aborted transaction while the instance is down. The topic ends with control records.
     let write = |name: &'static str, commit| {
         let records = [NewRecord::new("c7", name)];
-        world
-            .observer
-            .produce_in_transaction(&world.topic("writer"), &world.topic("cities"), &records, commit)
+        env.observer
+            .produce_in_transaction(&env.topic("writer"), &env.topic("cities"), &records, commit)
             .unwrap();
     };
     write("committed", true);
     write("aborted", false);
-    let second = runtime.block_on(world.start(dir.path()));
-    let reads_all = world.guarantee == ProcessingGuarantee::AtLeastOnce;
+    let second = runtime.block_on(env.start(dir.path()));
+    let reads_all = env.guarantee == ProcessingGuarantee::AtLeastOnce;
     assert_eq!(
         second.metrics().records_restored,
         if reads_all { 2 } else { 1 },
         "the rest is on disk"
     );
-    assert_eq!(world.visit("e", "c7"), if reads_all { "aborted" } else { "committed" });
-    assert_eq!(world.visit("e", "c8"), "old");
-    world.cities([("c8".to_owned(), "newer")].into_iter());
-    world.until_join_returns("e", "c8", "newer");
+    assert_eq!(
+        env.send_visit("e", "c7"),
+        if reads_all { "aborted" } else { "committed" }
+    );
+    assert_eq!(env.send_visit("e", "c8"), "old");
+    env.write_cities([("c8".to_owned(), "newer")].into_iter());
+    env.wait_for_join_result("e", "c8", "newer");
     runtime.block_on(second.close(CloseOptions::default())).unwrap();
-    let third = runtime.block_on(world.start(dir.path()));
+    let third = runtime.block_on(env.start(dir.path()));
     assert_eq!(third.metrics().records_restored, 0);
     runtime.block_on(third.close(CloseOptions::default())).unwrap();
 }
@@ -138,7 +140,7 @@ fn stream_joins_the_current_rows_of_a_global_table() {
         (ProcessingGuarantee::ExactlyOnce, "once"),
         (ProcessingGuarantee::AtLeastOnce, "at-least"),
     ] {
-        scenario(&World {
+        scenario(&TestEnv {
             observer: server.observer().unwrap(),
             access: server.access(),
             guarantee,

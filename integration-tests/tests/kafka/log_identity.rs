@@ -14,13 +14,13 @@ use crate::support::{TIMEOUT, committed_counts, count_by_key, exactly_once, unti
 
 const PARTITIONS: i32 = 8;
 
-struct Shop {
+struct TestEnv {
     runtime: Runtime,
     observer: Observer,
     server: KafkaServer,
 }
 
-impl Shop {
+impl TestEnv {
     fn start(&self, dir: &TempDir) -> KafkaStreams {
         let app = exactly_once(self.server.access(), "shop", dir.path()).group_protocol(GroupProtocol::Classic);
         let app = app.missing_topic_timeout(TIMEOUT).record_cache_bytes(0);
@@ -58,34 +58,34 @@ impl Shop {
 #[test]
 fn input_is_neither_counted_twice_nor_skipped() {
     let server = KafkaServer::start(1).unwrap();
-    let shop = Shop {
+    let env = TestEnv {
         runtime: Runtime::new().unwrap(),
         observer: server.observer().unwrap(),
         server,
     };
     let (first, second) = (tempdir().unwrap(), tempdir().unwrap());
-    shop.observer.create_topics(&["in", "out"], PARTITIONS).unwrap();
+    env.observer.create_topics(&["in", "out"], PARTITIONS).unwrap();
 
-    let app = shop.start(&first);
-    shop.count(&app, "ann", 10, 10);
-    shop.observer.delete_topic("in").unwrap();
+    let app = env.start(&first);
+    env.count(&app, "ann", 10, 10);
+    env.observer.delete_topic("in").unwrap();
     // Long enough for the consumer to report the topic as missing.
     std::thread::sleep(Duration::from_secs(12));
-    shop.observer.create_topic("in", PARTITIONS).unwrap();
-    shop.count(&app, "ann", 25, 35);
-    shop.close(app);
+    env.observer.create_topic("in", PARTITIONS).unwrap();
+    env.count(&app, "ann", 25, 35);
+    env.close(app);
 
     // Reset the application, but keep the first state directory.
-    shop.observer.delete_topic("shop-counts-changelog").unwrap();
-    shop.change_offsets(|offsets| offsets.iter_mut().for_each(|offset| offset.metadata.clear()));
+    env.observer.delete_topic("shop-counts-changelog").unwrap();
+    env.change_offsets(|offsets| offsets.iter_mut().for_each(|offset| offset.metadata.clear()));
     for (dir, key, records) in [(&second, "ben", 100), (&first, "ann", 1)] {
-        let app = shop.start(dir);
-        shop.count(&app, key, records, records.into());
-        shop.close(app);
+        let app = env.start(dir);
+        env.count(&app, key, records, records.into());
+        env.close(app);
     }
 
-    shop.change_offsets(|offsets| offsets.retain(|offset| offset.partition.partition != 5));
-    let app = shop.start(&first);
+    env.change_offsets(|offsets| offsets.retain(|offset| offset.partition.partition != 5));
+    let app = env.start(&first);
     until("the instance stops", || app.state().is_final());
     let error = app.error().unwrap();
     assert_eq!(error.kind(), ErrorKind::OffsetsLost, "{error}");

@@ -11,7 +11,7 @@ use millstream::cluster::{
     OffsetToCommit, Result, TopicInfo, TopicPartition,
     wire::{WireClient, WireConfig},
 };
-use millstream_integration_tests::kafka::{KafkaServer, Security, ServerConfig, Shown, free_ports};
+use millstream_integration_tests::kafka::{CertificateKind, KafkaServer, Security, ServerConfig, free_ports};
 
 use crate::support::{TIMEOUT, waker};
 
@@ -22,7 +22,7 @@ fn client(bootstrap: &str, properties: &[(String, String)]) -> Result<WireClient
     WireClient::new(WireConfig::from_properties(bootstrap, properties)?)
 }
 
-fn with(mut properties: Vec<(String, String)>, changes: &[(&str, &str)]) -> Vec<(String, String)> {
+fn with_overrides(mut properties: Vec<(String, String)>, changes: &[(&str, &str)]) -> Vec<(String, String)> {
     properties.extend(changes.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
     properties
 }
@@ -97,7 +97,7 @@ fn topics_and_offsets_are_managed_over_tls_with_every_mechanism_and_sessions_are
 }
 
 /// Asserts that a metadata request fails quickly, and returns the error.
-fn rejected(name: &str, bootstrap: &str, properties: &[(String, String)]) -> ClusterError {
+fn expect_rejection(name: &str, bootstrap: &str, properties: &[(String, String)]) -> ClusterError {
     let start = Instant::now();
     let error = client(bootstrap, properties).and_then(|client| topics(&client));
     let error = error.expect_err(name);
@@ -114,7 +114,12 @@ fn rejected(name: &str, bootstrap: &str, properties: &[(String, String)]) -> Clu
 #[test]
 fn security_misconfigurations_fail_quickly_with_a_reason() {
     let security = Security::new(1).unwrap();
-    let bad_certificates = [Shown::Expired, Shown::Foreign, Shown::SelfSigned, Shown::OtherHost];
+    let bad_certificates = [
+        CertificateKind::Expired,
+        CertificateKind::Foreign,
+        CertificateKind::SelfSigned,
+        CertificateKind::OtherHost,
+    ];
     let ports = free_ports(bad_certificates.len()).unwrap();
     let mut config = security.secure(ServerConfig::new(1));
     for (shown, port) in bad_certificates.into_iter().zip(&ports) {
@@ -126,21 +131,27 @@ fn security_misconfigurations_fail_quickly_with_a_reason() {
     let secure = security.bootstrap();
 
     let expected = HashMap::from([
-        (Shown::Expired, "it has expired"),
+        (CertificateKind::Expired, "it has expired"),
         (
-            Shown::Foreign,
+            CertificateKind::Foreign,
             "the authority that signed it is not trusted; set ssl.ca.location",
         ),
-        (Shown::SelfSigned, "the authority that signed it is not trusted"),
-        (Shown::OtherHost, "it is for elsewhere.example, not for localhost"),
+        (
+            CertificateKind::SelfSigned,
+            "the authority that signed it is not trusted",
+        ),
+        (
+            CertificateKind::OtherHost,
+            "it is for elsewhere.example, not for localhost",
+        ),
     ]);
-    let tls = with(admin.clone(), &[("security.protocol", "SSL")]);
+    let tls = with_overrides(admin.clone(), &[("security.protocol", "SSL")]);
     for (shown, port) in bad_certificates.into_iter().zip(&ports) {
-        let error = rejected(&format!("{shown:?}"), &format!("localhost:{port}"), &tls);
+        let error = expect_rejection(&format!("{shown:?}"), &format!("localhost:{port}"), &tls);
         assert!(error.message.contains(expected[&shown]), "{shown:?}: {error}");
     }
     // Without host name verification, any name is accepted.
-    let any_name = with(tls.clone(), &[("ssl.endpoint.identification.algorithm", "")]);
+    let any_name = with_overrides(tls.clone(), &[("ssl.endpoint.identification.algorithm", "")]);
     let other_host = format!("localhost:{}", ports[3]);
     let seen = client(&other_host, &any_name).and_then(|client| topics(&client));
     assert_eq!(seen.unwrap(), [("t".to_owned(), 1)]);
@@ -183,7 +194,7 @@ fn security_misconfigurations_fail_quickly_with_a_reason() {
             "asks for no SASL there",
         ),
     ] {
-        let error = rejected(name, bootstrap, &with(admin.clone(), changes));
+        let error = expect_rejection(name, bootstrap, &with_overrides(admin.clone(), changes));
         assert!(error.message.contains(part), "{name}: {error}");
     }
 }

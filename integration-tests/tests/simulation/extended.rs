@@ -9,7 +9,8 @@ fn every_application_matches_its_fold_without_faults() {
     for seed in 0..150 {
         let mut scenario = scenario(seed).unwrap();
         scenario.simulator = scenario.simulator.faults(Faults::none());
-        let report = run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|v| panic!("seed {seed}: {v}"));
+        let report =
+            run_seed(&scenario, seed, &mut BatchTotals::default()).unwrap_or_else(|v| panic!("seed {seed}: {v}"));
         assert!(report.compared_records() > 0);
         seen.insert(scenario.about.application);
     }
@@ -88,7 +89,7 @@ fn promoted_standby_restores_only_its_lag() {
 
 /// Regression test: a thread failed if a topic lookup did not succeed while it processed a record.
 #[test]
-fn unreachable_cluster_fails_no_thread() {
+fn threads_survive_an_unreachable_cluster() {
     let faults = Faults {
         cut_offs: true,
         ..Faults::none()
@@ -131,7 +132,7 @@ fn clean_shutdown_commits_all_processed_records() {
     for seed in 0..60 {
         let mut scenario = scenario(seed).unwrap();
         scenario.simulator = scenario.simulator.faults(faults);
-        let mut tally = Tally::default();
+        let mut tally = BatchTotals::default();
         run_seed(&scenario, seed, &mut tally).unwrap_or_else(|v| panic!("seed {seed}: {v}"));
         stops += tally.happened.get("stopped in order").copied().unwrap_or_default();
     }
@@ -141,7 +142,7 @@ fn clean_shutdown_commits_all_processed_records() {
 /// A producer that internally retries the end of a transaction, as librdkafka does, must not be reused. Otherwise a
 /// delayed duplicate of its offset commit can move the offsets back (seed 1 with the injected bug `OffsetsAskedAgain`).
 #[test]
-fn offsets_that_were_sent_twice_never_move_back() {
+fn committed_offsets_never_decrease_after_a_retried_commit() {
     let faults = Faults {
         losses: true,
         ..Faults::none()

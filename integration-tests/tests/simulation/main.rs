@@ -16,9 +16,9 @@ use std::sync::OnceLock;
 use millstream::prelude::*;
 use millstream::testing::{Faults, Simulator};
 use millstream_integration_tests::applications::{Application, topology};
-use millstream_integration_tests::history::{About, Event, History, Record, Tampering, check};
+use millstream_integration_tests::history::{Event, History, Record, RunHeader, Tampering, check};
 use millstream_integration_tests::simulation::{
-    Batch, CLASSIC_SEEDS, Tally, combinations::Mode, history, lifecycle, run_batch, run_seed, scenario,
+    Batch, BatchTotals, CLASSIC_SEEDS, combinations::Mode, history, lifecycle, run_batch, run_seed, scenario,
 };
 
 /// Asserts, once per process, that a seed always gives the same run. The other tests rely on this.
@@ -36,13 +36,13 @@ fn assert_seeds_are_deterministic() {
 }
 
 #[test]
-fn the_same_seed_leaves_the_same_trace() {
+fn same_seed_produces_the_same_trace() {
     assert_seeds_are_deterministic();
     let [first, other] = [0, 1].map(|seed| scenario(0).unwrap().simulator.run(seed).unwrap().fingerprint());
     assert_ne!(first, other, "seeds differ");
 }
 
-fn run_without_failure(seeds: Range<u64>) -> Tally {
+fn run_without_failure(seeds: Range<u64>) -> BatchTotals {
     assert_seeds_are_deterministic();
     let batch = Batch {
         seeds: seeds.clone(),
@@ -64,19 +64,19 @@ fn run_without_failure(seeds: Range<u64>) -> Tally {
 
 // `cargo xtask test --all` runs ten times as many seeds with `simulate`, which also requires every kind of event.
 #[test]
-fn seeds_in_classic_groups_lose_nothing_and_repeat_nothing() {
+fn classic_group_seeds_have_no_loss_or_duplicates() {
     assert!(run_without_failure(CLASSIC_SEEDS..CLASSIC_SEEDS + 50).compared > 2_500);
 }
 
 #[test]
-fn seeds_in_streams_groups_lose_nothing_and_repeat_nothing() {
+fn streams_group_seeds_have_no_loss_or_duplicates() {
     let tally = run_without_failure(0..100);
     assert!(tally.compared > 5_000);
     assert_eq!(tally.never_checked(), [], "invariants that were never checked");
 }
 
 #[test]
-fn truncation_recreation_expiry_resets_and_deployments_lose_nothing_and_repeat_nothing() {
+fn lifecycle_events_cause_no_loss_or_duplicates() {
     assert!(run_without_failure(lifecycle::FIRST_SEED..lifecycle::FIRST_SEED + 100).compared > 0);
 }
 
@@ -105,7 +105,7 @@ fn a_removed_member_waits_for_its_next_heartbeat_instead_of_stopping() {
 }
 
 #[test]
-fn a_task_whose_store_fails_while_it_is_built_is_opened_again() {
+fn task_is_reopened_after_a_store_failure_during_creation() {
     for seed in [40_018_622, CLASSIC_SEEDS + 50_028_497] {
         assert!(run_without_failure(seed..seed + 1).compared > 0);
     }
@@ -130,7 +130,7 @@ fn every_tampering_of_a_history_is_detected() {
             let run = scenario.simulator.run(seed).unwrap();
             let mut history = history(&scenario.about, run.observed(), run.happened());
             assert_eq!(check(&history).violations(), [], "seed {seed}");
-            if tampering.spoil(&mut history) {
+            if tampering.tamper(&mut history) {
                 let report = check(&history);
                 let found = report.violations().iter().any(|v| v.invariant == tampering.violates());
                 assert!(found, "seed {seed}, {tampering:?}: {:?}", report.violations());
@@ -143,7 +143,7 @@ fn every_tampering_of_a_history_is_detected() {
 
 #[test]
 fn a_history_that_compares_nothing_fails() {
-    let mut empty = History::new(About::new(Application::Relay, "nothing", true));
+    let mut empty = History::new(RunHeader::new(Application::Relay, "nothing", true));
     assert!(check(&empty).verdict().unwrap_err().contains("nothing was compared"));
     empty.add(0, Event::Found(Record::new("in", 0, 0, Some(b"k"), Some(b"v"))));
     assert!(check(&empty).verdict().is_err());
@@ -206,7 +206,8 @@ fn task_being_acquired_is_not_assigned_to_another_member() {
 
 fn assert_seed_passes(seed: u64) {
     let scenario = scenario(seed).unwrap();
-    run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+    run_seed(&scenario, seed, &mut BatchTotals::default())
+        .unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
 }
 
 /// Regression test: a zombie resumed, produced a few results, and found the rest of its input purged. It discarded its
@@ -287,12 +288,12 @@ fn at_least_once_combinations_lose_no_input() {
 }
 
 #[test]
-fn unordered_combinations_on_one_partition_have_the_final_results_of_the_model() {
+fn unordered_single_partition_combinations_converge_to_the_model() {
     combinations_pass(Mode::Unordered, 50);
 }
 
 #[test]
-fn operators_that_are_added_to_tables_end_with_the_rows_of_the_model() {
+fn operators_added_to_tables_converge_to_the_model() {
     combinations_pass(Mode::Backfill, 350);
 }
 
@@ -306,7 +307,7 @@ fn random_changes_are_rejected_or_give_the_results_of_the_model() {
 }
 
 #[test]
-fn moves_to_more_partitions_give_the_results_of_the_model() {
+fn results_match_the_model_after_moving_to_more_partitions() {
     let first = Mode::Moves.first_seed();
     let tally = run_without_failure(first..first + 12);
     for event in [
@@ -324,7 +325,7 @@ fn a_repartition_partition_with_only_markers_does_not_prevent_a_move() {
 }
 
 #[test]
-fn no_row_of_a_replay_overtakes_a_repeated_subscription() {
+fn replayed_rows_do_not_overtake_a_resent_subscription() {
     run_without_failure(3_435_973_845_572..3_435_973_845_573);
 }
 

@@ -42,7 +42,7 @@ impl Catalogue {
     /// Registers the serdes of the store that `step` creates. If the step does not name the store, the DSL will
     /// generate a name that starts with `prefix`.
     pub(crate) fn register(&mut self, step: Args<'_>, prefix: &str, serdes: StoreSerdes) {
-        match step.part("store").and_then(|s| s.text("name")) {
+        match step.nested("store").and_then(|s| s.text("name")) {
             Some(name) => self.register_named(name, serdes),
             None => self.generated.entry(prefix.to_owned()).or_default().push_back(serdes),
         }

@@ -5,8 +5,8 @@ use millstream_dsl::grouped::{
 };
 
 use super::{
-    BuildFailure, Handle, Maker, Outcome,
-    grouped::{aggregator, initial, merger},
+    BuildFailure, Handle, StepContext, StepOutput,
+    grouped::{aggregator, initializer_fn, merger},
     types::{Key, Value},
     unsupported,
 };
@@ -18,31 +18,31 @@ const KNOWN_FIELDS: [&str; 4] = ["store", "name", "init", "merger"];
 type BuildResult<T> = Result<T, BuildFailure>;
 
 /// Applies the first `cogroup` step, which turns a `KGroupedStream` into a `CogroupedKStream`.
-pub(crate) fn start<K: Key, V: Value>(grouped: &KGroupedStream<K, V>, a: Args<'_>) -> BuildResult<Outcome> {
-    a.only_step(&["agg"])?;
-    Ok(Outcome::one(grouped.try_cogroup(aggregator(a)?)))
+pub(crate) fn start<K: Key, V: Value>(grouped: &KGroupedStream<K, V>, a: Args<'_>) -> BuildResult<StepOutput> {
+    a.allow_step_fields(&["agg"])?;
+    Ok(StepOutput::one(grouped.try_cogroup(aggregator(a)?)))
 }
 
 impl<K: Key> Handle for CogroupedKStream<K, Dyn> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> BuildResult<Outcome> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         match a.text_or("op", "") {
             "cogroup" => {
-                a.only_step(&["agg", "with"])?;
-                let other = maker.object(a.need("with")?)?;
+                a.allow_step_fields(&["agg", "with"])?;
+                let other = ctx.handle(a.required("with")?)?;
                 let other = other.as_any();
                 if let Some(other) = other.downcast_ref::<KGroupedStream<K, Nullable>>() {
-                    return Ok(Outcome::one(self.try_cogroup(other, aggregator(a)?)));
+                    return Ok(StepOutput::one(self.try_cogroup(other, aggregator(a)?)));
                 }
                 match other.downcast_ref::<KGroupedStream<K, i64>>() {
-                    Some(other) => Ok(Outcome::one(self.try_cogroup(other, aggregator(a)?))),
+                    Some(other) => Ok(StepOutput::one(self.try_cogroup(other, aggregator(a)?))),
                     None => Err(unsupported(a)),
                 }
             }
             "windowedBy" => K::cogrouped_windowed_by(self, a),
             "aggregate" => {
-                a.only_step_with_serdes(&KNOWN_FIELDS)?;
-                let store = maker.store_of::<K, Dyn>(a, AGGREGATE)?;
-                Ok(Outcome::one(self.aggregate_with(initial(a)?, store)))
+                a.allow_step_and_serde_fields(&KNOWN_FIELDS)?;
+                let store = ctx.store_of::<K, Dyn>(a, AGGREGATE)?;
+                Ok(StepOutput::one(self.aggregate_with(initializer_fn(a)?, store)))
             }
             _ => Err(unsupported(a)),
         }
@@ -50,23 +50,27 @@ impl<K: Key> Handle for CogroupedKStream<K, Dyn> {
 }
 
 impl Handle for TimeWindowedCogroupedKStream<Dyn, Dyn> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> BuildResult<Outcome> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         if a.text("op") != Some("aggregate") {
             return Err(unsupported(a));
         }
-        a.only_step_with_serdes(&KNOWN_FIELDS)?;
-        let store = maker.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
-        Ok(Outcome::one(self.aggregate_with(initial(a)?, store)))
+        a.allow_step_and_serde_fields(&KNOWN_FIELDS)?;
+        let store = ctx.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
+        Ok(StepOutput::one(self.aggregate_with(initializer_fn(a)?, store)))
     }
 }
 
 impl Handle for SessionWindowedCogroupedKStream<Dyn, Dyn> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> BuildResult<Outcome> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         if a.text("op") != Some("aggregate") {
             return Err(unsupported(a));
         }
-        a.only_step_with_serdes(&KNOWN_FIELDS)?;
-        let store = maker.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
-        Ok(Outcome::one(self.try_aggregate_with(initial(a)?, merger(a)?, store)))
+        a.allow_step_and_serde_fields(&KNOWN_FIELDS)?;
+        let store = ctx.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
+        Ok(StepOutput::one(self.try_aggregate_with(
+            initializer_fn(a)?,
+            merger(a)?,
+            store,
+        )))
     }
 }

@@ -6,14 +6,14 @@ use millstream_dsl::{
 };
 
 use super::{
-    BuildFailure, Handle, Maker, Outcome,
+    BuildFailure, Handle, StepContext, StepOutput,
     types::{Key, Value},
     unsupported,
 };
 use crate::{
     arguments::Args,
     functions::{Fold, initializer},
-    like::Like,
+    like::DynConvert,
     value::{Dyn, FunctionFailed},
 };
 
@@ -22,7 +22,7 @@ pub(crate) const REDUCE: &str = "KSTREAM-REDUCE-";
 const KNOWN_FIELDS: [&str; 6] = ["store", "name", "agg", "init", "emit", "merger"];
 
 /// Converts a `Dyn` to `T`. Returns `None` for null, and an error for a value of another type.
-pub(crate) fn some<T: Like>(value: Dyn) -> Result<Option<T>, FunctionFailed> {
+pub(crate) fn non_null<T: DynConvert>(value: Dyn) -> Result<Option<T>, FunctionFailed> {
     if value.is_null() {
         return Ok(None);
     }
@@ -33,7 +33,7 @@ pub(crate) fn some<T: Like>(value: Dyn) -> Result<Option<T>, FunctionFailed> {
 
 pub(super) type FoldResult = Result<Option<Dyn>, FunctionFailed>;
 
-pub(super) fn initial(a: Args<'_>) -> Result<impl Fn() -> Dyn + Send + Sync + 'static, String> {
+pub(super) fn initializer_fn(a: Args<'_>) -> Result<impl Fn() -> Dyn + Send + Sync + 'static, String> {
     let initial = initializer(a.text_or("init", "empty"))?;
     Ok(move || initial.clone())
 }
@@ -42,12 +42,12 @@ pub(super) fn aggregator<K: Key, V: Value>(
     a: Args<'_>,
 ) -> Result<impl Fn(&K, &V, Dyn) -> FoldResult + Send + Sync + 'static, String> {
     let fold = Fold::parse(a.text_or("agg", "concat"))?;
-    Ok(move |_: &K, v: &V, agg: Dyn| some::<Dyn>(fold.apply(&agg, &v.to_dyn())?))
+    Ok(move |_: &K, v: &V, agg: Dyn| non_null::<Dyn>(fold.apply(&agg, &v.to_dyn())?))
 }
 
 pub(super) fn merger(a: Args<'_>) -> Result<impl Fn(&Dyn, Dyn, Dyn) -> FoldResult + Send + Sync + 'static, String> {
     let fold = Fold::parse(a.text_or("merger", "and"))?;
-    Ok(move |_: &Dyn, one: Dyn, two: Dyn| some::<Dyn>(fold.apply(&one, &two)?))
+    Ok(move |_: &Dyn, one: Dyn, two: Dyn| non_null::<Dyn>(fold.apply(&one, &two)?))
 }
 
 /// An aggregation step on a grouped stream, with or without windows.
@@ -58,74 +58,83 @@ enum Step<K, V: Value> {
 }
 
 impl<K: Key, V: Value> Step<K, V> {
-    fn parse(a: Args<'_>, maker: &mut Maker<'_>) -> Result<Self, BuildFailure> {
-        a.only_step_with_serdes(&KNOWN_FIELDS)?;
+    fn parse(a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<Self, BuildFailure> {
+        a.allow_step_and_serde_fields(&KNOWN_FIELDS)?;
         Ok(match a.text_or("op", "") {
-            "count" => Self::Count(maker.count_store(a, AGGREGATE)?),
-            "reduce" => Self::Reduce(maker.store_of(a, REDUCE)?, Fold::parse(a.need("agg")?)?),
-            "aggregate" => Self::Aggregate(maker.store_of(a, AGGREGATE)?),
+            "count" => Self::Count(ctx.count_store(a, AGGREGATE)?),
+            "reduce" => Self::Reduce(ctx.store_of(a, REDUCE)?, Fold::parse(a.required("agg")?)?),
+            "aggregate" => Self::Aggregate(ctx.store_of(a, AGGREGATE)?),
             _ => return Err(unsupported(a)),
         })
     }
 }
 
 impl<K: Key, V: Value> Handle for KGroupedStream<K, V> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
         match a.text_or("op", "") {
             "windowedBy" => K::windowed_by(self, a),
             "cogroup" => super::cogrouped::start(self, a),
-            _ => Ok(match Step::<K, V>::parse(a, maker)? {
-                Step::Count(store) => Outcome::one(self.count_with(store)),
-                Step::Reduce(store, fold) => Outcome::one(V::reduce(self, fold, store)),
-                Step::Aggregate(store) => Outcome::one(self.try_aggregate_with(initial(a)?, aggregator(a)?, store)),
+            _ => Ok(match Step::<K, V>::parse(a, ctx)? {
+                Step::Count(store) => StepOutput::one(self.count_with(store)),
+                Step::Reduce(store, fold) => StepOutput::one(V::reduce(self, fold, store)),
+                Step::Aggregate(store) => {
+                    StepOutput::one(self.try_aggregate_with(initializer_fn(a)?, aggregator(a)?, store))
+                }
             }),
         }
     }
 }
 
 impl<V: Value> Handle for TimeWindowedKStream<Dyn, V> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
         let windowed = self.clone().emit(super::windows::strategy(a)?);
-        Ok(match Step::<Dyn, V>::parse(a, maker)? {
-            Step::Count(store) => Outcome::one(windowed.count_with(store)),
-            Step::Reduce(store, fold) => Outcome::one(V::reduce_in_windows(&windowed, fold, store)),
-            Step::Aggregate(store) => Outcome::one(windowed.try_aggregate_with(initial(a)?, aggregator(a)?, store)),
+        Ok(match Step::<Dyn, V>::parse(a, ctx)? {
+            Step::Count(store) => StepOutput::one(windowed.count_with(store)),
+            Step::Reduce(store, fold) => StepOutput::one(V::reduce_in_windows(&windowed, fold, store)),
+            Step::Aggregate(store) => {
+                StepOutput::one(windowed.try_aggregate_with(initializer_fn(a)?, aggregator(a)?, store))
+            }
         })
     }
 }
 
 impl<V: Value> Handle for SessionWindowedKStream<Dyn, V> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
         let windowed = self.clone().emit(super::windows::strategy(a)?);
-        Ok(match Step::<Dyn, V>::parse(a, maker)? {
-            Step::Count(store) => Outcome::one(windowed.count_with(store)),
-            Step::Reduce(store, fold) => Outcome::one(V::reduce_in_sessions(&windowed, fold, store)),
+        Ok(match Step::<Dyn, V>::parse(a, ctx)? {
+            Step::Count(store) => StepOutput::one(windowed.count_with(store)),
+            Step::Reduce(store, fold) => StepOutput::one(V::reduce_in_sessions(&windowed, fold, store)),
             Step::Aggregate(store) => {
-                Outcome::one(windowed.try_aggregate_with(initial(a)?, aggregator(a)?, merger(a)?, store))
+                StepOutput::one(windowed.try_aggregate_with(initializer_fn(a)?, aggregator(a)?, merger(a)?, store))
             }
         })
     }
 }
 
 impl<K: Key, V: Value> Handle for KGroupedTable<K, V> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
-        a.only_step_with_serdes(&["store", "name", "add", "sub", "init"])?;
-        let fold = |field: &str| a.need(field).and_then(Fold::parse);
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
+        a.allow_step_and_serde_fields(&["store", "name", "add", "sub", "init"])?;
+        let fold = |field: &str| a.required(field).and_then(Fold::parse);
         match a.text_or("op", "") {
             "count" => {
-                let store = maker.count_store(a, "KTABLE-AGGREGATE-")?;
-                Ok(Outcome::one(self.count_with(store)))
+                let store = ctx.count_store(a, "KTABLE-AGGREGATE-")?;
+                Ok(StepOutput::one(self.count_with(store)))
             }
             "reduce" => {
-                let store = maker.store_of::<K, V>(a, "KTABLE-AGGREGATE-")?;
-                let apply = |fold: Fold| move |agg: V, v: &V| some::<V>(fold.apply(&agg.to_dyn(), &v.to_dyn())?);
+                let store = ctx.store_of::<K, V>(a, "KTABLE-AGGREGATE-")?;
+                let apply = |fold: Fold| move |agg: V, v: &V| non_null::<V>(fold.apply(&agg.to_dyn(), &v.to_dyn())?);
                 V::table(self.try_reduce_with(apply(fold("add")?), apply(fold("sub")?), store))
             }
             "aggregate" => {
-                let store = maker.store_of::<K, Dyn>(a, "KTABLE-AGGREGATE-")?;
-                let apply = |fold: Fold| move |_: &K, v: &V, agg: Dyn| some::<Dyn>(fold.apply(&agg, &v.to_dyn())?);
+                let store = ctx.store_of::<K, Dyn>(a, "KTABLE-AGGREGATE-")?;
+                let apply = |fold: Fold| move |_: &K, v: &V, agg: Dyn| non_null::<Dyn>(fold.apply(&agg, &v.to_dyn())?);
                 let (add, sub) = (apply(fold("add")?), apply(fold("sub")?));
-                Ok(Outcome::one(self.try_aggregate_with(initial(a)?, add, sub, store)))
+                Ok(StepOutput::one(self.try_aggregate_with(
+                    initializer_fn(a)?,
+                    add,
+                    sub,
+                    store,
+                )))
             }
             _ => Err(unsupported(a)),
         }

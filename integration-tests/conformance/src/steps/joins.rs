@@ -2,7 +2,7 @@
 use millstream_dsl::{options::StreamJoined, stream::KStream, window::JoinWindows};
 
 use super::{
-    BuildFailure, Object, Outcome, serde,
+    BuildFailure, SharedHandle, StepOutput, serde,
     stores::millis,
     types::{Key, Value},
     unsupported,
@@ -16,9 +16,9 @@ use crate::{
 /// Joins two streams. Returns `None` if the other side is not a stream with this key type.
 pub(crate) fn join<K: Key, V: Value>(
     stream: &KStream<K, V>,
-    other: &Object,
+    other: &SharedHandle,
     a: Args<'_>,
-) -> Option<Result<Outcome, BuildFailure>> {
+) -> Option<Result<StepOutput, BuildFailure>> {
     let other = other.as_any();
     if let Some(other) = other.downcast_ref::<KStream<K, Nullable>>() {
         return Some(join_streams(stream, other, a));
@@ -29,7 +29,7 @@ pub(crate) fn join<K: Key, V: Value>(
 }
 
 fn windows(w: Args<'_>) -> Result<JoinWindows, BuildFailure> {
-    w.only(&["difference_ms", "grace_ms", "before_ms", "after_ms", "legacy"])?;
+    w.allow_fields(&["difference_ms", "grace_ms", "before_ms", "after_ms", "legacy"])?;
     let difference = millis(w.long_or("difference_ms", 0));
     let mut windows = match w.flag("legacy") {
         Some(true) => JoinWindows::legacy(difference),
@@ -55,8 +55,8 @@ fn join_streams<K: Key, V: Value, O: Value>(
     stream: &KStream<K, V>,
     other: &KStream<K, O>,
     a: Args<'_>,
-) -> Result<Outcome, BuildFailure> {
-    a.only_step_with_serdes(&[
+) -> Result<StepOutput, BuildFailure> {
+    a.allow_step_and_serde_fields(&[
         "joiner",
         "name",
         "window",
@@ -67,7 +67,7 @@ fn join_streams<K: Key, V: Value, O: Value>(
     ])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let windows = windows(
-        a.part("window")
+        a.nested("window")
             .ok_or_else(|| "a join of streams without window".to_owned())?,
     )?;
     let mut joined = a.text("name").map_or_else(StreamJoined::new, StreamJoined::named);
@@ -87,7 +87,7 @@ fn join_streams<K: Key, V: Value, O: Value>(
     }
     let apply =
         move |k: &K, l: Option<&V>, r: Option<&O>| joiner.apply(&k.to_dyn(), &or_null(l), &or_null(r)).map(nullable);
-    Ok(Outcome::one(match a.text_or("op", "") {
+    Ok(StepOutput::one(match a.text_or("op", "") {
         "join" => stream.try_join_stream_with(other, move |k, l, r| apply(k, Some(l), Some(r)), windows, joined),
         "leftJoin" => stream.try_left_join_stream_with(other, move |k, l, r| apply(k, Some(l), r), windows, joined),
         "outerJoin" => stream.try_outer_join_stream_with(other, apply, windows, joined),

@@ -9,13 +9,13 @@ use millstream_dsl::{
 };
 
 use super::{
-    BuildFailure, Catalogue, StoreSerdes, rejected, sources::consumed, stock::Stock, stores::store, topic_serde,
-    unsupported,
+    BuildFailure, Catalogue, StoreSerdes, sources::consumed, stock::PredefinedProcessor, stores::store,
+    to_build_failure, topic_serde, unsupported,
 };
 use crate::{
     arguments::Args,
     expression::Expr,
-    like::{Like, LikeSerde, Nullable},
+    like::{DynConvert, DynSerde, Nullable},
     serdes::SerdeKind,
     value::{Dyn, FunctionFailed},
 };
@@ -37,10 +37,10 @@ enum StoreWriterKind {
 
 impl StoreWriter {
     pub(crate) fn supplier(a: Args<'_>) -> Result<impl Fn() -> Self + Send + Sync + 'static, String> {
-        let kind = match a.need("processor")? {
+        let kind = match a.required("processor")? {
             "store-put" => StoreWriterKind::Put,
             "store-put-timestamped" => StoreWriterKind::PutTimestamped(a.long_or("delta", 0)),
-            "fail-if" => StoreWriterKind::FailIf(a.need("text")?.to_owned()),
+            "fail-if" => StoreWriterKind::FailIf(a.required("text")?.to_owned()),
             other => return Err(format!("the processor {other} on a global store")),
         };
         let named = a.text_or("store_name", "");
@@ -71,9 +71,9 @@ impl Processor<Dyn, Dyn, (), ()> for StoreWriter {
     }
 }
 
-fn topic_serdes<V: Like>(case: &Json, topic: &str) -> Result<(LikeSerde<Dyn>, LikeSerde<V>), String> {
+fn topic_serdes<V: DynConvert>(case: &Json, topic: &str) -> Result<(DynSerde<Dyn>, DynSerde<V>), String> {
     let kind = |part| SerdeKind::parse(topic_serde(case, topic, part));
-    Ok((LikeSerde::new(kind("key")?), LikeSerde::new(kind("value")?)))
+    Ok((DynSerde::new(kind("key")?), DynSerde::new(kind("value")?)))
 }
 
 /// Builds the topology of a test case with `TopologyBuilder`, and registers the serdes of its stores in `catalogue`.
@@ -82,18 +82,22 @@ pub(crate) fn build(case: &Json, catalogue: &mut Catalogue) -> Result<Topology, 
     for step in case["topology"].as_array().into_iter().flatten() {
         add(case, &mut builder, Args(step), catalogue)?;
     }
-    builder.build().map_err(|e| rejected(&e))
+    builder.build().map_err(|e| to_build_failure(&e))
 }
 
 fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut Catalogue) -> Result<(), BuildFailure> {
-    if let Some(name) = a.part("store").and_then(|s| s.text("name")) {
+    if let Some(name) = a.nested("store").and_then(|s| s.text("name")) {
         let serdes = StoreSerdes::of(a)?;
         catalogue.register_named(name, serdes);
     }
     let parents = a.list("parents");
     match a.text_or("op", "") {
-        "addSource" => builder.add_source(a.need("name")?, consumed::<Nullable>(case, a, false)?),
-        "addProcessor" => builder.add_processor(a.need("name")?, Stock::<Dyn, Nullable>::supplier(a)?, &parents),
+        "addSource" => builder.add_source(a.required("name")?, consumed::<Nullable>(case, a, false)?),
+        "addProcessor" => builder.add_processor(
+            a.required("name")?,
+            PredefinedProcessor::<Dyn, Nullable>::supplier(a)?,
+            &parents,
+        ),
         "addSink" => match a.text("topic_fn") {
             Some(topic_fn) => {
                 let expr = Expr::parse(topic_fn)?;
@@ -106,19 +110,24 @@ fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut 
                     super::serde::<Dyn>(a, "key_serde")?,
                     super::serde::<Nullable>(a, "value_serde")?,
                 );
-                builder.add_dynamic_sink(a.need("name")?, choose, Produced::options().with(key, value), &parents);
+                builder.add_dynamic_sink(
+                    a.required("name")?,
+                    choose,
+                    Produced::options().with(key, value),
+                    &parents,
+                );
             }
             None => {
-                let topic = a.need("topic")?;
+                let topic = a.required("topic")?;
                 let (key, value) = topic_serdes::<Nullable>(case, topic)?;
-                builder.add_sink(a.need("name")?, Produced::topic(topic).with(key, value), &parents);
+                builder.add_sink(a.required("name")?, Produced::topic(topic).with(key, value), &parents);
             }
         },
         "addStateStore" => builder.add_state_store(store(a)?, &a.list("processors")),
-        "connect" => builder.connect(a.need("name")?, &a.list("stores")),
+        "connect" => builder.connect(a.required("name")?, &a.list("stores")),
         "addGlobalStore" | "addReadOnlyStore" => {
-            let topic = a.need("topic")?;
-            let (store, source, name) = (store(a)?.logging(false), a.need("source")?, a.need("name")?);
+            let topic = a.required("topic")?;
+            let (store, source, name) = (store(a)?.logging(false), a.required("source")?, a.required("name")?);
             if a.text("op") == Some("addGlobalStore") {
                 let (key, value) = topic_serdes(case, topic)?;
                 let consumed = Consumed::topic(topic).with(key, value);

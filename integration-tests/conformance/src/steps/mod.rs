@@ -12,7 +12,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     arguments::Args,
-    like::{Like, LikeSerde},
+    like::{DynConvert, DynSerde},
     recorder::Recorder,
     serdes::SerdeKind,
     value::Dyn,
@@ -52,7 +52,7 @@ impl From<String> for BuildFailure {
 /// The type-erased result of a step, such as a `KStream`, `KTable` or `KGroupedStream`.
 pub(crate) trait Handle: Any {
     /// Applies a step whose input is this handle.
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure>;
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure>;
 }
 
 impl dyn Handle {
@@ -62,29 +62,29 @@ impl dyn Handle {
 }
 
 /// A shared handle, because several steps may have the same input.
-pub(crate) type Object = std::rc::Rc<dyn Handle>;
+pub(crate) type SharedHandle = std::rc::Rc<dyn Handle>;
 
 /// The result of a step.
-pub(crate) enum Outcome {
+pub(crate) enum StepOutput {
     Nothing,
-    One(Object),
+    One(SharedHandle),
     /// The branches of a `split` step, each with the ID by which later steps refer to it.
-    Several(Vec<(String, Object)>),
+    Several(Vec<(String, SharedHandle)>),
 }
 
-impl Outcome {
+impl StepOutput {
     pub(crate) fn one(handle: impl Handle) -> Self {
         Self::One(std::rc::Rc::new(handle))
     }
 }
 
-/// The state of a topology that is being built. `objects` holds the result of each earlier step, by step ID.
-pub(crate) struct Maker<'a> {
+/// The state of a topology that is being built. `handles` holds the result of each earlier step, by step ID.
+pub(crate) struct StepContext<'a> {
     pub(crate) case: &'a Json,
     pub(crate) builder: StreamsBuilder,
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) catalogue: Catalogue,
-    objects: HashMap<String, Object>,
+    handles: HashMap<String, SharedHandle>,
 }
 
 /// The topology of a case, and the serdes of its stores.
@@ -101,30 +101,30 @@ pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> Result<BuiltTopolo
         let topology = low_level::build(case, &mut catalogue)?;
         return Ok(BuiltTopology { topology, catalogue });
     }
-    let mut maker = Maker {
+    let mut ctx = StepContext {
         case,
         builder: StreamsBuilder::with_config(config),
         recorder: recorder.clone(),
         catalogue: Catalogue::default(),
-        objects: HashMap::new(),
+        handles: HashMap::new(),
     };
     // The application's default serdes are string serdes.
     let text = SerdeKind::parse("string")?;
-    maker.builder.default_serde(LikeSerde::<Dyn>::new(text.clone()));
-    maker.builder.default_serde(LikeSerde::<Option<Dyn>>::new(text));
+    ctx.builder.default_serde(DynSerde::<Dyn>::new(text.clone()));
+    ctx.builder.default_serde(DynSerde::<Option<Dyn>>::new(text));
     for step in case["topology"].as_array().into_iter().flatten() {
-        maker.step(Args(step))?;
+        ctx.step(Args(step))?;
     }
-    let topology = maker.builder.build().map_err(|e| rejected(&e))?;
-    maker.catalogue.resolve(&topology);
+    let topology = ctx.builder.build().map_err(|e| to_build_failure(&e))?;
+    ctx.catalogue.resolve(&topology);
     Ok(BuiltTopology {
         topology,
-        catalogue: maker.catalogue,
+        catalogue: ctx.catalogue,
     })
 }
 
 /// Maps a DSL build error to the error category of the case format.
-fn rejected(error: &BuildError) -> BuildFailure {
+fn to_build_failure(error: &BuildError) -> BuildFailure {
     // Java reports only the first violation.
     let category = match error.violations.first().map(|v| v.kind) {
         Some(ViolationKind::Argument) => "invalid-argument",
@@ -139,7 +139,7 @@ fn rejected(error: &BuildError) -> BuildFailure {
 
 /// Returns the topology configuration, rejecting unknown settings.
 fn topology_config(config: Args<'_>) -> Result<TopologyConfig, BuildFailure> {
-    config.only(&[
+    config.allow_fields(&[
         "application_id",
         "cache_bytes",
         "optimization",
@@ -196,10 +196,10 @@ pub(crate) fn handlers(config: Args<'_>) -> Result<Handlers, String> {
     Ok(handlers)
 }
 
-/// Returns the serde name of a topic of the case. `part` is `key` or `value`.
+/// Returns the serde name of a topic of the case. `nested` is `key` or `value`.
 pub(crate) fn topic_serde<'a>(case: &'a Json, topic: &str, part: &str) -> &'a str {
     Args(&case["topics"])
-        .part(topic)
+        .nested(topic)
         .map_or("string", |t| t.text_or(part, "string"))
 }
 
@@ -209,46 +209,51 @@ pub(crate) fn named(a: Args<'_>) -> Named {
 }
 
 /// Returns the serde that the step names in `field`. The default is the string serde.
-pub(crate) fn serde<T: Like>(a: Args<'_>, field: &str) -> Result<LikeSerde<T>, String> {
-    SerdeKind::parse(a.text_or(field, "string")).map(LikeSerde::new)
+pub(crate) fn serde<T: DynConvert>(a: Args<'_>, field: &str) -> Result<DynSerde<T>, String> {
+    SerdeKind::parse(a.text_or(field, "string")).map(DynSerde::new)
 }
 
-/// Returns the key or value serde (`part`) that the step names, or else the serde that the case declares for `topic`.
-pub(crate) fn serde_of<T: Like>(case: &Json, a: Args<'_>, topic: &str, part: &str) -> Result<LikeSerde<T>, String> {
+/// Returns the key or value serde (`nested`) that the step names, or else the serde that the case declares for `topic`.
+pub(crate) fn serde_of<T: DynConvert>(
+    case: &Json,
+    a: Args<'_>,
+    topic: &str,
+    part: &str,
+) -> Result<DynSerde<T>, String> {
     let name = a
         .text(&format!("{part}_serde"))
         .unwrap_or_else(|| topic_serde(case, topic, part));
-    SerdeKind::parse(name).map(LikeSerde::new)
+    SerdeKind::parse(name).map(DynSerde::new)
 }
 
-impl Maker<'_> {
+impl StepContext<'_> {
     /// Returns the handle of an earlier step.
-    pub(crate) fn object(&self, id: &str) -> Result<Object, BuildFailure> {
-        self.objects
+    pub(crate) fn handle(&self, id: &str) -> Result<SharedHandle, BuildFailure> {
+        self.handles
             .get(id)
             .cloned()
             .ok_or_else(|| BuildFailure::Unsupported(format!("no such step: {id}")))
     }
 
     /// Returns the second input of a join.
-    pub(crate) fn other_side(&self, a: Args<'_>) -> Result<Object, BuildFailure> {
+    pub(crate) fn other_side(&self, a: Args<'_>) -> Result<SharedHandle, BuildFailure> {
         let from = a.list("from");
-        self.object(from.get(1).ok_or_else(|| "a join with itself".to_owned())?)
+        self.handle(from.get(1).ok_or_else(|| "a join with itself".to_owned())?)
     }
 
     fn step(&mut self, a: Args<'_>) -> Result<(), BuildFailure> {
         let outcome = match a.list("from").first() {
-            Some(from) => self.object(from)?.step(a, self)?,
+            Some(from) => self.handle(from)?.step(a, self)?,
             None => self.start(a)?,
         };
         match outcome {
-            Outcome::Nothing => {}
-            Outcome::One(object) => {
+            StepOutput::Nothing => {}
+            StepOutput::One(object) => {
                 if let Some(id) = a.text("id") {
-                    self.objects.insert(id.to_owned(), object);
+                    self.handles.insert(id.to_owned(), object);
                 }
             }
-            Outcome::Several(objects) => self.objects.extend(objects),
+            StepOutput::Several(handles) => self.handles.extend(handles),
         }
         Ok(())
     }

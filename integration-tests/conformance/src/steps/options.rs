@@ -1,16 +1,16 @@
 //! Converts the arguments of a step (one DSL call in a test case) to `Materialized`, `Grouped` or `Suppressed`.
 use millstream_dsl::options::{BufferConfig, Eager, Grouped, Materialized, Strict, Suppressed};
 
-use super::{BuildFailure, Maker, StoreSerdes, serde, stores::millis, types::Key};
+use super::{BuildFailure, StepContext, StoreSerdes, serde, stores::millis, types::Key};
 use crate::{
     arguments::Args,
-    like::{Like, LikeSerde},
+    like::{DynConvert, DynSerde},
     serdes::SerdeKind,
 };
 
-impl Maker<'_> {
+impl StepContext<'_> {
     /// Returns the store options of a step, with the serdes that the step names.
-    pub(crate) fn store_of<K: Like, V: Like>(
+    pub(crate) fn store_of<K: DynConvert, V: DynConvert>(
         &mut self,
         a: Args<'_>,
         prefix: &str,
@@ -20,7 +20,7 @@ impl Maker<'_> {
     }
 
     /// Returns the store options of a `count` step, whose values are longs.
-    pub(crate) fn count_store<K: Like>(
+    pub(crate) fn count_store<K: DynConvert>(
         &mut self,
         a: Args<'_>,
         prefix: &str,
@@ -30,7 +30,7 @@ impl Maker<'_> {
 
     /// Returns the store options of a step, and registers the store in the catalogue. `key` and `value` are serde
     /// names. `prefix` is the start of the generated store name.
-    pub(crate) fn materialized<K: Like, V: Like>(
+    pub(crate) fn materialized<K: DynConvert, V: DynConvert>(
         &mut self,
         a: Args<'_>,
         prefix: &str,
@@ -38,12 +38,12 @@ impl Maker<'_> {
         value: &str,
     ) -> Result<Materialized<K, V>, BuildFailure> {
         self.catalogue.register(a, prefix, StoreSerdes::parse(key, value)?);
-        let st = a.part("store");
-        let mut store = st
+        let store_args = a.nested("store");
+        let mut store = store_args
             .and_then(|s| s.text("name"))
             .map_or_else(Materialized::new, Materialized::named);
-        if let Some(st) = st {
-            st.only(&[
+        if let Some(store_args) = store_args {
+            store_args.allow_fields(&[
                 "name",
                 "kind",
                 "caching",
@@ -54,54 +54,59 @@ impl Maker<'_> {
                 "segment_ms",
                 "max_entries",
             ])?;
-            if let Some(history) = st.long("history_ms") {
+            if let Some(history) = store_args.long("history_ms") {
                 store = store.versioned(millis(history));
             }
-            if let Some(segment) = st.long("segment_ms") {
+            if let Some(segment) = store_args.long("segment_ms") {
                 store = store.segments(millis(segment));
             }
-            match st.text("kind") {
+            match store_args.text("kind") {
                 Some("in-memory") => store = store.in_memory(),
-                Some("lru") => store = store.lru(usize::try_from(st.long_or("max_entries", 10)).unwrap_or(0)),
+                Some("lru") => store = store.lru(usize::try_from(store_args.long_or("max_entries", 10)).unwrap_or(0)),
                 Some("persistent") | None => {}
                 Some(other) => return Err(format!("unknown store kind {other}").into()),
             }
-            if let Some(caching) = st.flag("caching") {
+            if let Some(caching) = store_args.flag("caching") {
                 store = store.caching(caching);
             }
-            if let Some(logging) = st.flag("logging") {
+            if let Some(logging) = store_args.flag("logging") {
                 store = store.logging(logging);
             }
             // A test case sets `topic_config` only if it also sets `logging`.
-            if st.flag("logging") == Some(true) {
-                for (name, value) in st.get("topic_config").and_then(|c| c.as_object()).into_iter().flatten() {
+            if store_args.flag("logging") == Some(true) {
+                for (name, value) in store_args
+                    .get("topic_config")
+                    .and_then(|c| c.as_object())
+                    .into_iter()
+                    .flatten()
+                {
                     store = store.topic_config(name.clone(), value.as_str().unwrap_or_default());
                 }
             }
-            if let Some(retention) = st.long("retention_ms") {
+            if let Some(retention) = store_args.long("retention_ms") {
                 store = store.retention(millis(retention));
             }
         }
         if let Some(name) = a.text("name") {
             store = store.operator(name);
         }
-        if st.is_none() {
+        if store_args.is_none() {
             store = store.not_stored();
         }
         let serdes = (SerdeKind::parse(key)?, SerdeKind::parse(value)?);
-        Ok(store.with(LikeSerde::<K>::new(serdes.0), LikeSerde::<V>::new(serdes.1)))
+        Ok(store.with(DynSerde::<K>::new(serdes.0), DynSerde::<V>::new(serdes.1)))
     }
 }
 
 /// Returns the grouping options of a step.
-pub(crate) fn grouped<K: Like, V: Like>(a: Args<'_>) -> Result<Grouped<K, V>, BuildFailure> {
+pub(crate) fn grouped<K: DynConvert, V: DynConvert>(a: Args<'_>) -> Result<Grouped<K, V>, BuildFailure> {
     let grouped = a.text("name").map_or_else(Grouped::new, Grouped::named);
     Ok(grouped.with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?))
 }
 
 /// Returns the suppression options of a step.
 pub(crate) fn suppressed<K: Key>(a: Args<'_>) -> Result<Suppressed<K>, BuildFailure> {
-    a.only_step(&["mode", "wait_ms", "max_records", "max_bytes", "full", "logging", "name"])?;
+    a.allow_step_fields(&["mode", "wait_ms", "max_records", "max_bytes", "full", "logging", "name"])?;
     // `Err` is not an error here. `Ok` holds a `Strict` buffer and `Err` an `Eager` buffer, which are different types.
     let strict = match a.text_or("full", "unbounded") {
         "unbounded" => Ok(BufferConfig::unbounded()),
@@ -110,7 +115,7 @@ pub(crate) fn suppressed<K: Key>(a: Args<'_>) -> Result<Suppressed<K>, BuildFail
         other => return Err(format!("unknown rule for a full buffer: {other}").into()),
     };
     let logging = a.flag("logging").unwrap_or(true);
-    let suppression = match (a.need("mode")?, strict) {
+    let suppression = match (a.required("mode")?, strict) {
         ("until-window-closes", Ok(strict)) => K::until_window_closes(strict.logging(logging))?,
         ("until-time-limit", Ok(strict)) => time_limit_suppression::<K, Strict>(a, strict.logging(logging)),
         ("until-time-limit", Err(eager)) => time_limit_suppression::<K, Eager>(a, eager.logging(logging)),

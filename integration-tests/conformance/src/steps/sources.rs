@@ -7,16 +7,17 @@ use millstream_dsl::{
 use serde_json::Value as Json;
 
 use super::{
-    BuildFailure, Maker, Outcome, StoreSerdes, low_level::StoreWriter, named, serde_of, stores::store, unsupported,
+    BuildFailure, StepContext, StepOutput, StoreSerdes, low_level::StoreWriter, named, serde_of, stores::store,
+    unsupported,
 };
 use crate::{
     arguments::Args,
-    like::{Like, Nullable},
+    like::{DynConvert, Nullable},
     value::Dyn,
 };
 
 /// Returns the timestamp extractor with this name.
-fn extractor<V: Like>(name: &str) -> Result<TimestampExtractor<Dyn, V>, String> {
+fn extractor<V: DynConvert>(name: &str) -> Result<TimestampExtractor<Dyn, V>, String> {
     Ok(match name {
         "record" => TimestampExtractor::Record,
         "log-and-skip-on-invalid" => TimestampExtractor::LogAndSkip,
@@ -36,9 +37,9 @@ fn extractor<V: Like>(name: &str) -> Result<TimestampExtractor<Dyn, V>, String> 
     })
 }
 
-impl Maker<'_> {
+impl StepContext<'_> {
     /// Applies a step that has no `from` field, and therefore no input.
-    pub(crate) fn start(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
+    pub(crate) fn start(&mut self, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
         match a.text_or("op", "") {
             "stream" => {
                 let known = [
@@ -53,9 +54,9 @@ impl Maker<'_> {
                     "key_serde",
                     "value_serde",
                 ];
-                a.only(&known)?;
+                a.allow_fields(&known)?;
                 let consumed = consumed::<Nullable>(self.case, a, true)?;
-                Ok(Outcome::one(self.builder.stream(consumed)))
+                Ok(StepOutput::one(self.builder.stream(consumed)))
             }
             "table" | "globalTable" => self.table(a),
             "addStore" => self.add_store(a),
@@ -64,19 +65,23 @@ impl Maker<'_> {
         }
     }
 
-    fn add_global_store(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
+    fn add_global_store(&mut self, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
         let store = store(a)?.logging(false);
         let serdes = StoreSerdes::of(a)?;
         self.catalogue.register_named(store.name(), serdes);
         let consumed = consumed(self.case, a, true)?;
         self.builder
             .add_global_store(store, consumed, StoreWriter::supplier(a)?);
-        Ok(Outcome::Nothing)
+        Ok(StepOutput::Nothing)
     }
 }
 
 /// Returns the `Consumed` options of a step. If `with_name` is set, the step's name becomes the source node's name.
-pub(crate) fn consumed<V: Like>(case: &Json, a: Args<'_>, with_name: bool) -> Result<Consumed<Dyn, V>, BuildFailure> {
+pub(crate) fn consumed<V: DynConvert>(
+    case: &Json,
+    a: Args<'_>,
+    with_name: bool,
+) -> Result<Consumed<Dyn, V>, BuildFailure> {
     let topics = a.list("topics");
     let first = a.text("topic").or_else(|| topics.first().copied()).unwrap_or_default();
     let consumed = if let Some(pattern) = a.text("pattern") {

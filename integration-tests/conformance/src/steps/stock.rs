@@ -18,12 +18,12 @@ use super::{
 use crate::{
     arguments::Args,
     expression::Expr,
-    like::{Like, Nullable, nullable},
+    like::{DynConvert, Nullable, nullable},
     value::{Dyn, FunctionFailed},
 };
 
 pub(super) type Context<'c> = ProcessorContext<'c, Dyn, Nullable>;
-pub(super) type Done = Result<(), BoxError>;
+pub(super) type ProcessResult = Result<(), BoxError>;
 
 /// The supported processors. Others are rejected when the topology is built.
 const KNOWN_PROCESSORS: [&str; 29] = [
@@ -59,12 +59,12 @@ const KNOWN_PROCESSORS: [&str; 29] = [
 ];
 
 /// An instance of a stock processor in one task. `step` is its JSON definition, and `ticks` counts its punctuations.
-pub(crate) struct Stock<K, V> {
+pub(crate) struct PredefinedProcessor<K, V> {
     step: Arc<Json>,
     key: Option<Arc<Expr>>,
     timer: Option<Schedule>,
     ticks: i64,
-    of: PhantomData<fn(K, V)>,
+    marker: PhantomData<fn(K, V)>,
 }
 
 /// An input record whose key and value have been converted to `Dyn`.
@@ -76,22 +76,22 @@ struct DynRecord<'a> {
 }
 
 impl DynRecord<'_> {
-    fn forward(&self, ctx: &Context<'_>, key: &Dyn, value: &Dyn, timestamp: i64) -> Done {
+    fn forward(&self, ctx: &Context<'_>, key: &Dyn, value: &Dyn, timestamp: i64) -> ProcessResult {
         send(ctx, None, (key, value), timestamp, self.headers)
     }
 
-    fn forward_unchanged(&self, ctx: &Context<'_>) -> Done {
+    fn forward_unchanged(&self, ctx: &Context<'_>) -> ProcessResult {
         // Only the Rust types change, so the forwarded record shares its headers with the original.
         let value = nullable(self.value.clone());
         let same = Record::new(&self.key, &value, self.timestamp, self.headers).sharing_headers();
         Ok(ctx.forward(same)?)
     }
 
-    fn with_value(&self, ctx: &Context<'_>, value: &Dyn) -> Done {
+    fn with_value(&self, ctx: &Context<'_>, value: &Dyn) -> ProcessResult {
         self.forward(ctx, &self.key, value, self.timestamp)
     }
 
-    fn with_text(&self, ctx: &Context<'_>, text: String) -> Done {
+    fn forward_text(&self, ctx: &Context<'_>, text: String) -> ProcessResult {
         self.with_value(ctx, &Dyn::Text(text))
     }
 
@@ -101,7 +101,13 @@ impl DynRecord<'_> {
 }
 
 /// Forwards to `child`, or to all children if it is `None`.
-fn send(ctx: &Context<'_>, child: Option<&str>, (key, value): (&Dyn, &Dyn), timestamp: i64, headers: &Headers) -> Done {
+fn send(
+    ctx: &Context<'_>,
+    child: Option<&str>,
+    (key, value): (&Dyn, &Dyn),
+    timestamp: i64,
+    headers: &Headers,
+) -> ProcessResult {
     let value = nullable(value.clone());
     let record = Record::new(key, &value, timestamp, headers);
     match child {
@@ -133,10 +139,10 @@ pub(crate) fn header_text(headers: &Headers, name: &str) -> String {
     }
 }
 
-impl<K: Like, V: Like> Stock<K, V> {
+impl<K: DynConvert, V: DynConvert> PredefinedProcessor<K, V> {
     /// Returns a processor supplier, rejecting unknown processors.
     pub(crate) fn supplier(a: Args<'_>) -> Result<impl Fn() -> Self + Send + Sync + 'static, String> {
-        let name = a.need("processor")?;
+        let name = a.required("processor")?;
         if !KNOWN_PROCESSORS.contains(&name) {
             return Err(format!("unknown processor: {name}"));
         }
@@ -147,7 +153,7 @@ impl<K: Like, V: Like> Stock<K, V> {
             key: key.clone(),
             timer: None,
             ticks: 0,
-            of: PhantomData,
+            marker: PhantomData,
         })
     }
 
@@ -164,7 +170,7 @@ impl<K: Like, V: Like> Stock<K, V> {
         self.args().list("stores").first().copied().unwrap_or(named)
     }
 
-    fn schedule(&mut self, ctx: &Context<'_>) -> Done {
+    fn schedule(&mut self, ctx: &Context<'_>) -> ProcessResult {
         let kind = match self.args().text("type") {
             Some("wall-clock") => PunctuationType::WallClock,
             _ => PunctuationType::StreamTime,
@@ -173,7 +179,7 @@ impl<K: Like, V: Like> Stock<K, V> {
         Ok(())
     }
 
-    fn stateful(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
+    fn stateful(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> ProcessResult {
         let key_value = || ctx.store::<KeyValueStore<Dyn, Dyn>>(self.store());
         match self.kind() {
             "count" => {
@@ -192,7 +198,7 @@ impl<K: Like, V: Like> Stock<K, V> {
             }
             "put-if-absent" => {
                 let old = key_value()?.put_if_absent(&r.key, &r.value)?;
-                r.with_text(ctx, old.unwrap_or(Dyn::Null).text())
+                r.forward_text(ctx, old.unwrap_or(Dyn::Null).text())
             }
             "store-put-timestamped" => {
                 let row = StoreRow {
@@ -203,7 +209,7 @@ impl<K: Like, V: Like> Stock<K, V> {
                 };
                 put_timestamped(ctx, self.store(), &row)
             }
-            "lookup" => r.with_text(
+            "lookup" => r.forward_text(
                 ctx,
                 format!("{}+{}", r.value.text(), stored_value_text(ctx, self.store(), &r.key)?),
             ),
@@ -214,7 +220,7 @@ impl<K: Like, V: Like> Stock<K, V> {
         }
     }
 
-    fn scan(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
+    fn scan(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> ProcessResult {
         let store = ctx.store::<KeyValueStore<Dyn, Dyn>>(self.store())?;
         let bound = |field: &str| self.args().text(field).map(Dyn::of_text);
         let (lo, hi) = (bound("lo"), bound("hi"));
@@ -242,7 +248,7 @@ impl<K: Like, V: Like> Stock<K, V> {
         headers
     }
 
-    fn windowed(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
+    fn windowed(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> ProcessResult {
         let value = r.non_null_value();
         let row = StoreRow {
             key: &r.key,
@@ -259,10 +265,10 @@ impl<K: Like, V: Like> Stock<K, V> {
             let end = r.timestamp;
             put_session(ctx, self.store(), &row, Window { start, end })?
         };
-        r.with_text(ctx, parts.join(" "))
+        r.forward_text(ctx, parts.join(" "))
     }
 
-    fn versioned(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
+    fn versioned(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> ProcessResult {
         let store = ctx.store::<VersionedKeyValueStore<Dyn, Dyn>>(self.store())?;
         let text = if self.kind() == "versioned-put" {
             match store.put(&r.key, r.non_null_value(), r.timestamp)? {
@@ -277,10 +283,10 @@ impl<K: Like, V: Like> Stock<K, V> {
                 |old| format!("{}@{}", old.value.text(), old.valid_from),
             )
         };
-        r.with_text(ctx, text)
+        r.forward_text(ctx, text)
     }
 
-    fn headers(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
+    fn headers(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> ProcessResult {
         let name = self.args().text_or("header", "");
         let value = self.args().text_or("header_value", "").as_bytes();
         match self.kind() {
@@ -298,11 +304,11 @@ impl<K: Like, V: Like> Stock<K, V> {
                 r.forward_unchanged(ctx)
             }
             "drop-headers" => send(ctx, None, (&r.key, &r.value), r.timestamp, &Headers::new()),
-            _ => r.with_text(ctx, header_text(r.headers, name)),
+            _ => r.forward_text(ctx, header_text(r.headers, name)),
         }
     }
 
-    fn route(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
+    fn route(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> ProcessResult {
         let routes = self.args().get("routes").and_then(Json::as_object);
         for (prefix, child) in routes.into_iter().flatten() {
             if r.value.text().starts_with(prefix.as_str()) {
@@ -314,15 +320,15 @@ impl<K: Like, V: Like> Stock<K, V> {
     }
 }
 
-impl<K: Like, V: Like> Processor<K, V, Dyn, Nullable> for Stock<K, V> {
-    fn init(&mut self, ctx: &Context<'_>) -> Done {
+impl<K: DynConvert, V: DynConvert> Processor<K, V, Dyn, Nullable> for PredefinedProcessor<K, V> {
+    fn init(&mut self, ctx: &Context<'_>) -> ProcessResult {
         if matches!(self.kind(), "tick" | "last-and-flush" | "punctuate-where") {
             self.schedule(ctx)?;
         }
         Ok(())
     }
 
-    fn process(&mut self, ctx: &Context<'_>, r: Record<'_, K, V>) -> Done {
+    fn process(&mut self, ctx: &Context<'_>, r: Record<'_, K, V>) -> ProcessResult {
         let input = DynRecord {
             key: r.key.to_dyn(),
             value: r.value.to_dyn(),
@@ -333,8 +339,8 @@ impl<K: Like, V: Like> Processor<K, V, Dyn, Nullable> for Stock<K, V> {
             "forward" | "tick" => input.forward_unchanged(ctx),
             "duplicate" => (0..self.args().long_or("times", 2)).try_for_each(|_| input.forward_unchanged(ctx)),
             "route" => self.route(ctx, &input),
-            "metadata" => input.with_text(ctx, format!("{}/{}", position(ctx.record_metadata()), r.timestamp)),
-            "times" => input.with_text(
+            "metadata" => input.forward_text(ctx, format!("{}/{}", position(ctx.record_metadata()), r.timestamp)),
+            "times" => input.forward_text(
                 ctx,
                 format!("stream={},wall={}", ctx.stream_time_ms(), ctx.wall_clock_ms()),
             ),
@@ -373,7 +379,7 @@ impl<K: Like, V: Like> Processor<K, V, Dyn, Nullable> for Stock<K, V> {
         }
     }
 
-    fn punctuate(&mut self, ctx: &Context<'_>, punctuation: Punctuation) -> Done {
+    fn punctuate(&mut self, ctx: &Context<'_>, punctuation: Punctuation) -> ProcessResult {
         let time = punctuation.timestamp;
         let none = Headers::new();
         self.ticks += 1;

@@ -9,7 +9,7 @@ use millstream_dsl::{
 };
 use millstream_state::Headers;
 
-use super::stock::{Context, Done};
+use super::stock::{Context, ProcessResult};
 use crate::value::Dyn;
 
 /// A row to write. Each store type keeps only the fields that it supports.
@@ -33,26 +33,28 @@ fn headers_text(headers: &Headers) -> String {
 /// Returns the text that the `lookup` processor appends to a record's value. This is the stored value for `key`, with
 /// its timestamp and headers if the store keeps them.
 pub(super) fn stored_value_text(ctx: &Context<'_>, store: &str, key: &Dyn) -> Result<String, BoxError> {
-    let shown = |text: Option<String>| text.unwrap_or_else(|| "null".to_owned());
+    let format_row = |text: Option<String>| text.unwrap_or_else(|| "null".to_owned());
     if let Ok(store) = ctx.store::<TimestampedKeyValueStoreWithHeaders<Dyn, Dyn>>(store) {
         let row = store.get(key)?;
         let text = row.map(|r| format!("{}@{}{}", r.value.text(), r.timestamp, headers_text(&r.headers)));
-        return Ok(shown(text));
+        return Ok(format_row(text));
     }
     if let Ok(store) = ctx.store::<TimestampedKeyValueStore<Dyn, Dyn>>(store) {
-        return Ok(shown(
+        return Ok(format_row(
             store.get(key)?.map(|r| format!("{}@{}", r.value.text(), r.timestamp)),
         ));
     }
     if let Ok(store) = ctx.store::<TimestampedKeyValueStore<Dyn, i64>>(store) {
-        return Ok(shown(store.get(key)?.map(|r| format!("{}@{}", r.value, r.timestamp))));
+        return Ok(format_row(
+            store.get(key)?.map(|r| format!("{}@{}", r.value, r.timestamp)),
+        ));
     }
     let store = ctx.store::<KeyValueStore<Dyn, Dyn>>(store)?;
     Ok(store.get(key)?.unwrap_or(Dyn::Null).text())
 }
 
 /// Implements the `store-put-timestamped` processor, which writes or deletes the row.
-pub(super) fn put_timestamped(ctx: &Context<'_>, store: &str, row: &StoreRow<'_>) -> Done {
+pub(super) fn put_timestamped(ctx: &Context<'_>, store: &str, row: &StoreRow<'_>) -> ProcessResult {
     if let Ok(store) = ctx.store::<TimestampedKeyValueStoreWithHeaders<Dyn, Dyn>>(store) {
         match row.value {
             Some(value) => store.put(row.key, value, row.timestamp, row.headers)?,
@@ -115,7 +117,7 @@ pub(super) fn put_session(
     row: &StoreRow<'_>,
     session: Window,
 ) -> Result<Vec<String>, BoxError> {
-    let shown = |w: Window, value: &Dyn, headers: &str| format!("{}/{}={}{headers}", w.start, w.end, value.text());
+    let format_row = |w: Window, value: &Dyn, headers: &str| format!("{}/{}={}{headers}", w.start, w.end, value.text());
     if let Ok(store) = ctx.store::<SessionStoreWithHeaders<Dyn, Dyn>>(store) {
         match row.value {
             Some(value) => store.put(row.key, session, value, row.headers)?,
@@ -123,7 +125,7 @@ pub(super) fn put_session(
         };
         let rows = store.fetch(row.key)?.map(|found| {
             let (window, r) = found?;
-            Ok(shown(window, &r.aggregation, &headers_text(&r.headers)))
+            Ok(format_row(window, &r.aggregation, &headers_text(&r.headers)))
         });
         return rows.collect();
     }
@@ -131,7 +133,7 @@ pub(super) fn put_session(
     store.put(row.key, session, row.value)?;
     let rows = store.fetch(row.key)?.map(|found| {
         let (window, value) = found?;
-        Ok(shown(window, &value, ""))
+        Ok(format_row(window, &value, ""))
     });
     rows.collect()
 }

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use super::stock::{header_text, position};
 use crate::{
     arguments::Args,
-    like::{Like, Nullable, nullable},
+    like::{DynConvert, Nullable, nullable},
     value::{Dyn, FunctionFailed},
 };
 
@@ -28,14 +28,14 @@ const KNOWN_PROCESSORS: [&str; 9] = [
 ];
 
 /// An instance of a predefined fixed-key processor in one task. `step` is its JSON definition in the test case.
-pub(crate) struct StockValueProcessor {
+pub(crate) struct PredefinedValueProcessor {
     step: Arc<Json>,
 }
 
-impl StockValueProcessor {
+impl PredefinedValueProcessor {
     /// Returns a processor supplier, rejecting unknown processors.
     pub(crate) fn supplier(a: Args<'_>) -> Result<impl Fn() -> Self + Send + Sync + 'static, String> {
-        let name = a.need("processor")?;
+        let name = a.required("processor")?;
         if !KNOWN_PROCESSORS.contains(&name) {
             return Err(format!("unknown fixed-key processor: {name}"));
         }
@@ -44,7 +44,7 @@ impl StockValueProcessor {
     }
 }
 
-impl<K: Like, V: Like> FixedKeyProcessor<K, V, Nullable> for StockValueProcessor {
+impl<K: DynConvert, V: DynConvert> FixedKeyProcessor<K, V, Nullable> for PredefinedValueProcessor {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, K, Nullable>,

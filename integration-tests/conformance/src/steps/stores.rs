@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use millstream_dsl::store::Store;
 
-use super::{BuildFailure, Maker, Outcome, StoreSerdes, serde};
+use super::{BuildFailure, StepContext, StepOutput, StoreSerdes, serde};
 use crate::{arguments::Args, value::Dyn};
 
 pub(crate) fn millis(ms: i64) -> Duration {
@@ -12,8 +12,8 @@ pub(crate) fn millis(ms: i64) -> Duration {
 
 /// Returns the store definition of a step.
 pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
-    let st = a.part("store").ok_or_else(|| "a step without store".to_owned())?;
-    st.only(&[
+    let store_args = a.nested("store").ok_or_else(|| "a step without store".to_owned())?;
+    store_args.allow_fields(&[
         "name",
         "type",
         "kind",
@@ -26,11 +26,11 @@ pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
         "segment_ms",
         "max_entries",
     ])?;
-    let name = st.need("name")?;
-    let span = |field: &str| millis(st.long_or(field, 0));
-    let max_entries = usize::try_from(st.long_or("max_entries", 10)).unwrap_or(0);
-    let mut store = match st.text_or("type", "kv") {
-        "kv" if st.text("kind") == Some("lru") => Store::lru(name, max_entries),
+    let name = store_args.required("name")?;
+    let span = |field: &str| millis(store_args.long_or(field, 0));
+    let max_entries = usize::try_from(store_args.long_or("max_entries", 10)).unwrap_or(0);
+    let mut store = match store_args.text_or("type", "kv") {
+        "kv" if store_args.text("kind") == Some("lru") => Store::lru(name, max_entries),
         "kv" => Store::key_value(name),
         "timestamped-kv" => Store::timestamped_key_value(name),
         "versioned-kv" => Store::versioned(name, span("history_ms")),
@@ -41,36 +41,36 @@ pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
                 "timestamped-window" => Store::timestamped_window,
                 _ => Store::window_with_headers,
             };
-            let duplicates = st.flag("duplicates").unwrap_or(false);
+            let duplicates = store_args.flag("duplicates").unwrap_or(false);
             make(name, span("retention_ms"), span("size_ms"), duplicates)
         }
         "headers-session" => Store::session_with_headers(name, span("retention_ms")),
         "session" => Store::session(name, span("retention_ms")),
         other => return Err(format!("unknown store type: {other}").into()),
     };
-    if st.text("kind") == Some("in-memory") {
+    if store_args.text("kind") == Some("in-memory") {
         store = store.in_memory();
     }
-    if st.has("segment_ms") {
+    if store_args.has("segment_ms") {
         store = store.segments(span("segment_ms"));
     }
-    if let Some(caching) = st.flag("caching") {
+    if let Some(caching) = store_args.flag("caching") {
         store = store.caching(caching);
     }
-    if let Some(logging) = st.flag("logging") {
+    if let Some(logging) = store_args.flag("logging") {
         store = store.logging(logging);
     }
     Ok(store.with(serde::<Dyn>(a, "key_serde")?, serde::<Dyn>(a, "value_serde")?))
 }
 
-impl Maker<'_> {
+impl StepContext<'_> {
     /// Applies an `addStore` step.
-    pub(crate) fn add_store(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
-        a.only(&["id", "op", "store", "key_serde", "value_serde"])?;
+    pub(crate) fn add_store(&mut self, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+        a.allow_fields(&["id", "op", "store", "key_serde", "value_serde"])?;
         let store = store(a)?;
         let serdes = StoreSerdes::of(a)?;
         self.catalogue.register_named(store.name(), serdes);
         self.builder.add_state_store(store);
-        Ok(Outcome::Nothing)
+        Ok(StepOutput::Nothing)
     }
 }

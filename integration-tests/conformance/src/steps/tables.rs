@@ -7,8 +7,8 @@ use millstream_dsl::{
 };
 
 use super::{
-    BuildFailure, Handle, Maker, Object, Outcome,
-    grouped::some,
+    BuildFailure, Handle, SharedHandle, StepContext, StepOutput,
+    grouped::non_null,
     named, serde,
     stores::millis,
     types::{Key, Row, Value},
@@ -18,87 +18,92 @@ use crate::{
     arguments::Args,
     expression::Expr,
     functions::Joiner,
-    like::{Like, nullable, or_null},
+    like::{DynConvert, nullable, or_null},
     value::{Dyn, FunctionFailed},
 };
 
 impl<K: Key, V: Row> Handle for KTable<K, V> {
-    fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
         let has_options = a.has("store") || a.has("name");
         match a.text_or("op", "") {
             "filter" | "filterNot" => {
-                a.only_step_with_serdes(&["pred", "name", "store"])?;
-                let pred = Expr::parse(a.need("pred")?)?;
+                a.allow_step_and_serde_fields(&["pred", "name", "store"])?;
+                let pred = Expr::parse(a.required("pred")?)?;
                 let wanted = a.text("op") == Some("filter");
                 let test = move |k: &K, v: &V| pred.test(&k.to_dyn(), &v.to_dyn()).map(|yes| yes == wanted);
-                let store = has_options.then(|| maker.store_of(a, "KTABLE-FILTER-")).transpose()?;
-                Ok(Outcome::one(self.try_filter_with(test, store)))
+                let store = has_options.then(|| ctx.store_of(a, "KTABLE-FILTER-")).transpose()?;
+                Ok(StepOutput::one(self.try_filter_with(test, store)))
             }
             "mapValues" => {
-                a.only_step_with_serdes(&["fn", "name", "store"])?;
-                let expr = Expr::parse(a.need("fn")?)?;
-                let f = move |k: &K, v: &V| some::<Dyn>(expr.apply(&k.to_dyn(), &v.to_dyn())?);
-                let store = has_options
-                    .then(|| maker.store_of(a, "KTABLE-MAPVALUES-"))
-                    .transpose()?;
-                Ok(Outcome::one(self.try_map_values_with(f, store)))
+                a.allow_step_and_serde_fields(&["fn", "name", "store"])?;
+                let expr = Expr::parse(a.required("fn")?)?;
+                let f = move |k: &K, v: &V| non_null::<Dyn>(expr.apply(&k.to_dyn(), &v.to_dyn())?);
+                let store = has_options.then(|| ctx.store_of(a, "KTABLE-MAPVALUES-")).transpose()?;
+                Ok(StepOutput::one(self.try_map_values_with(f, store)))
             }
             "toStream" => {
-                a.only_step(&["key", "name"])?;
+                a.allow_step_fields(&["key", "name"])?;
                 let stream = self.to_stream_with(named(a));
                 let Some(key) = a.text("key") else {
-                    return Ok(Outcome::one(stream));
+                    return Ok(StepOutput::one(stream));
                 };
                 let key = Expr::parse(key)?;
                 let f = move |k: &K, v: &Option<V>| key.apply(&k.to_dyn(), &v.to_dyn());
                 // As in Kafka Streams, only `to_stream` uses the step's name. This name is generated.
-                Ok(Outcome::one(stream.try_select_key_with(f, Named::generated())))
+                Ok(StepOutput::one(stream.try_select_key_with(f, Named::generated())))
             }
             "groupBy" => {
-                a.only_step_with_serdes(&["key", "value", "name"])?;
-                let (key, value) = (Expr::parse(a.need("key")?)?, Expr::parse(a.text_or("value", "value"))?);
+                a.allow_step_and_serde_fields(&["key", "value", "name"])?;
+                let (key, value) = (
+                    Expr::parse(a.required("key")?)?,
+                    Expr::parse(a.text_or("value", "value"))?,
+                );
                 let f = move |k: &K, v: &V| {
                     let (k, v) = (k.to_dyn(), v.to_dyn());
                     Ok::<_, FunctionFailed>((key.apply(&k, &v)?, value.apply(&k, &v)?))
                 };
-                Ok(Outcome::one(
+                Ok(StepOutput::one(
                     self.try_group_by_with(f, super::options::grouped::<Dyn, Dyn>(a)?),
                 ))
             }
-            "suppress" => Ok(Outcome::one(self.suppress(super::options::suppressed::<K>(a)?))),
-            "join" | "leftJoin" | "outerJoin" => join_any(self, a, maker),
+            "suppress" => Ok(StepOutput::one(self.suppress(super::options::suppressed::<K>(a)?))),
+            "join" | "leftJoin" | "outerJoin" => join_any(self, a, ctx),
             _ => Err(unsupported(a)),
         }
     }
 }
 
 /// Joins with another table by primary or foreign key.
-fn join_any<K: Key, V: Row>(left: &KTable<K, V>, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
-    let other = maker.other_side(a)?;
+fn join_any<K: Key, V: Row>(
+    left: &KTable<K, V>,
+    a: Args<'_>,
+    ctx: &mut StepContext<'_>,
+) -> Result<StepOutput, BuildFailure> {
+    let other = ctx.other_side(a)?;
     let other = other.as_any();
     if a.has("foreign_key") {
         if let Some(table) = other.downcast_ref::<KTable<Dyn, Dyn>>() {
-            return join_on(left, table, a, maker);
+            return join_on(left, table, a, ctx);
         }
         return match other.downcast_ref::<KTable<Dyn, i64>>() {
-            Some(table) => join_on(left, table, a, maker),
+            Some(table) => join_on(left, table, a, ctx),
             None => Err(unsupported(a)),
         };
     }
     if let Some(table) = other.downcast_ref::<KTable<K, Dyn>>() {
-        return join_tables(left, table, a, maker);
+        return join_tables(left, table, a, ctx);
     }
     match other.downcast_ref::<KTable<K, i64>>() {
-        Some(table) => join_tables(left, table, a, maker),
+        Some(table) => join_tables(left, table, a, ctx),
         None => Err(unsupported(a)),
     }
 }
 
-impl Maker<'_> {
+impl StepContext<'_> {
     /// Applies a `table` or `globalTable` step.
-    pub(crate) fn table(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
-        a.only(&["id", "op", "topic", "store", "extractor", "name"])?;
-        let topic = a.need("topic")?;
+    pub(crate) fn table(&mut self, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+        a.allow_fields(&["id", "op", "topic", "store", "extractor", "name"])?;
+        let topic = a.required("topic")?;
         let (key, value) = (
             super::topic_serde(self.case, topic, "key"),
             super::topic_serde(self.case, topic, "value"),
@@ -106,16 +111,16 @@ impl Maker<'_> {
         let consumed = super::sources::consumed(self.case, a, true)?;
         let store = self.materialized::<Dyn, Dyn>(a, &format!("{topic}-"), key, value)?;
         Ok(match (a.text("op") == Some("globalTable"), a.has("store")) {
-            (false, true) => Outcome::one(self.builder.table_with(consumed, store)),
-            (false, false) => Outcome::one(self.builder.table(consumed)),
-            (true, true) => Outcome::one(self.builder.global_table_with(consumed, store)),
-            (true, false) => Outcome::one(self.builder.global_table(consumed)),
+            (false, true) => StepOutput::one(self.builder.table_with(consumed, store)),
+            (false, false) => StepOutput::one(self.builder.table(consumed)),
+            (true, true) => StepOutput::one(self.builder.global_table_with(consumed, store)),
+            (true, false) => StepOutput::one(self.builder.global_table(consumed)),
         })
     }
 }
 
 impl Handle for GlobalKTable<Dyn, Dyn> {
-    fn step(&self, a: Args<'_>, _: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
+    fn step(&self, a: Args<'_>, _: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
         Err(unsupported(a))
     }
 }
@@ -123,9 +128,9 @@ impl Handle for GlobalKTable<Dyn, Dyn> {
 /// Joins a stream with a global table. Returns `None` if the other side is not a global table.
 pub(crate) fn join_global<K: Key, V: Value>(
     stream: &KStream<K, V>,
-    other: &Object,
+    other: &SharedHandle,
     a: Args<'_>,
-) -> Option<Result<Outcome, BuildFailure>> {
+) -> Option<Result<StepOutput, BuildFailure>> {
     let table = other.as_any().downcast_ref::<GlobalKTable<Dyn, Dyn>>()?;
     Some(join_global_table(stream, table, a))
 }
@@ -134,13 +139,13 @@ fn join_global_table<K: Key, V: Value>(
     stream: &KStream<K, V>,
     table: &GlobalKTable<Dyn, Dyn>,
     a: Args<'_>,
-) -> Result<Outcome, BuildFailure> {
-    a.only_step(&["joiner", "key", "name"])?;
+) -> Result<StepOutput, BuildFailure> {
+    a.allow_step_fields(&["joiner", "key", "name"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let expr = Expr::parse(a.text_or("key", "key"))?;
     let key = move |k: &K, v: &V| expr.apply(&k.to_dyn(), &v.to_dyn());
     let apply = move |k: &K, l: &V, r: Option<&Dyn>| joiner.apply(&k.to_dyn(), &l.to_dyn(), &or_null(r)).map(nullable);
-    Ok(Outcome::one(match a.text_or("op", "") {
+    Ok(StepOutput::one(match a.text_or("op", "") {
         "join" => stream.try_join_global_with(table, key, move |k, l, r| apply(k, l, Some(r)), named(a)),
         "leftJoin" => stream.try_left_join_global_with(table, key, apply, named(a)),
         _ => return Err(unsupported(a)),
@@ -150,9 +155,9 @@ fn join_global_table<K: Key, V: Value>(
 /// Joins a stream with a table. Returns `None` if the other side is not a table with this key type.
 pub(crate) fn join<K: Key, V: Value>(
     stream: &KStream<K, V>,
-    other: &Object,
+    other: &SharedHandle,
     a: Args<'_>,
-) -> Option<Result<Outcome, BuildFailure>> {
+) -> Option<Result<StepOutput, BuildFailure>> {
     let other = other.as_any();
     if let Some(table) = other.downcast_ref::<KTable<K, Dyn>>() {
         return Some(join_stream_table(stream, table, a));
@@ -166,8 +171,8 @@ fn join_stream_table<K: Key, V: Value, R: Row>(
     stream: &KStream<K, V>,
     table: &KTable<K, R>,
     a: Args<'_>,
-) -> Result<Outcome, BuildFailure> {
-    a.only_step_with_serdes(&["joiner", "name", "other_serde", "grace_ms"])?;
+) -> Result<StepOutput, BuildFailure> {
+    a.allow_step_and_serde_fields(&["joiner", "name", "other_serde", "grace_ms"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let joined = a.text("name").map_or_else(Joined::new, Joined::named);
     let mut joined = joined.with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?);
@@ -175,7 +180,7 @@ fn join_stream_table<K: Key, V: Value, R: Row>(
         joined = joined.grace(millis(grace));
     }
     let apply = move |k: &K, l: &V, r: Option<&R>| joiner.apply(&k.to_dyn(), &l.to_dyn(), &or_null(r)).map(nullable);
-    Ok(Outcome::one(match a.text_or("op", "") {
+    Ok(StepOutput::one(match a.text_or("op", "") {
         "join" => stream.try_join_with(table, move |k, l, r| apply(k, l, Some(r)), joined),
         "leftJoin" => stream.try_left_join_with(table, apply, joined),
         _ => return Err(unsupported(a)),
@@ -187,16 +192,17 @@ fn join_on<K: Key, V: Row, O: Row>(
     left: &KTable<K, V>,
     right: &KTable<Dyn, O>,
     a: Args<'_>,
-    maker: &mut Maker<'_>,
-) -> Result<Outcome, BuildFailure> {
-    a.only_step_with_serdes(&["joiner", "foreign_key", "name", "store"])?;
+    ctx: &mut StepContext<'_>,
+) -> Result<StepOutput, BuildFailure> {
+    a.allow_step_and_serde_fields(&["joiner", "foreign_key", "name", "store"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
-    let expr = Expr::parse(a.need("foreign_key")?)?;
+    let expr = Expr::parse(a.required("foreign_key")?)?;
     let joined = a.text("name").map_or_else(TableJoined::new, TableJoined::named);
-    let store = maker.store_of::<K, Dyn>(a, "KTABLE-FK-JOIN-OUTPUT-")?;
+    let store = ctx.store_of::<K, Dyn>(a, "KTABLE-FK-JOIN-OUTPUT-")?;
     let extract = move |k: &K, v: &V| expr.apply(&k.to_dyn(), &v.to_dyn());
-    let apply = move |l: Option<&V>, r: Option<&O>| some::<Dyn>(joiner.apply(&Dyn::Null, &or_null(l), &or_null(r))?);
-    Ok(Outcome::one(match a.text_or("op", "") {
+    let apply =
+        move |l: Option<&V>, r: Option<&O>| non_null::<Dyn>(joiner.apply(&Dyn::Null, &or_null(l), &or_null(r))?);
+    Ok(StepOutput::one(match a.text_or("op", "") {
         "join" => left.try_join_on_with(right, extract, move |l, r| apply(Some(l), Some(r)), joined, store),
         _ => left.try_left_join_on_with(right, extract, move |l, r| apply(Some(l), r), joined, store),
     }))
@@ -207,16 +213,17 @@ fn join_tables<K: Key, V: Row, O: Row>(
     left: &KTable<K, V>,
     right: &KTable<K, O>,
     a: Args<'_>,
-    maker: &mut Maker<'_>,
-) -> Result<Outcome, BuildFailure> {
-    a.only_step_with_serdes(&["joiner", "name", "store"])?;
+    ctx: &mut StepContext<'_>,
+) -> Result<StepOutput, BuildFailure> {
+    a.allow_step_and_serde_fields(&["joiner", "name", "store"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let has_options = a.has("store") || a.has("name");
     let store = has_options
-        .then(|| maker.store_of::<K, Dyn>(a, "KTABLE-MERGE-"))
+        .then(|| ctx.store_of::<K, Dyn>(a, "KTABLE-MERGE-"))
         .transpose()?;
-    let apply = move |l: Option<&V>, r: Option<&O>| some::<Dyn>(joiner.apply(&Dyn::Null, &or_null(l), &or_null(r))?);
-    Ok(Outcome::one(match a.text_or("op", "") {
+    let apply =
+        move |l: Option<&V>, r: Option<&O>| non_null::<Dyn>(joiner.apply(&Dyn::Null, &or_null(l), &or_null(r))?);
+    Ok(StepOutput::one(match a.text_or("op", "") {
         "join" => left.try_join_with(right, move |l, r| apply(Some(l), Some(r)), store),
         "leftJoin" => left.try_left_join_with(right, move |l, r| apply(Some(l), r), store),
         _ => left.try_outer_join_with(right, apply, store),

@@ -8,29 +8,29 @@ use millstream_dsl::{
     window::Windowed,
 };
 
-use super::{BuildFailure, Outcome, grouped::some, windows};
+use super::{BuildFailure, StepOutput, grouped::non_null, windows};
 use crate::{
     arguments::Args,
     functions::Fold,
-    like::Like,
+    like::DynConvert,
     value::{Dyn, FunctionFailed},
 };
 
 /// A key type of a stream or table: `Dyn` or `Windowed<Dyn>`.
-pub(crate) trait Key: Like {
+pub(crate) trait Key: DynConvert {
     /// Applies `windowedBy` to a grouped stream with this key type.
-    fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<Outcome, BuildFailure>;
+    fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<StepOutput, BuildFailure>;
     /// Applies `windowedBy` to cogrouped streams with this key type.
-    fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> Result<Outcome, BuildFailure>;
+    fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> Result<StepOutput, BuildFailure>;
     /// Returns the `until-window-closes` suppression, which needs a windowed key.
     fn until_window_closes(buffer: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure>;
 }
 
 impl Key for Dyn {
-    fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<Outcome, BuildFailure> {
+    fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
         windows::apply_windows!(grouped, a)
     }
-    fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> Result<Outcome, BuildFailure> {
+    fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
         windows::apply_windows!(grouped, a)
     }
     fn until_window_closes(_: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure> {
@@ -43,10 +43,10 @@ impl Key for Dyn {
 }
 
 impl Key for Windowed<Dyn> {
-    fn windowed_by<V: Value>(_: &KGroupedStream<Self, V>, _: Args<'_>) -> Result<Outcome, BuildFailure> {
+    fn windowed_by<V: Value>(_: &KGroupedStream<Self, V>, _: Args<'_>) -> Result<StepOutput, BuildFailure> {
         Err(BuildFailure::Unsupported("windows of windowed keys".into()))
     }
-    fn cogrouped_windowed_by(_: &CogroupedKStream<Self, Dyn>, _: Args<'_>) -> Result<Outcome, BuildFailure> {
+    fn cogrouped_windowed_by(_: &CogroupedKStream<Self, Dyn>, _: Args<'_>) -> Result<StepOutput, BuildFailure> {
         Err(BuildFailure::Unsupported("windows of windowed keys".into()))
     }
     fn until_window_closes(buffer: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure> {
@@ -55,7 +55,7 @@ impl Key for Windowed<Dyn> {
 }
 
 /// A value type of a stream or table: `Dyn`, `i64`, or an `Option` of either.
-pub(crate) trait Value: Like {
+pub(crate) trait Value: DynConvert {
     /// The value type of a table built from the stream.
     type Row: Row;
     /// Applies `toTable`.
@@ -77,7 +77,7 @@ pub(crate) trait Value: Like {
         store: Materialized<Dyn, Self::Row>,
     ) -> KTable<Windowed<Dyn>, Self::Row>;
     /// Wraps a table with this value type as the outcome of a step.
-    fn table<K: Key>(table: KTable<K, Self>) -> Result<Outcome, BuildFailure>;
+    fn table<K: Key>(table: KTable<K, Self>) -> Result<StepOutput, BuildFailure>;
 }
 
 /// A table value type, which is never null.
@@ -86,11 +86,11 @@ pub(crate) trait Row: Value {}
 impl Row for Dyn {}
 impl Row for i64 {}
 
-fn reduced<T: Like>(fold: &Fold, agg: &T, next: &T) -> Result<Option<T>, FunctionFailed> {
-    some(fold.apply(&agg.to_dyn(), &next.to_dyn())?)
+fn reduced<T: DynConvert>(fold: &Fold, agg: &T, next: &T) -> Result<Option<T>, FunctionFailed> {
+    non_null(fold.apply(&agg.to_dyn(), &next.to_dyn())?)
 }
-fn reduced_opt<T: Like>(fold: &Fold, agg: &T, next: Option<&T>) -> Result<Option<T>, FunctionFailed> {
-    some(fold.apply(&agg.to_dyn(), &next.map_or(Dyn::Null, T::to_dyn))?)
+fn reduced_opt<T: DynConvert>(fold: &Fold, agg: &T, next: Option<&T>) -> Result<Option<T>, FunctionFailed> {
+    non_null(fold.apply(&agg.to_dyn(), &next.map_or(Dyn::Null, T::to_dyn))?)
 }
 
 macro_rules! rows {
@@ -109,8 +109,8 @@ macro_rules! rows {
             fn reduce_in_sessions(windowed: &SessionWindowedKStream<Dyn, Self>, fold: Fold, store: Materialized<Dyn, Self>) -> KTable<Windowed<Dyn>, Self> {
                 windowed.try_reduce_with(move |agg: Self, v: &Self| reduced(&fold, &agg, v), store)
             }
-            fn table<K: Key>(table: KTable<K, Self>) -> Result<Outcome, BuildFailure> {
-                Ok(Outcome::one(table))
+            fn table<K: Key>(table: KTable<K, Self>) -> Result<StepOutput, BuildFailure> {
+                Ok(StepOutput::one(table))
             }
         }
     )*};
@@ -139,7 +139,7 @@ impl<T: Row> Value for Option<T> {
     ) -> KTable<Windowed<Dyn>, T> {
         windowed.try_reduce_opt_with(move |agg: T, v: Option<&T>| reduced_opt(&fold, &agg, v), store)
     }
-    fn table<K: Key>(_: KTable<K, Self>) -> Result<Outcome, BuildFailure> {
+    fn table<K: Key>(_: KTable<K, Self>) -> Result<StepOutput, BuildFailure> {
         Err(BuildFailure::Unsupported("a table of optional values".into()))
     }
 }

@@ -16,17 +16,17 @@ pub(crate) enum WindowKind {
 macro_rules! apply_windows {
     ($grouped:expr, $args:expr) => {
         match super::windows::parse($args)? {
-            super::windows::WindowKind::Time(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
-            super::windows::WindowKind::Unlimited(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
-            super::windows::WindowKind::Sliding(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
-            super::windows::WindowKind::Session(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
+            super::windows::WindowKind::Time(windows) => Ok(StepOutput::one($grouped.windowed_by(windows))),
+            super::windows::WindowKind::Unlimited(windows) => Ok(StepOutput::one($grouped.windowed_by(windows))),
+            super::windows::WindowKind::Sliding(windows) => Ok(StepOutput::one($grouped.windowed_by(windows))),
+            super::windows::WindowKind::Session(windows) => Ok(StepOutput::one($grouped.windowed_by(windows))),
         }
     };
 }
 pub(crate) use apply_windows;
 
 pub(crate) fn parse(a: Args<'_>) -> Result<WindowKind, BuildFailure> {
-    a.only_step(&["type", "size_ms", "advance_ms", "grace_ms", "start_ms"])?;
+    a.allow_step_fields(&["type", "size_ms", "advance_ms", "grace_ms", "start_ms"])?;
     if a.long_or("grace_ms", 0) < 0 {
         return Err(BuildFailure::Rejected {
             category: "invalid-argument",

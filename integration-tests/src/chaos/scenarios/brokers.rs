@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::super::{Attempt, Execution, Scenario, SceneOptions, World};
-use crate::chaos::scene::Scene;
+use super::super::{ChaosEnv, ChaosResult, Execution, Scenario, TestAppOptions};
+use crate::chaos::scene::TestApp;
 
 pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -54,97 +54,97 @@ pub(super) const SCENARIOS: &[Scenario] = &[
 const DOWNTIME: Duration = Duration::from_secs(5);
 const TOPIC_ROLES: [&str; 4] = ["in", "-repartition", "-changelog", "out"];
 
-/// Kills (if `hard`) or gracefully stops a broker, restarts it after `away`, and waits until all replicas are in sync.
-fn bounce(world: &mut World, broker: usize, hard: bool, away: Duration) -> Attempt {
+/// Kills (if `hard`) or gracefully stops a broker, restarts it after `downtime`, and waits until all replicas are in sync.
+fn bounce(env: &mut ChaosEnv, broker: usize, hard: bool, downtime: Duration) -> ChaosResult {
     let stopped_at = Instant::now();
     if hard {
-        world.kill_until_noticed(broker)?;
+        env.kill_and_await_fencing(broker)?;
     } else {
-        world.server.stop_broker(broker)?;
+        env.server.stop_broker(broker)?;
     }
-    std::thread::sleep(away.saturating_sub(stopped_at.elapsed()));
-    world.server.start_broker(broker)?;
-    world.wait_in_sync()
+    std::thread::sleep(downtime.saturating_sub(stopped_at.elapsed()));
+    env.server.start_broker(broker)?;
+    env.wait_in_sync()
 }
 
 fn run_bounce_scenario(
     s: &mut Execution<'_>,
-    choose_broker: impl Fn(&mut Execution<'_>, &Scene, u64) -> Attempt<usize>,
-) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(300, 1_500);
-        let broker = choose_broker(s, scene, round)?;
+    choose_broker: impl Fn(&mut Execution<'_>, &TestApp, u64) -> ChaosResult<usize>,
+) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(300, 1_500);
+        let broker = choose_broker(s, app, round)?;
         let hard = round % 2 == 0;
         s.outcome.variant(if hard { "killed" } else { "clean" });
-        bounce(s.world, broker, hard, DOWNTIME)
+        bounce(s.env, broker, hard, DOWNTIME)
     })
 }
 
-fn leader_stops(s: &mut Execution<'_>) -> Attempt {
-    run_bounce_scenario(s, |s, scene, round| {
+fn leader_stops(s: &mut Execution<'_>) -> ChaosResult {
+    run_bounce_scenario(s, |s, app, round| {
         // Each topic is used in two consecutive rounds: its leader is killed once and stopped gracefully once.
         let role = TOPIC_ROLES[(round / 2) as usize % TOPIC_ROLES.len()];
-        let topic = scene.topic(s.world, role)?;
-        let partition = s.world.random(3) as i32;
-        s.world.leader(&topic, partition)
+        let topic = app.topic(s.env, role)?;
+        let partition = s.env.random(3) as i32;
+        s.env.leader(&topic, partition)
     })
 }
 
-fn transaction_coordinator_stops(s: &mut Execution<'_>) -> Attempt {
-    run_bounce_scenario(s, |s, scene, round| {
-        let id = scene.transactional_id((round / 2) as usize % 2)?;
-        s.world.transaction_coordinator(&id)
+fn transaction_coordinator_stops(s: &mut Execution<'_>) -> ChaosResult {
+    run_bounce_scenario(s, |s, app, round| {
+        let id = app.transactional_id((round / 2) as usize % 2)?;
+        s.env.transaction_coordinator(&id)
     })
 }
 
-fn group_coordinator_stops(s: &mut Execution<'_>) -> Attempt {
-    run_bounce_scenario(s, |s, scene, _| s.world.group_coordinator(&scene.id))
+fn group_coordinator_stops(s: &mut Execution<'_>) -> ChaosResult {
+    run_bounce_scenario(s, |s, app, _| s.env.group_coordinator(&app.id))
 }
 
 /// Freezes each coordinator and leader in turn. Every seventh round freezes a random broker, maybe the controller.
-fn broker_freezes(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(300, 1_000);
+fn broker_freezes(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(300, 1_000);
         let broker = match round % 7 {
-            0 => s.world.transaction_coordinator(&scene.transactional_id(0)?)?,
-            1 => s.world.group_coordinator(&scene.id)?,
+            0 => s.env.transaction_coordinator(&app.transactional_id(0)?)?,
+            1 => s.env.group_coordinator(&app.id)?,
             2..6 => {
-                let topic = scene.topic(s.world, TOPIC_ROLES[(round % 7) as usize - 2])?;
-                s.world.leader(&topic, 0)?
+                let topic = app.topic(s.env, TOPIC_ROLES[(round % 7) as usize - 2])?;
+                s.env.leader(&topic, 0)?
             }
-            _ => s.world.random(3) as usize,
+            _ => s.env.random(3) as usize,
         };
         let seconds = [5, 20, 40][(round / 7) as usize % 3];
-        s.world.server.pause_broker(broker)?;
+        s.env.server.pause_broker(broker)?;
         std::thread::sleep(Duration::from_secs(seconds));
-        s.world.server.resume_broker(broker)?;
-        s.world.wait_in_sync()
+        s.env.server.resume_broker(broker)?;
+        s.env.wait_in_sync()
     })
 }
 
-fn rolling_restart(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, _, round| {
+fn rolling_restart(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, _, round| {
         s.outcome.variant(if round % 2 == 0 { "clean" } else { "hard" });
-        for broker in 0..s.world.server.brokers() {
+        for broker in 0..s.env.server.brokers() {
             if round % 2 == 0 {
-                bounce(s.world, broker, false, Duration::from_secs(1))?;
+                bounce(s.env, broker, false, Duration::from_secs(1))?;
             } else {
-                s.world.kill_until_noticed(broker)?;
-                s.world.server.start_broker(broker)?;
+                s.env.kill_and_await_fencing(broker)?;
+                s.env.server.start_broker(broker)?;
             }
         }
-        s.world.wait_in_sync()
+        s.env.wait_in_sync()
     })
 }
 
-fn all_down(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, _, _| {
-        let all = s.world.server.brokers();
+fn all_down(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, _, _| {
+        let all = s.env.server.brokers();
         for broker in 0..all {
-            s.world.server.kill_broker(broker)?;
+            s.env.server.kill_broker(broker)?;
         }
         std::thread::sleep(Duration::from_secs(20));
-        s.world.server.start_all_brokers()?;
-        s.world.wait_in_sync()
+        s.env.server.start_all_brokers()?;
+        s.env.wait_in_sync()
     })
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use super::super::scene::Scene;
+use super::super::scene::TestApp;
 use super::super::{ApplicationFailure, polling::wait_until};
-use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::super::{ChaosResult, Execution, Scenario, TestAppOptions};
 use super::{abort_once, restart, stop, stop_with_long_timeout};
 use crate::kafka::{NewRecord, ObservedRecord, View};
-use crate::proxy::{Action, Rule, Side, Wall, api};
+use crate::proxy::{Action, NetworkPartition, Rule, Side, api};
 
 pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R35",
@@ -26,139 +26,139 @@ const EXIT_LIMIT: Duration = Duration::from_secs(60);
 /// The time within which a running instance must commit, or a delayed restoration must fetch more records.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(5);
 
-fn unusual_changelogs(s: &mut Execution<'_>) -> Attempt {
-    let mut scene = s.scene(SceneOptions::default())?;
+fn unusual_changelogs(s: &mut Execution<'_>) -> ChaosResult {
+    let mut app = s.start_app(TestAppOptions::default())?;
     // Ensure that there is state to restore, whichever variant runs first.
-    scene.wait_for_results(1)?;
-    s.rounds(&mut scene, |s, scene, round| {
-        s.world.random_pause(200, 800);
+    app.wait_for_results(1)?;
+    s.inject_faults(&mut app, |s, app, round| {
+        s.env.random_pause(200, 800);
         match round % 6 {
-            0 => aborted_transactions(s, scene),
-            1 => control_record_last(s, scene),
-            2 => compacted(s, scene),
-            3 => truncated_by_retention(s, scene),
-            4 => out_of_range(s, scene),
-            _ => deleted(s, scene),
+            0 => aborted_transactions(s, app),
+            1 => control_record_last(s, app),
+            2 => compacted(s, app),
+            3 => truncated_by_retention(s, app),
+            4 => out_of_range(s, app),
+            _ => deleted(s, app),
         }
     })?;
-    s.close(scene)
+    s.close(app)
 }
 
 /// Kills both instances and deletes the state of instance 0. If it restarts first, it must restore every task.
-fn kill_both_and_lose_state(scene: &mut Scene) -> Attempt {
-    scene.kill(1)?;
-    lose_state(scene)
+fn kill_both_and_wipe_state(app: &mut TestApp) -> ChaosResult {
+    app.kill(1)?;
+    kill_and_wipe_state(app)
 }
 
 /// Kills the first instance and deletes its state.
-fn lose_state(scene: &mut Scene) -> Attempt {
-    scene.kill(0)?;
-    Ok(fs::remove_dir_all(scene.state_dir(0))?)
+fn kill_and_wipe_state(app: &mut TestApp) -> ChaosResult {
+    app.kill(0)?;
+    Ok(fs::remove_dir_all(app.state_dir(0))?)
 }
 
-fn aborted_transactions(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+fn aborted_transactions(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     s.outcome.variant("aborted transactions");
-    abort_once(s, scene, 0)?;
-    scene.wait_until_running(0)?;
-    lose_state(scene)?;
-    restart(scene, 0)
+    abort_once(s, app, 0)?;
+    app.wait_until_running(0)?;
+    kill_and_wipe_state(app)?;
+    restart(app, 0)
 }
 
 /// Kills both instances, so that the last transaction is aborted and its marker ends the changelog.
-fn control_record_last(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+fn control_record_last(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     s.outcome.variant("control record last");
-    scene.wait_for_results(1)?;
-    let topic = scene.topic(s.world, "-changelog")?;
+    app.wait_for_results(1)?;
+    let topic = app.topic(s.env, "-changelog")?;
     // Drop the `EndTxn` requests. All records of the transaction are written by then, and the coordinator aborts them
     // after `transaction_timeout`. The rule covers both instances, because one of them may have no stateful task.
     let commits = || Rule::new(api::END_TXN, Side::Request, Action::Drop).commits(true);
-    let of = |index| commits().client(&scene.client(index)).times(u64::MAX);
-    let no_commits = [0, 1].map(|index| s.world.proxy.arm(of(index)));
+    let drop_rule = |index| commits().client(&app.client(index)).times(u64::MAX);
+    let no_commits = [0, 1].map(|index| s.env.proxy.arm(drop_rule(index)));
     let dropped = no_commits.iter().filter(|rule| rule.wait_matched(1, PROGRESS_LIMIT));
     if dropped.count() == 0 {
         return Err("nothing was to be committed".into());
     }
-    scene.kill(1)?;
-    lose_state(scene)?;
+    app.kill(1)?;
+    kill_and_wipe_state(app)?;
     drop(no_commits);
     if !wait_until(LIMIT, || every_end_is_a_marker(s, &topic))? {
         return Err(format!("{topic} does not end with control records within {LIMIT:?}").into());
     }
-    s.outcome.sometimes("the log ended in a control record", true);
+    s.outcome.require_event("the log ended in a control record", true);
     let rolled_back = last_offsets(s, &topic, View::Everything)? != last_offsets(s, &topic, View::Committed)?;
-    s.outcome.sometimes("the last transaction was aborted", rolled_back);
-    restart(scene, 0)?;
-    restart(scene, 1)
+    s.outcome.require_event("the last transaction was aborted", rolled_back);
+    restart(app, 0)?;
+    restart(app, 1)
 }
 
 /// Returns the offset of the last record of each partition.
-fn last_offsets(s: &Execution<'_>, topic: &str, view: View) -> Attempt<BTreeMap<i32, i64>> {
-    let all = s.world.observer.read_all(topic, view)?;
+fn last_offsets(s: &Execution<'_>, topic: &str, view: View) -> ChaosResult<BTreeMap<i32, i64>> {
+    let all = s.env.observer.read_all(topic, view)?;
     Ok(all.iter().map(|r| (r.partition, r.offset)).collect())
 }
 
 /// Returns whether the topic has records and every non-empty partition ends with a control record.
-fn every_end_is_a_marker(s: &Execution<'_>, topic: &str) -> Attempt<bool> {
+fn every_end_is_a_marker(s: &Execution<'_>, topic: &str) -> ChaosResult<bool> {
     let last = last_offsets(s, topic, View::Everything)?;
-    let ends = s.world.observer.watermarks(topic)?;
+    let ends = s.env.observer.watermarks(topic)?;
     let marker = |partition: i32, end: i64| last.get(&partition).map_or(end == 0, |last| last + 1 < end);
     Ok(!last.is_empty() && (0..).zip(&ends).all(|(p, (_, end))| marker(p, *end)))
 }
 
 /// Compacts the changelog while a restoration is blocked after its first batches.
-fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+fn compacted(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     s.outcome.variant("compacted");
-    let topic = scene.topic(s.world, "-changelog")?;
+    let topic = app.topic(s.env, "-changelog")?;
     let compaction_settings = [
         ("cleanup.policy", "compact"),
         ("segment.ms", "1000"),
         ("min.cleanable.dirty.ratio", "0.01"),
     ];
     let compaction_postponed = [compaction_settings.as_slice(), &[("min.compaction.lag.ms", "3600000")]].concat();
-    s.world.observer.configure_topic(&topic, &compaction_postponed)?;
+    s.env.observer.configure_topic(&topic, &compaction_postponed)?;
     // The log cleaner compacts only inactive segments, so wait until new segments have been rolled.
-    let then = s.world.observer.end_offsets(&topic)?;
-    let grown = await_growth(s, &topic, &then)?;
+    let previous_ends = s.env.observer.end_offsets(&topic)?;
+    let grown = await_growth(s, &topic, &previous_ends)?;
     await_growth(s, &topic, &grown)?;
-    kill_both_and_lose_state(scene)?;
+    kill_both_and_wipe_state(app)?;
     // Delay each fetch response. Otherwise the whole changelog would be restored before compaction starts.
     let pause = Action::Delay(Duration::from_millis(200));
-    let slow_fetches = Rule::new(api::FETCH, Side::Response, pause).client(&restore_client(scene));
-    let slow_fetches = s.world.proxy.arm(slow_fetches.times(u64::MAX));
-    scene.start_with(0, &["--property", "consumer.fetch.message.max.bytes=1024"])?;
+    let slow_fetches = Rule::new(api::FETCH, Side::Response, pause).client(&restore_client(app));
+    let slow_fetches = s.env.proxy.arm(slow_fetches.times(u64::MAX));
+    app.start_with(0, &["--property", "consumer.fetch.message.max.bytes=1024"])?;
     if !slow_fetches.wait_matched(2, LIMIT) {
         return Err("nothing was restored".into());
     }
-    let blocked_restore = s.world.proxy.wall(Wall {
-        client: restore_client(scene),
-        ..Wall::default()
+    let blocked_restore = s.env.proxy.partition_network(NetworkPartition {
+        client: restore_client(app),
+        ..NetworkPartition::default()
     });
-    await_cleaning(s, &topic, &compaction_settings)?;
+    await_compaction(s, &topic, &compaction_settings)?;
     let read = slow_fetches.matched();
     drop(blocked_restore);
-    s.outcome.sometimes(
+    s.outcome.require_event(
         "compaction ran during restoration",
         slow_fetches.wait_matched(read + 2, PROGRESS_LIMIT),
     );
     drop(slow_fetches);
-    scene.wait_until_running(0)?;
+    app.wait_until_running(0)?;
     // Restart instance 0 without the small fetch size, and start instance 1 again.
-    stop(scene, 0)?;
-    restart(scene, 0)?;
-    restart(scene, 1)?;
+    stop(app, 0)?;
+    restart(app, 0)?;
+    restart(app, 1)?;
     let compacted = [("cleanup.policy", "compact")];
-    Ok(s.world.observer.configure_topic(&topic, &compacted)?)
+    Ok(s.env.observer.configure_topic(&topic, &compacted)?)
 }
 
 /// Applies `settings`, which allow compaction. Waits until a partition has fewer records but the same end offset.
-fn await_cleaning(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -> Attempt {
-    let (ends, before) = (s.world.observer.watermarks(topic)?, record_counts(s, topic)?);
-    s.world.observer.configure_topic(topic, settings)?;
+fn await_compaction(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -> ChaosResult {
+    let (ends, before) = (s.env.observer.watermarks(topic)?, record_counts(s, topic)?);
+    s.env.observer.configure_topic(topic, settings)?;
     let cleaned = wait_until(LIMIT, || {
-        let (left, now) = (record_counts(s, topic)?, s.world.observer.watermarks(topic)?);
+        let (left, now) = (record_counts(s, topic)?, s.env.observer.watermarks(topic)?);
         let fewer = |p: i32| left.get(&p) < before.get(&p);
         let mut partitions = (0..).zip(ends.iter().zip(&now));
-        Ok(partitions.any(|(p, (then, now))| then.1 == now.1 && fewer(p)))
+        Ok(partitions.any(|(p, (previous_ends, now))| previous_ends.1 == now.1 && fewer(p)))
     })?;
     if cleaned {
         Ok(())
@@ -167,98 +167,101 @@ fn await_cleaning(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -> 
     }
 }
 
-fn record_counts(s: &Execution<'_>, topic: &str) -> Attempt<BTreeMap<i32, usize>> {
+fn record_counts(s: &Execution<'_>, topic: &str) -> ChaosResult<BTreeMap<i32, usize>> {
     let mut counts = BTreeMap::new();
-    for record in s.world.observer.read_all(topic, View::Everything)? {
+    for record in s.env.observer.read_all(topic, View::Everything)? {
         *counts.entry(record.partition).or_default() += 1;
     }
     Ok(counts)
 }
 
-fn restore_client(scene: &Scene) -> String {
-    format!("{}restore-consumer", scene.client(0))
+fn restore_client(app: &TestApp) -> String {
+    format!("{}restore-consumer", app.client(0))
 }
 
 /// Deletes the changelog's start, past the stopped instance's checkpoint, as retention would. No state is lost, because
 /// every key is written again after the deleted range.
-fn truncated_by_retention(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+fn truncated_by_retention(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     s.outcome.variant("truncated by retention");
-    let topic = scene.topic(s.world, "-changelog")?;
-    scene.kill(0)?;
-    let then = s.world.observer.end_offsets(&topic)?;
-    let grown = await_growth(s, &topic, &then)?;
+    let topic = app.topic(s.env, "-changelog")?;
+    app.kill(0)?;
+    let previous_ends = s.env.observer.end_offsets(&topic)?;
+    let grown = await_growth(s, &topic, &previous_ends)?;
     await_growth(s, &topic, &grown)?;
     // The broker rejects record deletion on a compact-only topic, so the cleanup policy has to change first.
-    if s.world.observer.delete_records(&topic, &grown).is_ok() {
+    if s.env.observer.delete_records(&topic, &grown).is_ok() {
         s.outcome
             .violation("the broker cut records off a changelog that is only compacted");
     }
     let both = [("cleanup.policy", "compact,delete")];
-    s.world.observer.configure_topic(&topic, &both)?;
+    s.env.observer.configure_topic(&topic, &both)?;
     delete_records_before(s, &topic, &grown)?;
-    restart(scene, 0)?;
+    restart(app, 0)?;
     let compacted = [("cleanup.policy", "compact")];
-    Ok(s.world.observer.configure_topic(&topic, &compacted)?)
+    Ok(s.env.observer.configure_topic(&topic, &compacted)?)
 }
 
 /// Deletes the records before these offsets. Retries, because a new cleanup policy takes a moment to reach the brokers.
-fn delete_records_before(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
-    let mut refused = None;
+fn delete_records_before(s: &Execution<'_>, topic: &str, before: &[i64]) -> ChaosResult {
+    let mut rejected = None;
     let done = wait_until(LIMIT, || {
-        refused = s.world.observer.delete_records(topic, before).err();
-        Ok(refused.is_none())
+        rejected = s.env.observer.delete_records(topic, before).err();
+        Ok(rejected.is_none())
     })?;
-    if let (false, Some(error)) = (done, refused) {
+    if let (false, Some(error)) = (done, rejected) {
         return Err(error.into());
     }
-    let firsts: Vec<i64> = s.world.observer.watermarks(topic)?.iter().map(|w| w.0).collect();
+    let firsts: Vec<i64> = s.env.observer.watermarks(topic)?.iter().map(|w| w.0).collect();
     if firsts != before {
         return Err(format!("{topic} begins at {firsts:?}, not at {before:?}").into());
     }
     Ok(())
 }
 
-/// Waits until every partition is over 200 offsets beyond `then`, which updates every key. Returns the end offsets.
-fn await_growth(s: &Execution<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64>> {
+/// Waits until every partition is over 200 offsets beyond `previous_ends`, which updates every key. Returns the end offsets.
+fn await_growth(s: &Execution<'_>, topic: &str, previous_ends: &[i64]) -> ChaosResult<Vec<i64>> {
     let mut now = Vec::new();
     let grown = wait_until(LIMIT, || {
-        now = s.world.observer.end_offsets(topic)?;
-        Ok(now.iter().zip(then).all(|(now, then)| *now > then + 200))
+        now = s.env.observer.end_offsets(topic)?;
+        Ok(now
+            .iter()
+            .zip(previous_ends)
+            .all(|(now, previous_ends)| *now > previous_ends + 200))
     })?;
     if grown {
         Ok(now)
     } else {
-        Err(format!("{topic} does not grow: {then:?}, then {now:?}").into())
+        Err(format!("{topic} does not grow: {previous_ends:?}, then {now:?}").into())
     }
 }
 
-fn out_of_range(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+fn out_of_range(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     s.outcome.variant("OFFSET_OUT_OF_RANGE");
-    kill_both_and_lose_state(scene)?;
-    let refused = Rule::new(api::FETCH, Side::Response, Action::Rewrite(1)).client(&restore_client(scene));
-    let refused = s.world.proxy.arm(refused);
-    scene.start(0, &[])?;
-    if !refused.wait_matched(1, LIMIT) {
+    kill_both_and_wipe_state(app)?;
+    let rejected = Rule::new(api::FETCH, Side::Response, Action::Rewrite(1)).client(&restore_client(app));
+    let rejected = s.env.proxy.arm(rejected);
+    app.start(0, &[])?;
+    if !rejected.wait_matched(1, LIMIT) {
         return Err("nothing was restored".into());
     }
-    scene.wait_until_running(0)?;
-    restart(scene, 1)
+    app.wait_until_running(0)?;
+    restart(app, 1)
 }
 
 /// Deletes the changelog. Each instance must fail and name it, with or without local state. Then restores a backup.
-fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
+fn deleted(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     s.outcome.variant("deleted");
-    let topic = scene.topic(s.world, "-changelog")?;
+    let topic = app.topic(s.env, "-changelog")?;
     for index in 0..2 {
-        stop_with_long_timeout(scene, index)?;
+        stop_with_long_timeout(app, index)?;
     }
-    let copy = s.world.observer.read_committed(&topic)?;
-    let ends = s.world.observer.watermarks(&topic)?;
-    s.world.observer.delete_topic(&topic)?;
-    fs::remove_dir_all(scene.state_dir(0))?;
+    let backup = s.env.observer.read_committed(&topic)?;
+    let ends = s.env.observer.watermarks(&topic)?;
+    s.env.observer.delete_topic(&topic)?;
+    fs::remove_dir_all(app.state_dir(0))?;
     for index in 0..2 {
-        scene.start(index, &[])?;
-        let mut process = scene.take(index)?;
+        app.start(index, &[])?;
+        let mut process = app.take(index)?;
         if !process.wait_until_ended(EXIT_LIMIT) {
             return Err(
                 ApplicationFailure(format!("instance {index} keeps running although its changelog is gone")).into(),
@@ -271,22 +274,22 @@ fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
             ));
         }
     }
-    restore_from_backup(s, &topic, &copy, &ends)?;
-    restart(scene, 0)?;
-    restart(scene, 1)
+    restore_from_backup(s, &topic, &backup, &ends)?;
+    restart(app, 0)?;
+    restart(app, 1)
 }
 
-/// Writes the backup `copy` to the empty changelog that the application has recreated. Then repeats the last value of
+/// Writes the backup `backup` to the empty changelog that the application has recreated. Then repeats the last value of
 /// each key until each partition reaches its old end offset, which is in `ends`.
-fn restore_from_backup(s: &Execution<'_>, topic: &str, copy: &[ObservedRecord], ends: &[(i64, i64)]) -> Attempt {
-    if s.world.observer.partitions(topic)? == 0 {
+fn restore_from_backup(s: &Execution<'_>, topic: &str, backup: &[ObservedRecord], ends: &[(i64, i64)]) -> ChaosResult {
+    if s.env.observer.partitions(topic)? == 0 {
         let partitions = i32::try_from(ends.len())?;
         let settings = [("cleanup.policy", "compact")];
-        s.world.observer.create_topic_with(topic, partitions, &settings)?;
+        s.env.observer.create_topic_with(topic, partitions, &settings)?;
     }
     let mut records = Vec::new();
     for (partition, (_, end)) in (0..).zip(ends) {
-        let of_partition = || copy.iter().filter(|r| r.partition == partition);
+        let of_partition = || backup.iter().filter(|r| r.partition == partition);
         let missing = usize::try_from(*end)?.saturating_sub(of_partition().count());
         let newest = || {
             let mut seen = std::collections::BTreeSet::new();
@@ -295,8 +298,8 @@ fn restore_from_backup(s: &Execution<'_>, topic: &str, copy: &[ObservedRecord], 
             newest.reverse();
             newest
         };
-        let again: Vec<&ObservedRecord> = newest().into_iter().cycle().take(missing).collect();
-        records.extend(of_partition().chain(again).map(|r| NewRecord {
+        let padding: Vec<&ObservedRecord> = newest().into_iter().cycle().take(missing).collect();
+        records.extend(of_partition().chain(padding).map(|r| NewRecord {
             partition: Some(partition),
             key: r.key.clone(),
             value: r.value.clone(),
@@ -304,5 +307,5 @@ fn restore_from_backup(s: &Execution<'_>, topic: &str, copy: &[ObservedRecord], 
             headers: r.headers.clone(),
         }));
     }
-    Ok(s.world.observer.produce(topic, &records)?)
+    Ok(s.env.observer.produce(topic, &records)?)
 }

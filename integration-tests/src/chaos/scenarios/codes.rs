@@ -1,6 +1,6 @@
 //! A chaos scenario in which the proxy writes error codes into broker responses.
 
-use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::super::{ChaosResult, Execution, Scenario, TestAppOptions};
 use super::{MATCH_LIMIT, await_match};
 use crate::proxy::{Action, Rule, Side, api};
 
@@ -132,41 +132,41 @@ fn pairs() -> impl Iterator<Item = (i16, i16, Reaction)> {
         .flat_map(|(api_key, codes)| codes.iter().map(|(code, reaction)| (*api_key, *code, *reaction)))
 }
 
-fn error_codes(s: &mut Execution<'_>) -> Attempt {
-    let mut scene = s.scene(SceneOptions::default())?;
-    scene.wait_for_results(1)?;
+fn error_codes(s: &mut Execution<'_>) -> ChaosResult {
+    let mut app = s.start_app(TestAppOptions::default())?;
+    app.wait_for_results(1)?;
     // Skip the APIs that the application has not used. With `transaction.version` 2, it does not need all of them.
-    let proxy = &s.world.proxy;
+    let proxy = &s.env.proxy;
     let all: Vec<_> = pairs().filter(|(api_key, ..)| proxy.seen(*api_key) > 0).collect();
     // A short run cannot cover all pairs, so start at a random position in the list.
-    let first = s.world.random(all.len() as u64);
-    s.rounds(&mut scene, |s, scene, round| {
-        s.world.random_pause(50, 400);
+    let first = s.env.random(all.len() as u64);
+    s.inject_faults(&mut app, |s, app, round| {
+        s.env.random_pause(50, 400);
         let (api_key, code, reaction) = all[((first + round) as usize) % all.len()];
-        let rule = Rule::new(api_key, Side::Response, Action::Rewrite(code)).client(&scene.client(0));
-        let armed = s.world.proxy.arm(rule);
+        let rule = Rule::new(api_key, Side::Response, Action::Rewrite(code)).client(&app.client(0));
+        let armed = s.env.proxy.arm(rule);
         if START_UP_APIS.contains(&api_key) {
-            scene.kill(0)?;
-            scene.start(0, &[])?;
+            app.kill(0)?;
+            app.start(0, &[])?;
         }
         await_match(&armed, &format!("no response of API {api_key} was seen"))?;
         if reaction == Fails {
-            let mut process = scene.take(0)?;
+            let mut process = app.take(0)?;
             if !process.wait_until_ended(MATCH_LIMIT) {
-                let sentence = format!("code {code} of API {api_key} must stop the instance, and did not");
-                s.outcome.violation(sentence);
+                let message = format!("code {code} of API {api_key} must stop the instance, and did not");
+                s.outcome.violation(message);
                 process.kill()?;
             } else if process.error().is_none() {
-                let sentence = format!("code {code} of API {api_key}: the instance ended without an error");
-                s.outcome.violation(sentence);
+                let message = format!("code {code} of API {api_key}: the instance ended without an error");
+                s.outcome.violation(message);
             }
-            scene.start(0, &[])?;
+            app.start(0, &[])?;
         }
-        scene.wait_until_running(0)?;
+        app.wait_until_running(0)?;
         Ok(())
     })?;
     s.outcome.notes.push(format!("{} pairs of API and code", all.len()));
-    s.close(scene)
+    s.close(app)
 }
 
 #[cfg(test)]

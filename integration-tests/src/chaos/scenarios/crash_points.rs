@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::super::{ChaosResult, Execution, Scenario, TestAppOptions};
 use super::restart;
 use crate::kafka::Signal;
 
@@ -40,40 +40,40 @@ const POINTS: [(&str, u64, Trigger); 12] = [
     ("revoke.start", 1, Trigger::Revoke),
     ("close.left", 1, Trigger::Stop),
 ];
-const DEATH_LIMIT: Duration = Duration::from_secs(30);
+const EXIT_LIMIT: Duration = Duration::from_secs(30);
 
-fn crash_points(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(200, 800);
+fn crash_points(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(200, 800);
         let (point, max_hits, trigger) = POINTS[round as usize % POINTS.len()];
-        let fatal_hit = 1 + s.world.random(max_hits);
+        let fatal_hit = 1 + s.env.random(max_hits);
         if trigger == Trigger::Restore {
-            scene.wait_for_results(1)?;
-            scene.kill(0)?;
-            std::fs::remove_dir_all(scene.state_dir(0))?;
+            app.wait_for_results(1)?;
+            app.kill(0)?;
+            std::fs::remove_dir_all(app.state_dir(0))?;
         } else {
-            scene.kill(0)?;
+            app.kill(0)?;
         }
-        scene.start(0, &[("MILLSTREAM_FAILPOINT", &format!("{point}:{fatal_hit}"))])?;
+        app.start(0, &[("MILLSTREAM_FAILPOINT", &format!("{point}:{fatal_hit}"))])?;
         match trigger {
             Trigger::Load | Trigger::Restore => {}
             Trigger::Revoke => {
-                scene.wait_until_running(0)?;
-                scene.start(2, &[])?;
+                app.wait_until_running(0)?;
+                app.start(2, &[])?;
             }
             Trigger::Stop => {
-                scene.wait_until_running(0)?;
-                scene.process(0)?.signal(Signal::Terminate)?;
+                app.wait_until_running(0)?;
+                app.process(0)?.signal(Signal::Terminate)?;
             }
         }
-        if !scene.process(0)?.wait_until_ended(DEATH_LIMIT) {
+        if !app.process(0)?.wait_until_ended(EXIT_LIMIT) {
             return Err(format!("the process did not reach {point}:{fatal_hit} (built without failpoints?)").into());
         }
-        s.outcome.sometimes(point, true);
-        drop(scene.take(0)?);
-        restart(scene, 0)?;
+        s.outcome.require_event(point, true);
+        drop(app.take(0)?);
+        restart(app, 0)?;
         if trigger == Trigger::Revoke {
-            let stopped = scene.take(2)?.stop(Duration::from_secs(20))?;
+            let stopped = app.take(2)?.stop(Duration::from_secs(20))?;
             if !stopped {
                 s.outcome
                     .violation("the instance that had joined did not stop in order");

@@ -5,8 +5,8 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::super::{ApplicationFailure, scene::Scene};
-use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::super::{ApplicationFailure, scene::TestApp};
+use super::super::{ChaosResult, Execution, Scenario, TestAppOptions};
 use super::{abort_once, await_match, kill_and_restart, restart};
 use crate::kafka::Signal;
 use crate::proxy::{Action, Rule, Side, api};
@@ -57,160 +57,160 @@ pub(super) const SCENARIOS: &[Scenario] = &[
     },
 ];
 
-fn state_deleted(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(300, 1_500);
-        scene.kill(0)?;
-        let tasks = task_dirs(scene, 0)?;
+fn state_deleted(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(300, 1_500);
+        app.kill(0)?;
+        let tasks = task_dirs(app, 0)?;
         match tasks.first().filter(|_| round % 2 == 0) {
             Some(one) => fs::remove_dir_all(one)?,
-            None => fs::remove_dir_all(scene.state_dir(0))?,
+            None => fs::remove_dir_all(app.state_dir(0))?,
         }
-        restart(scene, 0)
+        restart(app, 0)
     })
 }
 
-fn state_rolled_back(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, _| {
-        let old = scene.state_dir(0).with_extension("old");
-        scene.kill(0)?;
-        copy_dir(&scene.state_dir(0), &old)?;
-        restart(scene, 0)?;
-        s.world.random_pause(1_000, 3_000);
-        scene.kill(0)?;
-        fs::remove_dir_all(scene.state_dir(0))?;
-        fs::rename(&old, scene.state_dir(0))?;
-        restart(scene, 0)
+fn state_rolled_back(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, _| {
+        let old = app.state_dir(0).with_extension("old");
+        app.kill(0)?;
+        copy_dir(&app.state_dir(0), &old)?;
+        restart(app, 0)?;
+        s.env.random_pause(1_000, 3_000);
+        app.kill(0)?;
+        fs::remove_dir_all(app.state_dir(0))?;
+        fs::rename(&old, app.state_dir(0))?;
+        restart(app, 0)
     })
 }
 
 const FILE_KINDS: [&str; 5] = [".sst", ".log", "MANIFEST", "CURRENT", "kafka-streams-process-metadata"];
 
-fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
-    let options = SceneOptions {
+fn corrupt_state(s: &mut Execution<'_>) -> ChaosResult {
+    let options = TestAppOptions {
         state_memory_bytes: 1 << 20,
-        ..SceneOptions::default()
+        ..TestAppOptions::default()
     };
     let mut failed_starts = 0;
-    let mut scene = s.scene(options)?;
-    s.rounds(&mut scene, |s, scene, round| {
-        s.world.random_pause(500, 2_000);
-        scene.kill(0)?;
+    let mut app = s.start_app(options)?;
+    s.inject_faults(&mut app, |s, app, round| {
+        s.env.random_pause(500, 2_000);
+        app.kill(0)?;
         let kind = FILE_KINDS[round as usize % FILE_KINDS.len()];
-        let mut files = files_of(&scene.state_dir(0), kind)?;
+        let mut files = find_files(&app.state_dir(0), kind)?;
         if files.is_empty() {
             // There may be no SST file yet, because memtable flushes are rare. Corrupt the write-ahead log instead.
-            files = files_of(&scene.state_dir(0), ".log")?;
+            files = find_files(&app.state_dir(0), ".log")?;
         }
-        let at = s.world.random(files.len() as u64) as usize;
+        let at = s.env.random(files.len() as u64) as usize;
         let file = files.get(at).ok_or("there is no file to corrupt")?;
-        let random = s.world.random(u64::from(u32::MAX));
+        let random = s.env.random(u64::from(u32::MAX));
         corrupt_file(file, (round as usize / FILE_KINDS.len()) % 3, random)?;
-        scene.start(0, &[])?;
-        let process = scene.process(0)?;
+        app.start(0, &[])?;
+        let process = app.process(0)?;
         if process.wait_until_running(Duration::from_secs(20)).is_none() && process.has_ended() {
-            let mut process = scene.take(0)?;
+            let mut process = app.take(0)?;
             process.wait_until_ended(Duration::from_secs(1));
             if process.error().is_none_or(|e| e.is_empty()) {
                 s.outcome.violation(format!("{kind} corrupted: ended without an error"));
             }
             failed_starts += 1;
-            fs::remove_dir_all(scene.state_dir(0))?;
-            return restart(scene, 0);
+            fs::remove_dir_all(app.state_dir(0))?;
+            return restart(app, 0);
         }
-        scene.wait_until_running(0).map(drop)
+        app.wait_until_running(0).map(drop)
     })?;
     s.outcome
         .notes
         .push(format!("failed with an error: {failed_starts}, otherwise recovered"));
-    s.close(scene)
+    s.close(app)
 }
 
-fn torn_write_ahead_log(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, _| {
-        s.world.random_pause(500, 2_000);
-        scene.kill(0)?;
-        for log in files_of(&scene.state_dir(0), ".log")? {
-            let length = s.world.random(fs::metadata(&log)?.len() + 1);
+fn torn_write_ahead_log(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, _| {
+        s.env.random_pause(500, 2_000);
+        app.kill(0)?;
+        for log in find_files(&app.state_dir(0), ".log")? {
+            let length = s.env.random(fs::metadata(&log)?.len() + 1);
             fs::OpenOptions::new().write(true).open(log)?.set_len(length)?;
         }
-        restart(scene, 0)
+        restart(app, 0)
     })
 }
 
-fn flush_then_abort(s: &mut Execution<'_>) -> Attempt {
-    let options = SceneOptions {
+fn flush_then_abort(s: &mut Execution<'_>) -> ChaosResult {
+    let options = TestAppOptions {
         state_memory_bytes: 1 << 20,
-        ..SceneOptions::default()
+        ..TestAppOptions::default()
     };
-    s.run_standard(options, |s, scene, round| {
-        s.world.random_pause(500, 1_500);
+    s.run_standard(options, |s, app, round| {
+        s.env.random_pause(500, 1_500);
         let index = (round % 2) as usize;
-        abort_once(s, scene, index)?;
+        abort_once(s, app, index)?;
         if (round / 2) % 2 == 0 {
             s.outcome.variant("killed after the next commit");
-            commits_again(s, scene, index)?;
+            await_next_commit(s, app, index)?;
         } else {
             s.outcome.variant("killed before it commits again");
         }
-        kill_and_restart(scene, index)
+        kill_and_restart(app, index)
     })
 }
 
 /// Waits until the aborted work has been reprocessed and committed.
-fn commits_again(s: &Execution<'_>, scene: &Scene, index: usize) -> Attempt {
+fn await_next_commit(s: &Execution<'_>, app: &TestApp, index: usize) -> ChaosResult {
     let commit = Rule::new(api::END_TXN, Side::Response, Action::Delay(Duration::ZERO)).commits(true);
-    let seen = s.world.proxy.arm(commit.client(&scene.client(index)));
+    let seen = s.env.proxy.arm(commit.client(&app.client(index)));
     await_match(&seen, "nothing was committed after an abort")
 }
 
-fn restore_interrupted(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(300, 1_000);
+fn restore_interrupted(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(300, 1_000);
         // Wait until the changelog is longer than the few batches that are restored before the crash.
-        scene.wait_for_results(20)?;
-        scene.kill(0)?;
-        fs::remove_dir_all(scene.state_dir(0))?;
+        app.wait_for_results(20)?;
+        app.kill(0)?;
+        fs::remove_dir_all(app.state_dir(0))?;
         if round % 3 == 0 {
-            return dies_restoring(s, scene, 1 + (round / 3) % 3);
+            return crash_during_restore(s, app, 1 + (round / 3) % 3);
         }
-        scene.start(0, &[])?;
-        s.world.random_pause(50, 1_500);
+        app.start(0, &[])?;
+        s.env.random_pause(50, 1_500);
         if round % 3 == 1 {
             s.outcome.variant("killed");
-            scene.kill(0)?;
+            app.kill(0)?;
         } else {
             s.outcome.variant("stopped");
-            scene.process(0)?.signal(Signal::Terminate)?;
-            if !scene.process(0)?.wait_until_ended(Duration::from_secs(20)) {
+            app.process(0)?.signal(Signal::Terminate)?;
+            if !app.process(0)?.wait_until_ended(Duration::from_secs(20)) {
                 return Err(ApplicationFailure("a stop while restoring takes too long".into()).into());
             }
-            drop(scene.take(0)?);
+            drop(app.take(0)?);
         }
-        restart(scene, 0)
+        restart(app, 0)
     })
 }
 
 /// Crashes instance 0 after it has restored `batch` batches. A batch has at most ten records, so most of the changelog
 /// is still unread at the crash.
-fn dies_restoring(s: &mut Execution<'_>, scene: &mut Scene, batch: u64) -> Attempt {
+fn crash_during_restore(s: &mut Execution<'_>, app: &mut TestApp, batch: u64) -> ChaosResult {
     s.outcome.variant("dies after a batch");
     // Kill the other instance, so that instance 0 is assigned every task.
-    scene.kill(1)?;
+    app.kill(1)?;
     let small = ("COUNTING_RESTORE_BATCH", "10");
     let point = format!("restore.batch:{batch}");
-    scene.start(0, &[small, ("MILLSTREAM_FAILPOINT", &point)])?;
-    if !scene.process(0)?.wait_until_ended(Duration::from_secs(30)) {
+    app.start(0, &[small, ("MILLSTREAM_FAILPOINT", &point)])?;
+    if !app.process(0)?.wait_until_ended(Duration::from_secs(30)) {
         return Err(format!("the process did not reach {point} (built without failpoints?)").into());
     }
-    drop(scene.take(0)?);
-    restart(scene, 0)?;
-    restart(scene, 1)
+    drop(app.take(0)?);
+    restart(app, 0)?;
+    restart(app, 1)
 }
 
-pub(super) fn task_dirs(scene: &Scene, index: usize) -> Attempt<Vec<PathBuf>> {
+pub(super) fn task_dirs(app: &TestApp, index: usize) -> ChaosResult<Vec<PathBuf>> {
     let mut dirs = Vec::new();
-    for entry in fs::read_dir(scene.state_dir(index).join(&scene.id))? {
+    for entry in fs::read_dir(app.state_dir(index).join(&app.id))? {
         let path = entry?.path();
         if path.is_dir() {
             dirs.push(path);
@@ -221,12 +221,12 @@ pub(super) fn task_dirs(scene: &Scene, index: usize) -> Attempt<Vec<PathBuf>> {
 }
 
 /// Returns the files under a directory whose names contain `text`.
-pub(super) fn files_of(dir: &Path, text: &str) -> Attempt<Vec<PathBuf>> {
+pub(super) fn find_files(dir: &Path, text: &str) -> ChaosResult<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
-            found.extend(files_of(&path, text)?);
+            found.extend(find_files(&path, text)?);
         } else if path.file_name().is_some_and(|n| n.to_string_lossy().contains(text)) {
             found.push(path);
         }
@@ -235,15 +235,15 @@ pub(super) fn files_of(dir: &Path, text: &str) -> Attempt<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Truncates the file if `how` is 0, flips a bit if it is 1, and deletes the file if it is 2.
-fn corrupt_file(file: &Path, how: usize, random: u64) -> Attempt {
+/// Truncates the file if `corruption` is 0, flips a bit if it is 1, and deletes the file if it is 2.
+fn corrupt_file(file: &Path, corruption: usize, random: u64) -> ChaosResult {
     let length = fs::metadata(file)?.len();
-    if how == 2 || length == 0 {
+    if corruption == 2 || length == 0 {
         return Ok(fs::remove_file(file)?);
     }
     let at = random % length;
     let mut open = fs::OpenOptions::new().read(true).write(true).open(file)?;
-    if how == 0 {
+    if corruption == 0 {
         return Ok(open.set_len(at)?);
     }
     let mut byte = [0];
@@ -253,7 +253,7 @@ fn corrupt_file(file: &Path, how: usize, random: u64) -> Attempt {
     Ok(open.write_all(&[byte[0] ^ 0x10])?)
 }
 
-pub(super) fn copy_dir(from: &Path, to: &Path) -> Attempt {
+pub(super) fn copy_dir(from: &Path, to: &Path) -> ChaosResult {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let path = entry?.path();

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::super::scene::Scene;
-use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::super::scene::TestApp;
+use super::super::{ChaosResult, Execution, Scenario, TestAppOptions};
 use super::disk::copy_dir;
 use super::{count_lines, restart};
 
@@ -23,21 +23,21 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
 const FAULT_DURATION: Duration = Duration::from_secs(6);
 const TMPFS_OPTIONS: &str = "size=48m";
 
-fn failing_disk(s: &mut Execution<'_>) -> Attempt {
-    let options = SceneOptions {
+fn failing_disk(s: &mut Execution<'_>) -> ChaosResult {
+    let options = TestAppOptions {
         state_memory_bytes: 1 << 20,
-        ..SceneOptions::default()
+        ..TestAppOptions::default()
     };
     let mut ended = 0;
-    s.run_standard(options, |s, scene, round| {
-        scene.kill(0)?;
+    s.run_standard(options, |s, app, round| {
+        app.kill(0)?;
         let with_error = if round % 2 == 0 {
-            disk_is_full(s, scene)?
+            disk_is_full(s, app)?
         } else {
-            fsync_fails(s, scene, (round / 2) % 2 == 0)?
+            fsync_fails(s, app, (round / 2) % 2 == 0)?
         };
         ended += u64::from(with_error);
-        restart(scene, 0)
+        restart(app, 0)
     })?;
     s.outcome
         .notes
@@ -46,8 +46,8 @@ fn failing_disk(s: &mut Execution<'_>) -> Attempt {
 }
 
 /// Returns true if instance 0 has exited, and checks that it reported an error. Otherwise kills it and returns false.
-fn check_exit_or_kill(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
-    let mut process = scene.take(0)?;
+fn check_exit_or_kill(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult<bool> {
+    let mut process = app.take(0)?;
     if !process.has_ended() {
         process.kill()?;
         return Ok(false);
@@ -58,15 +58,15 @@ fn check_exit_or_kill(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool>
     Ok(true)
 }
 
-fn fsync_fails(s: &mut Execution<'_>, scene: &mut Scene, early: bool) -> Attempt<bool> {
+fn fsync_fails(s: &mut Execution<'_>, app: &mut TestApp, early: bool) -> ChaosResult<bool> {
     s.outcome.variant("EIO");
-    let nth = 1 + s.world.random(if early { 10 } else { 40 });
-    let report = scene.log(0).with_extension("strace");
-    scene.start_under(0, &strace(nth, &report))?;
+    let nth = 1 + s.env.random(if early { 10 } else { 40 });
+    let report = app.log(0).with_extension("strace");
+    app.start_under(0, &strace(nth, &report))?;
     std::thread::sleep(FAULT_DURATION);
     let injected = fs::read_to_string(&report).unwrap_or_default().contains("(INJECTED)");
-    s.outcome.sometimes("an fsync failed", injected);
-    check_exit_or_kill(s, scene)
+    s.outcome.require_event("an fsync failed", injected);
+    check_exit_or_kill(s, app)
 }
 
 /// Returns an `strace` command that makes the `nth` and all later `fsync` calls fail. With `-D`, `strace` moves to the
@@ -90,28 +90,28 @@ fn strace(nth: u64, report: &Path) -> Vec<String> {
     .to_vec()
 }
 
-fn disk_is_full(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
+fn disk_is_full(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult<bool> {
     s.outcome.variant("ENOSPC");
-    let disk = SmallDisk::mount(&scene.state_dir(0))?;
-    restart(scene, 0)?;
-    let log = scene.log(0);
+    let disk = SmallDisk::mount(&app.state_dir(0))?;
+    restart(app, 0)?;
+    let log = app.log(0);
     let before = disk_full_errors(&log);
     disk.fill()?;
     // The running instance may not notice, because RocksDB preallocates space. A restarted instance needs new files.
-    disk.stay_full(FAULT_DURATION / 2)?;
-    if !scene.process(0)?.has_ended() {
-        scene.kill(0)?;
-        scene.start(0, &[])?;
-        disk.stay_full(FAULT_DURATION)?;
+    disk.keep_full(FAULT_DURATION / 2)?;
+    if !app.process(0)?.has_ended() {
+        app.kill(0)?;
+        app.start(0, &[])?;
+        disk.keep_full(FAULT_DURATION)?;
     }
-    let noticed = scene.process(0)?.has_ended() || disk_full_errors(&log) > before;
-    s.outcome.sometimes("a write failed on a full disk", noticed);
-    let ended = check_exit_or_kill(s, scene)?;
+    let noticed = app.process(0)?.has_ended() || disk_full_errors(&log) > before;
+    s.outcome.require_event("a write failed on a full disk", noticed);
+    let ended = check_exit_or_kill(s, app)?;
     // The next start must be able to use the state that a full disk left behind.
-    disk.make_room()?;
-    restart(scene, 0)?;
-    scene.kill(0)?;
-    let state_dir_path = scene.state_dir(0);
+    disk.free_space()?;
+    restart(app, 0)?;
+    app.kill(0)?;
+    let state_dir_path = app.state_dir(0);
     let backup = state_dir_path.with_extension("aside");
     copy_dir(&state_dir_path, &backup)?;
     disk.unmount()?;
@@ -126,29 +126,31 @@ fn disk_full_errors(log: &Path) -> usize {
 
 /// A small file system mounted over a directory.
 struct SmallDisk {
-    at: PathBuf,
+    mount_point: PathBuf,
 }
 
 impl SmallDisk {
     /// Mounts the file system, keeping the directory's contents.
-    fn mount(at: &Path) -> Attempt<Self> {
-        let backup = at.with_extension("aside");
-        copy_dir(at, &backup)?;
+    fn mount(mount_point: &Path) -> ChaosResult<Self> {
+        let backup = mount_point.with_extension("aside");
+        copy_dir(mount_point, &backup)?;
         run(Command::new("mount")
             .args(["-t", "tmpfs", "-o", TMPFS_OPTIONS, "tmpfs"])
-            .arg(at))?;
-        let disk = Self { at: at.to_owned() };
-        copy_dir(&backup, at)?;
+            .arg(mount_point))?;
+        let disk = Self {
+            mount_point: mount_point.to_owned(),
+        };
+        copy_dir(&backup, mount_point)?;
         fs::remove_dir_all(backup)?;
         Ok(disk)
     }
 
     fn filler(&self) -> PathBuf {
-        self.at.join("filler")
+        self.mount_point.join("filler")
     }
 
     /// Fills the file system completely.
-    fn fill(&self) -> Attempt {
+    fn fill(&self) -> ChaosResult {
         let mut file = fs::File::options().create(true).append(true).open(self.filler())?;
         for size in [1 << 20, 1 << 12, 1] {
             let block = vec![0; size];
@@ -158,7 +160,7 @@ impl SmallDisk {
     }
 
     /// Keeps refilling the disk, because the database frees space by deleting old files when it opens.
-    fn stay_full(&self, time: Duration) -> Attempt {
+    fn keep_full(&self, time: Duration) -> ChaosResult {
         let end = Instant::now() + time;
         while Instant::now() < end {
             self.fill()?;
@@ -167,23 +169,23 @@ impl SmallDisk {
         Ok(())
     }
 
-    fn make_room(&self) -> Attempt {
+    fn free_space(&self) -> ChaosResult {
         Ok(fs::remove_file(self.filler())?)
     }
 
-    fn unmount(self) -> Attempt {
-        run(Command::new("umount").arg(&self.at))
+    fn unmount(self) -> ChaosResult {
+        run(Command::new("umount").arg(&self.mount_point))
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         // If `unmount` has already run, this command fails, which is harmless.
-        let _ = Command::new("umount").arg("-l").arg(&self.at).output();
+        let _ = Command::new("umount").arg("-l").arg(&self.mount_point).output();
     }
 }
 
-fn run(command: &mut Command) -> Attempt {
+fn run(command: &mut Command) -> ChaosResult {
     let output = command.output()?;
     if output.status.success() {
         return Ok(());

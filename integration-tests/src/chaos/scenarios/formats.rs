@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 use rocksdb::{DB, Options};
 
-use super::super::{ApplicationFailure, scene::Scene};
-use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::super::{ApplicationFailure, scene::TestApp};
+use super::super::{ChaosResult, Execution, Scenario, TestAppOptions};
 use super::disk::task_dirs;
 use super::{END_LIMIT, restart, stop_with_long_timeout};
 
@@ -36,39 +36,39 @@ enum StoredFormat {
     UnknownKind,
 }
 
-fn other_versions(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| match round % 4 {
-        0 => restart_with_format(s, scene, StoredFormat::Format(CURRENT_FORMAT + 1)),
-        1 => unknown_kind(s, scene, (round / 4) as usize % 2),
-        2 => restart_with_format(s, scene, StoredFormat::Format(CURRENT_FORMAT - 1)),
-        _ => restart_with_format(s, scene, StoredFormat::Nothing),
+fn other_versions(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| match round % 4 {
+        0 => restart_with_format(s, app, StoredFormat::Format(CURRENT_FORMAT + 1)),
+        1 => unknown_kind(s, app, (round / 4) as usize % 2),
+        2 => restart_with_format(s, app, StoredFormat::Format(CURRENT_FORMAT - 1)),
+        _ => restart_with_format(s, app, StoredFormat::Nothing),
     })
 }
 
 /// Restarts the instances one at a time, each with state from another version.
-fn restart_with_format(s: &mut Execution<'_>, scene: &mut Scene, found: StoredFormat) -> Attempt {
-    s.outcome.variant(match found {
+fn restart_with_format(s: &mut Execution<'_>, app: &mut TestApp, stored_format: StoredFormat) -> ChaosResult {
+    s.outcome.variant(match stored_format {
         StoredFormat::Nothing => "no format",
         _ => "another format",
     });
     for index in 0..2 {
-        s.world.random_pause(300, 1_000);
-        stop_with_long_timeout(scene, index)?;
-        rewrite_all(scene, index, found)?;
-        restart(scene, index)?;
+        s.env.random_pause(300, 1_000);
+        stop_with_long_timeout(app, index)?;
+        rewrite_all(app, index, stored_format)?;
+        restart(app, index)?;
     }
     Ok(())
 }
 
 /// Gives the store an unknown kind, so the instance must fail. The other instance is stopped so that it takes no task.
-fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attempt {
+fn unknown_kind(s: &mut Execution<'_>, app: &mut TestApp, index: usize) -> ChaosResult {
     s.outcome.variant("unknown kind");
-    stop_with_long_timeout(scene, 1 - index)?;
-    s.world.random_pause(1_000, 2_000);
-    stop_with_long_timeout(scene, index)?;
-    let written = rewrite_all(scene, index, StoredFormat::UnknownKind)?;
-    scene.start(index, &[])?;
-    let mut process = scene.take(index)?;
+    stop_with_long_timeout(app, 1 - index)?;
+    s.env.random_pause(1_000, 2_000);
+    stop_with_long_timeout(app, index)?;
+    let written = rewrite_all(app, index, StoredFormat::UnknownKind)?;
+    app.start(index, &[])?;
+    let mut process = app.take(index)?;
     if !process.wait_until_ended(END_LIMIT) {
         return Err(ApplicationFailure("rows of an unknown kind are read".into()).into());
     }
@@ -80,18 +80,18 @@ fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attem
     // Put the original metadata back, so that the instances can start again.
     for (task, before) in written {
         let database = open(&task)?;
-        let marks = database.cf_handle(METADATA_FAMILY).ok_or("no marks")?;
-        database.put_cf(marks, LAYOUT_KEY, before)?;
+        let metadata_family = database.cf_handle(METADATA_FAMILY).ok_or("no marks")?;
+        database.put_cf(metadata_family, LAYOUT_KEY, before)?;
     }
-    restart(scene, index)?;
-    restart(scene, 1 - index)
+    restart(app, index)?;
+    restart(app, 1 - index)
 }
 
 /// Rewrites the store metadata of a stopped instance. Returns the path and previous metadata of each changed database.
-fn rewrite_all(scene: &Scene, index: usize, found: StoredFormat) -> Attempt<Vec<(PathBuf, Vec<u8>)>> {
+fn rewrite_all(app: &TestApp, index: usize, stored_format: StoredFormat) -> ChaosResult<Vec<(PathBuf, Vec<u8>)>> {
     let mut written = Vec::new();
-    for task in task_dirs(scene, index)? {
-        if let Some(before) = rewrite(&task, found)? {
+    for task in task_dirs(app, index)? {
+        if let Some(before) = rewrite(&task, stored_format)? {
             written.push((task, before));
         }
     }
@@ -101,23 +101,23 @@ fn rewrite_all(scene: &Scene, index: usize, found: StoredFormat) -> Attempt<Vec<
     Ok(written)
 }
 
-fn open(task: &Path) -> Attempt<DB> {
+fn open(task: &Path) -> ChaosResult<DB> {
     let options = Options::default();
     let families = DB::list_cf(&options, task)?;
     Ok(DB::open_cf(&options, task, families)?)
 }
 
 /// Rewrites the metadata of the store `counts` in one task. Returns the old metadata, or `None` if there is none.
-fn rewrite(task: &Path, found: StoredFormat) -> Attempt<Option<Vec<u8>>> {
+fn rewrite(task: &Path, stored_format: StoredFormat) -> ChaosResult<Option<Vec<u8>>> {
     let database = open(task)?;
-    let marks = database.cf_handle(METADATA_FAMILY).ok_or("no marks")?;
-    let Some(before) = database.get_cf(marks, LAYOUT_KEY)? else {
+    let metadata_family = database.cf_handle(METADATA_FAMILY).ok_or("no marks")?;
+    let Some(before) = database.get_cf(metadata_family, LAYOUT_KEY)? else {
         return Ok(None);
     };
     let text = String::from_utf8(before.clone())?;
-    let new_layout = match found {
+    let new_layout = match stored_format {
         StoredFormat::Nothing => {
-            database.delete_cf(marks, LAYOUT_KEY)?;
+            database.delete_cf(metadata_family, LAYOUT_KEY)?;
             return Ok(Some(before));
         }
         StoredFormat::Format(number) => text.replace(&format!("format {CURRENT_FORMAT}"), &format!("format {number}")),
@@ -126,6 +126,6 @@ fn rewrite(task: &Path, found: StoredFormat) -> Attempt<Option<Vec<u8>>> {
     if new_layout == text {
         return Err(format!("the layout {text:?} has no format").into());
     }
-    database.put_cf(marks, LAYOUT_KEY, new_layout)?;
+    database.put_cf(metadata_family, LAYOUT_KEY, new_layout)?;
     Ok(Some(before))
 }

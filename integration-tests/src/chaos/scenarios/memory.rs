@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::super::scene::Scene;
-use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::super::scene::TestApp;
+use super::super::{ChaosResult, Execution, Scenario, TestAppOptions};
 use super::restart;
 use crate::app::AppProcess;
 
@@ -26,36 +26,36 @@ const OVERHEAD: u64 = 256 << 20;
 const TOO_LOW_RESIDENT_LIMIT: u64 = 4 << 20;
 const TOO_LOW_DATA_LIMIT: u64 = 12 << 20;
 const LOAD_DURATION: Duration = Duration::from_secs(6);
-const DEATH_LIMIT: Duration = Duration::from_secs(30);
+const EXIT_LIMIT: Duration = Duration::from_secs(30);
 
-fn memory_limited(s: &mut Execution<'_>) -> Attempt {
-    let options = SceneOptions {
+fn memory_limited(s: &mut Execution<'_>) -> ChaosResult {
+    let options = TestAppOptions {
         state_memory_bytes: BUDGET,
-        ..SceneOptions::default()
+        ..TestAppOptions::default()
     };
     let mut peak = 0;
-    s.run_standard(options, |s, scene, round| {
-        scene.kill(0)?;
-        let limiter = Limiter::find(&scene.id);
+    s.run_standard(options, |s, app, round| {
+        app.kill(0)?;
+        let limiter = Limiter::find(&app.id);
         s.outcome.variant(limiter.name());
         if round % 2 == 0 {
             s.outcome.variant("enough");
-            scene.start_under(0, &limiter.runner(BUDGET as u64 + OVERHEAD)?)?;
-            scene.wait_until_running(0)?;
+            app.start_under(0, &limiter.runner(BUDGET as u64 + OVERHEAD)?)?;
+            app.wait_until_running(0)?;
             std::thread::sleep(LOAD_DURATION);
-            if scene.process(0)?.has_ended() {
+            if app.process(0)?.has_ended() {
                 s.outcome.violation("died within its memory budget and 256 MiB");
             } else {
-                peak = peak.max(limiter.peak(scene.process(0)?)?);
+                peak = peak.max(limiter.peak(app.process(0)?)?);
             }
         } else {
             s.outcome.variant("too little");
-            scene.start_under(0, &limiter.runner(limiter.too_little())?)?;
-            let died = scene.process(0)?.wait_until_ended(DEATH_LIMIT);
-            s.outcome.sometimes("ran out of memory", died);
+            app.start_under(0, &limiter.runner(limiter.insufficient_bytes())?)?;
+            let died = app.process(0)?.wait_until_ended(EXIT_LIMIT);
+            s.outcome.require_event("ran out of memory", died);
         }
-        kill_if_running(scene)?;
-        restart(scene, 0)
+        kill_if_running(app)?;
+        restart(app, 0)
     })?;
     let note = format!(
         "peak under the limit of {} MiB: {} MiB",
@@ -67,8 +67,8 @@ fn memory_limited(s: &mut Execution<'_>) -> Attempt {
 }
 
 /// Kills the instance if it is still running.
-fn kill_if_running(scene: &mut Scene) -> Attempt {
-    let mut process = scene.take(0)?;
+fn kill_if_running(app: &mut TestApp) -> ChaosResult {
+    let mut process = app.take(0)?;
     if process.has_ended() {
         Ok(())
     } else {
@@ -103,7 +103,7 @@ impl Limiter {
         }
     }
 
-    fn too_little(&self) -> u64 {
+    fn insufficient_bytes(&self) -> u64 {
         match self {
             Self::Group(_) => TOO_LOW_RESIDENT_LIMIT,
             Self::Allocations => TOO_LOW_DATA_LIMIT,
@@ -111,7 +111,7 @@ impl Limiter {
     }
 
     /// Returns a shell command that applies the limit and then runs the application with `exec`, under the same PID.
-    fn runner(&self, bytes: u64) -> Attempt<Vec<String>> {
+    fn runner(&self, bytes: u64) -> ChaosResult<Vec<String>> {
         let limit = match self {
             Self::Group(group) => group.join_with(bytes)?,
             // `ulimit` takes KiB. Each C thread reserves the full stack limit and uses little of it, so lower that too.
@@ -121,7 +121,7 @@ impl Limiter {
         Ok(vec!["sh".to_owned(), "-c".to_owned(), script])
     }
 
-    fn peak(&self, process: &AppProcess) -> Attempt<u64> {
+    fn peak(&self, process: &AppProcess) -> ChaosResult<u64> {
         match self {
             Self::Group(group) => group.peak(),
             Self::Allocations => Ok(process.peak_memory_bytes()?),
@@ -135,7 +135,7 @@ struct ControlGroup {
 }
 
 impl ControlGroup {
-    fn create(name: &str) -> Attempt<Self> {
+    fn create(name: &str) -> ChaosResult<Self> {
         let path = Path::new("/sys/fs/cgroup/memory").join(format!("millstream-{}-{name}", std::process::id()));
         if !path.with_file_name("memory.limit_in_bytes").exists() {
             return Err("no control groups of version 1 for memory are mounted".into());
@@ -145,13 +145,13 @@ impl ControlGroup {
     }
 
     /// Sets the limit and returns a shell command that moves its own process into the group.
-    fn join_with(&self, bytes: u64) -> Attempt<String> {
+    fn join_with(&self, bytes: u64) -> ChaosResult<String> {
         fs::write(self.path.join("memory.limit_in_bytes"), bytes.to_string())?;
         Ok(format!("echo $$ > '{}'", self.path.join("cgroup.procs").display()))
     }
 
     /// Returns the peak memory usage, including the page cache.
-    fn peak(&self) -> Attempt<u64> {
+    fn peak(&self) -> ChaosResult<u64> {
         let text = fs::read_to_string(self.path.join("memory.max_usage_in_bytes"))?;
         Ok(text.trim().parse()?)
     }

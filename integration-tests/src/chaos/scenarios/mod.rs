@@ -1,6 +1,6 @@
 //! The chaos scenarios, grouped by the component that fails.
 //!
-//! Each scenario starts a `Scene`, which is the application under test with its input and its output checker. It then
+//! Each scenario starts a `TestApp`, which is the application under test with its input and its output checker. It then
 //! injects one fault per *round*, and the number of the round selects the variant of the fault.
 
 mod app;
@@ -19,9 +19,9 @@ mod user_code;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{ApplicationFailure, scene::Scene};
-use super::{Attempt, Execution, Scenario};
-use crate::proxy::{Action, Armed, Rule, Side, api};
+use super::{ApplicationFailure, scene::TestApp};
+use super::{ChaosResult, Execution, Scenario};
+use crate::proxy::{Action, Rule, RuleGuard, Side, api};
 
 /// Returns all scenarios, ordered by ID.
 pub(super) fn all() -> Vec<Scenario> {
@@ -47,12 +47,12 @@ pub(super) fn all() -> Vec<Scenario> {
 const MATCH_LIMIT: Duration = Duration::from_secs(20);
 /// The time allowed for an instance to exit after a fatal error.
 const END_LIMIT: Duration = Duration::from_secs(30);
-const NO_OFFSETS: &str = "no offsets were sent into a transaction";
+const NO_OFFSETS_MESSAGE: &str = "no offsets were sent into a transaction";
 /// The time allowed for tasks to roll back to their committed state.
 const ROLLBACK_TIME: Duration = Duration::from_millis(300);
 
 /// Waits until a proxy rule has matched a request or response. Fails with the message `otherwise` on timeout.
-fn await_match(armed: &Armed, otherwise: &str) -> Attempt {
+fn await_match(armed: &RuleGuard, otherwise: &str) -> ChaosResult {
     if armed.wait_matched(1, MATCH_LIMIT) {
         Ok(())
     } else {
@@ -61,23 +61,23 @@ fn await_match(armed: &Armed, otherwise: &str) -> Attempt {
 }
 
 /// Makes an instance abort its transaction, by failing its offset commit. Returns once it has a new producer.
-fn abort_once(s: &mut Execution<'_>, scene: &Scene, index: usize) -> Attempt {
-    let (client, unknown_member) = (scene.client(index), Action::Rewrite(25));
+fn abort_once(s: &mut Execution<'_>, app: &TestApp, index: usize) -> ChaosResult {
+    let (client, unknown_member) = (app.client(index), Action::Rewrite(25));
     let renewed = Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
-    let renewed = s.world.proxy.arm(renewed);
-    let refused = Rule::new(api::TXN_OFFSET_COMMIT, Side::Response, unknown_member).client(&client);
-    let refused = s.world.proxy.arm(refused);
-    await_match(&refused, NO_OFFSETS)?;
+    let renewed = s.env.proxy.arm(renewed);
+    let rejected = Rule::new(api::TXN_OFFSET_COMMIT, Side::Response, unknown_member).client(&client);
+    let rejected = s.env.proxy.arm(rejected);
+    await_match(&rejected, NO_OFFSETS_MESSAGE)?;
     await_match(&renewed, "nothing was aborted")?;
     std::thread::sleep(ROLLBACK_TIME);
     Ok(())
 }
 
 /// Waits until both instances have failed, and returns their errors. One may fail only after it takes over a task.
-fn both_fail(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
+fn await_both_failures(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult<Vec<String>> {
     let mut errors = Vec::new();
     for index in 0..2 {
-        let mut process = scene.take(index)?;
+        let mut process = app.take(index)?;
         if !process.wait_until_ended(END_LIMIT) {
             return Err(ApplicationFailure(format!("instance {index} keeps running although it must stop")).into());
         }
@@ -91,8 +91,8 @@ fn both_fail(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
 }
 
 /// Returns the `apis` that the proxy has seen in use. With `transaction.version` 2, clients do not need all of them.
-fn used_apis(s: &Execution<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
-    let seen = apis.iter().copied().filter(|api| s.world.proxy.seen(*api) > 0);
+fn used_apis(s: &Execution<'_>, apis: &[i16]) -> ChaosResult<Vec<i16>> {
+    let seen = apis.iter().copied().filter(|api| s.env.proxy.seen(*api) > 0);
     let seen: Vec<i16> = seen.collect();
     match seen.is_empty() {
         true => Err(format!("no request of the APIs {apis:?} was seen").into()),
@@ -101,21 +101,21 @@ fn used_apis(s: &Execution<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
 }
 
 /// Restarts an instance on its previous state and waits until it is running.
-fn restart(scene: &mut Scene, index: usize) -> Attempt {
-    scene.start(index, &[])?;
-    scene.wait_until_running(index)?;
+fn restart(app: &mut TestApp, index: usize) -> ChaosResult {
+    app.start(index, &[])?;
+    app.wait_until_running(index)?;
     Ok(())
 }
 
 /// Kills an instance, restarts it on its state, and waits until it is running.
-fn kill_and_restart(scene: &mut Scene, index: usize) -> Attempt {
-    scene.kill(index)?;
-    restart(scene, index)
+fn kill_and_restart(app: &mut TestApp, index: usize) -> ChaosResult {
+    app.kill(index)?;
+    restart(app, index)
 }
 
 /// Shuts an instance down gracefully with SIGTERM.
-fn stop(scene: &mut Scene, index: usize) -> Attempt {
-    if scene.take(index)?.stop(Duration::from_secs(10))? {
+fn stop(app: &mut TestApp, index: usize) -> ChaosResult {
+    if app.take(index)?.stop(Duration::from_secs(10))? {
         Ok(())
     } else {
         Err(ApplicationFailure(format!("instance {index} did not stop in order within 10 s")).into())
@@ -123,8 +123,8 @@ fn stop(scene: &mut Scene, index: usize) -> Attempt {
 }
 
 /// Like `stop`, but allows the instance `END_LIMIT` to exit.
-fn stop_with_long_timeout(scene: &mut Scene, index: usize) -> Attempt {
-    if scene.take(index)?.stop(END_LIMIT)? {
+fn stop_with_long_timeout(app: &mut TestApp, index: usize) -> ChaosResult {
+    if app.take(index)?.stop(END_LIMIT)? {
         Ok(())
     } else {
         Err(ApplicationFailure(format!("instance {index} did not stop in order")).into())

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::super::{ApplicationFailure, Attempt, Execution, Scenario, SceneOptions};
+use super::super::{ApplicationFailure, ChaosResult, Execution, Scenario, TestAppOptions};
 use super::{MATCH_LIMIT, abort_once, await_match, kill_and_restart, used_apis};
-use crate::proxy::{Action, Line, Rule, Side, Wall, api};
+use crate::proxy::{Action, NetworkPartition, Rule, Side, SlowLink, api};
 
 pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -71,26 +71,26 @@ const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// Longer than an instance waits for a commit response. It must then find out whether the commit succeeded.
 const BEYOND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
 
-fn end_txn_lost(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(100, 1_000);
-        let client = scene.client(round as usize % 2);
+fn end_txn_lost(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(100, 1_000);
+        let client = app.client(round as usize % 2);
         let end = |side| Rule::new(api::END_TXN, side, Action::Cut).commits(true).client(&client);
         match round % 8 {
             0 | 2 | 4 => {
                 s.outcome.variant("commit response lost");
-                await_match(&s.world.proxy.arm(end(Side::Response)), "no commit was seen")
+                await_match(&s.env.proxy.arm(end(Side::Response)), "no commit was seen")
             }
             6 => {
                 s.outcome.variant("all commit responses lost for 8 s");
-                let armed = s.world.proxy.arm(end(Side::Response).times(u64::MAX));
+                let armed = s.env.proxy.arm(end(Side::Response).times(u64::MAX));
                 await_match(&armed, "no commit was seen")?;
                 std::thread::sleep(BEYOND_TRANSACTION_TIMEOUT);
                 Ok(())
             }
             1 | 5 => {
                 s.outcome.variant("commit request lost until the abort");
-                let armed = s.world.proxy.arm(end(Side::Request).times(u64::MAX));
+                let armed = s.env.proxy.arm(end(Side::Request).times(u64::MAX));
                 await_match(&armed, "no commit was seen")?;
                 std::thread::sleep(BEYOND_RESPONSE_TIMEOUT);
                 Ok(())
@@ -99,8 +99,8 @@ fn end_txn_lost(s: &mut Execution<'_>) -> Attempt {
                 // The client aborts with `InitProducerId`: a new epoch makes the coordinator abort the old transaction.
                 s.outcome.variant("abort response lost");
                 let rule = Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Cut).client(&client);
-                let abort = s.world.proxy.arm(rule);
-                abort_once(s, scene, round as usize % 2)?;
+                let abort = s.env.proxy.arm(rule);
+                abort_once(s, app, round as usize % 2)?;
                 await_match(&abort, "nothing was aborted")
             }
         }
@@ -110,30 +110,30 @@ fn end_txn_lost(s: &mut Execution<'_>) -> Attempt {
 /// The proxy holds the commit of transaction 1 and closes its connection. The client either retries successfully or
 /// times out and aborts. Once transaction 2 has written its records and is about to send its offsets, the held commit
 /// arrives and the instance is killed. The records of transaction 2 must never become visible.
-fn late_commit(s: &mut Execution<'_>) -> Attempt {
-    let options = SceneOptions {
+fn late_commit(s: &mut Execution<'_>) -> ChaosResult {
+    let options = TestAppOptions {
         instances: 1,
-        ..SceneOptions::default()
+        ..TestAppOptions::default()
     };
-    s.run_standard(options, |s, scene, round| {
-        s.world.random_pause(100, 1_000);
-        let client = scene.client(0);
+    s.run_standard(options, |s, app, round| {
+        s.env.random_pause(100, 1_000);
+        let client = app.client(0);
         let commit = |action| {
             let rule = Rule::new(api::END_TXN, Side::Request, action);
             rule.commits(true).client(&client)
         };
-        let held = s.world.proxy.arm(commit(Action::Hold));
+        let held = s.env.proxy.arm(commit(Action::Hold));
         if round % 2 == 0 {
             s.outcome.variant("retried successfully");
             await_match(&held, "no commit was seen")?;
             let repeated = Rule::new(api::END_TXN, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
-            await_match(&s.world.proxy.arm(repeated), "the client did not repeat its commit")?;
+            await_match(&s.env.proxy.arm(repeated), "the client did not repeat its commit")?;
         } else {
             s.outcome.variant("aborted meanwhile");
-            let lost = s.world.proxy.arm(commit(Action::Cut).times(u64::MAX));
+            let lost = s.env.proxy.arm(commit(Action::Cut).times(u64::MAX));
             let renewed =
                 Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
-            let renewed = s.world.proxy.arm(renewed);
+            let renewed = s.env.proxy.arm(renewed);
             await_match(&held, "no commit was seen")?;
             if !renewed.wait_matched(1, ABANDON_LIMIT) {
                 return Err(ApplicationFailure("the client did not abandon its commit".into()).into());
@@ -143,7 +143,7 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
         // With `transaction.version` 2 there is no `AddOffsetsToTxn`, and `TxnOffsetCommit` is the first request.
         let first = used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
         let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
-        let offsets = s.world.proxy.arm(offsets);
+        let offsets = s.env.proxy.arm(offsets);
         await_match(&offsets, "the next transaction sent no offsets")?;
         held.release();
         let reply = held
@@ -156,41 +156,42 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
         } else {
             reply.get(8..10)
         };
-        let refused = code != Some(&[0, 0]);
-        s.outcome.sometimes("late commit rejected by the coordinator", refused);
-        kill_and_restart(scene, 0)
+        let rejected = code != Some(&[0, 0]);
+        s.outcome
+            .require_event("late commit rejected by the coordinator", rejected);
+        kill_and_restart(app, 0)
     })
 }
 
 /// Delays or drops the response to a commit that has succeeded. The committed records of the repartition topic become
 /// visible, so the instance already counts them while it still waits for the response.
-fn work_during_a_commit(s: &mut Execution<'_>) -> Attempt {
-    let options = SceneOptions {
+fn work_during_a_commit(s: &mut Execution<'_>) -> ChaosResult {
+    let options = TestAppOptions {
         instances: 1,
-        ..SceneOptions::default()
+        ..TestAppOptions::default()
     };
-    s.run_standard(options, |s, scene, round| {
-        s.world.random_pause(500, 1_000);
-        let client = scene.client(0);
+    s.run_standard(options, |s, app, round| {
+        s.env.random_pause(500, 1_000);
+        let client = app.client(0);
         let response = |action| {
             let rule = Rule::new(api::END_TXN, Side::Response, action);
             rule.commits(true).client(&client)
         };
         if round % 2 == 1 {
             s.outcome.variant("producer replaced");
-            let lost = s.world.proxy.arm(response(Action::Cut).times(u64::MAX));
+            let lost = s.env.proxy.arm(response(Action::Cut).times(u64::MAX));
             await_match(&lost, "no commit was seen")?;
             std::thread::sleep(BEYOND_RESPONSE_TIMEOUT);
             return Ok(());
         }
         s.outcome.variant("killed in the next transaction");
         let first = used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
-        let late = s.world.proxy.arm(response(Action::Delay(Duration::from_secs(1))));
+        let late = s.env.proxy.arm(response(Action::Delay(Duration::from_secs(1))));
         await_match(&late, "no commit was seen")?;
         let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
-        let offsets = s.world.proxy.arm(offsets);
+        let offsets = s.env.proxy.arm(offsets);
         await_match(&offsets, "the next transaction sent no offsets")?;
-        kill_and_restart(scene, 0)
+        kill_and_restart(app, 0)
     })
 }
 
@@ -202,9 +203,9 @@ const TRANSACTION_APIS: [i16; 5] = [
     api::PRODUCE,
 ];
 
-fn response_lost(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(100, 800);
+fn response_lost(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(100, 800);
         let apis = used_apis(s, &TRANSACTION_APIS)?;
         let api_key = apis[round as usize % apis.len()];
         let action = if (round / apis.len() as u64).is_multiple_of(2) {
@@ -213,21 +214,21 @@ fn response_lost(s: &mut Execution<'_>) -> Attempt {
             Action::Drop
         };
         let starts = api_key == api::INIT_PRODUCER_ID;
-        let skip = if starts { 0 } else { s.world.random(4) };
+        let skip = if starts { 0 } else { s.env.random(4) };
         let rule = Rule::new(api_key, Side::Response, action)
-            .client(&scene.client(0))
+            .client(&app.client(0))
             .skip(skip);
-        let armed = s.world.proxy.arm(rule);
+        let armed = s.env.proxy.arm(rule);
         if starts {
             // This request is sent only when a producer starts.
-            scene.kill(0)?;
-            scene.start(0, &[])?;
+            app.kill(0)?;
+            app.start(0, &[])?;
         }
         await_match(&armed, &format!("no response of API {api_key} was seen"))
     })
 }
 
-fn cut_inside_a_frame(s: &mut Execution<'_>) -> Attempt {
+fn cut_inside_a_frame(s: &mut Execution<'_>) -> ChaosResult {
     const APIS: [i16; 7] = [
         api::PRODUCE,
         api::FETCH,
@@ -237,24 +238,24 @@ fn cut_inside_a_frame(s: &mut Execution<'_>) -> Attempt {
         api::END_TXN,
         api::STREAMS_GROUP_HEARTBEAT,
     ];
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(100, 800);
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(100, 800);
         let apis = used_apis(s, &APIS)?;
         let api_key = apis[round as usize % apis.len()];
-        let side = if s.world.random(2) == 0 {
+        let side = if s.env.random(2) == 0 {
             Side::Request
         } else {
             Side::Response
         };
-        let bytes = 1 + s.world.random(12) as usize;
-        let rule = Rule::new(api_key, side, Action::CutAfter(bytes)).client(&scene.client(0));
-        let armed = s.world.proxy.arm(rule);
+        let bytes = 1 + s.env.random(12) as usize;
+        let rule = Rule::new(api_key, side, Action::CutAfter(bytes)).client(&app.client(0));
+        let armed = s.env.proxy.arm(rule);
         await_match(&armed, &format!("no frame of API {api_key} was seen"))
     })
 }
 
 const SLOW_NETWORK_DURATION: Duration = Duration::from_secs(20);
-const SLOW_LINK: Line = Line {
+const SLOW_LINK: SlowLink = SlowLink {
     latency: Duration::from_millis(400),
     bytes_per_second: 64 << 10,
 };
@@ -262,10 +263,10 @@ const COMMIT_RESPONSE_DELAY: Duration = Duration::from_secs(3);
 /// More rebalances than this during the fault would mean that the group never stabilizes.
 const MAX_REBALANCES: usize = 3;
 
-fn slow_network(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(300, 1_000);
-        let client = scene.clients();
+fn slow_network(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(300, 1_000);
+        let client = app.client_id_prefix();
         let rules = if round % 2 == 0 {
             s.outcome.variant("all frames");
             vec![
@@ -277,16 +278,13 @@ fn slow_network(s: &mut Execution<'_>) -> Attempt {
             let commit = Rule::new(api::END_TXN, Side::Response, Action::Delay(COMMIT_RESPONSE_DELAY));
             vec![commit.commits(true).times(u64::MAX)]
         };
-        let before = scene.rebalances();
-        let armed: Vec<_> = rules
-            .into_iter()
-            .map(|r| s.world.proxy.arm(r.client(&client)))
-            .collect();
+        let before = app.rebalances();
+        let armed: Vec<_> = rules.into_iter().map(|r| s.env.proxy.arm(r.client(&client))).collect();
         std::thread::sleep(SLOW_NETWORK_DURATION);
         if armed.iter().any(|armed| armed.matched() == 0) {
             return Err("nothing was slowed down".into());
         }
-        for (index, (before, after)) in before.into_iter().zip(scene.rebalances()).enumerate() {
+        for (index, (before, after)) in before.into_iter().zip(app.rebalances()).enumerate() {
             let times = after - before;
             if times > MAX_REBALANCES {
                 s.outcome
@@ -297,19 +295,22 @@ fn slow_network(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-fn partition(s: &mut Execution<'_>) -> Attempt {
-    s.run_standard(SceneOptions::default(), |s, scene, round| {
-        s.world.random_pause(300, 1_000);
-        let client = scene.client(0);
+fn partition(s: &mut Execution<'_>) -> ChaosResult {
+    s.run_standard(TestAppOptions::default(), |s, app, round| {
+        s.env.random_pause(300, 1_000);
+        let client = app.client(0);
         let brokers = match round % 4 {
-            1 => Some(vec![s.world.random(3) as usize]),
-            2 => Some(vec![s.world.transaction_coordinator(&scene.transactional_id(0)?)?]),
+            1 => Some(vec![s.env.random(3) as usize]),
+            2 => Some(vec![s.env.transaction_coordinator(&app.transactional_id(0)?)?]),
             _ => None,
         };
         let side = (round % 4 == 3).then_some(Side::Response);
-        let wall = s.world.proxy.wall(Wall { client, brokers, side });
+        let partition = s
+            .env
+            .proxy
+            .partition_network(NetworkPartition { client, brokers, side });
         std::thread::sleep(Duration::from_secs([5, 15, 30][(round / 4) as usize % 3]));
-        if wall.matched() == 0 {
+        if partition.matched() == 0 {
             return Err("nothing was held back".into());
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 use millstream::testing::{Faults, Run, Simulator};
 
-use super::super::scenarios::{Draw, REBALANCE_TIMEOUT, commits_when_idle, guarantee, in_group, pick};
+use super::super::scenarios::{REBALANCE_TIMEOUT, SettingsRng, commits_when_idle, guarantee, in_group, pick};
 use super::build::{self, MAX_DELAY_MS};
 use super::compare::compare;
 use super::ingress;
@@ -42,7 +42,7 @@ impl Case<'_> {
     /// Runs the case, and returns the run and the number of compared results. If `keeps_trace` is set, an error message
     /// starts with the simulator's trace.
     pub(super) fn run(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<(Run, u64), String> {
-        let mut draw = Draw::new(self.seed ^ (self.arrival as u64 + 1) << 32);
+        let mut draw = SettingsRng::new(self.seed ^ (self.arrival as u64 + 1) << 32);
         let origin = if self.plan.warm_start.is_some() {
             // The cut-over from history to live input must be in the past, even if a fault moves the clock back.
             NOW_MS - 2 * HOUR_MS
@@ -108,7 +108,7 @@ impl Case<'_> {
         compare(&last, &results, run, origin).map_err(|difference| format!("in version {accepted}, {difference}"))
     }
 
-    fn config(&self, id: &str, draw: &mut Draw) -> StreamsConfig {
+    fn config(&self, id: &str, draw: &mut SettingsRng) -> StreamsConfig {
         StreamsConfig::new(id)
             .commit_interval(millis(pick(draw, &[30, 100, 100, 300])))
             .commit_when_idle(commits_when_idle(self.seed))
@@ -135,28 +135,28 @@ impl Case<'_> {
         }
     }
 
-    fn simulator(&self, draw: &mut Draw, origin: i64) -> Result<Simulator, String> {
+    fn simulator(&self, draw: &mut SettingsRng, origin: i64) -> Result<Simulator, String> {
         let plan = self.plan;
         let (instances, standbys) = pick(draw, &[(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)]);
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
         // With a warm start, faults must continue while the history loads and until the live topic is being read.
-        let lasting_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };
+        let faults_end_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };
         let (config, versions) = (in_group(self.config("app", draw), protocol, standbys), self.versions());
         let config = |version: &Plan| config.clone().processing_guarantee(guarantee(version.exactly_once));
         let topology = build::topology(&versions[0], origin)?;
         let mut simulator = match plan.earlier_nodes {
             Some(nodes) => Simulator::new(config(plan), build::earlier_topology(plan, nodes, origin)?)
-                .deploy(millis(lasting_ms / 4 + draw.below(lasting_ms / 2)), topology),
+                .deploy(millis(faults_end_ms / 4 + draw.next_below(faults_end_ms / 2)), topology),
             None => Simulator::new(config(&versions[0]), topology),
         };
         let (mut at_ms, is_rolling) = (0, plan.change.as_ref().is_some_and(|change| change.is_rolling));
         for version in &versions[1..] {
-            at_ms += draw.below(lasting_ms - at_ms);
+            at_ms += draw.next_below(faults_end_ms - at_ms);
             let next = (config(version), build::topology(version, origin)?);
             simulator = simulator.try_deploy(millis(at_ms), next, is_rolling);
         }
         if let Some(count) = plan.grows_to {
-            at_ms = 1 + draw.below(lasting_ms);
+            at_ms = 1 + draw.next_below(faults_end_ms);
             let config = in_group(self.config("grown", draw), protocol, standbys).move_state_from("app");
             let topology = build::topology(&plan.with_partitions(count), origin)?;
             simulator = simulator.try_deploy(
@@ -172,8 +172,8 @@ impl Case<'_> {
             .instances(instances)
             .standbys(standbys)
             .faults(self.faults())
-            .lasting(millis(lasting_ms));
-        if draw.below(3) == 0 {
+            .lasting(millis(faults_end_ms));
+        if draw.next_below(3) == 0 {
             // If each record is slow, a task may commit between any two steps. After a crash it resumes from there.
             simulator = simulator
                 .record_cost(millis(pick(draw, &[10, 30, 60])))
@@ -190,22 +190,22 @@ impl Case<'_> {
             ingress::prepare(simulator, plan, origin),
             draw,
             origin,
-            (at_ms, lasting_ms),
+            (at_ms, faults_end_ms),
         ))
     }
 
-    /// Schedules the input records. `deployed_ms` is the time of the last deployment, and faults end at `lasting_ms`.
+    /// Schedules the input records. `deployed_ms` is the time of the last deployment, and faults end at `faults_end_ms`.
     fn feed(
         &self,
         mut simulator: Simulator,
-        draw: &mut Draw,
+        draw: &mut SettingsRng,
         origin: i64,
-        (deployed_ms, lasting_ms): (u64, u64),
+        (deployed_ms, faults_end_ms): (u64, u64),
     ) -> Simulator {
         let plan = self.plan;
-        let (input, slow_partition) = (model::stamped_input(plan), draw.below(3) as i32);
+        let (input, slow_partition) = (model::stamped_input(plan), draw.next_below(3) as i32);
         for (number, (time, partition, record)) in input.iter().enumerate() {
-            let live_ms = lasting_ms * input.partition_point(|(other, ..)| other < time) as u64 / input.len() as u64;
+            let live_ms = faults_end_ms * input.partition_point(|(other, ..)| other < time) as u64 / input.len() as u64;
             let written_ms = match self.arrival {
                 Arrival::Backlog if plan.grows_to.is_some() && live_ms > deployed_ms => deployed_ms + 1,
                 Arrival::Backlog => 0,
@@ -219,7 +219,7 @@ impl Case<'_> {
             let written = match &plan.warm_start {
                 Some(_) if plan.closes_when_idle => Duration::ZERO,
                 Some(start) => start
-                    .written_ms((*time, record), draw, lasting_ms)
+                    .written_ms((*time, record), draw, faults_end_ms)
                     .map_or(written, millis),
                 None => written,
             };

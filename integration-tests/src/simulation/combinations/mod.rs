@@ -23,7 +23,7 @@ use std::ops::Range;
 use millstream::testing::{Faults, Run, Simulator};
 
 use super::mutation;
-use super::scenarios::{CLASSIC_SEEDS, Draw};
+use super::scenarios::{CLASSIC_SEEDS, SettingsRng};
 use case::{Adjust, Arrival, Case};
 pub use coverage::Pairs;
 use model::Results;
@@ -46,7 +46,7 @@ const MODES_BY_SEED: [Mode; 8] = [
 
 /// The simulator events that must occur in a large batch of seeds of any mode. Session expiry is not listed, because
 /// at-least-once has no fencing. In that mode, the session of a running instance must therefore never expire.
-pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
+pub(super) const REQUIRED_EVENTS: [&str; 2] = ["record restored", "all instances killed"];
 
 /// What is simulated and checked. Each mode has its own range of seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -156,7 +156,7 @@ impl Combination {
             Mode::Backfill => Contract::Backfill,
         };
         // Neighbouring seeds would start with correlated random numbers, so scramble the seed.
-        let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
+        let mut draw = SettingsRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
         let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw),

@@ -3,7 +3,7 @@
 
 use millstream::prelude::*;
 
-use super::super::scenarios::Draw;
+use super::super::scenarios::SettingsRng;
 use super::draw;
 use super::model::Results;
 use super::plan::{Contract, Defined, Input, OUTPUT, Plan, source_topic};
@@ -18,19 +18,19 @@ pub(super) struct WarmStart {
 }
 
 /// Returns a plan with a warm start, and the results that it must write.
-pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
+pub(super) fn plan(draw: &mut SettingsRng) -> (Plan, Results) {
     loop {
         let (mut plan, _) = draw::plan(draw, Contract::Ordered);
-        let time = plan.input[draw.below(plan.input.len() as u64) as usize].time;
+        let time = plan.input[draw.next_below(plan.input.len() as u64) as usize].time;
         let outputs = plan.outputs();
         // If only the last value of each key is compared, the output must include the results of the history.
-        let writes_history = draw.below(3) == 0 || outputs.iter().any(|(.., defined)| *defined > Defined::Records);
+        let writes_history = draw.next_below(3) == 0 || outputs.iter().any(|(.., defined)| *defined > Defined::Records);
         let mut sources: Vec<usize> = plan.sources().collect();
         if writes_history && outputs.len() == 1 && sources.len() > 1 {
-            sources.remove(draw.below(sources.len() as u64) as usize);
+            sources.remove(draw.next_below(sources.len() as u64) as usize);
         }
         let warm_start = WarmStart {
-            cut_over: time - draw.below(2) as i64 * draw.below(20) as i64,
+            cut_over: time - draw.next_below(2) as i64 * draw.next_below(20) as i64,
             sources,
             writes_history,
         };
@@ -51,9 +51,14 @@ impl WarmStart {
     /// Returns the time at which a record is written to its topic, or `None` if it is scheduled as ordinary live input.
     /// `stamp` is the highest timestamp of the record's partition so far. A history record is also written to the
     /// topic, at a random time, so this duplicate may arrive after any live record.
-    pub(super) fn written_ms(&self, (stamp, input): (i64, &Input), draw: &mut Draw, lasting_ms: u64) -> Option<u64> {
+    pub(super) fn written_ms(
+        &self,
+        (stamp, input): (i64, &Input),
+        draw: &mut SettingsRng,
+        faults_end_ms: u64,
+    ) -> Option<u64> {
         match self.is_history(input) {
-            true => Some(draw.below(2) * draw.below(lasting_ms)),
+            true => Some(draw.next_below(2) * draw.next_below(faults_end_ms)),
             false => (stamp <= self.cut_over).then_some(0),
         }
     }

@@ -13,14 +13,14 @@ use millstream::StreamsConfig;
 use millstream::prelude::*;
 use millstream::testing::{Failure, Faults, Run, Simulator};
 
-use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle, in_group, pick};
+use super::scenarios::{CLASSIC_SEEDS, REBALANCE_TIMEOUT, SettingsRng, commits_when_idle, in_group, pick};
 use operator::Operator;
 
 /// The first seed of the lifecycle simulations. Even seeds use a streams group, and odd seeds a classic group.
 pub const FIRST_SEED: u64 = 2 * CLASSIC_SEEDS;
 
 /// The simulator events that must occur in a large batch of seeds.
-pub const MUST_HAPPEN: [&str; 10] = [
+pub const REQUIRED_EVENTS: [&str; 10] = [
     TRUNCATED,
     RECREATED,
     EXPIRED,
@@ -63,12 +63,12 @@ struct Setup {
 /// # Errors
 /// Returns the outer error if the topology does not build, and the inner error if the simulation finds a violation.
 pub fn run(seed: u64, trace: bool) -> Result<Result<Run, Failure>, String> {
-    let mut draw = Draw::new(seed);
+    let mut draw = SettingsRng::new(seed);
     let setup = Setup {
         instances: pick(&mut draw, &[1, 2, 3]),
         partitions: pick(&mut draw, &[1, 2, 3, 8]),
     };
-    let standbys = usize::from(setup.instances > 1 && draw.below(2) == 0);
+    let standbys = usize::from(setup.instances > 1 && draw.next_below(2) == 0);
     let protocol = match seed % 2 {
         0 => GroupProtocol::Streams,
         _ => GroupProtocol::Classic,

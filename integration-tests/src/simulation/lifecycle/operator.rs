@@ -13,7 +13,7 @@ use millstream::{Error, ErrorKind};
 use super::model::{KEYS, Model};
 use super::queries::QueryChecker;
 use super::{
-    APPLICATION, Check, DEPLOYED, Draw, EXPIRED, OFFSETS_SET, RECREATED, RESET, RESULT_CHECKED, SOURCES, Setup,
+    APPLICATION, Check, DEPLOYED, EXPIRED, OFFSETS_SET, RECREATED, RESET, RESULT_CHECKED, SOURCES, SettingsRng, Setup,
     TRUNCATED, pick,
 };
 
@@ -31,14 +31,19 @@ pub(super) struct Operator<'s, 'a> {
     setup: Setup,
     /// The two versions of the topology. Instances are started with the first.
     versions: [Topology; 2],
-    draw: Draw,
+    draw: SettingsRng,
     model: Model,
     queries: QueryChecker,
     offsets_lost: bool,
 }
 
 impl<'s, 'a> Operator<'s, 'a> {
-    pub(super) fn new(stage: &'s mut Stage<'a>, setup: Setup, versions: [Topology; 2], draw: Draw) -> Check<Self> {
+    pub(super) fn new(
+        stage: &'s mut Stage<'a>,
+        setup: Setup,
+        versions: [Topology; 2],
+        draw: SettingsRng,
+    ) -> Check<Self> {
         let cluster = stage.cluster().clone();
         Ok(Self {
             groups: cluster.group_admin("operator")?.ok_or("no group admin")?,
@@ -54,9 +59,15 @@ impl<'s, 'a> Operator<'s, 'a> {
     }
 
     pub(super) fn run(mut self) -> Check {
-        let events = [Self::truncate, Self::recreate, Self::expire, Self::reset, Self::deploy];
+        let events = [
+            Self::truncate,
+            Self::recreate,
+            Self::expire_offsets,
+            Self::reset,
+            Self::deploy,
+        ];
         self.write(20)?;
-        for _ in 0..=self.draw.below(2) {
+        for _ in 0..=self.draw.next_below(2) {
             self.serve_traffic()?;
             pick(&mut self.draw, &events)(&mut self)?;
         }
@@ -71,10 +82,10 @@ impl<'s, 'a> Operator<'s, 'a> {
     }
 
     fn truncate(&mut self) -> Check {
-        self.running_or_stopped(|this| {
+        self.while_running_or_stopped(|this| {
             let partitions = this.model.partitions();
-            let partition = &partitions[this.draw.below(partitions.len() as u64) as usize];
-            let end = this.model.truncate(partition, 1 + this.draw.below(6) as usize);
+            let partition = &partitions[this.draw.next_below(partitions.len() as u64) as usize];
+            let end = this.model.truncate(partition, 1 + this.draw.next_below(6) as usize);
             this.cluster.truncate(&partition.topic, partition.partition, end)?;
             this.stage.record(TRUNCATED, || format!("{partition:?} at {end}"));
             Ok(())
@@ -82,12 +93,12 @@ impl<'s, 'a> Operator<'s, 'a> {
     }
 
     fn recreate(&mut self) -> Check {
-        self.running_or_stopped(|this| {
+        self.while_running_or_stopped(|this| {
             let topic = pick(&mut this.draw, &SOURCES);
             this.delete_topics(|name| name == topic)?;
             let mut partitions = this.model.delete(topic);
             // Brokers delete a topic's committed offsets with the topic, but the application may commit them again.
-            if this.draw.below(2) == 0 {
+            if this.draw.next_below(2) == 0 {
                 let committed = this.cluster.committed_offsets(APPLICATION);
                 partitions.retain(|p| committed.iter().any(|o| o.partition == *p && o.metadata.is_empty()));
             }
@@ -102,8 +113,8 @@ impl<'s, 'a> Operator<'s, 'a> {
 
     /// Causes an event, sometimes while all instances are stopped. In that case, new records may extend the log past
     /// its old end before any instance fetches again.
-    fn running_or_stopped(&mut self, event: impl FnOnce(&mut Self) -> Check) -> Check {
-        let stopped = self.draw.below(3) == 0;
+    fn while_running_or_stopped(&mut self, event: impl FnOnce(&mut Self) -> Check) -> Check {
+        let stopped = self.draw.next_below(3) == 0;
         if stopped {
             self.stop_all()?;
         }
@@ -117,10 +128,10 @@ impl<'s, 'a> Operator<'s, 'a> {
     }
 
     /// Expires some committed offsets. Brokers do that only while the group is empty.
-    fn expire(&mut self) -> Check {
+    fn expire_offsets(&mut self) -> Check {
         self.stop_all()?;
         let mut partitions = self.model.partitions();
-        partitions.retain(|partition| !self.model.resembles_first_start(partition) && self.draw.below(2) == 0);
+        partitions.retain(|partition| !self.model.resembles_first_start(partition) && self.draw.next_below(2) == 0);
         self.cluster.expire_offsets(APPLICATION, &partitions);
         self.stage.record(EXPIRED, || format!("{partitions:?}"));
         self.start_all();
@@ -134,7 +145,7 @@ impl<'s, 'a> Operator<'s, 'a> {
         self.groups.delete(APPLICATION, NO_WAIT)?;
         self.groups.delete(&format!("{APPLICATION}-topology-change"), NO_WAIT)?;
         self.delete_topics(|name| name.ends_with("-changelog"))?;
-        self.model.reset(self.draw.below(2) == 0);
+        self.model.reset(self.draw.next_below(2) == 0);
         self.queries = QueryChecker::new(self.setup.instances);
         self.commit_positions(RESET)?;
         let stale = self.setup.instances - 1;
@@ -160,7 +171,7 @@ impl<'s, 'a> Operator<'s, 'a> {
     }
 
     fn catch_up(&mut self) -> Check {
-        self.wait(|this| {
+        self.tick_until(|this| {
             if this.offsets_lost {
                 this.stop_all()?;
                 this.commit_positions(OFFSETS_SET)?;
@@ -183,8 +194,8 @@ impl<'s, 'a> Operator<'s, 'a> {
     }
 
     fn serve_traffic(&mut self) -> Check {
-        for _ in 0..self.draw.below(50) {
-            let records = self.draw.below(4);
+        for _ in 0..self.draw.next_below(50) {
+            let records = self.draw.next_below(4);
             self.write(records)?;
             self.tick()?;
         }
@@ -192,24 +203,27 @@ impl<'s, 'a> Operator<'s, 'a> {
     }
 
     fn write(&mut self, records: u64) -> Check {
-        (0..records).try_for_each(|_| self.model.write(pick(&mut self.draw, &SOURCES), self.draw.below(KEYS)))
+        (0..records).try_for_each(|_| {
+            self.model
+                .write(pick(&mut self.draw, &SOURCES), self.draw.next_below(KEYS))
+        })
     }
 
     /// Lets a little time pass, then checks new results and runs queries.
     fn tick(&mut self) -> Check {
         let time = Duration::from_millis(pick(&mut self.draw, &[3, 30, 300, 700]));
         for (instance, error) in self.stage.advance(time)? {
-            self.handle(instance, &error)?;
+            self.handle_stop_error(instance, &error)?;
         }
         for result in self.model.read_results()? {
             self.stage.record(RESULT_CHECKED, || format!("{result:?}"));
         }
-        let (source, number) = (pick(&mut self.draw, &SOURCES), self.draw.below(KEYS));
+        let (source, number) = (pick(&mut self.draw, &SOURCES), self.draw.next_below(KEYS));
         self.queries.check(self.stage, &self.model, source, number)
     }
 
     /// Handles the error with which an instance has stopped. Fails unless an earlier event of the script explains it.
-    fn handle(&mut self, instance: usize, error: &Error) -> Check {
+    fn handle_stop_error(&mut self, instance: usize, error: &Error) -> Check {
         let after = |event| self.stage.has_happened(event);
         match error.kind() {
             ErrorKind::OffsetsLost if after(EXPIRED) || after(TRUNCATED) || after(RECREATED) => {
@@ -230,7 +244,7 @@ impl<'s, 'a> Operator<'s, 'a> {
     }
 
     /// Calls `tick` until `pending` returns `None`. Otherwise `pending` returns the text for a timeout error.
-    fn wait(&mut self, mut pending: impl FnMut(&mut Self) -> Check<Option<String>>) -> Check {
+    fn tick_until(&mut self, mut pending: impl FnMut(&mut Self) -> Check<Option<String>>) -> Check {
         for _ in 0..MAX_TICKS {
             self.tick()?;
             if pending(self)?.is_none() {
@@ -242,7 +256,7 @@ impl<'s, 'a> Operator<'s, 'a> {
 
     fn stop(&mut self, instances: Range<usize>) -> Check {
         for instance in instances.clone() {
-            self.stage.stop(instance, self.draw.below(4) == 0);
+            self.stage.stop(instance, self.draw.next_below(4) == 0);
         }
         for _ in 0..GRACE_TICKS {
             if instances.clone().all(|instance| self.stage.is_down(instance)) {
@@ -256,7 +270,7 @@ impl<'s, 'a> Operator<'s, 'a> {
 
     fn stop_all(&mut self) -> Check {
         self.stop(self.instances())?;
-        self.wait(|this| {
+        self.tick_until(|this| {
             let group = this.groups.members(APPLICATION, NO_WAIT)?;
             let is_quiet = group.is_none_or(|group| group.members.is_empty())
                 && this.cluster.open_transactions().is_empty()

@@ -190,7 +190,7 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     setup.cache_bytes = 0;
     let (builder, keys) = (topology(setup, kind, order), setup.pick(&[1, 4, 12]));
     let records: Vec<_> = (0..40)
-        .map(|n| (setup.below(keys) as i64, n, START_MS + n / 2 * 150))
+        .map(|n| (setup.next_below(keys) as i64, n, START_MS + n / 2 * 150))
         .collect();
     let simulator = setup
         .simulator(&builder)?

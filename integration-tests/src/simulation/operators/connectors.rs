@@ -22,7 +22,7 @@ const MESSAGES: i64 = 60;
 
 /// Chooses a case. One in five comes from another suite, and must give the same results when it runs with connectors.
 fn case(setup: &mut Setup) -> Result<Case, String> {
-    match setup.below(5) {
+    match setup.next_below(5) {
         0 => {}
         1 => return windows(setup),
         _ => return copy(setup),
@@ -35,7 +35,7 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
 fn copy(setup: &mut Setup) -> Result<Case, String> {
     let builder = StreamsBuilder::new();
     let input = builder.stream::<i64, i64>(INPUT);
-    match setup.below(4) {
+    match setup.next_below(4) {
         0 => input.select_key(|_, n| n % 5).repartition().to(OUTPUT),
         _ => input.to(OUTPUT),
     };

@@ -13,7 +13,7 @@ use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 
 use super::mutation;
-use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle, guarantee, in_group, pick};
+use super::scenarios::{CLASSIC_SEEDS, REBALANCE_TIMEOUT, SettingsRng, commits_when_idle, guarantee, in_group, pick};
 use crate::fold::decode_i64;
 
 /// The first seed of the operator simulations. Each suite has its own range of seeds.
@@ -28,7 +28,7 @@ pub const SUITES: &[Suite] = &[
     connectors::SUITE,
 ];
 
-pub(super) const MUST_HAPPEN: [&str; 4] = [
+pub(super) const REQUIRED_EVENTS: [&str; 4] = [
     "abort",
     "record restored",
     "session expired",
@@ -68,7 +68,7 @@ impl Case {
 
 /// The random choices of a seed. A case may overwrite the settings before it creates its simulator.
 struct Setup {
-    draw: Draw,
+    draw: SettingsRng,
     exactly_once: bool,
     commits_when_idle: bool,
     partitions: i32,
@@ -77,18 +77,18 @@ struct Setup {
 
 impl Setup {
     fn new(seed: u64) -> Self {
-        let mut draw = Draw::new(seed);
+        let mut draw = SettingsRng::new(seed);
         Self {
             commits_when_idle: commits_when_idle(seed),
-            exactly_once: draw.below(4) > 0,
+            exactly_once: draw.next_below(4) > 0,
             partitions: pick(&mut draw, &[1, 2, 3]),
             cache_bytes: pick(&mut draw, &[0, 1 << 20]),
             draw,
         }
     }
 
-    fn below(&mut self, end: u64) -> u64 {
-        self.draw.below(end)
+    fn next_below(&mut self, end: u64) -> u64 {
+        self.draw.next_below(end)
     }
 
     fn pick<T: Copy>(&mut self, of: &[T]) -> T {

@@ -40,7 +40,7 @@ fn draw_attempts(setup: &mut Setup) -> Vec<Attempt> {
             let attempt = Attempt {
                 request,
                 reply_partition: setup.pick(&[None, None, Some(0), Some(1)]),
-                is_readable: number == 0 || setup.below(10) > 0,
+                is_readable: number == 0 || setup.next_below(10) > 0,
             };
             attempts.push((request + delay, attempt));
         }
@@ -68,10 +68,10 @@ fn define(setup: &mut Setup, builder: &StreamsBuilder) -> i64 {
         requests = requests.select_key(move |_, n| n % modulus).repartition();
         groups = modulus;
     }
-    if setup.below(4) == 0 {
+    if setup.next_below(4) == 0 {
         requests = requests.map_values_async(echo, Async::named("echo"));
     }
-    if setup.below(2) == 0 {
+    if setup.next_below(2) == 0 {
         let count = |last: &str| last.split(' ').nth(1).and_then(|count| count.parse().ok());
         let next = move |_: &i64, n: &i64, last: String| format!("{n} {}", count(&last).unwrap_or(0) + 1);
         requests.group_by_key().aggregate(String::new, next).to_stream().reply();

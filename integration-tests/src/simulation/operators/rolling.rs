@@ -8,7 +8,7 @@ use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, compare_results};
 
 pub(super) const SUITE: Suite = Suite {
     name: "rolling",
-    case: |setup| match setup.below(5) {
+    case: |setup| match setup.next_below(5) {
         0 | 1 => features(setup),
         2 | 3 => top_n(setup),
         _ => collections(setup),
@@ -29,16 +29,16 @@ struct Event {
 fn draw_records(setup: &mut Setup, disorder: u64) -> Vec<(i64, i64, i64)> {
     let mut now = START_MS;
     let record = |n: i64| {
-        now += 1 + if setup.below(60) == 0 {
+        now += 1 + if setup.next_below(60) == 0 {
             400
         } else {
-            setup.below(4) as i64
+            setup.next_below(4) as i64
         };
-        let key = setup.below(2) * setup.below(8);
+        let key = setup.next_below(2) * setup.next_below(8);
         (
             key as i64,
-            setup.below(40) as i64 * 1_000 + n,
-            now - setup.below(disorder) as i64,
+            setup.next_below(40) as i64 * 1_000 + n,
+            now - setup.next_below(disorder) as i64,
         )
     };
     (0..160).map(record).collect()
@@ -81,12 +81,12 @@ fn compare(run: &Run, mut expected: Vec<String>, exactly_once: bool) -> Result<u
 #[expect(clippy::too_many_lines, reason = "the topology and its model share the settings")]
 fn features(setup: &mut Setup) -> Result<Case, String> {
     let (horizons, grace, tile) = (
-        [setup.below(100), 101 + setup.below(200)],
+        [setup.next_below(100), 101 + setup.next_below(200)],
         setup.pick(&[0, 10, 40]),
         setup.pick(&[1, 3, 25]),
     );
     let exactly_once = setup.exactly_once;
-    let repartitions = exactly_once && setup.below(3) == 0;
+    let repartitions = exactly_once && setup.next_below(3) == 0;
     let mut f = Rolling::<i64>::named("features")
         .grace(millis(grace))
         .tiles(millis(tile), millis(100));
@@ -168,8 +168,8 @@ fn top_n(setup: &mut Setup) -> Result<Case, String> {
     best.map_values(|list| format!("{list:?}")).to_stream().to(OUTPUT);
     let record = |_| {
         (
-            setup.below(40) as i64,
-            (setup.below(4) > 0).then(|| setup.below(400) as i64),
+            setup.next_below(40) as i64,
+            (setup.next_below(4) > 0).then(|| setup.next_below(400) as i64),
         )
     };
     let records: Vec<_> = (0..120).map(record).collect();

@@ -61,7 +61,7 @@ fn keyed_function(state: &mut i64, event: &KeyedEvent<'_, i64>) -> (i64, Vec<(St
 fn topology(setup: &mut Setup, kind: TopologyKind) -> StreamsBuilder {
     let builder = StreamsBuilder::new();
     let (input, ttl) = (builder.stream::<i64, i64>(INPUT), millis(TTL_MS.cast_unsigned()));
-    let options = if setup.below(4) == 0 {
+    let options = if setup.next_below(4) == 0 {
         Keyed::named("state").in_memory()
     } else {
         Keyed::named("state")
@@ -268,19 +268,23 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     ];
     // Under at-least-once, a repeated record would change the state twice, so use only the two idempotent topologies.
     let kind = setup.pick(&kinds[..if exactly_once { kinds.len() } else { 2 }]);
-    let (builder, keys, burst_at) = (topology(setup, kind), setup.pick(&[2, 5, 12]), setup.below(100) as i64);
+    let (builder, keys, burst_at) = (
+        topology(setup, kind),
+        setup.pick(&[2, 5, 12]),
+        setup.next_below(100) as i64,
+    );
     let mut time = START_MS;
     let record = |n: i64| {
         time += setup.pick(&[0, 0, 100, 100, 100, 200, 900]);
         let key = if matches!(kind, Once | OnceByWallClock) {
             n
         } else {
-            setup.below(keys) as i64
+            setup.next_below(keys) as i64
         };
         let value = if n == burst_at {
             BURST
         } else {
-            1 + setup.below(105) as i64
+            1 + setup.next_below(105) as i64
         };
         (key, value, time - setup.pick(&[0, 0, 0, 0, 200, 800]))
     };

@@ -17,7 +17,7 @@ pub(crate) fn first_member_becomes_leader_and_receives_its_assignment(kafka: &Ka
     let name = member.identity.member_id.clone();
     assert!(name.starts_with("some-client-"), "{name}");
     member.begin_join(b"mine");
-    let group = member.joined();
+    let group = member.await_join();
     assert_eq!((group.generation, group.protocol.as_str()), (1, PROTOCOL));
     assert_eq!((&group.leader, &group.member_id), (&name, &name));
     let described: Vec<_> = group.members.iter().map(|m| (&m.member_id, &m.subscription)).collect();
@@ -44,7 +44,7 @@ pub(crate) fn a_pending_join_does_not_block_other_members(kafka: &KafkaCluster) 
     assert_eq!(assert_error_code(first.heartbeat(), 27).class, ErrorClass::Retry);
 
     first.begin_join(b"first");
-    let (led, followed) = (first.joined(), second.joined());
+    let (led, followed) = (first.await_join(), second.await_join());
     assert_eq!((led.generation, followed.generation), (2, 2));
     assert_eq!(led.leader, first.identity.member_id);
     assert_eq!((led.members.len(), followed.members.len()), (2, 0));
@@ -88,7 +88,7 @@ pub(crate) fn a_pending_join_does_not_block_leaving(kafka: &KafkaCluster) {
     assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
 }
 
-pub(crate) fn a_static_member_comes_back_without_a_rebalance(kafka: &KafkaCluster) {
+pub(crate) fn static_member_rejoins_without_a_rebalance(kafka: &KafkaCluster) {
     let group = unique("static");
     let mut before = Member::with_instance(kafka, &group, "thread-1").join_alone(b"its tasks");
     let mut after = Member::with_instance(kafka, &group, "thread-1");
@@ -118,7 +118,7 @@ pub(crate) fn rejections_are_actionable(kafka: &KafkaCluster) {
     let group = unique("refused");
     let mut short_session = Member::new(kafka, &group);
     short_session.session_ms = 1;
-    let response = short_session.until_ready(|member| member.begin_join(b""));
+    let response = short_session.send_with_retries(|member| member.begin_join(b""));
     let error = assert_error_code(response, 26);
     assert_eq!(error.class, ErrorClass::Fatal);
     assert!(error.message.contains("group.min.session.timeout.ms"), "{error}");
@@ -127,13 +127,13 @@ pub(crate) fn rejections_are_actionable(kafka: &KafkaCluster) {
     let mut first = Member::new(kafka, &group).join_alone(b"all");
     let mut other = Member::new(kafka, &group);
     other.protocol = "range".into();
-    let response = other.until_ready(|member| member.begin_join(b""));
+    let response = other.send_with_retries(|member| member.begin_join(b""));
     let error = assert_error_code(response, 23);
     assert_eq!(error.class, ErrorClass::Retry);
     assert!(error.message.contains("members of another kind"), "{error}");
     first.leave();
 
-    let response = Member::new(kafka, "").until_ready(|member| member.begin_join(b""));
+    let response = Member::new(kafka, "").send_with_retries(|member| member.begin_join(b""));
     assert_eq!(assert_error_code(response, 24).class, ErrorClass::Fatal);
 }
 
@@ -150,11 +150,11 @@ pub(crate) fn a_join_may_outlast_the_request_timeout(kafka: &KafkaCluster) {
         assert_error_code(first.heartbeat(), 27);
     }
     first.begin_join(b"");
-    assert_eq!((first.joined().generation, second.joined().generation), (2, 2));
+    assert_eq!((first.await_join().generation, second.await_join().generation), (2, 2));
 }
 
 /// Checks that the members find their coordinator again. The function `restart` restarts the only broker.
-pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: impl FnOnce()) {
+pub(crate) fn coordinator_is_rediscovered_after_a_restart(kafka: &KafkaCluster, restart: impl FnOnce()) {
     let group = unique("lost");
     let mut first = Member::new(kafka, &group).join_alone(b"all");
     let mut second = Member::new(kafka, &group);
@@ -166,15 +166,15 @@ pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: i
     assert_eq!(error.class, ErrorClass::Retry, "{error}");
 
     // Existing members survive the restart. A pending join is lost and must be repeated.
-    let response = first.until_ready(|member| member.begin_heartbeat());
+    let response = first.send_with_retries(|member| member.begin_heartbeat());
     assert_eq!(response.map_err(|error| error.message), Ok(ClassicResponse::Beaten));
-    let response = second.until_ready(|member| member.begin_join(b""));
+    let response = second.send_with_retries(|member| member.begin_join(b""));
     assert_eq!(assert_error_code(response, 25).class, ErrorClass::Migrated);
     second.identity.member_id.clear();
     second.obtain_member_id();
     second.begin_join(b"");
     first.await_rebalance();
     first.begin_join(b"");
-    assert_eq!(first.joined().members.len(), 2);
-    second.joined();
+    assert_eq!(first.await_join().members.len(), 2);
+    second.await_join();
 }

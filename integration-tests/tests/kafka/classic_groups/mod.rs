@@ -19,7 +19,7 @@ const COMMON_SCENARIOS: [(&str, Scenario); 9] = [
     ),
     ("two", membership::a_pending_join_does_not_block_other_members),
     ("leaving", membership::a_pending_join_does_not_block_leaving),
-    ("static", membership::a_static_member_comes_back_without_a_rebalance),
+    ("static", membership::static_member_rejoins_without_a_rebalance),
     ("refused", membership::rejections_are_actionable),
     ("offsets", offsets::commits_are_fenced_by_the_generation),
     ("topics", topics::topics_are_created_altered_and_deleted),
@@ -60,13 +60,13 @@ mod extended {
         let mut server = KafkaServer::start_with(&config("3.9.1")).unwrap();
         let kafka = run(server.access(), COMMON_SCENARIOS);
         membership::a_join_may_outlast_the_request_timeout(&kafka);
-        membership::a_lost_coordinator_is_found_again(&kafka, || {
+        membership::coordinator_is_rediscovered_after_a_restart(&kafka, || {
             server.stop_broker(0).unwrap();
             server.start_broker(0).unwrap();
         });
     }
 
-    fn run_narrowed(highest: &'static [(i16, i16)]) {
+    fn run_with_max_versions(highest: &'static [(i16, i16)]) {
         let ports = free_ports(2).unwrap();
         let (broker, relay) = (ports[0], ports[1]);
         let _server = KafkaServer::start_with(&config("3.9.1").second_listener(broker, relay)).unwrap();
@@ -76,11 +76,11 @@ mod extended {
 
     #[test]
     fn scenarios_pass_with_the_api_versions_of_kafka_2_8_and_zookeeper() {
-        run_narrowed(&narrowed::KAFKA_2_8);
+        run_with_max_versions(&narrowed::KAFKA_2_8);
     }
 
     #[test]
     fn scenarios_pass_with_the_api_versions_of_redpanda_24_3() {
-        run_narrowed(&narrowed::REDPANDA_24_3);
+        run_with_max_versions(&narrowed::REDPANDA_24_3);
     }
 }

@@ -84,7 +84,7 @@ impl Member {
     }
 
     /// Calls `send` and returns the response. Repeats the request while the coordinator is loading or unavailable.
-    pub(crate) fn until_ready(&mut self, mut send: impl FnMut(&mut Self)) -> Result<ClassicResponse> {
+    pub(crate) fn send_with_retries(&mut self, mut send: impl FnMut(&mut Self)) -> Result<ClassicResponse> {
         wait_for("a coordinator that is ready", || {
             send(self);
             match self.await_response() {
@@ -96,13 +96,13 @@ impl Member {
 
     /// Obtains a member ID from the coordinator.
     pub(crate) fn obtain_member_id(&mut self) {
-        match self.until_ready(|member| member.begin_join(b"")) {
+        match self.send_with_retries(|member| member.begin_join(b"")) {
             Ok(ClassicResponse::Named(id)) => self.identity.member_id = id,
             other => panic!("{other:?} gives no name"),
         }
     }
 
-    pub(crate) fn joined(&mut self) -> JoinedGroup {
+    pub(crate) fn await_join(&mut self) -> JoinedGroup {
         match self.await_response() {
             Ok(ClassicResponse::Joined(group)) => {
                 self.identity.member_id.clone_from(&group.member_id);
@@ -118,7 +118,7 @@ impl Member {
             self.obtain_member_id();
         }
         self.begin_join(user_data);
-        self.joined()
+        self.await_join()
     }
 
     pub(crate) fn await_sync(&mut self) -> Vec<u8> {

@@ -119,7 +119,7 @@ impl Member {
         self.owned.active.iter().map(|task: &TaskId| task.partition).collect()
     }
 
-    pub(crate) fn until_settled(&mut self, partitions: &[i32]) {
+    pub(crate) fn wait_for_assignment(&mut self, partitions: &[i32]) {
         until("the member has its tasks", || {
             self.poll_once();
             assert!(self.failed.is_none(), "{:?}", self.failed);
@@ -179,7 +179,7 @@ fn subtopology_reading(source: &str) -> SubtopologyDescription {
 }
 
 /// Drives both members until they own the given partition counts, asserting that no partition has two owners.
-fn until_tasks_are_split(a: &mut Member, b: &mut Member, counts: (usize, usize)) {
+fn wait_for_task_split(a: &mut Member, b: &mut Member, counts: (usize, usize)) {
     until("the tasks are shared", || {
         a.poll_once();
         b.poll_once();
@@ -198,13 +198,13 @@ fn two_members_split_the_tasks_and_the_remaining_one_takes_all() {
     let mut kafka = Kafka::start();
     let (topic, group) = (kafka.topic("shared", 4), unique("group"));
     let mut a = Member::new(&kafka, &group, "a", &topic);
-    a.until_settled(&[0, 1, 2, 3]);
+    a.wait_for_assignment(&[0, 1, 2, 3]);
     let mut b = Member::new(&kafka, &group, "b", &topic);
     let start = Instant::now();
-    until_tasks_are_split(&mut a, &mut b, (2, 2));
+    wait_for_task_split(&mut a, &mut b, (2, 2));
     assert!(start.elapsed() < Duration::from_secs(10), "took {:?}", start.elapsed());
     b.leave();
-    a.until_settled(&[0, 1, 2, 3]);
+    a.wait_for_assignment(&[0, 1, 2, 3]);
     a.leave();
     assert_eq!(a.log, ["assign 4", "revoke 2", "assign 2", "revoke 4"]);
 }
@@ -214,7 +214,7 @@ fn offsets_committed_with_the_current_epoch_can_be_fetched() {
     let mut kafka = Kafka::start();
     let (topic, group) = (kafka.topic("offsets", 2), unique("group"));
     let mut a = Member::new(&kafka, &group, "a", &topic);
-    a.until_settled(&[0, 1]);
+    a.wait_for_assignment(&[0, 1]);
     assert_eq!(a.committed(&TopicPartition::new(&*topic, 0)), vec![]);
     let offset =
         |partition, offset| OffsetToCommit::new(TopicPartition::new(&*topic, partition), offset, "AQAAAAAAAAAB");
@@ -239,11 +239,11 @@ fn offsets_committed_with_the_current_epoch_can_be_fetched() {
 }
 
 #[test]
-fn a_second_start_under_the_same_member_id_fences_the_first() {
+fn duplicate_member_id_fences_the_first_member() {
     let mut kafka = Kafka::start();
     let (topic, group) = (kafka.topic("fenced", 1), unique("group"));
     let mut first = Member::new(&kafka, &group, "same", &topic);
-    first.until_settled(&[0]);
+    first.wait_for_assignment(&[0]);
     let mut other = Member::new(&kafka, &group, "other", &topic);
     until("the other is in", || {
         first.poll_once();
@@ -263,12 +263,12 @@ fn a_second_start_under_the_same_member_id_fences_the_first() {
         first.poll_once();
         first.log.iter().any(|line| line == "lost")
     });
-    first.until_settled(&[0]);
+    first.wait_for_assignment(&[0]);
     first.leave();
 }
 
 #[test]
-fn internal_topics_are_created_and_a_missing_source_is_a_status() {
+fn internal_topics_are_created_and_a_missing_source_is_reported() {
     let mut kafka = Kafka::start();
     let (source, group) = (unique("later"), unique("group"));
     let mut subtopology = subtopology_reading(&source);
@@ -285,7 +285,7 @@ fn internal_topics_are_created_and_a_missing_source_is_a_status() {
     });
     let topic = TopicInfo::new(&source, 3, 0, &[]);
     kafka.admin.create_topics(&[topic], TIMEOUT).unwrap();
-    member.until_settled(&[0, 1, 2]);
+    member.wait_for_assignment(&[0, 1, 2]);
     assert_eq!(
         kafka
             .admin
@@ -301,7 +301,7 @@ fn different_topology_in_the_same_group_is_fatal() {
     let mut kafka = Kafka::start();
     let (one, two, group) = (kafka.topic("one", 1), kafka.topic("two", 1), unique("group"));
     let mut a = Member::new(&kafka, &group, "a", &one);
-    a.until_settled(&[0]);
+    a.wait_for_assignment(&[0]);
     let mut b = Member::new(&kafka, &group, "b", &two);
     until("the join is refused", || {
         b.poll_once();
@@ -318,7 +318,7 @@ fn a_member_survives_the_restart_of_its_broker_with_its_tasks() {
     let mut kafka = Kafka::on(Arc::new(KafkaServer::start(1).unwrap()));
     let (topic, group) = (kafka.topic("restart", 2), unique("group"));
     let mut a = Member::new(&kafka, &group, "a", &topic);
-    a.until_settled(&[0, 1]);
+    a.wait_for_assignment(&[0, 1]);
     let before = a.identity();
     let server = Arc::get_mut(&mut kafka.server).unwrap();
     // An external cluster cannot be killed, but the remaining checks still apply.
@@ -331,7 +331,7 @@ fn a_member_survives_the_restart_of_its_broker_with_its_tasks() {
         assert_eq!(a.partitions(), [0, 1], "an absent coordinator takes nothing away");
         server.start_broker(0).unwrap();
     }
-    a.until_settled(&[0, 1]);
+    a.wait_for_assignment(&[0, 1]);
     assert_eq!(a.identity().member_id, before.member_id);
     assert!(!a.log.iter().any(|line| line == "lost"), "{:?}", a.log);
     a.leave();

@@ -66,7 +66,7 @@ fn commit_2000_partitions(builder: StreamsBuilder) {
 }
 
 #[test]
-fn under_a_producer_quota_of_a_fifth_of_the_output_rate_few_transactions_abort() {
+fn few_transactions_abort_under_a_tight_producer_quota() {
     const RECORDS: usize = 20_000;
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();

@@ -1,7 +1,7 @@
 //! A short run of the most effective chaos scenarios: killed processes, leader and coordinator failures, and lost
 //! commit responses. `cargo xtask chaos` runs them all.
 
-use millstream_integration_tests::chaos::{Scenario, World};
+use millstream_integration_tests::chaos::{ChaosEnv, Scenario};
 
 use crate::support::counting_app;
 
@@ -10,19 +10,19 @@ const SMOKE: [(&str, u64); 4] = [("R01", 5), ("R11", 2), ("R13", 2), ("R21", 5)]
 
 #[test]
 fn kills_bounces_and_lost_responses_cause_no_loss_or_duplicates() {
-    let mut world = World::start(&counting_app(), 1).unwrap();
+    let mut env = ChaosEnv::start(&counting_app(), 1).unwrap();
     let mut violations = Vec::new();
     for (id, count) in SMOKE {
         let row = Scenario::all()
             .into_iter()
             .find(|row| row.id == id)
             .expect("a row of the table");
-        let outcome = row.run(&mut world, count);
-        println!("{}", outcome.line());
+        let outcome = row.run(&mut env, count);
+        println!("{}", outcome.summary_line());
         violations.extend(outcome.violations.into_iter().map(|v| format!("{id}: {v}")));
     }
     if !violations.is_empty() {
-        let kept = world.keep();
+        let kept = env.keep_logs();
         panic!("{} violations, logs in {kept:?}: {violations:#?}", violations.len());
     }
 }

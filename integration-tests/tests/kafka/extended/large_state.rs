@@ -22,7 +22,7 @@ const UNCOMMITTED_BYTES: u64 = 16 << 20;
 /// The allowance for code, clients and threads on top of the budgets.
 const OVERHEAD_BYTES: u64 = 64 << 20;
 /// The longest wait for the next commit.
-const SETTLE: Duration = Duration::from_secs(60);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn load(observer: &Observer) {
     for first in (0..RECORDS).step_by(BATCH as usize) {
@@ -61,7 +61,10 @@ fn wait_until_done(observer: &Observer, id: &str) {
         if done > before {
             (before, since) = (done, Instant::now());
         }
-        assert!(since.elapsed() < SETTLE, "{id}: {done} of {RECORDS} records committed");
+        assert!(
+            since.elapsed() < COMMIT_TIMEOUT,
+            "{id}: {done} of {RECORDS} records committed"
+        );
         thread::sleep(Duration::from_millis(250));
     }
 }

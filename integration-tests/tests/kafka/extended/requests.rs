@@ -164,13 +164,13 @@ fn survives_kills(groups: i64, options: &[&str]) {
 }
 
 #[test]
-fn each_id_counts_once_while_instances_and_callers_are_killed() {
+fn requests_are_processed_once_while_instances_and_callers_are_killed() {
     survives_kills(7, &["--group-protocol", "classic"]);
     survives_kills(3, &["--repartition"]);
 }
 
 /// With this option, nearly every transaction sends its offsets before its records, and many kills interrupt a commit.
 #[test]
-fn each_id_counts_once_with_commits_when_idle() {
+fn requests_are_processed_once_with_commit_when_idle() {
     survives_kills(3, &["--repartition", "--commit-when-idle"]);
 }

@@ -20,7 +20,7 @@ fn topology([payments, replies, rules, unreadable]: &[String; 4]) -> Topology {
 }
 
 #[test]
-fn a_corrupt_rule_is_one_dead_letter_and_leaves_the_previous_version_in_force() {
+fn corrupt_rule_is_dead_lettered_once_and_the_previous_version_applies() {
     let (server, name) = (KafkaServer::shared().unwrap(), unique("rules"));
     let topics = ["in", "out", "rules", "unreadable"].map(|topic| format!("{name}-{topic}"));
     let [payments, replies, rules, unreadable] = &topics;

@@ -15,20 +15,20 @@ struct Order {
 const ORDER: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"}]}"#;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct Later {
+struct EvolvedOrder {
     cents: i64,
     note: Option<String>,
 }
-const LATER: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"},
+const EVOLVED_ORDER: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"},
     {"name": "note", "type": ["null", "string"], "default": null}]}"#;
 
 /// Adds a field without a default, which existing records lack.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct Strict {
+struct IncompatibleOrder {
     cents: i64,
     shop: String,
 }
-const STRICT: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"},
+const INCOMPATIBLE_ORDER: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"},
     {"name": "shop", "type": "string"}]}"#;
 
 fn write<T>(serde: &impl Serde<T>, value: &T) -> Result<Vec<u8>, SerdeError> {
@@ -38,7 +38,7 @@ fn write<T>(serde: &impl Serde<T>, value: &T) -> Result<Vec<u8>, SerdeError> {
 }
 
 #[test]
-fn schemas_change_as_the_registry_allows() {
+fn schema_evolution_follows_the_registry_compatibility_level() {
     let server = RegistryServer::start().unwrap();
     let connect = || {
         SchemaRegistry::builder(&server.url())
@@ -49,11 +49,14 @@ fn schemas_change_as_the_registry_allows() {
     let registry = connect();
     let first = write(&registry.avro_of::<Order>(ORDER).unwrap(), &Order { cents: 5 }).unwrap();
     // A new client with an empty schema cache.
-    let later = connect().avro_of::<Later>(LATER).unwrap();
-    assert_eq!(later.deserialize(&first).unwrap(), Later { cents: 5, note: None });
+    let later = connect().avro_of::<EvolvedOrder>(EVOLVED_ORDER).unwrap();
+    assert_eq!(
+        later.deserialize(&first).unwrap(),
+        EvolvedOrder { cents: 5, note: None }
+    );
     let second = write(
         &later,
-        &Later {
+        &EvolvedOrder {
             cents: 6,
             note: Some("x".into()),
         },
@@ -75,9 +78,9 @@ fn schemas_change_as_the_registry_allows() {
     assert!(!error.is_unavailable());
 
     set_backward_compatibility(&server);
-    let strict = registry.avro_of::<Strict>(STRICT).unwrap();
+    let strict = registry.avro_of::<IncompatibleOrder>(INCOMPATIBLE_ORDER).unwrap();
     let shop = "x".to_owned();
-    let error = write(&strict, &Strict { cents: 7, shop }).unwrap_err();
+    let error = write(&strict, &IncompatibleOrder { cents: 7, shop }).unwrap_err();
     assert!(error.is_unavailable(), "{error}");
     assert!(
         error.to_string().contains("`orders-value`") && error.to_string().contains("a default"),
@@ -105,7 +108,7 @@ fn set_backward_compatibility(server: &RegistryServer) {
 }
 
 #[test]
-fn a_protobuf_file_is_registered_after_those_that_it_imports() {
+fn protobuf_imports_are_registered_first() {
     let server = RegistryServer::start().unwrap();
     let registry = SchemaRegistry::connect(&server.url()).unwrap();
     let descriptors = include_bytes!("../../../../schemas/tests/files/shop.bin");

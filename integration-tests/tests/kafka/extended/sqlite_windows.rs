@@ -53,7 +53,7 @@ fn ordered_records_equal_the_range_windows_of_sqlite() {
     results.to("out");
     let (driver, mut time) = (TopologyTestDriver::new(&builder.build().unwrap()).unwrap(), 0);
     let mut random = Lcg::new(7, Lcg::MMIX_INCREMENT);
-    let mut below = |n| random.below(n) as i64;
+    let mut below = |n| random.next_below(n) as i64;
     let (mut script, mut found) = (
         "CREATE TABLE e(k, t, v); CREATE INDEX i ON e(k, t, v);\n".to_owned(),
         Vec::new(),

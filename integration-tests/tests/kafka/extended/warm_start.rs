@@ -71,7 +71,7 @@ fn reset(server: &KafkaServer) -> bool {
 }
 
 #[test]
-fn kills_during_the_load_and_the_processing_of_history_lose_and_repeat_nothing() {
+fn kills_during_a_warm_start_cause_no_loss_or_duplicates() {
     let config = ServerConfig::new(1).streams_session_timeout(Duration::from_secs(3));
     let server = KafkaServer::start_with(&config).unwrap();
     let (cluster, observer) = (server.access().connect().unwrap(), server.observer().unwrap());

@@ -1,7 +1,7 @@
 //! Generates random input with skew, out-of-order records, equal timestamps, and partitions that pause, end or stay
 //! empty.
 
-use super::super::super::scenarios::{Draw, pick};
+use super::super::super::scenarios::{SettingsRng, pick};
 use super::super::plan::{CLOSING_KEY, Contract, Input, Plan, partition};
 
 /// The first timestamp. It leaves room for out-of-order records and for windows that start before the first record.
@@ -9,24 +9,24 @@ const START: i64 = 500;
 /// The time between two closing records (see `closing_records`). No topology delays a result for this long.
 const CLOSING_INTERVAL: i64 = 10_000;
 
-pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
+pub(super) fn records(draw: &mut SettingsRng, plan: &Plan) -> Vec<Input> {
     let sources: Vec<usize> = plan.sources().collect();
     // With `NoLoss`, each record's value is one bit that identifies the record. At most 50 bits are used.
     let count = pick(
         draw,
         &[20, 30, 40, if plan.contract == Contract::NoLoss { 50 } else { 80 }],
     );
-    let (keys, is_skewed) = (pick(draw, &[2, 4, 4, 8]), draw.below(2) == 0);
-    let is_disordered = plan.contract == Contract::Ordered && draw.below(2) == 0;
+    let (keys, is_skewed) = (pick(draw, &[2, 4, 4, 8]), draw.next_below(2) == 0);
+    let is_disordered = plan.contract == Contract::Ordered && draw.next_below(2) == 0;
     let gaps = pick(draw, &[&[0, 0, 10][..], &[0, 10, 10, 20], &[0, 0, 10, 10, 20, 50, 150]]);
     // Each pause is `(source, partition, record numbers)`. The partition receives none of these records.
     let mut pauses = Vec::new();
-    for _ in 0..draw.below(3) {
-        let (source, from) = (pick(draw, &sources), draw.below(2) * draw.below(count));
+    for _ in 0..draw.next_below(3) {
+        let (source, from) = (pick(draw, &sources), draw.next_below(2) * draw.next_below(count));
         let until = pick(draw, &[from + count / 3, count]);
         pauses.push((
             source,
-            draw.below(plan.partitions_of(source) as u64) as i32,
+            draw.next_below(plan.partitions_of(source) as u64) as i32,
             from..until,
         ));
     }
@@ -34,10 +34,10 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
     for n in 0..count {
         now += pick(draw, gaps);
         let source = pick(draw, &sources);
-        let key = if is_skewed && draw.below(3) > 0 {
+        let key = if is_skewed && draw.next_below(3) > 0 {
             0
         } else {
-            draw.below(keys) as i64
+            draw.next_below(keys) as i64
         };
         let place = (source, partition(key, plan.partitions_of(source)));
         if pauses
@@ -55,7 +55,7 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
         let value = if plan.contract == Contract::NoLoss {
             1 << n
         } else {
-            1 + draw.below(1_000) as i64
+            1 + draw.next_below(1_000) as i64
         };
         input.push(Input {
             source,

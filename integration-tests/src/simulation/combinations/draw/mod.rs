@@ -11,13 +11,13 @@ pub(super) use input::closing_records;
 pub(super) use operators::OPERATORS;
 pub(super) use rules::FOLLOW_FOREIGN_KEYS;
 
-use super::super::scenarios::{Draw, pick};
+use super::super::scenarios::{SettingsRng, pick};
 use super::build;
 use super::model::{self, Results};
 use super::plan::{Contract, Node, Op, OutputShape, Plan};
 
 /// Returns a plan whose results are defined and not empty, and those results.
-pub(super) fn plan(draw: &mut Draw, contract: Contract) -> (Plan, Results) {
+pub(super) fn plan(draw: &mut SettingsRng, contract: Contract) -> (Plan, Results) {
     loop {
         let mut generator = Generator::new(draw, contract);
         if generator.topology().is_none() || has_known_limitation(&generator.plan) {
@@ -25,7 +25,7 @@ pub(super) fn plan(draw: &mut Draw, contract: Contract) -> (Plan, Results) {
         }
         let mut plan = generator.plan;
         if contract == Contract::Backfill {
-            plan.earlier_nodes = Some(1 + draw.below(plan.nodes.len() as u64 - 1) as usize);
+            plan.earlier_nodes = Some(1 + draw.next_below(plan.nodes.len() as u64 - 1) as usize);
         }
         for _ in 0..3 {
             plan.input = input::records(draw, &plan);
@@ -70,8 +70,8 @@ pub(super) fn results(plan: &Plan) -> Option<Results> {
 }
 
 /// Appends a random operator to a random node, in a copy of the plan. Returns only the new nodes.
-pub(super) fn branch(draw: &mut Draw, plan: &Plan) -> Option<Vec<Node>> {
-    let at = draw.below(plan.nodes.len() as u64) as usize;
+pub(super) fn branch(draw: &mut SettingsRng, plan: &Plan) -> Option<Vec<Node>> {
+    let at = draw.next_below(plan.nodes.len() as u64) as usize;
     let is_usable = plan.nodes[at].can_end() && plan.partitions_of(at) == plan.partitions;
     let mut generator = Generator {
         draw,
@@ -97,22 +97,22 @@ pub(super) fn with_op(plan: &Plan, at: usize, op: Op) -> Option<Plan> {
 
 /// Builds a random plan. Its methods add nodes and return the last index, or `None` if the results would be undefined.
 pub(super) struct Generator<'a> {
-    draw: &'a mut Draw,
+    draw: &'a mut SettingsRng,
     plan: Plan,
     /// The current nesting depth of operators with two inputs. `two_inputs` limits it.
     depth: usize,
 }
 
 impl<'a> Generator<'a> {
-    fn new(draw: &'a mut Draw, contract: Contract) -> Self {
-        let ordered = contract == Contract::Ordered || (contract != Contract::Unordered && draw.below(2) == 0);
+    fn new(draw: &'a mut SettingsRng, contract: Contract) -> Self {
+        let ordered = contract == Contract::Ordered || (contract != Contract::Unordered && draw.next_below(2) == 0);
         let plan = Plan {
             contract,
             ordered,
             exactly_once: !matches!(contract, Contract::NoLoss | Contract::Convergence),
-            closes_when_idle: contract == Contract::Ordered && draw.below(6) == 0,
-            caches: draw.below(2) == 0,
-            table_to_topic: draw.below(4) == 0,
+            closes_when_idle: contract == Contract::Ordered && draw.next_below(6) == 0,
+            caches: draw.next_below(2) == 0,
+            table_to_topic: draw.next_below(4) == 0,
             output_partitions: 1,
             // Without ordering, the records that close the last windows advance only the time of their own partition.
             partitions: match ordered || matches!(contract, Contract::Convergence | Contract::Backfill) {
@@ -132,12 +132,12 @@ impl<'a> Generator<'a> {
         Self { draw, plan, depth: 0 }
     }
 
-    fn pick<T: Copy>(&mut self, of: &[T]) -> T {
-        pick(self.draw, of)
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        pick(self.draw, choices)
     }
 
     fn one_in(&mut self, n: u64) -> bool {
-        self.draw.below(n) == 0
+        self.draw.next_below(n) == 0
     }
 
     fn node(&self, n: usize) -> &Node {

@@ -146,17 +146,17 @@ impl Generator<'_> {
         self.pick(&[TUMBLING, HOPPING, SLIDING, SESSION])
     }
 
-    fn window_op(&mut self, of: &[Windows], emit: Emit, at: usize) -> Op {
+    fn window_op(&mut self, choices: &[Windows], emit: Emit, at: usize) -> Op {
         Op::Window(Window {
-            windows: self.pick(of),
+            windows: self.pick(choices),
             grace: self.grace(at),
             emit,
             keeps_late: self.plan.contract == Contract::NoLoss || !self.one_in(3),
         })
     }
 
-    fn window(&mut self, of: &[Windows], emit: Emit, at: usize) -> Option<usize> {
-        let op = self.window_op(of, emit, at);
+    fn window(&mut self, choices: &[Windows], emit: Emit, at: usize) -> Option<usize> {
+        let op = self.window_op(choices, emit, at);
         self.add_keyed(op, at)
     }
 

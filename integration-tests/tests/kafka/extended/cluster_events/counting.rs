@@ -11,7 +11,7 @@ pub(crate) const PARTITIONS: i32 = 8;
 pub(crate) const CLIENTS: [Client; 2] = [Client::Native, Client::Rdkafka];
 
 #[track_caller]
-pub(crate) fn until_in_sync(observer: &Observer) {
+pub(crate) fn wait_until_in_sync(observer: &Observer) {
     until("all replicas are in sync", || observer.all_in_sync(2).unwrap_or(false));
 }
 

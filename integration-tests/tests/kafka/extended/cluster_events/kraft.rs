@@ -9,13 +9,13 @@ use std::{
 use millstream::prelude::*;
 use millstream_integration_tests::{
     kafka::{Observer, ServerConfig, free_ports},
-    proxy::{Action, Armed, Proxy, Route, Rule, Side, api},
+    proxy::{Action, Proxy, Route, Rule, RuleGuard, Side, api},
 };
 use millstream_test_broker::JvmCluster;
 
 use super::{
     consumers::{open, read_to, recreated_topic, resume},
-    counting::{Counting, PARTITIONS, until_in_sync, write},
+    counting::{Counting, PARTITIONS, wait_until_in_sync, write},
     restoring,
 };
 use crate::support::until;
@@ -67,7 +67,7 @@ impl Kafka {
 
     fn start_second(&mut self) {
         self.brokers.start_broker(SECOND).unwrap();
-        until_in_sync(&self.observer);
+        wait_until_in_sync(&self.observer);
     }
 
     fn restart_second(&mut self) {
@@ -93,7 +93,7 @@ impl Kafka {
     }
 
     /// Fails every Fetch with this error code until the returned rule is dropped.
-    pub(crate) fn fail_fetches(&self, code: i16) -> Armed {
+    pub(crate) fn fail_fetches(&self, code: i16) -> RuleGuard {
         self.proxy.arm(
             Rule::new(api::FETCH, Side::Response, Action::Rewrite(code))
                 .after_start_up()

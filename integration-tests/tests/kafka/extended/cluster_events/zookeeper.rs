@@ -5,14 +5,14 @@ use millstream::prelude::*;
 use millstream_integration_tests::kafka::{Observer, ServerConfig, Version};
 use millstream_test_broker::JvmCluster;
 
-use super::counting::{Counting, PARTITIONS, until_in_sync};
+use super::counting::{Counting, PARTITIONS, wait_until_in_sync};
 
 /// Starts two brokers and the applications. In `bootstrap.servers`, the controller is at index `controller_at`.
 fn start(version: Version, controller_at: usize) -> (JvmCluster, Observer, Counting) {
     let brokers = JvmCluster::start(&ServerConfig::new(2).version(version)).unwrap();
     let bootstrap = brokers.bootstrap();
     let observer = Observer::new(&bootstrap).unwrap();
-    until_in_sync(&observer);
+    wait_until_in_sync(&observer);
     observer.create_topic("in", PARTITIONS).unwrap();
     let was_elected = |log| {
         fs::read_to_string(log)
@@ -47,7 +47,7 @@ fn a_rolling_upgrade_that_introduces_topic_ids_counts_every_record_once() {
             brokers
                 .upgrade_broker(broker, "3.9.1".parse().unwrap(), &settings)
                 .unwrap();
-            until_in_sync(&observer);
+            wait_until_in_sync(&observer);
             counting.count(2);
         }
     }

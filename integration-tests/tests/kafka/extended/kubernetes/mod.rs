@@ -213,7 +213,7 @@ fn the_manifest_survives_an_outage_a_slow_restore_and_topology_changes() {
 }
 
 #[test]
-fn sigterm_during_start_up_is_an_orderly_stop() {
+fn sigterm_during_start_up_shuts_down_gracefully() {
     let mut set = StatefulSet::new();
     set.pods[0].start(4);
     set.until("it waits for a missing topic", |set, _| {

@@ -120,15 +120,15 @@ impl Generator {
     fn skewed(&mut self, second: i64, is_first_half: bool) {
         let per_mille = [1000, 1000, 400, if is_first_half { 300 } else { 0 }, 20, 4];
         for (partition, chance) in [0, 0, 1, 2, 3, 4].into_iter().zip(per_mille) {
-            if self.below(4000) < chance {
+            if self.next_below(4000) < chance {
                 self.login(second, partition);
             }
-            if self.below(1000) < chance {
+            if self.next_below(1000) < chance {
                 let merchant = self.mostly_low(12);
                 let mut payment = self.payment(second, partition, merchant);
                 // The terminal delivers some payments twice.
-                if self.below(20) == 0 {
-                    payment.second += 5 * self.below(60) as i64;
+                if self.next_below(20) == 0 {
+                    payment.second += 5 * self.next_below(60) as i64;
                     self.records.push(payment);
                 }
             }
@@ -137,21 +137,21 @@ impl Generator {
 
     fn login(&mut self, second: i64, partition: usize) {
         let country = COUNTRIES[self.mostly_low(COUNTRIES.len())];
-        let event = Event::Login((self.below(10) > 0).then_some(country));
+        let event = Event::Login((self.next_below(10) > 0).then_some(country));
         self.of_card(second, partition, event);
     }
 
     fn payment(&mut self, second: i64, partition: usize, merchant: usize) -> Record {
-        let (id, limit) = (self.records.len(), [200, 5_000, 80_000][self.below(3)]);
+        let (id, limit) = (self.records.len(), [200, 5_000, 80_000][self.next_below(3)]);
         let event = Event::Payment {
             id,
             merchant: format!("{}/shop-{merchant}", COUNTRIES[merchant % COUNTRIES.len()]),
-            cents: 1 + self.below(limit),
-            declined: self.below(5) == 0,
+            cents: 1 + self.next_below(limit),
+            declined: self.next_below(5) == 0,
         };
         // Some confirmations are missing, and some miss the join window.
-        if self.below(10) < 8 {
-            let second = second + 5 * self.below(28) as i64;
+        if self.next_below(10) < 8 {
+            let second = second + 5 * self.next_below(28) as i64;
             let (key, event) = (id.to_string(), Event::Confirmation);
             self.records.push(Record { second, key, event });
         }
@@ -167,12 +167,12 @@ impl Generator {
     }
 
     fn mostly_low(&mut self, limit: usize) -> usize {
-        let limit = 1 + self.below(limit);
-        let limit = 1 + self.below(limit);
-        self.below(limit)
+        let limit = 1 + self.next_below(limit);
+        let limit = 1 + self.next_below(limit);
+        self.next_below(limit)
     }
 
-    fn below(&mut self, limit: usize) -> usize {
-        self.random.below(limit as u64) as usize
+    fn next_below(&mut self, limit: usize) -> usize {
+        self.random.next_below(limit as u64) as usize
     }
 }

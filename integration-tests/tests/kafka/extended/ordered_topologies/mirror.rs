@@ -11,7 +11,7 @@ use crate::support::until;
 
 /// Runs the application on a mirrored cluster and stops it. Returns the deployment, which is now configured for the
 /// target cluster, and that cluster.
-fn mirrored(is_classic: bool) -> (Deployment, KafkaServer) {
+fn run_and_mirror(is_classic: bool) -> (Deployment, KafkaServer) {
     let [source, target] = [(); 2].map(|()| KafkaServer::start(1).unwrap());
     let settings = Settings {
         cache_bytes: 10 << 20,
@@ -57,8 +57,8 @@ fn mirrored(is_classic: bool) -> (Deployment, KafkaServer) {
 }
 
 #[test]
-fn a_classic_group_continues_exactly() {
-    let (mut app, _target) = mirrored(true);
+fn classic_group_fails_over_without_loss_or_duplicates() {
+    let (mut app, _target) = run_and_mirror(true);
     // The first instance still has its state directory from the source cluster. The second has no local state.
     (0..2).for_each(|instance| app.start(instance, current_app()));
     app.finish_and_compare();
@@ -67,7 +67,7 @@ fn a_classic_group_continues_exactly() {
 /// MirrorMaker copies the offsets of consumer groups, but not of streams groups. The application must notice that.
 #[test]
 fn a_streams_group_stops_instead_of_counting_its_input_again() {
-    let (mut app, _target) = mirrored(false);
+    let (mut app, _target) = run_and_mirror(false);
     app.start(1, current_app());
     let errors = app.drain();
     assert!(errors.len() == 1 && errors[0].contains("offset"), "{errors:?}");

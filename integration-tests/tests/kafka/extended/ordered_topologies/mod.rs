@@ -21,7 +21,7 @@ fn current_app() -> &'static Path {
 }
 
 #[test]
-fn a_backlog_and_live_input_equal_sqlite_despite_kills() {
+fn backlog_and_live_results_match_sqlite_despite_kills() {
     let config = ServerConfig::new(1).streams_session_timeout(Duration::from_secs(6));
     let server = KafkaServer::start_with(&config).unwrap();
     let settings = Settings {

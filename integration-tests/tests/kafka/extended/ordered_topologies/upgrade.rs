@@ -67,7 +67,7 @@ fn unread_ordered_records(app: &Deployment) -> usize {
 }
 
 #[test]
-fn a_stopped_application_continues_exactly() {
+fn offline_upgrade_causes_no_loss_or_duplicates() {
     let server = KafkaServer::shared().unwrap();
     let mut app = start_release(&server, 63);
     build_up_work(&mut app, 63);
@@ -80,7 +80,7 @@ fn a_stopped_application_continues_exactly() {
 }
 
 #[test]
-fn a_rolling_upgrade_continues_exactly() {
+fn rolling_upgrade_causes_no_loss_or_duplicates() {
     let server = KafkaServer::shared().unwrap();
     let mut app = start_release(&server, 133);
     build_up_work(&mut app, 63);

@@ -150,7 +150,7 @@ fn check_broker_outage(browser: &mut Browser, server: &mut KafkaServer) {
 }
 
 #[test]
-fn the_first_screen_explains_a_stalled_and_an_unreachable_instance() {
+fn overview_reports_stalled_and_unreachable_instances() {
     let config = ServerConfig::new(1)
         .property("group.streams.min.heartbeat.interval.ms", 500)
         .property("group.streams.heartbeat.interval.ms", 500);

@@ -46,7 +46,7 @@ fn block_changelog(cluster: &MemoryCluster) -> Box<dyn Producer> {
 }
 
 #[test]
-fn a_restoration_shows_its_progress_and_the_input_that_waits() {
+fn page_shows_restoration_progress_and_input_lag() {
     let (runtime, cluster) = (Runtime::new().unwrap(), MemoryCluster::new());
     cluster
         .create_topics(&["orders", "rates", "tiers", "discounts"], 1)
