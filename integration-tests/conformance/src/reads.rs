@@ -51,13 +51,13 @@ fn row(mut cells: Vec<Json>, timestamped: bool, timestamp: i64) -> Json {
 }
 
 /// Formats the raw rows of one store as JSON.
-struct RowFormatter<'a> {
+struct Formatter<'a> {
     serdes: &'a StoreSerdes,
     timestamped: bool,
     window_size_ms: i64,
 }
 
-impl RowFormatter<'_> {
+impl Formatter<'_> {
     fn key_value(&self, rows: impl Iterator<Item = millstream_state::Result<millstream_state::Row>>) -> Rows {
         rows.map(|r| {
             let r = r.map_err(store_error)?;
@@ -115,7 +115,7 @@ impl RowFormatter<'_> {
     }
 }
 
-fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> RowFormatter<'a> {
+fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> Formatter<'a> {
     let (timestamped, window_size_ms) = match kind {
         StoreKind::KeyValue { timestamped } | StoreKind::Lru { timestamped, .. } => (*timestamped, 0),
         StoreKind::Window {
@@ -125,7 +125,7 @@ fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> RowFormat
         } => (*timestamped, *window_size_ms),
         _ => (false, 0),
     };
-    RowFormatter {
+    Formatter {
         serdes: catalogue.serdes(name),
         timestamped,
         window_size_ms,
@@ -294,7 +294,7 @@ pub(crate) fn read(driver: &TopologyTestDriver, catalogue: &Catalogue, args: Arg
 
 fn read_key_value(
     store: &Rc<KeyValueStore>,
-    view: &RowFormatter<'_>,
+    view: &Formatter<'_>,
     op: &str,
     query: &Query<'_>,
 ) -> Result<Json, String> {
@@ -319,7 +319,7 @@ fn read_key_value(
 fn read_versioned(
     state: &TaskState,
     name: &str,
-    view: &RowFormatter<'_>,
+    view: &Formatter<'_>,
     op: &str,
     query: &Query<'_>,
 ) -> Result<Json, String> {

@@ -148,19 +148,19 @@ fn count_by_key(inputs: &Inputs<'_>, key: impl Fn(&Record) -> Option<Key>) -> BT
     counts
 }
 
-fn counts(totals: BTreeMap<Key, i64>, exactly_once: bool, only_last: bool) -> (ExpectedOutput, Stores) {
-    let rows = totals
+fn counts(counts: BTreeMap<Key, i64>, exactly_once: bool, only_last: bool) -> (ExpectedOutput, Stores) {
+    let rows = counts
         .iter()
         .map(|(k, n)| (k.clone(), n.to_be_bytes().to_vec()))
         .collect();
     let shape = if !exactly_once {
-        ExpectedOutput::CountsAtLeast(totals)
+        ExpectedOutput::CountsAtLeast(counts)
     } else if only_last {
         let last = |n: i64| Some(n.to_be_bytes().to_vec());
-        ExpectedOutput::Last(totals.into_iter().map(|(k, n)| (k, last(n))).collect())
+        ExpectedOutput::Last(counts.into_iter().map(|(k, n)| (k, last(n))).collect())
     } else {
         let running = |n: i64| (1..=n).map(|i| i.to_be_bytes().to_vec()).collect();
-        ExpectedOutput::Keys(totals.into_iter().map(|(k, n)| (k, running(n))).collect())
+        ExpectedOutput::Keys(counts.into_iter().map(|(k, n)| (k, running(n))).collect())
     };
     (shape, BTreeMap::from([("counts", rows)]))
 }

@@ -254,10 +254,10 @@ fn detects_mutants(env: &mut ChaosEnv, scenarios: &[String]) -> ChaosResult<bool
         env.set_environment(&[("MILLSTREAM_MUTANT", mutant)]);
         let detected = (1..=attempts).find_map(|attempt| {
             let outcome = scenario.run_from(env, first, count);
-            if let (None, Some(error)) = (outcome.first_app_violation(), outcome.violations.first()) {
+            if let (None, Some(error)) = (outcome.app_violation(), outcome.violations.first()) {
                 println!("  {mutant}: harness error in attempt {attempt}: {error}");
             }
-            Some((attempt, outcome.first_app_violation()?.clone()))
+            Some((attempt, outcome.app_violation()?.clone()))
         });
         env.set_environment(&[]);
         match &detected {

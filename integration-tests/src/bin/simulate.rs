@@ -12,7 +12,7 @@ use clap::{Parser, ValueEnum};
 use millstream_integration_tests::applications::Application;
 use millstream_integration_tests::history::{History, Invariant, check};
 use millstream_integration_tests::simulation::{
-    Batch, BatchTotals, CLASSIC_SEEDS,
+    Batch, CLASSIC_SEEDS, Totals,
     combinations::{Combination, Mode},
     history, lifecycle,
     operators::{SUITES, Suite},
@@ -268,7 +268,7 @@ fn run_seeds(options: &Options) -> bool {
     verdict(options, &tally)
 }
 
-fn report(tally: &BatchTotals, seconds: f64) {
+fn report(tally: &Totals, seconds: f64) {
     println!(
         "{} seeds in {seconds:.1} s ({:.1} a second): {} steps, {:.1} h of simulated time, {} results compared",
         tally.runs,
@@ -295,7 +295,7 @@ fn report(tally: &BatchTotals, seconds: f64) {
     }
 }
 
-fn verdict(options: &Options, tally: &BatchTotals) -> bool {
+fn verdict(options: &Options, tally: &Totals) -> bool {
     for (seed, (scenario, violation)) in &tally.failures {
         println!("FAILED {scenario}: {violation}");
         println!("  replay: cargo xtask simulate --from {seed} --trace");

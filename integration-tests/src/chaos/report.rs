@@ -77,7 +77,7 @@ impl Outcome {
     }
 
     /// Returns the first violation that is not a harness error. A mutation test needs one to count a bug as detected.
-    pub fn first_app_violation(&self) -> Option<&String> {
+    pub fn app_violation(&self) -> Option<&String> {
         self.violations.get(self.leading_harness_errors)
     }
 
@@ -290,13 +290,8 @@ mod tests {
         outcome.record_fatal_error(&std::io::Error::other("the proxy has no port"));
         outcome.require_event("a commit was lost", false);
         outcome.finish(Duration::ZERO);
-        assert_eq!((outcome.violations.len(), outcome.first_app_violation()), (4, None));
+        assert_eq!((outcome.violations.len(), outcome.app_violation()), (4, None));
         outcome.record_fatal_error(&ApplicationFailure("instance 0 does not run".into()));
-        assert!(
-            outcome
-                .first_app_violation()
-                .unwrap()
-                .ends_with("instance 0 does not run")
-        );
+        assert!(outcome.app_violation().unwrap().ends_with("instance 0 does not run"));
     }
 }

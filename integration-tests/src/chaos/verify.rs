@@ -30,12 +30,7 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> ChaosResult<u64> {
     let id = expected.application_id;
     let input = observer.read_committed(&format!("{id}-in"))?;
-    let fold = running_counts(
-        input
-            .iter()
-            .filter(|r| is_feeder_record(r))
-            .map(ObservedRecord::key_text),
-    );
+    let fold = running_counts(input.iter().filter(|r| is_from_feeder(r)).map(ObservedRecord::key_text));
     let sent_total: u64 = expected.sent.iter().sum();
     let expected_total = fold.values().map(Vec::len).sum::<usize>() as u64;
     if expected_total != sent_total {
@@ -44,7 +39,7 @@ pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &
         ));
     }
     let output = observer.read_committed(&format!("{id}-out"))?;
-    record_found(expected.history, INPUT, input.iter().filter(|r| is_feeder_record(r)))?;
+    record_found(expected.history, INPUT, input.iter().filter(|r| is_from_feeder(r)))?;
     record_found(expected.history, OUTPUT, output.iter())?;
     let results = counts_by_key(&output);
     let compared = match compare(&fold, &results) {
@@ -94,7 +89,7 @@ fn record_end_state(history: &Recorder, committed: &[Option<(i64, String)>], end
 }
 
 /// Returns true for the feeder's records, and false for the malformed records that some scenarios inject.
-fn is_feeder_record(record: &ObservedRecord) -> bool {
+fn is_from_feeder(record: &ObservedRecord) -> bool {
     key_index(record.key_text()).is_some() && record.value_text().parse::<u64>().is_ok()
 }
 

@@ -71,11 +71,9 @@ fn same_key_and_value(a: &Record, b: &Record) -> bool {
 /// Checks that every acknowledged record is in the topic, in acknowledgement order.
 fn check_no_acknowledged_loss(produced: &Partitions<'_>, found: &Partitions<'_>, report: &mut Report) {
     for (topic_partition @ (topic, partition), produced) in produced {
-        let mut remaining = found.get(topic_partition).map_or(&[][..], Vec::as_slice).iter();
+        let mut rest = found.get(topic_partition).map_or(&[][..], Vec::as_slice).iter();
         report.compared(Invariant::NoLoss, produced.len());
-        let lost = produced
-            .iter()
-            .position(|p| !remaining.any(|f| same_key_and_value(p, f)));
+        let lost = produced.iter().position(|p| !rest.any(|f| same_key_and_value(p, f)));
         if let Some(lost) = lost {
             let what = format!("acknowledged record {lost} of {topic}-{partition} is not in the topic");
             report.violated(Invariant::NoLoss, what);

@@ -33,7 +33,7 @@ pub(super) fn output(shape: &ExpectedOutput, output: &[&Record], report: &mut Re
         }
         ExpectedOutput::Last(expected) => compare_last_values(expected, output, report),
         ExpectedOutput::Versioned { sequences, ordered } => {
-            compare_join_versions(sequences, *ordered, &per_key(output), report)
+            compare_versions(sequences, *ordered, &per_key(output), report)
         }
         ExpectedOutput::Contains { values, ordered } => check_contains_all(values, *ordered, &per_key(output), report),
         ExpectedOutput::CountsAtLeast(expected) => {
@@ -150,7 +150,7 @@ fn compare_last_values(expected: &BTreeMap<Vec<u8>, Option<Vec<u8>>>, output: &[
 /// For one key of a stream-table join: `(the stream's values, the successive versions of the table's row)`.
 type Versions = (Vec<Vec<u8>>, Vec<Vec<u8>>);
 
-fn compare_join_versions(expected: &BTreeMap<Vec<u8>, Versions>, ordered: bool, found: &PerKey, report: &mut Report) {
+fn compare_versions(expected: &BTreeMap<Vec<u8>, Versions>, ordered: bool, found: &PerKey, report: &mut Report) {
     for (key, (elements, versions)) in expected {
         let (mut firsts, mut from) = (Vec::new(), 0);
         for value in values(found, key) {

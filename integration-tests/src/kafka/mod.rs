@@ -25,5 +25,5 @@ pub use millstream_test_broker::{
 };
 pub use observer::{NewRecord, Observer};
 pub use read::{ObservedRecord, View};
-pub use security::{CertificateKind, Security};
+pub use security::{CertKind, Security};
 pub use server::KafkaServer;

@@ -20,7 +20,7 @@ const PASSWORD: &str = "a=b;c d'e";
 
 /// The kind of certificate that a broker presents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum CertificateKind {
+pub enum CertKind {
     /// Valid for `localhost` and signed by the CA that clients trust.
     Good,
     /// Expired years ago.
@@ -81,7 +81,7 @@ impl Security {
         let addresses: Vec<&str> = listeners.iter().map(|listener| &*listener.advertised).collect();
         let authority = authority("Millstream tests")?;
         let security = Self(Arc::new(Inner {
-            certificate: certificate(&authority, CertificateKind::Good)?,
+            certificate: certificate(&authority, CertKind::Good)?,
             authority,
             bootstrap: addresses.join(","),
             listeners,
@@ -156,7 +156,7 @@ impl Security {
     ///
     /// # Errors
     /// When it cannot be generated or written.
-    pub fn certificate(&self, kind: CertificateKind) -> Result<PathBuf> {
+    pub fn certificate(&self, kind: CertKind) -> Result<PathBuf> {
         self.write(&format!("{kind:?}.pem"), &certificate(&self.0.authority, kind)?)
     }
 
@@ -228,8 +228,8 @@ fn authority(name: &str) -> Result<CertifiedIssuer<'static, KeyPair>> {
 }
 
 /// Generates a key and a certificate in PEM format.
-fn certificate(signed_by: &CertifiedIssuer<'static, KeyPair>, kind: CertificateKind) -> Result<String> {
-    let host = if kind == CertificateKind::OtherHost {
+fn certificate(signed_by: &CertifiedIssuer<'static, KeyPair>, kind: CertKind) -> Result<String> {
+    let host = if kind == CertKind::OtherHost {
         "elsewhere.example"
     } else {
         "localhost"
@@ -237,13 +237,13 @@ fn certificate(signed_by: &CertifiedIssuer<'static, KeyPair>, kind: CertificateK
     let key = KeyPair::generate().map_err(certificate_error)?;
     let mut parameters = CertificateParams::new([host.to_owned()]).map_err(certificate_error)?;
     parameters.distinguished_name.push(DnType::CommonName, host);
-    if kind == CertificateKind::Expired {
+    if kind == CertKind::Expired {
         parameters.not_before = date_time_ymd(2020, 1, 1);
         parameters.not_after = date_time_ymd(2021, 1, 1);
     }
     let signed = match kind {
-        CertificateKind::SelfSigned => parameters.self_signed(&key),
-        CertificateKind::Foreign => parameters.signed_by(&key, &*authority("Untrusted CA")?),
+        CertKind::SelfSigned => parameters.self_signed(&key),
+        CertKind::Foreign => parameters.signed_by(&key, &*authority("Untrusted CA")?),
         _ => parameters.signed_by(&key, signed_by),
     };
     Ok(key.serialize_pem() + &signed.map_err(certificate_error)?.pem())

@@ -114,7 +114,7 @@ impl Proxy {
     }
 
     /// Blocks traffic until the returned value is dropped. New connections are accepted but receive nothing.
-    pub fn partition_network(&self, partition: NetworkPartition) -> PartitionGuard {
+    pub fn block_traffic(&self, partition: NetworkPartition) -> PartitionGuard {
         let id = self.shared.stats(TrafficStats::add_partition);
         self.shared
             .partitions

@@ -27,7 +27,7 @@ pub struct Batch {
 
 /// The totals of a batch.
 #[derive(Clone, Debug, Default)]
-pub struct BatchTotals {
+pub struct Totals {
     /// Simulations that were run.
     pub runs: u64,
     /// Simulations of each scenario.
@@ -54,7 +54,7 @@ pub struct BatchTotals {
 ///
 /// # Errors
 /// A description of the violation.
-pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut BatchTotals) -> Result<Report, String> {
+pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut Totals) -> Result<Report, String> {
     let (happened, outcome) = match scenario.simulator.run(seed) {
         Ok(run) => {
             tally.steps += run.steps();
@@ -75,7 +75,7 @@ pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut BatchTotals) -> Resu
     outcome
 }
 
-impl BatchTotals {
+impl Totals {
     /// Returns the events that must occur in a large batch, but did not.
     pub fn never_happened(&self) -> Vec<&'static str> {
         let happened = |what: &&&str| self.happened.get(**what).is_some_and(|n| *n > 0);
@@ -210,15 +210,15 @@ fn merge_counts<K: Ord>(into: &mut BTreeMap<K, u64>, from: BTreeMap<K, u64>) {
 
 /// Runs the seeds. Every five seconds, `progress` is called with the numbers of finished and failed seeds. When a seed
 /// fails, `failure` is called immediately with the seed and its violation.
-pub fn run_batch(batch: &Batch, progress: impl Fn(u64, u64) + Sync, failure: impl Fn(u64, &str) + Sync) -> BatchTotals {
+pub fn run_batch(batch: &Batch, progress: impl Fn(u64, u64) + Sync, failure: impl Fn(u64, &str) + Sync) -> Totals {
     let next = AtomicU64::new(batch.seeds.start);
     let (done, failed) = (AtomicU64::new(0), AtomicU64::new(0));
     let stop = AtomicBool::new(false);
-    let total = Mutex::new(BatchTotals::default());
+    let total = Mutex::new(Totals::default());
     std::thread::scope(|scope| {
         for _ in 0..batch.threads.max(1) {
             scope.spawn(|| {
-                let mut tally = BatchTotals::default();
+                let mut tally = Totals::default();
                 while !stop.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= batch.seeds.end {

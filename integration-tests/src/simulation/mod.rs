@@ -15,7 +15,7 @@ pub mod operators;
 mod scenarios;
 mod watch;
 
-pub use batch::{Batch, BatchTotals, run_batch, run_seed};
+pub use batch::{Batch, Totals, run_batch, run_seed};
 pub use events::REQUIRED_EVENTS;
 pub use observed::history;
 pub use scenarios::{CLASSIC_SEEDS, Scenario, scenario};

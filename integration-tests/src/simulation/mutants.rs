@@ -10,7 +10,7 @@ use millstream::testing::{Faults, Mutant};
 use super::combinations::{Combination, Mode};
 use super::mutation::search_and_print;
 use super::scenarios::scenario_with;
-use super::{BatchTotals, Scenario, history, run_seed, scenario};
+use super::{Scenario, Totals, history, run_seed, scenario};
 use crate::applications::{self, Application, Number};
 use crate::history::{Event, History, Tampering, check};
 
@@ -80,7 +80,7 @@ fn detect(mutant: Mutant, seeds: &Range<u64>) -> Option<(u64, String)> {
             }
             mutated.simulator = mutated.simulator.faults(faults);
         }
-        let violation = run_seed(&mutated, seed, &mut BatchTotals::default()).err()?;
+        let violation = run_seed(&mutated, seed, &mut Totals::default()).err()?;
         Some((seed, violation))
     })
 }

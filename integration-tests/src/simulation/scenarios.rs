@@ -27,9 +27,9 @@ pub struct Scenario {
 }
 
 /// A random number generator for choosing settings. It is independent of the generator that the simulator uses.
-pub(super) struct SettingsRng(Lcg);
+pub(super) struct SeedRng(Lcg);
 
-impl SettingsRng {
+impl SeedRng {
     pub(super) fn new(seed: u64) -> Self {
         let mut draw = Self(Lcg::new(seed.wrapping_mul(2).wrapping_add(1), Lcg::MMIX_INCREMENT));
         draw.next_below(2);
@@ -73,7 +73,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
         0..CLASSIC_SEEDS => GroupProtocol::Streams,
         _ => GroupProtocol::Classic,
     };
-    let mut draw = SettingsRng::new(seed % CLASSIC_SEEDS);
+    let mut draw = SeedRng::new(seed % CLASSIC_SEEDS);
     let application = pick(&mut draw, &Application::ALL);
     let exactly_once = !(application.detects_duplicates() && draw.next_below(6) == 0);
     let partitions = 1 + draw.next_below(4) as i32;
@@ -194,6 +194,6 @@ fn faults_without_zombies() -> Faults {
     }
 }
 
-pub(super) fn pick<T: Copy>(draw: &mut SettingsRng, of: &[T]) -> T {
+pub(super) fn pick<T: Copy>(draw: &mut SeedRng, of: &[T]) -> T {
     of[draw.next_below(of.len() as u64) as usize]
 }

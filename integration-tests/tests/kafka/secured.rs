@@ -11,7 +11,7 @@ use millstream::cluster::{
     OffsetToCommit, Result, TopicInfo, TopicPartition,
     wire::{WireClient, WireConfig},
 };
-use millstream_integration_tests::kafka::{CertificateKind, KafkaServer, Security, ServerConfig, free_ports};
+use millstream_integration_tests::kafka::{CertKind, KafkaServer, Security, ServerConfig, free_ports};
 
 use crate::support::{TIMEOUT, waker};
 
@@ -115,10 +115,10 @@ fn expect_rejection(name: &str, bootstrap: &str, properties: &[(String, String)]
 fn security_misconfigurations_fail_quickly_with_a_reason() {
     let security = Security::new(1).unwrap();
     let bad_certificates = [
-        CertificateKind::Expired,
-        CertificateKind::Foreign,
-        CertificateKind::SelfSigned,
-        CertificateKind::OtherHost,
+        CertKind::Expired,
+        CertKind::Foreign,
+        CertKind::SelfSigned,
+        CertKind::OtherHost,
     ];
     let ports = free_ports(bad_certificates.len()).unwrap();
     let mut config = security.secure(ServerConfig::new(1));
@@ -131,19 +131,13 @@ fn security_misconfigurations_fail_quickly_with_a_reason() {
     let secure = security.bootstrap();
 
     let expected = HashMap::from([
-        (CertificateKind::Expired, "it has expired"),
+        (CertKind::Expired, "it has expired"),
         (
-            CertificateKind::Foreign,
+            CertKind::Foreign,
             "the authority that signed it is not trusted; set ssl.ca.location",
         ),
-        (
-            CertificateKind::SelfSigned,
-            "the authority that signed it is not trusted",
-        ),
-        (
-            CertificateKind::OtherHost,
-            "it is for elsewhere.example, not for localhost",
-        ),
+        (CertKind::SelfSigned, "the authority that signed it is not trusted"),
+        (CertKind::OtherHost, "it is for elsewhere.example, not for localhost"),
     ]);
     let tls = with_overrides(admin.clone(), &[("security.protocol", "SSL")]);
     for (shown, port) in bad_certificates.into_iter().zip(&ports) {

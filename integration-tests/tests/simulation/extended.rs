@@ -9,8 +9,7 @@ fn every_application_matches_its_fold_without_faults() {
     for seed in 0..150 {
         let mut scenario = scenario(seed).unwrap();
         scenario.simulator = scenario.simulator.faults(Faults::none());
-        let report =
-            run_seed(&scenario, seed, &mut BatchTotals::default()).unwrap_or_else(|v| panic!("seed {seed}: {v}"));
+        let report = run_seed(&scenario, seed, &mut Totals::default()).unwrap_or_else(|v| panic!("seed {seed}: {v}"));
         assert!(report.compared_records() > 0);
         seen.insert(scenario.about.application);
     }
@@ -132,7 +131,7 @@ fn clean_shutdown_commits_all_processed_records() {
     for seed in 0..60 {
         let mut scenario = scenario(seed).unwrap();
         scenario.simulator = scenario.simulator.faults(faults);
-        let mut tally = BatchTotals::default();
+        let mut tally = Totals::default();
         run_seed(&scenario, seed, &mut tally).unwrap_or_else(|v| panic!("seed {seed}: {v}"));
         stops += tally.happened.get("stopped in order").copied().unwrap_or_default();
     }

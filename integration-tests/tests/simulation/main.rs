@@ -18,7 +18,7 @@ use millstream::testing::{Faults, Simulator};
 use millstream_integration_tests::applications::{Application, topology};
 use millstream_integration_tests::history::{Event, History, Record, RunHeader, Tampering, check};
 use millstream_integration_tests::simulation::{
-    Batch, BatchTotals, CLASSIC_SEEDS, combinations::Mode, history, lifecycle, run_batch, run_seed, scenario,
+    Batch, CLASSIC_SEEDS, Totals, combinations::Mode, history, lifecycle, run_batch, run_seed, scenario,
 };
 
 /// Asserts, once per process, that a seed always gives the same run. The other tests rely on this.
@@ -42,7 +42,7 @@ fn same_seed_produces_the_same_trace() {
     assert_ne!(first, other, "seeds differ");
 }
 
-fn run_without_failure(seeds: Range<u64>) -> BatchTotals {
+fn run_without_failure(seeds: Range<u64>) -> Totals {
     assert_seeds_are_deterministic();
     let batch = Batch {
         seeds: seeds.clone(),
@@ -206,8 +206,7 @@ fn task_being_acquired_is_not_assigned_to_another_member() {
 
 fn assert_seed_passes(seed: u64) {
     let scenario = scenario(seed).unwrap();
-    run_seed(&scenario, seed, &mut BatchTotals::default())
-        .unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+    run_seed(&scenario, seed, &mut Totals::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
 }
 
 /// Regression test: a zombie resumed, produced a few results, and found the rest of its input purged. It discarded its

@@ -6,7 +6,7 @@ use millstream_dsl::grouped::{
 
 use super::{
     BuildFailure, Handle, StepContext, StepOutput,
-    grouped::{aggregator, initializer_fn, merger},
+    grouped::{aggregator, init_fn, merger},
     types::{Key, Value},
     unsupported,
 };
@@ -42,7 +42,7 @@ impl<K: Key> Handle for CogroupedKStream<K, Dyn> {
             "aggregate" => {
                 a.allow_step_and_serde_fields(&KNOWN_FIELDS)?;
                 let store = ctx.store_of::<K, Dyn>(a, AGGREGATE)?;
-                Ok(StepOutput::one(self.aggregate_with(initializer_fn(a)?, store)))
+                Ok(StepOutput::one(self.aggregate_with(init_fn(a)?, store)))
             }
             _ => Err(unsupported(a)),
         }
@@ -56,7 +56,7 @@ impl Handle for TimeWindowedCogroupedKStream<Dyn, Dyn> {
         }
         a.allow_step_and_serde_fields(&KNOWN_FIELDS)?;
         let store = ctx.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
-        Ok(StepOutput::one(self.aggregate_with(initializer_fn(a)?, store)))
+        Ok(StepOutput::one(self.aggregate_with(init_fn(a)?, store)))
     }
 }
 
@@ -67,10 +67,6 @@ impl Handle for SessionWindowedCogroupedKStream<Dyn, Dyn> {
         }
         a.allow_step_and_serde_fields(&KNOWN_FIELDS)?;
         let store = ctx.store_of::<Dyn, Dyn>(a, AGGREGATE)?;
-        Ok(StepOutput::one(self.try_aggregate_with(
-            initializer_fn(a)?,
-            merger(a)?,
-            store,
-        )))
+        Ok(StepOutput::one(self.try_aggregate_with(init_fn(a)?, merger(a)?, store)))
     }
 }

@@ -33,7 +33,7 @@ pub(crate) fn non_null<T: DynConvert>(value: Dyn) -> Result<Option<T>, FunctionF
 
 pub(super) type FoldResult = Result<Option<Dyn>, FunctionFailed>;
 
-pub(super) fn initializer_fn(a: Args<'_>) -> Result<impl Fn() -> Dyn + Send + Sync + 'static, String> {
+pub(super) fn init_fn(a: Args<'_>) -> Result<impl Fn() -> Dyn + Send + Sync + 'static, String> {
     let initial = initializer(a.text_or("init", "empty"))?;
     Ok(move || initial.clone())
 }
@@ -77,9 +77,7 @@ impl<K: Key, V: Value> Handle for KGroupedStream<K, V> {
             _ => Ok(match Step::<K, V>::parse(a, ctx)? {
                 Step::Count(store) => StepOutput::one(self.count_with(store)),
                 Step::Reduce(store, fold) => StepOutput::one(V::reduce(self, fold, store)),
-                Step::Aggregate(store) => {
-                    StepOutput::one(self.try_aggregate_with(initializer_fn(a)?, aggregator(a)?, store))
-                }
+                Step::Aggregate(store) => StepOutput::one(self.try_aggregate_with(init_fn(a)?, aggregator(a)?, store)),
             }),
         }
     }
@@ -91,9 +89,7 @@ impl<V: Value> Handle for TimeWindowedKStream<Dyn, V> {
         Ok(match Step::<Dyn, V>::parse(a, ctx)? {
             Step::Count(store) => StepOutput::one(windowed.count_with(store)),
             Step::Reduce(store, fold) => StepOutput::one(V::reduce_in_windows(&windowed, fold, store)),
-            Step::Aggregate(store) => {
-                StepOutput::one(windowed.try_aggregate_with(initializer_fn(a)?, aggregator(a)?, store))
-            }
+            Step::Aggregate(store) => StepOutput::one(windowed.try_aggregate_with(init_fn(a)?, aggregator(a)?, store)),
         })
     }
 }
@@ -105,7 +101,7 @@ impl<V: Value> Handle for SessionWindowedKStream<Dyn, V> {
             Step::Count(store) => StepOutput::one(windowed.count_with(store)),
             Step::Reduce(store, fold) => StepOutput::one(V::reduce_in_sessions(&windowed, fold, store)),
             Step::Aggregate(store) => {
-                StepOutput::one(windowed.try_aggregate_with(initializer_fn(a)?, aggregator(a)?, merger(a)?, store))
+                StepOutput::one(windowed.try_aggregate_with(init_fn(a)?, aggregator(a)?, merger(a)?, store))
             }
         })
     }
@@ -129,12 +125,7 @@ impl<K: Key, V: Value> Handle for KGroupedTable<K, V> {
                 let store = ctx.store_of::<K, Dyn>(a, "KTABLE-AGGREGATE-")?;
                 let apply = |fold: Fold| move |_: &K, v: &V, agg: Dyn| non_null::<Dyn>(fold.apply(&agg, &v.to_dyn())?);
                 let (add, sub) = (apply(fold("add")?), apply(fold("sub")?));
-                Ok(StepOutput::one(self.try_aggregate_with(
-                    initializer_fn(a)?,
-                    add,
-                    sub,
-                    store,
-                )))
+                Ok(StepOutput::one(self.try_aggregate_with(init_fn(a)?, add, sub, store)))
             }
             _ => Err(unsupported(a)),
         }

@@ -196,7 +196,7 @@ pub(crate) fn handlers(config: Args<'_>) -> Result<Handlers, String> {
     Ok(handlers)
 }
 
-/// Returns the serde name of a topic of the case. `nested` is `key` or `value`.
+/// Returns the serde name of a topic of the case. `part` is `key` or `value`.
 pub(crate) fn topic_serde<'a>(case: &'a Json, topic: &str, part: &str) -> &'a str {
     Args(&case["topics"])
         .nested(topic)
@@ -213,7 +213,7 @@ pub(crate) fn serde<T: DynConvert>(a: Args<'_>, field: &str) -> Result<DynSerde<
     SerdeKind::parse(a.text_or(field, "string")).map(DynSerde::new)
 }
 
-/// Returns the key or value serde (`nested`) that the step names, or else the serde that the case declares for `topic`.
+/// Returns the key or value serde (`part`) that the step names, or else the serde that the case declares for `topic`.
 pub(crate) fn serde_of<T: DynConvert>(
     case: &Json,
     a: Args<'_>,

@@ -38,12 +38,12 @@ impl StepContext<'_> {
         value: &str,
     ) -> Result<Materialized<K, V>, BuildFailure> {
         self.catalogue.register(a, prefix, StoreSerdes::parse(key, value)?);
-        let store_args = a.nested("store");
-        let mut store = store_args
+        let spec = a.nested("store");
+        let mut store = spec
             .and_then(|s| s.text("name"))
             .map_or_else(Materialized::new, Materialized::named);
-        if let Some(store_args) = store_args {
-            store_args.allow_fields(&[
+        if let Some(spec) = spec {
+            spec.allow_fields(&[
                 "name",
                 "kind",
                 "caching",
@@ -54,27 +54,27 @@ impl StepContext<'_> {
                 "segment_ms",
                 "max_entries",
             ])?;
-            if let Some(history) = store_args.long("history_ms") {
+            if let Some(history) = spec.long("history_ms") {
                 store = store.versioned(millis(history));
             }
-            if let Some(segment) = store_args.long("segment_ms") {
+            if let Some(segment) = spec.long("segment_ms") {
                 store = store.segments(millis(segment));
             }
-            match store_args.text("kind") {
+            match spec.text("kind") {
                 Some("in-memory") => store = store.in_memory(),
-                Some("lru") => store = store.lru(usize::try_from(store_args.long_or("max_entries", 10)).unwrap_or(0)),
+                Some("lru") => store = store.lru(usize::try_from(spec.long_or("max_entries", 10)).unwrap_or(0)),
                 Some("persistent") | None => {}
                 Some(other) => return Err(format!("unknown store kind {other}").into()),
             }
-            if let Some(caching) = store_args.flag("caching") {
+            if let Some(caching) = spec.flag("caching") {
                 store = store.caching(caching);
             }
-            if let Some(logging) = store_args.flag("logging") {
+            if let Some(logging) = spec.flag("logging") {
                 store = store.logging(logging);
             }
             // A test case sets `topic_config` only if it also sets `logging`.
-            if store_args.flag("logging") == Some(true) {
-                for (name, value) in store_args
+            if spec.flag("logging") == Some(true) {
+                for (name, value) in spec
                     .get("topic_config")
                     .and_then(|c| c.as_object())
                     .into_iter()
@@ -83,14 +83,14 @@ impl StepContext<'_> {
                     store = store.topic_config(name.clone(), value.as_str().unwrap_or_default());
                 }
             }
-            if let Some(retention) = store_args.long("retention_ms") {
+            if let Some(retention) = spec.long("retention_ms") {
                 store = store.retention(millis(retention));
             }
         }
         if let Some(name) = a.text("name") {
             store = store.operator(name);
         }
-        if store_args.is_none() {
+        if spec.is_none() {
             store = store.not_stored();
         }
         let serdes = (SerdeKind::parse(key)?, SerdeKind::parse(value)?);

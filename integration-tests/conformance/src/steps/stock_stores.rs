@@ -33,19 +33,19 @@ fn headers_text(headers: &Headers) -> String {
 /// Returns the text that the `lookup` processor appends to a record's value. This is the stored value for `key`, with
 /// its timestamp and headers if the store keeps them.
 pub(super) fn stored_value_text(ctx: &Context<'_>, store: &str, key: &Dyn) -> Result<String, BoxError> {
-    let format_row = |text: Option<String>| text.unwrap_or_else(|| "null".to_owned());
+    let row_text = |text: Option<String>| text.unwrap_or_else(|| "null".to_owned());
     if let Ok(store) = ctx.store::<TimestampedKeyValueStoreWithHeaders<Dyn, Dyn>>(store) {
         let row = store.get(key)?;
         let text = row.map(|r| format!("{}@{}{}", r.value.text(), r.timestamp, headers_text(&r.headers)));
-        return Ok(format_row(text));
+        return Ok(row_text(text));
     }
     if let Ok(store) = ctx.store::<TimestampedKeyValueStore<Dyn, Dyn>>(store) {
-        return Ok(format_row(
+        return Ok(row_text(
             store.get(key)?.map(|r| format!("{}@{}", r.value.text(), r.timestamp)),
         ));
     }
     if let Ok(store) = ctx.store::<TimestampedKeyValueStore<Dyn, i64>>(store) {
-        return Ok(format_row(
+        return Ok(row_text(
             store.get(key)?.map(|r| format!("{}@{}", r.value, r.timestamp)),
         ));
     }
@@ -117,7 +117,7 @@ pub(super) fn put_session(
     row: &StoreRow<'_>,
     session: Window,
 ) -> Result<Vec<String>, BoxError> {
-    let format_row = |w: Window, value: &Dyn, headers: &str| format!("{}/{}={}{headers}", w.start, w.end, value.text());
+    let row_text = |w: Window, value: &Dyn, headers: &str| format!("{}/{}={}{headers}", w.start, w.end, value.text());
     if let Ok(store) = ctx.store::<SessionStoreWithHeaders<Dyn, Dyn>>(store) {
         match row.value {
             Some(value) => store.put(row.key, session, value, row.headers)?,
@@ -125,7 +125,7 @@ pub(super) fn put_session(
         };
         let rows = store.fetch(row.key)?.map(|found| {
             let (window, r) = found?;
-            Ok(format_row(window, &r.aggregation, &headers_text(&r.headers)))
+            Ok(row_text(window, &r.aggregation, &headers_text(&r.headers)))
         });
         return rows.collect();
     }
@@ -133,7 +133,7 @@ pub(super) fn put_session(
     store.put(row.key, session, row.value)?;
     let rows = store.fetch(row.key)?.map(|found| {
         let (window, value) = found?;
-        Ok(format_row(window, &value, ""))
+        Ok(row_text(window, &value, ""))
     });
     rows.collect()
 }

@@ -12,8 +12,8 @@ pub(crate) fn millis(ms: i64) -> Duration {
 
 /// Returns the store definition of a step.
 pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
-    let store_args = a.nested("store").ok_or_else(|| "a step without store".to_owned())?;
-    store_args.allow_fields(&[
+    let spec = a.nested("store").ok_or_else(|| "a step without store".to_owned())?;
+    spec.allow_fields(&[
         "name",
         "type",
         "kind",
@@ -26,11 +26,11 @@ pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
         "segment_ms",
         "max_entries",
     ])?;
-    let name = store_args.required("name")?;
-    let span = |field: &str| millis(store_args.long_or(field, 0));
-    let max_entries = usize::try_from(store_args.long_or("max_entries", 10)).unwrap_or(0);
-    let mut store = match store_args.text_or("type", "kv") {
-        "kv" if store_args.text("kind") == Some("lru") => Store::lru(name, max_entries),
+    let name = spec.required("name")?;
+    let span = |field: &str| millis(spec.long_or(field, 0));
+    let max_entries = usize::try_from(spec.long_or("max_entries", 10)).unwrap_or(0);
+    let mut store = match spec.text_or("type", "kv") {
+        "kv" if spec.text("kind") == Some("lru") => Store::lru(name, max_entries),
         "kv" => Store::key_value(name),
         "timestamped-kv" => Store::timestamped_key_value(name),
         "versioned-kv" => Store::versioned(name, span("history_ms")),
@@ -41,23 +41,23 @@ pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
                 "timestamped-window" => Store::timestamped_window,
                 _ => Store::window_with_headers,
             };
-            let duplicates = store_args.flag("duplicates").unwrap_or(false);
+            let duplicates = spec.flag("duplicates").unwrap_or(false);
             make(name, span("retention_ms"), span("size_ms"), duplicates)
         }
         "headers-session" => Store::session_with_headers(name, span("retention_ms")),
         "session" => Store::session(name, span("retention_ms")),
         other => return Err(format!("unknown store type: {other}").into()),
     };
-    if store_args.text("kind") == Some("in-memory") {
+    if spec.text("kind") == Some("in-memory") {
         store = store.in_memory();
     }
-    if store_args.has("segment_ms") {
+    if spec.has("segment_ms") {
         store = store.segments(span("segment_ms"));
     }
-    if let Some(caching) = store_args.flag("caching") {
+    if let Some(caching) = spec.flag("caching") {
         store = store.caching(caching);
     }
-    if let Some(logging) = store_args.flag("logging") {
+    if let Some(logging) = spec.flag("logging") {
         store = store.logging(logging);
     }
     Ok(store.with(serde::<Dyn>(a, "key_serde")?, serde::<Dyn>(a, "value_serde")?))

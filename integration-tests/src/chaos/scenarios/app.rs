@@ -130,23 +130,21 @@ fn zombie(s: &mut Execution<'_>) -> ChaosResult {
         s.env.random_pause(300, 1_500);
         let index = (round % 2) as usize;
         let log = app.log(index);
-        let before = count_task_losses(&log);
+        let before = task_losses(&log);
         let process = app.process(index)?;
         process.signal(Signal::Pause)?;
         std::thread::sleep(FREEZE_DURATION);
         process.signal(Signal::Resume)?;
         std::thread::sleep(Duration::from_secs(1));
         app.wait_until_running(index)?;
-        s.outcome.require_event(
-            "the zombie noticed that it was fenced",
-            count_task_losses(&log) > before,
-        );
+        s.outcome
+            .require_event("the zombie noticed that it was fenced", task_losses(&log) > before);
         Ok(())
     })
 }
 
 /// Counts how often an instance has logged the loss of its tasks.
-fn count_task_losses(log: &std::path::Path) -> usize {
+fn task_losses(log: &std::path::Path) -> usize {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let words = ["belong to somebody else", "Migrated"];
     text.lines()

@@ -117,8 +117,8 @@ fn compacted(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     let compaction_postponed = [compaction_settings.as_slice(), &[("min.compaction.lag.ms", "3600000")]].concat();
     s.env.observer.configure_topic(&topic, &compaction_postponed)?;
     // The log cleaner compacts only inactive segments, so wait until new segments have been rolled.
-    let previous_ends = s.env.observer.end_offsets(&topic)?;
-    let grown = await_growth(s, &topic, &previous_ends)?;
+    let old_ends = s.env.observer.end_offsets(&topic)?;
+    let grown = await_growth(s, &topic, &old_ends)?;
     await_growth(s, &topic, &grown)?;
     kill_both_and_wipe_state(app)?;
     // Delay each fetch response. Otherwise the whole changelog would be restored before compaction starts.
@@ -129,7 +129,7 @@ fn compacted(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     if !slow_fetches.wait_matched(2, LIMIT) {
         return Err("nothing was restored".into());
     }
-    let blocked_restore = s.env.proxy.partition_network(NetworkPartition {
+    let blocked_restore = s.env.proxy.block_traffic(NetworkPartition {
         client: restore_client(app),
         ..NetworkPartition::default()
     });
@@ -158,7 +158,7 @@ fn await_compaction(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -
         let (left, now) = (record_counts(s, topic)?, s.env.observer.watermarks(topic)?);
         let fewer = |p: i32| left.get(&p) < before.get(&p);
         let mut partitions = (0..).zip(ends.iter().zip(&now));
-        Ok(partitions.any(|(p, (previous_ends, now))| previous_ends.1 == now.1 && fewer(p)))
+        Ok(partitions.any(|(p, (old_ends, now))| old_ends.1 == now.1 && fewer(p)))
     })?;
     if cleaned {
         Ok(())
@@ -185,8 +185,8 @@ fn truncated_by_retention(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResu
     s.outcome.variant("truncated by retention");
     let topic = app.topic(s.env, "-changelog")?;
     app.kill(0)?;
-    let previous_ends = s.env.observer.end_offsets(&topic)?;
-    let grown = await_growth(s, &topic, &previous_ends)?;
+    let old_ends = s.env.observer.end_offsets(&topic)?;
+    let grown = await_growth(s, &topic, &old_ends)?;
     await_growth(s, &topic, &grown)?;
     // The broker rejects record deletion on a compact-only topic, so the cleanup policy has to change first.
     if s.env.observer.delete_records(&topic, &grown).is_ok() {
@@ -218,20 +218,17 @@ fn delete_records_before(s: &Execution<'_>, topic: &str, before: &[i64]) -> Chao
     Ok(())
 }
 
-/// Waits until every partition is over 200 offsets beyond `previous_ends`, which updates every key. Returns the end offsets.
-fn await_growth(s: &Execution<'_>, topic: &str, previous_ends: &[i64]) -> ChaosResult<Vec<i64>> {
+/// Waits until every partition is over 200 offsets beyond `old_ends`, which updates every key. Returns the end offsets.
+fn await_growth(s: &Execution<'_>, topic: &str, old_ends: &[i64]) -> ChaosResult<Vec<i64>> {
     let mut now = Vec::new();
     let grown = wait_until(LIMIT, || {
         now = s.env.observer.end_offsets(topic)?;
-        Ok(now
-            .iter()
-            .zip(previous_ends)
-            .all(|(now, previous_ends)| *now > previous_ends + 200))
+        Ok(now.iter().zip(old_ends).all(|(now, old)| *now > old + 200))
     })?;
     if grown {
         Ok(now)
     } else {
-        Err(format!("{topic} does not grow: {previous_ends:?}, then {now:?}").into())
+        Err(format!("{topic} does not grow: {old_ends:?}, then {now:?}").into())
     }
 }
 

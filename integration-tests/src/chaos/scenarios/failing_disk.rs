@@ -126,27 +126,25 @@ fn disk_full_errors(log: &Path) -> usize {
 
 /// A small file system mounted over a directory.
 struct SmallDisk {
-    mount_point: PathBuf,
+    dir: PathBuf,
 }
 
 impl SmallDisk {
     /// Mounts the file system, keeping the directory's contents.
-    fn mount(mount_point: &Path) -> ChaosResult<Self> {
-        let backup = mount_point.with_extension("aside");
-        copy_dir(mount_point, &backup)?;
+    fn mount(dir: &Path) -> ChaosResult<Self> {
+        let backup = dir.with_extension("aside");
+        copy_dir(dir, &backup)?;
         run(Command::new("mount")
             .args(["-t", "tmpfs", "-o", TMPFS_OPTIONS, "tmpfs"])
-            .arg(mount_point))?;
-        let disk = Self {
-            mount_point: mount_point.to_owned(),
-        };
-        copy_dir(&backup, mount_point)?;
+            .arg(dir))?;
+        let disk = Self { dir: dir.to_owned() };
+        copy_dir(&backup, dir)?;
         fs::remove_dir_all(backup)?;
         Ok(disk)
     }
 
     fn filler(&self) -> PathBuf {
-        self.mount_point.join("filler")
+        self.dir.join("filler")
     }
 
     /// Fills the file system completely.
@@ -174,14 +172,14 @@ impl SmallDisk {
     }
 
     fn unmount(self) -> ChaosResult {
-        run(Command::new("umount").arg(&self.mount_point))
+        run(Command::new("umount").arg(&self.dir))
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         // If `unmount` has already run, this command fails, which is harmless.
-        let _ = Command::new("umount").arg("-l").arg(&self.mount_point).output();
+        let _ = Command::new("umount").arg("-l").arg(&self.dir).output();
     }
 }
 

@@ -305,10 +305,7 @@ fn partition(s: &mut Execution<'_>) -> ChaosResult {
             _ => None,
         };
         let side = (round % 4 == 3).then_some(Side::Response);
-        let partition = s
-            .env
-            .proxy
-            .partition_network(NetworkPartition { client, brokers, side });
+        let partition = s.env.proxy.block_traffic(NetworkPartition { client, brokers, side });
         std::thread::sleep(Duration::from_secs([5, 15, 30][(round / 4) as usize % 3]));
         if partition.matched() == 0 {
             return Err("nothing was held back".into());

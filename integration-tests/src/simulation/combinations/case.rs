@@ -5,7 +5,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 use millstream::testing::{Faults, Run, Simulator};
 
-use super::super::scenarios::{REBALANCE_TIMEOUT, SettingsRng, commits_when_idle, guarantee, in_group, pick};
+use super::super::scenarios::{REBALANCE_TIMEOUT, SeedRng, commits_when_idle, guarantee, in_group, pick};
 use super::build::{self, MAX_DELAY_MS};
 use super::compare::compare;
 use super::ingress;
@@ -42,7 +42,7 @@ impl Case<'_> {
     /// Runs the case, and returns the run and the number of compared results. If `keeps_trace` is set, an error message
     /// starts with the simulator's trace.
     pub(super) fn run(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<(Run, u64), String> {
-        let mut draw = SettingsRng::new(self.seed ^ (self.arrival as u64 + 1) << 32);
+        let mut draw = SeedRng::new(self.seed ^ (self.arrival as u64 + 1) << 32);
         let origin = if self.plan.warm_start.is_some() {
             // The cut-over from history to live input must be in the past, even if a fault moves the clock back.
             NOW_MS - 2 * HOUR_MS
@@ -108,7 +108,7 @@ impl Case<'_> {
         compare(&last, &results, run, origin).map_err(|difference| format!("in version {accepted}, {difference}"))
     }
 
-    fn config(&self, id: &str, draw: &mut SettingsRng) -> StreamsConfig {
+    fn config(&self, id: &str, draw: &mut SeedRng) -> StreamsConfig {
         StreamsConfig::new(id)
             .commit_interval(millis(pick(draw, &[30, 100, 100, 300])))
             .commit_when_idle(commits_when_idle(self.seed))
@@ -135,7 +135,7 @@ impl Case<'_> {
         }
     }
 
-    fn simulator(&self, draw: &mut SettingsRng, origin: i64) -> Result<Simulator, String> {
+    fn simulator(&self, draw: &mut SeedRng, origin: i64) -> Result<Simulator, String> {
         let plan = self.plan;
         let (instances, standbys) = pick(draw, &[(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)]);
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
@@ -198,7 +198,7 @@ impl Case<'_> {
     fn feed(
         &self,
         mut simulator: Simulator,
-        draw: &mut SettingsRng,
+        draw: &mut SeedRng,
         origin: i64,
         (deployed_ms, faults_end_ms): (u64, u64),
     ) -> Simulator {

@@ -3,7 +3,7 @@
 //!
 //! `Node::hold` is how long upstream operators can delay a node's input. A longer grace period upstream increases it.
 
-use super::super::scenarios::{SettingsRng, pick};
+use super::super::scenarios::{SeedRng, pick};
 use super::compare::expected_sequences;
 use super::model::{self, Results};
 use super::plan::{Contract, Defined, Emit, Join, Node, Op, Plan, Window, Windows};
@@ -36,8 +36,8 @@ pub(super) struct Change {
     pub(super) is_rolling: bool,
 }
 
-pub(super) fn plan(draw: &mut SettingsRng) -> (Plan, Results) {
-    type DrawEdit = fn(&mut SettingsRng, &mut Plan) -> Option<Edit>;
+pub(super) fn plan(draw: &mut SeedRng) -> (Plan, Results) {
+    type DrawEdit = fn(&mut SeedRng, &mut Plan) -> Option<Edit>;
     let kinds: [(Contract, DrawEdit); 12] = [
         (Contract::Ordered, draw_setting_edit),
         (Contract::Ordered, draw_setting_edit),
@@ -78,7 +78,7 @@ pub(super) fn plan(draw: &mut SettingsRng) -> (Plan, Results) {
     }
 }
 
-fn edit_random_node(draw: &mut SettingsRng, plan: &Plan, edit: impl Fn(Op) -> Option<Op>) -> Option<(usize, Op)> {
+fn edit_random_node(draw: &mut SeedRng, plan: &Plan, edit: impl Fn(Op) -> Option<Op>) -> Option<(usize, Op)> {
     let edits = plan
         .nodes
         .iter()
@@ -88,7 +88,7 @@ fn edit_random_node(draw: &mut SettingsRng, plan: &Plan, edit: impl Fn(Op) -> Op
     (!edits.is_empty()).then(|| pick(draw, &edits))
 }
 
-fn draw_setting_edit(draw: &mut SettingsRng, plan: &mut Plan) -> Option<Edit> {
+fn draw_setting_edit(draw: &mut SeedRng, plan: &mut Plan) -> Option<Edit> {
     if plan.contract == Contract::Ordered {
         plan.input.extend(draw::closing_records(plan, plan.input.last()?.time));
     }
@@ -146,7 +146,7 @@ fn tolerates_transition(plan: &Plan, n: usize) -> bool {
 }
 
 /// Changes the size or the emit strategy of a window. Such a change is accepted only while the store is empty.
-fn draw_window_edit(draw: &mut SettingsRng, plan: &mut Plan) -> Option<Edit> {
+fn draw_window_edit(draw: &mut SeedRng, plan: &mut Plan) -> Option<Edit> {
     let changes_emit = draw.next_below(3) == 0;
     let (n, op) = edit_random_node(draw, plan, |mut op| {
         match &mut op {
@@ -162,7 +162,7 @@ fn draw_window_edit(draw: &mut SettingsRng, plan: &mut Plan) -> Option<Edit> {
     Some(Edit::Meaning(n, op))
 }
 
-fn draw_top_n_edit(draw: &mut SettingsRng, plan: &mut Plan) -> Option<Edit> {
+fn draw_top_n_edit(draw: &mut SeedRng, plan: &mut Plan) -> Option<Edit> {
     let (n, op) = edit_random_node(draw, plan, |op| match op {
         Op::TopN { n, groups } => Some(Op::TopN { n: n + 2, groups }),
         _ => None,

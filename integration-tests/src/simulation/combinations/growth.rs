@@ -1,14 +1,14 @@
 //! Generates plans (topologies with their input) whose state moves to more partitions while the input arrives. The
 //! model ignores the move, and computes the results with the old partition count.
 
-use super::super::scenarios::{SettingsRng, pick};
+use super::super::scenarios::{SeedRng, pick};
 use super::compare::expected_sequences;
 use super::draw;
 use super::model::Results;
 use super::plan::{Contract, Op, Plan};
 
 /// Returns a plan whose results do not depend on the partition count, and those results.
-pub(super) fn plan(draw: &mut SettingsRng) -> (Plan, Results) {
+pub(super) fn plan(draw: &mut SeedRng) -> (Plan, Results) {
     use Contract::{Backfill, Convergence, Ordered};
     let contract = pick(draw, &[Ordered, Ordered, Ordered, Ordered, Backfill, Convergence]);
     let old = pick(draw, &[2, 4]);

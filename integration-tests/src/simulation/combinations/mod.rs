@@ -23,7 +23,7 @@ use std::ops::Range;
 use millstream::testing::{Faults, Run, Simulator};
 
 use super::mutation;
-use super::scenarios::{CLASSIC_SEEDS, SettingsRng};
+use super::scenarios::{CLASSIC_SEEDS, SeedRng};
 use case::{Adjust, Arrival, Case};
 pub use coverage::Pairs;
 use model::Results;
@@ -156,7 +156,7 @@ impl Combination {
             Mode::Backfill => Contract::Backfill,
         };
         // Neighbouring seeds would start with correlated random numbers, so scramble the seed.
-        let mut draw = SettingsRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
+        let mut draw = SeedRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
         let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw),

@@ -5,7 +5,7 @@
 use millstream::replay::{MemoryInput, MemoryOutput, Replay, Row, RowOrder};
 use millstream::testing::Run;
 
-use super::super::scenarios::{SettingsRng, pick};
+use super::super::scenarios::{SeedRng, pick};
 use super::build;
 use super::case::{BACKLOG_ORIGIN_MS as ORIGIN, NOW_MS};
 use super::compare::{decode_number, difference, sequences};
@@ -18,7 +18,7 @@ type Rows = Vec<(i32, (i64, i64, i64))>;
 /// Compares replays with two simulator runs: `runs[0]` had live input, and `runs[1]` a backlog. Returns the number of
 /// rows that were compared with each run.
 pub(super) fn compare(plan: &Plan, runs: [&Run; 2], seed: u64) -> Result<[u64; 2], String> {
-    let mut draw = SettingsRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let mut draw = SeedRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let (threads, round_rows) = (pick(&mut draw, &[2, 3, 4]), pick(&mut draw, &[1, 2, 7, 30]));
     let evicts = pick(&mut draw, &[false, true]);
     let (whole, divided) = (

@@ -3,7 +3,7 @@
 
 use millstream::prelude::*;
 
-use super::super::scenarios::SettingsRng;
+use super::super::scenarios::SeedRng;
 use super::draw;
 use super::model::Results;
 use super::plan::{Contract, Defined, Input, OUTPUT, Plan, source_topic};
@@ -18,7 +18,7 @@ pub(super) struct WarmStart {
 }
 
 /// Returns a plan with a warm start, and the results that it must write.
-pub(super) fn plan(draw: &mut SettingsRng) -> (Plan, Results) {
+pub(super) fn plan(draw: &mut SeedRng) -> (Plan, Results) {
     loop {
         let (mut plan, _) = draw::plan(draw, Contract::Ordered);
         let time = plan.input[draw.next_below(plan.input.len() as u64) as usize].time;
@@ -54,7 +54,7 @@ impl WarmStart {
     pub(super) fn written_ms(
         &self,
         (stamp, input): (i64, &Input),
-        draw: &mut SettingsRng,
+        draw: &mut SeedRng,
         faults_end_ms: u64,
     ) -> Option<u64> {
         match self.is_history(input) {

@@ -13,7 +13,7 @@ use millstream::StreamsConfig;
 use millstream::prelude::*;
 use millstream::testing::{Failure, Faults, Run, Simulator};
 
-use super::scenarios::{CLASSIC_SEEDS, REBALANCE_TIMEOUT, SettingsRng, commits_when_idle, in_group, pick};
+use super::scenarios::{CLASSIC_SEEDS, REBALANCE_TIMEOUT, SeedRng, commits_when_idle, in_group, pick};
 use operator::Operator;
 
 /// The first seed of the lifecycle simulations. Even seeds use a streams group, and odd seeds a classic group.
@@ -63,7 +63,7 @@ struct Setup {
 /// # Errors
 /// Returns the outer error if the topology does not build, and the inner error if the simulation finds a violation.
 pub fn run(seed: u64, trace: bool) -> Result<Result<Run, Failure>, String> {
-    let mut draw = SettingsRng::new(seed);
+    let mut draw = SeedRng::new(seed);
     let setup = Setup {
         instances: pick(&mut draw, &[1, 2, 3]),
         partitions: pick(&mut draw, &[1, 2, 3, 8]),

@@ -13,7 +13,7 @@ use millstream::{Error, ErrorKind};
 use super::model::{KEYS, Model};
 use super::queries::QueryChecker;
 use super::{
-    APPLICATION, Check, DEPLOYED, EXPIRED, OFFSETS_SET, RECREATED, RESET, RESULT_CHECKED, SOURCES, SettingsRng, Setup,
+    APPLICATION, Check, DEPLOYED, EXPIRED, OFFSETS_SET, RECREATED, RESET, RESULT_CHECKED, SOURCES, SeedRng, Setup,
     TRUNCATED, pick,
 };
 
@@ -31,19 +31,14 @@ pub(super) struct Operator<'s, 'a> {
     setup: Setup,
     /// The two versions of the topology. Instances are started with the first.
     versions: [Topology; 2],
-    draw: SettingsRng,
+    draw: SeedRng,
     model: Model,
     queries: QueryChecker,
     offsets_lost: bool,
 }
 
 impl<'s, 'a> Operator<'s, 'a> {
-    pub(super) fn new(
-        stage: &'s mut Stage<'a>,
-        setup: Setup,
-        versions: [Topology; 2],
-        draw: SettingsRng,
-    ) -> Check<Self> {
+    pub(super) fn new(stage: &'s mut Stage<'a>, setup: Setup, versions: [Topology; 2], draw: SeedRng) -> Check<Self> {
         let cluster = stage.cluster().clone();
         Ok(Self {
             groups: cluster.group_admin("operator")?.ok_or("no group admin")?,

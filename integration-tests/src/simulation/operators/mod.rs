@@ -13,7 +13,7 @@ use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 
 use super::mutation;
-use super::scenarios::{CLASSIC_SEEDS, REBALANCE_TIMEOUT, SettingsRng, commits_when_idle, guarantee, in_group, pick};
+use super::scenarios::{CLASSIC_SEEDS, REBALANCE_TIMEOUT, SeedRng, commits_when_idle, guarantee, in_group, pick};
 use crate::fold::decode_i64;
 
 /// The first seed of the operator simulations. Each suite has its own range of seeds.
@@ -68,7 +68,7 @@ impl Case {
 
 /// The random choices of a seed. A case may overwrite the settings before it creates its simulator.
 struct Setup {
-    draw: SettingsRng,
+    draw: SeedRng,
     exactly_once: bool,
     commits_when_idle: bool,
     partitions: i32,
@@ -77,7 +77,7 @@ struct Setup {
 
 impl Setup {
     fn new(seed: u64) -> Self {
-        let mut draw = SettingsRng::new(seed);
+        let mut draw = SeedRng::new(seed);
         Self {
             commits_when_idle: commits_when_idle(seed),
             exactly_once: draw.next_below(4) > 0,

@@ -82,7 +82,7 @@ fn counts_and_open_windows_continue_with_more_partitions() {
 }
 
 /// If this environment variable holds bootstrap servers, the test acts as the child process that moves the state.
-const CHILD_BOOTSTRAP_VARIABLE: &str = "MOVE_ON_BROKERS";
+const CHILD_BOOTSTRAP: &str = "MOVE_ON_BROKERS";
 
 fn application(id: &str, directory: &Path) -> KafkaStreamsBuilder {
     let app = scenario::tuned(KafkaStreams::builder(id)).state_dir(directory);
@@ -130,7 +130,7 @@ fn kill_until_verified(server: &KafkaServer) -> i64 {
     let (mut kills, mut command) = (0, Command::new(std::env::current_exe().unwrap()));
     command.args(["--exact", std::thread::current().name().unwrap()]);
     command
-        .env(CHILD_BOOTSTRAP_VARIABLE, server.bootstrap())
+        .env(CHILD_BOOTSTRAP, server.bootstrap())
         .current_dir(directory.path());
     while kills == 0 || !is_verified() {
         // The abort marker of the killed child, the next progress record and its commit marker take three offsets.
@@ -146,7 +146,7 @@ fn kill_until_verified(server: &KafkaServer) -> i64 {
 }
 
 fn move_every_store(old: i32, is_ordered: bool) {
-    if let Ok(bootstrap) = std::env::var(CHILD_BOOTSTRAP_VARIABLE) {
+    if let Ok(bootstrap) = std::env::var(CHILD_BOOTSTRAP) {
         let cluster = Access::plain(bootstrap).connect().unwrap();
         let app = application("grown", Path::new("state")).start_on(cluster, scenario::topology(is_ordered));
         let closed = async { app.await?.close(CloseOptions::default()).await };

@@ -15,11 +15,11 @@ struct Order {
 const ORDER: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"}]}"#;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-struct EvolvedOrder {
+struct OrderV2 {
     cents: i64,
     note: Option<String>,
 }
-const EVOLVED_ORDER: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"},
+const ORDER_V2: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "cents", "type": "long"},
     {"name": "note", "type": ["null", "string"], "default": null}]}"#;
 
 /// Adds a field without a default, which existing records lack.
@@ -49,14 +49,11 @@ fn schema_evolution_follows_the_registry_compatibility_level() {
     let registry = connect();
     let first = write(&registry.avro_of::<Order>(ORDER).unwrap(), &Order { cents: 5 }).unwrap();
     // A new client with an empty schema cache.
-    let later = connect().avro_of::<EvolvedOrder>(EVOLVED_ORDER).unwrap();
-    assert_eq!(
-        later.deserialize(&first).unwrap(),
-        EvolvedOrder { cents: 5, note: None }
-    );
+    let later = connect().avro_of::<OrderV2>(ORDER_V2).unwrap();
+    assert_eq!(later.deserialize(&first).unwrap(), OrderV2 { cents: 5, note: None });
     let second = write(
         &later,
-        &EvolvedOrder {
+        &OrderV2 {
             cents: 6,
             note: Some("x".into()),
         },

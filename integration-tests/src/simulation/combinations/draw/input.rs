@@ -1,7 +1,7 @@
 //! Generates random input with skew, out-of-order records, equal timestamps, and partitions that pause, end or stay
 //! empty.
 
-use super::super::super::scenarios::{SettingsRng, pick};
+use super::super::super::scenarios::{SeedRng, pick};
 use super::super::plan::{CLOSING_KEY, Contract, Input, Plan, partition};
 
 /// The first timestamp. It leaves room for out-of-order records and for windows that start before the first record.
@@ -9,7 +9,7 @@ const START: i64 = 500;
 /// The time between two closing records (see `closing_records`). No topology delays a result for this long.
 const CLOSING_INTERVAL: i64 = 10_000;
 
-pub(super) fn records(draw: &mut SettingsRng, plan: &Plan) -> Vec<Input> {
+pub(super) fn records(draw: &mut SeedRng, plan: &Plan) -> Vec<Input> {
     let sources: Vec<usize> = plan.sources().collect();
     // With `NoLoss`, each record's value is one bit that identifies the record. At most 50 bits are used.
     let count = pick(

@@ -11,13 +11,13 @@ pub(super) use input::closing_records;
 pub(super) use operators::OPERATORS;
 pub(super) use rules::FOLLOW_FOREIGN_KEYS;
 
-use super::super::scenarios::{SettingsRng, pick};
+use super::super::scenarios::{SeedRng, pick};
 use super::build;
 use super::model::{self, Results};
 use super::plan::{Contract, Node, Op, OutputShape, Plan};
 
 /// Returns a plan whose results are defined and not empty, and those results.
-pub(super) fn plan(draw: &mut SettingsRng, contract: Contract) -> (Plan, Results) {
+pub(super) fn plan(draw: &mut SeedRng, contract: Contract) -> (Plan, Results) {
     loop {
         let mut generator = Generator::new(draw, contract);
         if generator.topology().is_none() || has_known_limitation(&generator.plan) {
@@ -70,7 +70,7 @@ pub(super) fn results(plan: &Plan) -> Option<Results> {
 }
 
 /// Appends a random operator to a random node, in a copy of the plan. Returns only the new nodes.
-pub(super) fn branch(draw: &mut SettingsRng, plan: &Plan) -> Option<Vec<Node>> {
+pub(super) fn branch(draw: &mut SeedRng, plan: &Plan) -> Option<Vec<Node>> {
     let at = draw.next_below(plan.nodes.len() as u64) as usize;
     let is_usable = plan.nodes[at].can_end() && plan.partitions_of(at) == plan.partitions;
     let mut generator = Generator {
@@ -97,14 +97,14 @@ pub(super) fn with_op(plan: &Plan, at: usize, op: Op) -> Option<Plan> {
 
 /// Builds a random plan. Its methods add nodes and return the last index, or `None` if the results would be undefined.
 pub(super) struct Generator<'a> {
-    draw: &'a mut SettingsRng,
+    draw: &'a mut SeedRng,
     plan: Plan,
     /// The current nesting depth of operators with two inputs. `two_inputs` limits it.
     depth: usize,
 }
 
 impl<'a> Generator<'a> {
-    fn new(draw: &'a mut SettingsRng, contract: Contract) -> Self {
+    fn new(draw: &'a mut SeedRng, contract: Contract) -> Self {
         let ordered = contract == Contract::Ordered || (contract != Contract::Unordered && draw.next_below(2) == 0);
         let plan = Plan {
             contract,
