@@ -5,7 +5,7 @@ use millstream_dsl::grouped::{
 };
 
 use super::{
-    BuildFailure, Handle, StepContext, StepOutput,
+    BuildResult, Handle, StepContext, StepOutput,
     grouped::{aggregator, init_fn, merger},
     types::{Key, Value},
     unsupported,
@@ -14,8 +14,6 @@ use crate::{arguments::Args, like::Nullable, value::Dyn};
 
 const AGGREGATE: &str = "COGROUPKSTREAM-AGGREGATE-";
 const KNOWN_FIELDS: [&str; 4] = ["store", "name", "init", "merger"];
-
-type BuildResult<T> = Result<T, BuildFailure>;
 
 /// Applies the first `cogroup` step, which turns a `KGroupedStream` into a `CogroupedKStream`.
 pub(crate) fn start<K: Key, V: Value>(grouped: &KGroupedStream<K, V>, a: Args<'_>) -> BuildResult<StepOutput> {

@@ -6,7 +6,7 @@ use millstream_dsl::{
 };
 
 use super::{
-    BuildFailure, Handle, StepContext, StepOutput,
+    BuildResult, Handle, StepContext, StepOutput,
     types::{Key, Value},
     unsupported,
 };
@@ -58,7 +58,7 @@ enum Step<K, V: Value> {
 }
 
 impl<K: Key, V: Value> Step<K, V> {
-    fn parse(a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<Self, BuildFailure> {
+    fn parse(a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<Self> {
         a.allow_step_and_serde_fields(&KNOWN_FIELDS)?;
         Ok(match a.text_or("op", "") {
             "count" => Self::Count(ctx.count_store(a, AGGREGATE)?),
@@ -70,7 +70,7 @@ impl<K: Key, V: Value> Step<K, V> {
 }
 
 impl<K: Key, V: Value> Handle for KGroupedStream<K, V> {
-    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         match a.text_or("op", "") {
             "windowedBy" => K::windowed_by(self, a),
             "cogroup" => super::cogrouped::start(self, a),
@@ -84,7 +84,7 @@ impl<K: Key, V: Value> Handle for KGroupedStream<K, V> {
 }
 
 impl<V: Value> Handle for TimeWindowedKStream<Dyn, V> {
-    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         let windowed = self.clone().emit(super::windows::strategy(a)?);
         Ok(match Step::<Dyn, V>::parse(a, ctx)? {
             Step::Count(store) => StepOutput::one(windowed.count_with(store)),
@@ -95,7 +95,7 @@ impl<V: Value> Handle for TimeWindowedKStream<Dyn, V> {
 }
 
 impl<V: Value> Handle for SessionWindowedKStream<Dyn, V> {
-    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         let windowed = self.clone().emit(super::windows::strategy(a)?);
         Ok(match Step::<Dyn, V>::parse(a, ctx)? {
             Step::Count(store) => StepOutput::one(windowed.count_with(store)),
@@ -108,7 +108,7 @@ impl<V: Value> Handle for SessionWindowedKStream<Dyn, V> {
 }
 
 impl<K: Key, V: Value> Handle for KGroupedTable<K, V> {
-    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         a.allow_step_and_serde_fields(&["store", "name", "add", "sub", "init"])?;
         let fold = |field: &str| a.required(field).and_then(Fold::parse);
         match a.text_or("op", "") {

@@ -2,7 +2,7 @@
 use millstream_dsl::{options::StreamJoined, stream::KStream, window::JoinWindows};
 
 use super::{
-    BuildFailure, SharedHandle, StepOutput, serde,
+    BuildResult, SharedHandle, StepOutput, serde,
     stores::millis,
     types::{Key, Value},
     unsupported,
@@ -18,7 +18,7 @@ pub(crate) fn join<K: Key, V: Value>(
     stream: &KStream<K, V>,
     other: &SharedHandle,
     a: Args<'_>,
-) -> Option<Result<StepOutput, BuildFailure>> {
+) -> Option<BuildResult<StepOutput>> {
     let other = other.as_any();
     if let Some(other) = other.downcast_ref::<KStream<K, Nullable>>() {
         return Some(join_streams(stream, other, a));
@@ -28,7 +28,7 @@ pub(crate) fn join<K: Key, V: Value>(
         .map(|other| join_streams(stream, other, a))
 }
 
-fn windows(w: Args<'_>) -> Result<JoinWindows, BuildFailure> {
+fn windows(w: Args<'_>) -> BuildResult<JoinWindows> {
     w.allow_fields(&["difference_ms", "grace_ms", "before_ms", "after_ms", "legacy"])?;
     let difference = millis(w.long_or("difference_ms", 0));
     let mut windows = match w.flag("legacy") {
@@ -55,7 +55,7 @@ fn join_streams<K: Key, V: Value, O: Value>(
     stream: &KStream<K, V>,
     other: &KStream<K, O>,
     a: Args<'_>,
-) -> Result<StepOutput, BuildFailure> {
+) -> BuildResult<StepOutput> {
     a.allow_step_and_serde_fields(&[
         "joiner",
         "name",

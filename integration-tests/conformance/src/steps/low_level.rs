@@ -9,7 +9,7 @@ use millstream_dsl::{
 };
 
 use super::{
-    BuildFailure, Catalogue, StoreSerdes, sources::consumed, stock::PredefinedProcessor, stores::store,
+    BuildResult, Catalogue, StoreSerdes, sources::consumed, stock::PredefinedProcessor, stores::store,
     to_build_failure, topic_serde, unsupported,
 };
 use crate::{
@@ -77,7 +77,7 @@ fn topic_serdes<V: DynConvert>(case: &Json, topic: &str) -> Result<(DynSerde<Dyn
 }
 
 /// Builds the topology of a test case with `TopologyBuilder`, and registers the serdes of its stores in `catalogue`.
-pub(crate) fn build(case: &Json, catalogue: &mut Catalogue) -> Result<Topology, BuildFailure> {
+pub(crate) fn build(case: &Json, catalogue: &mut Catalogue) -> BuildResult<Topology> {
     let mut builder = TopologyBuilder::new();
     for step in case["topology"].as_array().into_iter().flatten() {
         add(case, &mut builder, Args(step), catalogue)?;
@@ -85,7 +85,7 @@ pub(crate) fn build(case: &Json, catalogue: &mut Catalogue) -> Result<Topology, 
     builder.build().map_err(|e| to_build_failure(&e))
 }
 
-fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut Catalogue) -> Result<(), BuildFailure> {
+fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut Catalogue) -> BuildResult<()> {
     if let Some(name) = a.nested("store").and_then(|s| s.text("name")) {
         let serdes = StoreSerdes::of(a)?;
         catalogue.register_named(name, serdes);

@@ -43,6 +43,8 @@ pub(crate) enum BuildFailure {
     Rejected { category: &'static str, message: String },
 }
 
+type BuildResult<T> = Result<T, BuildFailure>;
+
 impl From<String> for BuildFailure {
     fn from(why: String) -> Self {
         Self::Unsupported(why)
@@ -52,7 +54,7 @@ impl From<String> for BuildFailure {
 /// The type-erased result of a step, such as a `KStream`, `KTable` or `KGroupedStream`.
 pub(crate) trait Handle: Any {
     /// Applies a step whose input is this handle.
-    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure>;
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput>;
 }
 
 impl dyn Handle {
@@ -94,7 +96,7 @@ pub(crate) struct BuiltTopology {
 }
 
 /// Builds the topology of a case.
-pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> Result<BuiltTopology, BuildFailure> {
+pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> BuildResult<BuiltTopology> {
     let config = topology_config(Args(&case["config"]))?;
     if case["api"] == "topology" {
         let mut catalogue = Catalogue::default();
@@ -138,7 +140,7 @@ fn to_build_failure(error: &BuildError) -> BuildFailure {
 }
 
 /// Returns the topology configuration, rejecting unknown settings.
-fn topology_config(config: Args<'_>) -> Result<TopologyConfig, BuildFailure> {
+fn topology_config(config: Args<'_>) -> BuildResult<TopologyConfig> {
     config.allow_fields(&[
         "application_id",
         "cache_bytes",
@@ -228,7 +230,7 @@ pub(crate) fn serde_of<T: DynConvert>(
 
 impl StepContext<'_> {
     /// Returns the handle of an earlier step.
-    pub(crate) fn handle(&self, id: &str) -> Result<SharedHandle, BuildFailure> {
+    pub(crate) fn handle(&self, id: &str) -> BuildResult<SharedHandle> {
         self.handles
             .get(id)
             .cloned()
@@ -236,12 +238,12 @@ impl StepContext<'_> {
     }
 
     /// Returns the second input of a join.
-    pub(crate) fn other_side(&self, a: Args<'_>) -> Result<SharedHandle, BuildFailure> {
+    pub(crate) fn other_side(&self, a: Args<'_>) -> BuildResult<SharedHandle> {
         let from = a.list("from");
         self.handle(from.get(1).ok_or_else(|| "a join with itself".to_owned())?)
     }
 
-    fn step(&mut self, a: Args<'_>) -> Result<(), BuildFailure> {
+    fn step(&mut self, a: Args<'_>) -> BuildResult<()> {
         let outcome = match a.list("from").first() {
             Some(from) => self.handle(from)?.step(a, self)?,
             None => self.start(a)?,

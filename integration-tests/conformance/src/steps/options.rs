@@ -1,7 +1,7 @@
 //! Converts the arguments of a step (one DSL call in a test case) to `Materialized`, `Grouped` or `Suppressed`.
 use millstream_dsl::options::{BufferConfig, Eager, Grouped, Materialized, Strict, Suppressed};
 
-use super::{BuildFailure, StepContext, StoreSerdes, serde, stores::millis, types::Key};
+use super::{BuildResult, StepContext, StoreSerdes, serde, stores::millis, types::Key};
 use crate::{
     arguments::Args,
     like::{DynConvert, DynSerde},
@@ -14,7 +14,7 @@ impl StepContext<'_> {
         &mut self,
         a: Args<'_>,
         prefix: &str,
-    ) -> Result<Materialized<K, V>, BuildFailure> {
+    ) -> BuildResult<Materialized<K, V>> {
         let (key, value) = a.serde_names();
         self.materialized(a, prefix, key, value)
     }
@@ -24,7 +24,7 @@ impl StepContext<'_> {
         &mut self,
         a: Args<'_>,
         prefix: &str,
-    ) -> Result<Materialized<K, i64>, BuildFailure> {
+    ) -> BuildResult<Materialized<K, i64>> {
         self.materialized(a, prefix, a.serde_names().0, "long")
     }
 
@@ -36,7 +36,7 @@ impl StepContext<'_> {
         prefix: &str,
         key: &str,
         value: &str,
-    ) -> Result<Materialized<K, V>, BuildFailure> {
+    ) -> BuildResult<Materialized<K, V>> {
         self.catalogue.register(a, prefix, StoreSerdes::parse(key, value)?);
         let spec = a.nested("store");
         let mut store = spec
@@ -99,13 +99,13 @@ impl StepContext<'_> {
 }
 
 /// Returns the grouping options of a step.
-pub(crate) fn grouped<K: DynConvert, V: DynConvert>(a: Args<'_>) -> Result<Grouped<K, V>, BuildFailure> {
+pub(crate) fn grouped<K: DynConvert, V: DynConvert>(a: Args<'_>) -> BuildResult<Grouped<K, V>> {
     let grouped = a.text("name").map_or_else(Grouped::new, Grouped::named);
     Ok(grouped.with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?))
 }
 
 /// Returns the suppression options of a step.
-pub(crate) fn suppressed<K: Key>(a: Args<'_>) -> Result<Suppressed<K>, BuildFailure> {
+pub(crate) fn suppressed<K: Key>(a: Args<'_>) -> BuildResult<Suppressed<K>> {
     a.allow_step_fields(&["mode", "wait_ms", "max_records", "max_bytes", "full", "logging", "name"])?;
     // `Err` is not an error here. `Ok` holds a `Strict` buffer and `Err` an `Eager` buffer, which are different types.
     let strict = match a.text_or("full", "unbounded") {

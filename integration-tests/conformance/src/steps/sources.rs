@@ -7,7 +7,7 @@ use millstream_dsl::{
 use serde_json::Value as Json;
 
 use super::{
-    BuildFailure, StepContext, StepOutput, StoreSerdes, low_level::StoreWriter, named, serde_of, stores::store,
+    BuildResult, StepContext, StepOutput, StoreSerdes, low_level::StoreWriter, named, serde_of, stores::store,
     unsupported,
 };
 use crate::{
@@ -39,7 +39,7 @@ fn extractor<V: DynConvert>(name: &str) -> Result<TimestampExtractor<Dyn, V>, St
 
 impl StepContext<'_> {
     /// Applies a step that has no `from` field, and therefore no input.
-    pub(crate) fn start(&mut self, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+    pub(crate) fn start(&mut self, a: Args<'_>) -> BuildResult<StepOutput> {
         match a.text_or("op", "") {
             "stream" => {
                 let known = [
@@ -65,7 +65,7 @@ impl StepContext<'_> {
         }
     }
 
-    fn add_global_store(&mut self, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+    fn add_global_store(&mut self, a: Args<'_>) -> BuildResult<StepOutput> {
         let store = store(a)?.logging(false);
         let serdes = StoreSerdes::of(a)?;
         self.catalogue.register_named(store.name(), serdes);
@@ -77,11 +77,7 @@ impl StepContext<'_> {
 }
 
 /// Returns the `Consumed` options of a step. If `with_name` is set, the step's name becomes the source node's name.
-pub(crate) fn consumed<V: DynConvert>(
-    case: &Json,
-    a: Args<'_>,
-    with_name: bool,
-) -> Result<Consumed<Dyn, V>, BuildFailure> {
+pub(crate) fn consumed<V: DynConvert>(case: &Json, a: Args<'_>, with_name: bool) -> BuildResult<Consumed<Dyn, V>> {
     let topics = a.list("topics");
     let first = a.text("topic").or_else(|| topics.first().copied()).unwrap_or_default();
     let consumed = if let Some(pattern) = a.text("pattern") {

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use millstream_dsl::store::Store;
 
-use super::{BuildFailure, StepContext, StepOutput, StoreSerdes, serde};
+use super::{BuildResult, StepContext, StepOutput, StoreSerdes, serde};
 use crate::{arguments::Args, value::Dyn};
 
 pub(crate) fn millis(ms: i64) -> Duration {
@@ -11,7 +11,7 @@ pub(crate) fn millis(ms: i64) -> Duration {
 }
 
 /// Returns the store definition of a step.
-pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
+pub(crate) fn store(a: Args<'_>) -> BuildResult<Store<Dyn, Dyn>> {
     let spec = a.nested("store").ok_or_else(|| "a step without store".to_owned())?;
     spec.allow_fields(&[
         "name",
@@ -65,7 +65,7 @@ pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
 
 impl StepContext<'_> {
     /// Applies an `addStore` step.
-    pub(crate) fn add_store(&mut self, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+    pub(crate) fn add_store(&mut self, a: Args<'_>) -> BuildResult<StepOutput> {
         a.allow_fields(&["id", "op", "store", "key_serde", "value_serde"])?;
         let store = store(a)?;
         let serdes = StoreSerdes::of(a)?;

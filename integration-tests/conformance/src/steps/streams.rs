@@ -8,7 +8,7 @@ use millstream_dsl::{
 };
 
 use super::{
-    BuildFailure, Handle, StepContext, StepOutput, joins, named, options, serde, serde_of,
+    BuildResult, Handle, StepContext, StepOutput, joins, named, options, serde, serde_of,
     stock::PredefinedProcessor,
     stock_values::PredefinedValueProcessor,
     tables,
@@ -23,7 +23,7 @@ use crate::{
 };
 
 impl<K: Key, V: Value> Handle for KStream<K, V> {
-    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         match a.text_or("op", "") {
             "filter" | "filterNot" => filter(self, a),
             "map" | "selectKey" | "mapValues" | "flatMap" | "flatMapValues" => map(self, a),
@@ -62,7 +62,7 @@ impl<K: Key, V: Value> Handle for KStream<K, V> {
     }
 }
 
-fn filter<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+fn filter<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> BuildResult<StepOutput> {
     a.allow_step_fields(&["pred", "name"])?;
     let pred = Expr::parse(a.required("pred")?)?;
     let test = move |k: &K, v: &V| pred.test(&k.to_dyn(), &v.to_dyn());
@@ -73,7 +73,7 @@ fn filter<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<StepO
     }))
 }
 
-fn map<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+fn map<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> BuildResult<StepOutput> {
     a.allow_step_fields(&["key", "value", "fn", "elements", "name"])?;
     let parse = |field: &str, default: &str| Expr::parse(a.text(field).unwrap_or(default));
     Ok(match a.text_or("op", "") {
@@ -120,11 +120,7 @@ fn map<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<StepOutp
     })
 }
 
-fn peek<K: Key, V: Value>(
-    stream: &KStream<K, V>,
-    a: Args<'_>,
-    ctx: &StepContext<'_>,
-) -> Result<StepOutput, BuildFailure> {
+fn peek<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, ctx: &StepContext<'_>) -> BuildResult<StepOutput> {
     a.allow_step_fields(&["name"])?;
     let (recorder, id) = (ctx.recorder.clone(), a.text("id").map(str::to_owned));
     let show = move |k: &K, v: &V| recorder.peek(id.as_deref(), &k.to_dyn(), &v.to_dyn());
@@ -135,11 +131,7 @@ fn peek<K: Key, V: Value>(
     Ok(StepOutput::one(stream.peek_with(show, named(a))))
 }
 
-fn split<K: Key, V: Value>(
-    stream: &KStream<K, V>,
-    a: Args<'_>,
-    ctx: &mut StepContext<'_>,
-) -> Result<StepOutput, BuildFailure> {
+fn split<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
     a.allow_step_fields(&["name", "branches", "default"])?;
     let mut branches = stream.split_with(named(a));
     let mut branch_streams: Vec<(Option<String>, KStream<K, V>)> = Vec::new();
@@ -169,11 +161,7 @@ fn split<K: Key, V: Value>(
     ))
 }
 
-fn merge<K: Key, V: Value>(
-    stream: &KStream<K, V>,
-    a: Args<'_>,
-    ctx: &StepContext<'_>,
-) -> Result<StepOutput, BuildFailure> {
+fn merge<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, ctx: &StepContext<'_>) -> BuildResult<StepOutput> {
     a.allow_step_fields(&["name"])?;
     let mut merged = stream.clone();
     for id in a.list("from").into_iter().skip(1) {
@@ -185,7 +173,7 @@ fn merge<K: Key, V: Value>(
     Ok(StepOutput::one(merged))
 }
 
-fn repartition<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+fn repartition<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> BuildResult<StepOutput> {
     a.allow_step_and_serde_fields(&["name", "partitions"])?;
     let options = a.text("name").map_or_else(Repartitioned::default, Repartitioned::named);
     let mut options = options.with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?);
@@ -195,11 +183,7 @@ fn repartition<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<
     Ok(StepOutput::one(stream.repartition_with(options)))
 }
 
-fn to<K: Key, V: Value>(
-    stream: &KStream<K, V>,
-    a: Args<'_>,
-    ctx: &StepContext<'_>,
-) -> Result<StepOutput, BuildFailure> {
+fn to<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, ctx: &StepContext<'_>) -> BuildResult<StepOutput> {
     a.allow_step_and_serde_fields(&["name", "topic", "topic_fn"])?;
     if let Some(topic_fn) = a.text("topic_fn") {
         let expr = Arc::new(Expr::parse(topic_fn)?);
@@ -221,7 +205,7 @@ fn to<K: Key, V: Value>(
     Ok(StepOutput::Nothing)
 }
 
-fn process<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+fn process<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>) -> BuildResult<StepOutput> {
     let processing = Processing::new().named(named(a)).stores(a.list("stores"));
     Ok(if a.text("op") == Some("process") {
         StepOutput::one(stream.process_with(PredefinedProcessor::<K, V>::supplier(a)?, processing))

@@ -7,7 +7,7 @@ use millstream_dsl::{
 };
 
 use super::{
-    BuildFailure, Handle, SharedHandle, StepContext, StepOutput,
+    BuildResult, Handle, SharedHandle, StepContext, StepOutput,
     grouped::non_null,
     named, serde,
     stores::millis,
@@ -23,7 +23,7 @@ use crate::{
 };
 
 impl<K: Key, V: Row> Handle for KTable<K, V> {
-    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
+    fn step(&self, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         let has_options = a.has("store") || a.has("name");
         match a.text_or("op", "") {
             "filter" | "filterNot" => {
@@ -74,11 +74,7 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
 }
 
 /// Joins with another table by primary or foreign key.
-fn join_any<K: Key, V: Row>(
-    left: &KTable<K, V>,
-    a: Args<'_>,
-    ctx: &mut StepContext<'_>,
-) -> Result<StepOutput, BuildFailure> {
+fn join_any<K: Key, V: Row>(left: &KTable<K, V>, a: Args<'_>, ctx: &mut StepContext<'_>) -> BuildResult<StepOutput> {
     let other = ctx.other_side(a)?;
     let other = other.as_any();
     if a.has("foreign_key") {
@@ -101,7 +97,7 @@ fn join_any<K: Key, V: Row>(
 
 impl StepContext<'_> {
     /// Applies a `table` or `globalTable` step.
-    pub(crate) fn table(&mut self, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+    pub(crate) fn table(&mut self, a: Args<'_>) -> BuildResult<StepOutput> {
         a.allow_fields(&["id", "op", "topic", "store", "extractor", "name"])?;
         let topic = a.required("topic")?;
         let (key, value) = (
@@ -120,7 +116,7 @@ impl StepContext<'_> {
 }
 
 impl Handle for GlobalKTable<Dyn, Dyn> {
-    fn step(&self, a: Args<'_>, _: &mut StepContext<'_>) -> Result<StepOutput, BuildFailure> {
+    fn step(&self, a: Args<'_>, _: &mut StepContext<'_>) -> BuildResult<StepOutput> {
         Err(unsupported(a))
     }
 }
@@ -130,7 +126,7 @@ pub(crate) fn join_global<K: Key, V: Value>(
     stream: &KStream<K, V>,
     other: &SharedHandle,
     a: Args<'_>,
-) -> Option<Result<StepOutput, BuildFailure>> {
+) -> Option<BuildResult<StepOutput>> {
     let table = other.as_any().downcast_ref::<GlobalKTable<Dyn, Dyn>>()?;
     Some(join_global_table(stream, table, a))
 }
@@ -139,7 +135,7 @@ fn join_global_table<K: Key, V: Value>(
     stream: &KStream<K, V>,
     table: &GlobalKTable<Dyn, Dyn>,
     a: Args<'_>,
-) -> Result<StepOutput, BuildFailure> {
+) -> BuildResult<StepOutput> {
     a.allow_step_fields(&["joiner", "key", "name"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let expr = Expr::parse(a.text_or("key", "key"))?;
@@ -157,7 +153,7 @@ pub(crate) fn join<K: Key, V: Value>(
     stream: &KStream<K, V>,
     other: &SharedHandle,
     a: Args<'_>,
-) -> Option<Result<StepOutput, BuildFailure>> {
+) -> Option<BuildResult<StepOutput>> {
     let other = other.as_any();
     if let Some(table) = other.downcast_ref::<KTable<K, Dyn>>() {
         return Some(join_stream_table(stream, table, a));
@@ -171,7 +167,7 @@ fn join_stream_table<K: Key, V: Value, R: Row>(
     stream: &KStream<K, V>,
     table: &KTable<K, R>,
     a: Args<'_>,
-) -> Result<StepOutput, BuildFailure> {
+) -> BuildResult<StepOutput> {
     a.allow_step_and_serde_fields(&["joiner", "name", "other_serde", "grace_ms"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let joined = a.text("name").map_or_else(Joined::new, Joined::named);
@@ -193,7 +189,7 @@ fn join_on<K: Key, V: Row, O: Row>(
     right: &KTable<Dyn, O>,
     a: Args<'_>,
     ctx: &mut StepContext<'_>,
-) -> Result<StepOutput, BuildFailure> {
+) -> BuildResult<StepOutput> {
     a.allow_step_and_serde_fields(&["joiner", "foreign_key", "name", "store"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let expr = Expr::parse(a.required("foreign_key")?)?;
@@ -214,7 +210,7 @@ fn join_tables<K: Key, V: Row, O: Row>(
     right: &KTable<K, O>,
     a: Args<'_>,
     ctx: &mut StepContext<'_>,
-) -> Result<StepOutput, BuildFailure> {
+) -> BuildResult<StepOutput> {
     a.allow_step_and_serde_fields(&["joiner", "name", "store"])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let has_options = a.has("store") || a.has("name");

@@ -8,7 +8,7 @@ use millstream_dsl::{
     window::Windowed,
 };
 
-use super::{BuildFailure, StepOutput, grouped::non_null, windows};
+use super::{BuildFailure, BuildResult, StepOutput, grouped::non_null, windows};
 use crate::{
     arguments::Args,
     functions::Fold,
@@ -19,21 +19,21 @@ use crate::{
 /// A key type of a stream or table: `Dyn` or `Windowed<Dyn>`.
 pub(crate) trait Key: DynConvert {
     /// Applies `windowedBy` to a grouped stream with this key type.
-    fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<StepOutput, BuildFailure>;
+    fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> BuildResult<StepOutput>;
     /// Applies `windowedBy` to cogrouped streams with this key type.
-    fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> Result<StepOutput, BuildFailure>;
+    fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> BuildResult<StepOutput>;
     /// Returns the `until-window-closes` suppression, which needs a windowed key.
-    fn until_window_closes(buffer: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure>;
+    fn until_window_closes(buffer: BufferConfig<Strict>) -> BuildResult<Suppressed<Self>>;
 }
 
 impl Key for Dyn {
-    fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+    fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> BuildResult<StepOutput> {
         windows::apply_windows!(grouped, a)
     }
-    fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> Result<StepOutput, BuildFailure> {
+    fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> BuildResult<StepOutput> {
         windows::apply_windows!(grouped, a)
     }
-    fn until_window_closes(_: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure> {
+    fn until_window_closes(_: BufferConfig<Strict>) -> BuildResult<Suppressed<Self>> {
         Err(BuildFailure::Rejected {
             // With the typed DSL this topology does not compile, which a test of the DSL verifies.
             category: "invalid-topology",
@@ -43,13 +43,13 @@ impl Key for Dyn {
 }
 
 impl Key for Windowed<Dyn> {
-    fn windowed_by<V: Value>(_: &KGroupedStream<Self, V>, _: Args<'_>) -> Result<StepOutput, BuildFailure> {
+    fn windowed_by<V: Value>(_: &KGroupedStream<Self, V>, _: Args<'_>) -> BuildResult<StepOutput> {
         Err(BuildFailure::Unsupported("windows of windowed keys".into()))
     }
-    fn cogrouped_windowed_by(_: &CogroupedKStream<Self, Dyn>, _: Args<'_>) -> Result<StepOutput, BuildFailure> {
+    fn cogrouped_windowed_by(_: &CogroupedKStream<Self, Dyn>, _: Args<'_>) -> BuildResult<StepOutput> {
         Err(BuildFailure::Unsupported("windows of windowed keys".into()))
     }
-    fn until_window_closes(buffer: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure> {
+    fn until_window_closes(buffer: BufferConfig<Strict>) -> BuildResult<Suppressed<Self>> {
         Ok(Suppressed::until_window_closes(buffer))
     }
 }
@@ -77,7 +77,7 @@ pub(crate) trait Value: DynConvert {
         store: Materialized<Dyn, Self::Row>,
     ) -> KTable<Windowed<Dyn>, Self::Row>;
     /// Wraps a table with this value type as the outcome of a step.
-    fn table<K: Key>(table: KTable<K, Self>) -> Result<StepOutput, BuildFailure>;
+    fn table<K: Key>(table: KTable<K, Self>) -> BuildResult<StepOutput>;
 }
 
 /// A table value type, which is never null.
@@ -109,7 +109,7 @@ macro_rules! rows {
             fn reduce_in_sessions(windowed: &SessionWindowedKStream<Dyn, Self>, fold: Fold, store: Materialized<Dyn, Self>) -> KTable<Windowed<Dyn>, Self> {
                 windowed.try_reduce_with(move |agg: Self, v: &Self| reduced(&fold, &agg, v), store)
             }
-            fn table<K: Key>(table: KTable<K, Self>) -> Result<StepOutput, BuildFailure> {
+            fn table<K: Key>(table: KTable<K, Self>) -> BuildResult<StepOutput> {
                 Ok(StepOutput::one(table))
             }
         }
@@ -139,7 +139,7 @@ impl<T: Row> Value for Option<T> {
     ) -> KTable<Windowed<Dyn>, T> {
         windowed.try_reduce_opt_with(move |agg: T, v: Option<&T>| reduced_opt(&fold, &agg, v), store)
     }
-    fn table<K: Key>(_: KTable<K, Self>) -> Result<StepOutput, BuildFailure> {
+    fn table<K: Key>(_: KTable<K, Self>) -> BuildResult<StepOutput> {
         Err(BuildFailure::Unsupported("a table of optional values".into()))
     }
 }

@@ -1,7 +1,7 @@
 //! Parses the windows of a `windowedBy` step and the emit strategy of an aggregation.
 use millstream_dsl::window::{EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, UnlimitedWindows};
 
-use super::{BuildFailure, stores::millis};
+use super::{BuildFailure, BuildResult, stores::millis};
 use crate::arguments::Args;
 
 /// The windows of a step.
@@ -25,7 +25,7 @@ macro_rules! apply_windows {
 }
 pub(crate) use apply_windows;
 
-pub(crate) fn parse(a: Args<'_>) -> Result<WindowKind, BuildFailure> {
+pub(crate) fn parse(a: Args<'_>) -> BuildResult<WindowKind> {
     a.allow_step_fields(&["type", "size_ms", "advance_ms", "grace_ms", "start_ms"])?;
     if a.long_or("grace_ms", 0) < 0 {
         return Err(BuildFailure::Rejected {
@@ -53,7 +53,7 @@ pub(crate) fn parse(a: Args<'_>) -> Result<WindowKind, BuildFailure> {
 }
 
 /// Returns the emit strategy of a step.
-pub(super) fn strategy(a: Args<'_>) -> Result<EmitStrategy, BuildFailure> {
+pub(super) fn strategy(a: Args<'_>) -> BuildResult<EmitStrategy> {
     match a.text("emit") {
         None | Some("on-update") => Ok(EmitStrategy::OnWindowUpdate),
         Some("on-close") => Ok(EmitStrategy::OnWindowClose),
