@@ -60,7 +60,6 @@ pub fn spring_kafka_libs() -> Result<PathBuf> {
     libs(&format!("spring-kafka-{VERSION}"), &wanted)
 }
 
-/// Returns the directory with the schema registry that tests use.
 pub(crate) fn registry_libs() -> Result<PathBuf> {
     once(&format!("apicurio-registry-{REGISTRY_VERSION}"), |dir| {
         let artifact = format!("io.apicurio:apicurio-registry-app:{REGISTRY_VERSION}:tar.gz:all");

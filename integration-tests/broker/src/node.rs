@@ -115,14 +115,12 @@ impl NodeSpec {
         fs::write(self.properties(), text).context(what)
     }
 
-    /// Returns the command that runs the broker.
     pub(crate) fn command(&self) -> Result<Command> {
         let mut java = self.java(&self.jvm_options)?;
         java.arg("kafka.Kafka").arg(self.properties());
         Ok(java)
     }
 
-    /// Waits until the broker accepts connections.
     pub(crate) fn wait_for_port(&self, child: &mut Child) -> Result<()> {
         wait_until_open(self.port, Some(child), START_LIMIT).map_err(|reason| self.failure(reason))
     }

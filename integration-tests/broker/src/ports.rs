@@ -42,7 +42,6 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     )))
 }
 
-/// Returns whether the port is currently unused.
 pub(crate) fn is_free(port: u16) -> bool {
     probe(port).is_ok()
 }

@@ -20,7 +20,6 @@ impl<'a> Args<'a> {
     pub(crate) fn text_or(self, field: &str, default: &'a str) -> &'a str {
         self.text(field).unwrap_or(default)
     }
-    /// Returns the names of the key and value serdes.
     pub(crate) fn serde_names(self) -> (&'a str, &'a str) {
         (
             self.text_or("key_serde", "string"),
@@ -67,7 +66,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// Like `allow_fields`, but also accepts `id`, `op` and `from`, which are common to all topology steps that have an input.
+    /// Like `allow_fields`, but also accepts `id`, `op` and `from`, which every step with an input has.
     pub(crate) fn allow_step_fields(self, known: &[&str]) -> Result<(), String> {
         self.allow_fields(&[known, &["id", "op", "from"]].concat())
     }

@@ -112,7 +112,7 @@ fn is_empty_json(json: &Json) -> bool {
     }
 }
 
-/// Describes the first difference between two JSON values at the path `path`. Numbers are compared numerically.
+/// Describes the first difference between two JSON values at `path`. Numbers are compared numerically.
 fn values_difference(path: &str, want: &Json, got: &Json) -> Option<String> {
     match (want, got) {
         _ if path.is_empty() && is_empty_json(want) && is_empty_json(got) => None,

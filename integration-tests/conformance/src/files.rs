@@ -6,7 +6,6 @@ use std::{
 
 use serde_json::Value as Json;
 
-/// A test case and its name.
 pub(crate) struct Case {
     pub(crate) name: String,
     pub(crate) json: Json,

@@ -42,7 +42,6 @@ impl Joiner {
     }
 }
 
-/// Returns the initial value of an aggregation.
 pub(crate) fn initializer(name: &str) -> Result<Dyn, String> {
     if let Some(constant) = name.strip_prefix("const:") {
         return Ok(Dyn::of_text(constant));

@@ -227,7 +227,6 @@ impl<'a> Query<'a> {
     }
 }
 
-/// Runs one `read` event and returns its result.
 pub(crate) fn read(driver: &TopologyTestDriver, catalogue: &Catalogue, args: Args<'_>) -> Result<Json, String> {
     let name = args.required("store")?;
     let op = args.required("op")?;

@@ -41,7 +41,6 @@ impl Recorder {
         self.peeks.lock().unwrap_or_else(PoisonError::into_inner).push(seen);
     }
 
-    /// Records the branch names of a split.
     pub(crate) fn record_branches(&self, split: &str, names: Json) {
         let mut branches = self.branches.lock().unwrap_or_else(PoisonError::into_inner);
         branches.insert(split.to_owned(), names);

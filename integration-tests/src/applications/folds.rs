@@ -139,7 +139,6 @@ fn relay(inputs: &Inputs<'_>, exactly_once: bool) -> ExpectedOutput {
     ExpectedOutput::Partitions(partitions.into_iter().map(|(p, r)| (p, elements(r))).collect())
 }
 
-/// Counts the records of each key.
 fn count_by_key(inputs: &Inputs<'_>, key: impl Fn(&Record) -> Option<Key>) -> BTreeMap<Key, i64> {
     let mut counts = BTreeMap::new();
     for record in records(inputs, "in").filter_map(key) {

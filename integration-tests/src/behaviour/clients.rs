@@ -35,7 +35,6 @@ impl WakeCounter {
     }
 }
 
-/// Returns the error for a timeout in the scenario.
 pub(super) fn timeout_error(what: &str) -> ClusterError {
     ClusterError {
         class: ErrorClass::Fatal,
@@ -84,7 +83,6 @@ pub(super) fn create_topics(cluster: &dyn Cluster, topics: &[(String, i32)]) -> 
     create_topics_with(cluster, &topics.iter().map(info).collect::<Vec<_>>())
 }
 
-/// Deletes a topic and creates another one of the same name.
 pub(super) fn recreate_topic(cluster: &dyn Cluster, topic: &str, partitions: i32) -> Result<()> {
     let (mut admin, names) = (admin(cluster)?, [topic.to_owned()]);
     admin.delete_topics(&names, LIMIT)?;
@@ -249,7 +247,6 @@ pub(super) fn wait_for_end(cluster: &dyn Cluster, partition: &TopicPartition, en
     )
 }
 
-/// Sends one request and returns its response, without retries.
 pub(super) fn request_once(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
     eventually("a response from the coordinator", || {

@@ -104,7 +104,6 @@ impl Member {
         self.heartbeat(request)
     }
 
-    /// Returns the coordinator's description of this member.
     pub(super) fn describe_member(&mut self) -> Result<Option<MemberDescription>> {
         let member_id = self.identity.member_id.clone();
         match request_with_retries(&mut *self.client, &GroupRequest::DescribeMember { member_id })? {
@@ -113,7 +112,6 @@ impl Member {
         }
     }
 
-    /// Returns a heartbeat that reports no changes.
     fn heartbeat_without_changes(&self) -> HeartbeatRequest {
         HeartbeatRequest {
             member_id: self.identity.member_id.clone(),

@@ -129,7 +129,6 @@ fn exit_code(passed: bool) -> ExitCode {
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Checks a history file from a simulation or a chaos test.
 fn check_history_file(file: &Path) -> bool {
     match History::read(file) {
         Ok(history) => check_history(&history),

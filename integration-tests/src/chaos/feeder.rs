@@ -12,7 +12,6 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 
 use super::ChaosResult;
 
-/// The number of keys in the input.
 pub(super) const KEYS: usize = 48;
 /// The number of records that the feeder sends between two pauses. Each of them has a different key.
 const RECORDS_PER_BATCH: usize = 16;
@@ -20,10 +19,8 @@ const PAUSE_BETWEEN_BATCHES: Duration = Duration::from_millis(40);
 /// The delivery timeout. It is longer than any fault, because an expired record would leave a gap in its key's values.
 const DELIVERY_LIMIT_MS: &str = "600000";
 const FLUSH_LIMIT: Duration = Duration::from_secs(60);
-/// A transactional feeder aborts every third transaction.
 const ABORT_EVERY: u64 = 3;
 
-/// Returns the key with this index.
 pub(super) fn key(index: usize) -> String {
     format!("k{index:02}")
 }

@@ -1,7 +1,7 @@
 //! Chaos tests, which check the processing guarantees on Kafka under process, broker and network faults.
 //!
-//! A [`ChaosEnv`] is three JVM brokers on loopback behind a proxy. A [`Scenario`] repeatedly injects one
-//! kind of fault into a [`TestApp`]. A scene consists of application processes that count records through a repartition
+//! A [`ChaosEnv`] is three JVM brokers on loopback behind a proxy. A [`Scenario`] repeatedly injects one kind of fault
+//! into a [`TestApp`]. That consists of application processes that count records through a repartition
 //! topic, a feeder that writes continuously, and a checker that validates committed results during the faults. At the
 //! end, `verify` compares input, results, changelog, offsets and open transactions with the *reference fold*, which is
 //! the expected result computed from the input alone. A scenario that injected nothing or compared nothing fails.
@@ -30,7 +30,6 @@ pub use world::ChaosEnv;
 /// recovery keep busy at exactly that time. The bound is therefore twice 25 s, plus 10 s.
 pub const RECOVERY_BOUND: Duration = Duration::from_secs(60);
 
-/// The estimated duration of a scenario's setup and teardown.
 const SETUP_AND_TEARDOWN_SECONDS: f64 = 15.0;
 
 /// The result of a harness operation. An `ApplicationFailure` error means that the application under test misbehaved.
@@ -98,7 +97,7 @@ impl Scenario {
         outcome
     }
 
-    /// Returns the number of injections when only the fraction `fraction` of a full run is executed. The minimum is one.
+    /// Returns the number of injections when only this fraction of a full run is executed. The minimum is one.
     pub fn count_at(&self, fraction: f64) -> u64 {
         let scaled = (self.full_count as f64 * fraction).round();
         (scaled as u64).clamp(1, self.full_count)

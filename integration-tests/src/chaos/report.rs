@@ -66,7 +66,6 @@ impl Outcome {
         self.violation(message);
     }
 
-    /// Records the error that has ended the scenario early.
     pub(super) fn record_fatal_error(&mut self, error: &(dyn std::error::Error + 'static)) {
         let message = format!("the scenario could not continue: {error}");
         if error.is::<ApplicationFailure>() {
@@ -92,7 +91,6 @@ impl Outcome {
         self.sometimes.iter().filter(|(_, n)| **n == 0).map(|(what, _)| *what)
     }
 
-    /// Counts an injection of this fault variant.
     pub(super) fn variant(&mut self, what: &'static str) {
         *self.variants.entry(what).or_default() += 1;
     }

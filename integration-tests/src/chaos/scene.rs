@@ -1,4 +1,4 @@
-//! A *scene* is the application under test in one chaos scenario: its processes, the feeder that writes its input, the
+//! The application under test in one chaos scenario: its processes, the feeder that writes its input, the
 //! checker that reads its output, and the checks that it recovers from each fault.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::history::{Event, History, Recorder, RunHeader, check};
 use crate::kafka::Access;
 
 pub(super) const PARTITIONS: i32 = 3;
-/// The file that records the events of the run, in the scene's directory. `simulate --history FILE` can check it later.
+/// The file that records the events of the run, in `TestApp::root`. `simulate --history FILE` can check it later.
 const HISTORY: &str = "history.jsonl";
 const START_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
@@ -34,7 +34,7 @@ pub(super) const TRANSACTION_TIMEOUT_MS: u64 = 6_000;
 /// the repartition topic, write records that are not sequence numbers, or expect a single changelog.
 const COUNT_ONLY: [&str; 4] = ["R05", "R06", "R35", "R38"];
 
-/// The configuration of a scene.
+/// The configuration of the application under test.
 #[derive(Clone, Debug)]
 pub struct TestAppOptions {
     /// The initial number of instances.
@@ -117,8 +117,8 @@ impl Execution<'_> {
     }
 
     /// Injects `self.count` faults, and waits for recovery after each. `inject` receives the round number, which
-    /// selects the variant of the fault, and returns once the fault has ended. If an event that `Outcome::require_event`
-    /// requires has still not occurred at the end, the last round that could have caused it is repeated.
+    /// selects the variant of the fault, and returns once the fault has ended. If an event declared with
+    /// `Outcome::require_event` has still not occurred at the end, the last round that could cause it is repeated.
     #[expect(clippy::print_stdout, reason = "reports the progress of a long scenario")]
     pub(super) fn inject_faults(
         &mut self,
@@ -243,7 +243,7 @@ impl Execution<'_> {
         Ok(())
     }
 
-    /// Runs the standard sequence: set up a scene, inject the faults, and verify.
+    /// Runs the standard sequence: start the application, inject the faults, and verify.
     pub(super) fn run_standard(
         &mut self,
         options: TestAppOptions,
@@ -256,7 +256,6 @@ impl Execution<'_> {
 }
 
 impl TestApp {
-    /// Returns the client ID prefix of all instances.
     pub(super) fn client_id_prefix(&self) -> String {
         format!("{}-i", self.id)
     }
@@ -312,7 +311,6 @@ impl TestApp {
         self.start_as(index, &options)
     }
 
-    /// Starts an instance with additional arguments.
     pub(super) fn start_with(&mut self, index: usize, arguments: &[&str]) -> ChaosResult {
         let mut options = self.app_options(index, &[]);
         options.arguments.extend(arguments.iter().map(|a| (*a).to_owned()));
@@ -328,7 +326,7 @@ impl TestApp {
         Ok(())
     }
 
-    /// Starts a second process on the state directory of an instance. The scene does not manage it.
+    /// Starts a second process on the state directory of an instance. The caller owns the process.
     pub(super) fn start_duplicate(&self, index: usize) -> ChaosResult<AppProcess> {
         let options = self.app_options(index, &[]);
         Ok(AppProcess::start(&self.app_binary, &options, &self.log(index))?)
@@ -368,7 +366,7 @@ impl TestApp {
         slot.ok_or_else(|| format!("instance {index} does not run").into())
     }
 
-    /// Removes an instance from the scene and hands its process to the caller.
+    /// Stops managing an instance and hands its process to the caller.
     pub(super) fn take(&mut self, index: usize) -> ChaosResult<AppProcess> {
         let slot = self.instances.get_mut(index).and_then(Option::take);
         slot.ok_or_else(|| format!("instance {index} does not run").into())

@@ -12,7 +12,6 @@ use crate::fold::{PerKey, compare, decode_i64, running_counts};
 use crate::history::{Event, Record, Recorder};
 use crate::kafka::{ObservedRecord, Observer};
 
-/// The expected end state.
 pub(super) struct Expectation<'a> {
     pub(super) application_id: &'a str,
     /// The number of acknowledged records of each key.

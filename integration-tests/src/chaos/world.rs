@@ -176,12 +176,10 @@ impl ChaosEnv {
         leader.ok_or_else(|| format!("{topic}-{partition} has no leader").into())
     }
 
-    /// Returns the broker that coordinates a group.
     pub(super) fn group_coordinator(&self, group: &str) -> ChaosResult<usize> {
         self.leader("__consumer_offsets", coordinator_partition(group))
     }
 
-    /// Returns the broker that coordinates a transactional ID.
     pub(super) fn transaction_coordinator(&self, id: &str) -> ChaosResult<usize> {
         self.leader("__transaction_state", coordinator_partition(id))
     }

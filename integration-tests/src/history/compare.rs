@@ -100,7 +100,6 @@ fn compare_sequence(label: &str, expected: &[Vec<u8>], found: &[Vec<u8>], report
     }
 }
 
-/// A key and an optional value.
 type KeyValue = (Vec<u8>, Option<Vec<u8>>);
 
 fn compare_partitions(expected: &BTreeMap<i32, Vec<KeyValue>>, output: &[&Record], report: &mut Report) {

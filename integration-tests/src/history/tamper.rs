@@ -180,7 +180,6 @@ fn remove(history: &mut History, which: impl Fn(&Event) -> bool) -> bool {
     any(history, which, |events, at| drop(events.remove(at)))
 }
 
-/// Applies `tamper` to the first output record.
 fn edit_first_output(history: &mut History, tamper: impl FnOnce(&mut Events, usize)) -> bool {
     any(
         history,

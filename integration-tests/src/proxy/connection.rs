@@ -145,7 +145,7 @@ impl Link {
         })
     }
 
-    /// Waits while a `NetworkPartition` (a simulated network partition) blocks this client in this direction.
+    /// Waits while a network partition blocks this client in this direction.
     async fn wait_while_blocked(&self, side: Side, client_id: &str) {
         let mut partitions = self.shared.partitions.subscribe();
         let mut counted = Vec::new();

@@ -34,7 +34,6 @@ pub mod api {
     pub const STREAMS_GROUP_DESCRIBE: i16 = 89;
 }
 
-/// The maximum size of a frame in these tests.
 const MAX_FRAME_BYTES: usize = 128 << 20;
 
 /// The bytes of a frame after its length prefix.

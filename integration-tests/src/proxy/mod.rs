@@ -2,8 +2,8 @@
 //!
 //! Each broker advertises a proxy port (`ServerConfig::second_listener`), so all application traffic passes through the
 //! proxy without address rewriting. The proxy terminates TLS, so that it can parse each request and response (*frame*).
-//! A [`Rule`] matches frames by API, client and broker, and drops, cuts, delays, holds or rewrites them. A [`NetworkPartition`]
-//! simulates a network partition. Use [`RuleGuard::matched`] to confirm that a fault was injected.
+//! A [`Rule`] matches frames by API, client and broker, and drops, cuts, delays, holds or rewrites them.
+//! A [`NetworkPartition`] blocks whole connections. Use [`RuleGuard::matched`] to confirm that a fault was injected.
 
 mod connection;
 mod frame;
@@ -24,7 +24,6 @@ use rules::ActiveRule;
 pub use rules::{Action, NetworkPartition, Rule, RuleGuard, Side, SlowLink};
 use spy::TrafficStats;
 
-/// State shared by all connections.
 struct Shared {
     rules: Mutex<Vec<Arc<ActiveRule>>>,
     partitions: watch::Sender<Vec<(u64, NetworkPartition)>>,
@@ -136,7 +135,7 @@ impl Proxy {
     }
 }
 
-/// The guard of an active [`NetworkPartition`]. Dropping it ends the network partition.
+/// The guard of an active [`NetworkPartition`]. Dropping it unblocks the traffic.
 pub struct PartitionGuard {
     id: u64,
     shared: Arc<Shared>,

@@ -31,7 +31,7 @@ pub enum Action {
     Delay(Duration),
     /// Simulates a slow link, with a delay that varies per frame and grows with its size.
     Slow(SlowLink),
-    /// Closes the client's connection and keeps the request back. On [`RuleGuard::release`], the request is delivered over
+    /// Closes the client's connection and withholds the request. On [`RuleGuard::release`], it is delivered over
     /// the original connection to the broker. Applies only to requests.
     Hold,
     /// Replaces every error code with this one. Applies only to responses.

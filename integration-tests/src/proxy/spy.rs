@@ -45,7 +45,7 @@ impl TrafficStats {
         self.clients_in_transaction.iter().any(|c| c.starts_with(client))
     }
 
-    /// Returns an unused ID for a new `NetworkPartition` (a network partition), and starts counting the frames that it blocks.
+    /// Returns an unused ID for a new network partition, and starts counting the frames that it blocks.
     pub(super) fn add_partition(&mut self) -> u64 {
         let id = self.blocked_frames.len() as u64;
         self.blocked_frames.insert(id, 0);

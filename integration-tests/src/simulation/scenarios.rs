@@ -44,7 +44,6 @@ impl SeedRng {
 /// The time that a member has to revoke its tasks.
 pub(super) const REBALANCE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The session timeout of the simulated cluster.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The leader of a classic group detects new partitions at this interval.

@@ -16,7 +16,6 @@ use crate::support::{TIMEOUT, exactly_once, until};
 /// Bad input must be reported within this time.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Copies numbers from one topic to another.
 fn copy_topology(from: &str, to: &str) -> Topology {
     let builder = StreamsBuilder::new();
     builder.stream::<String, i64>(from).to(to);
@@ -27,7 +26,6 @@ fn app(server: &KafkaServer, id: &str, dir: &tempfile::TempDir) -> KafkaStreamsB
     exactly_once(server.access(), id, dir.path())
 }
 
-/// Waits for a running application to fail and returns its error.
 fn wait_for_failure(app: &KafkaStreams) -> Error {
     let start = Instant::now();
     while !app.state().is_final() {

@@ -79,7 +79,6 @@ impl Fleet {
         AppProcess::start(binary, &options, &self.root.join(format!("app-{index}.log"))).unwrap()
     }
 
-    /// Kills an instance, and restarts it with the same state directory.
     fn kill_and_restart(&mut self, index: usize) {
         if let Some(process) = self.instances[index].take() {
             process.kill().unwrap();

@@ -70,7 +70,6 @@ pub(crate) fn count_by_key(input: &str, output: &str) -> Topology {
     builder.build().unwrap()
 }
 
-/// Returns the committed counts of each key, in order.
 pub(crate) fn committed_counts(observer: &Observer, topic: &str) -> PerKey {
     let mut counts = PerKey::new();
     for record in observer.read_committed(topic).unwrap() {

@@ -35,7 +35,6 @@ mod types;
 mod windows;
 pub(crate) use catalogue::{Catalogue, StoreSerdes};
 
-/// The reason why a topology could not be built.
 pub(crate) enum BuildFailure {
     /// The runner or the DSL does not know a step: the case fails.
     Unsupported(String),
@@ -66,7 +65,6 @@ impl dyn Handle {
 /// A shared handle, because several steps may have the same input.
 pub(crate) type SharedHandle = std::rc::Rc<dyn Handle>;
 
-/// The result of a step.
 pub(crate) enum StepOutput {
     Nothing,
     One(SharedHandle),
@@ -89,13 +87,11 @@ pub(crate) struct StepContext<'a> {
     handles: HashMap<String, SharedHandle>,
 }
 
-/// The topology of a case, and the serdes of its stores.
 pub(crate) struct BuiltTopology {
     pub(crate) topology: Topology,
     pub(crate) catalogue: Catalogue,
 }
 
-/// Builds the topology of a case.
 pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> BuildResult<BuiltTopology> {
     let config = topology_config(Args(&case["config"]))?;
     if case["api"] == "topology" {
@@ -176,7 +172,6 @@ fn topology_config(config: Args<'_>) -> BuildResult<TopologyConfig> {
     })
 }
 
-/// Returns the error handlers of a case.
 pub(crate) fn handlers(config: Args<'_>) -> Result<Handlers, String> {
     let mut handlers = Handlers::default();
     let should_continue = |field: &str| match config.text_or(field, "fail") {
@@ -229,7 +224,6 @@ pub(crate) fn serde_of<T: DynConvert>(
 }
 
 impl StepContext<'_> {
-    /// Returns the handle of an earlier step.
     pub(crate) fn handle(&self, id: &str) -> BuildResult<SharedHandle> {
         self.handles
             .get(id)
@@ -260,7 +254,6 @@ impl StepContext<'_> {
         Ok(())
     }
 
-    /// Records the branch names of a split.
     pub(crate) fn record_branches(&mut self, a: Args<'_>, mut names: Vec<String>) {
         names.sort();
         self.recorder.record_branches(a.text_or("id", "split"), json!(names));

@@ -98,13 +98,11 @@ impl StepContext<'_> {
     }
 }
 
-/// Returns the grouping options of a step.
 pub(crate) fn grouped<K: DynConvert, V: DynConvert>(a: Args<'_>) -> BuildResult<Grouped<K, V>> {
     let grouped = a.text("name").map_or_else(Grouped::new, Grouped::named);
     Ok(grouped.with(serde::<K>(a, "key_serde")?, serde::<V>(a, "value_serde")?))
 }
 
-/// Returns the suppression options of a step.
 pub(crate) fn suppressed<K: Key>(a: Args<'_>) -> BuildResult<Suppressed<K>> {
     a.allow_step_fields(&["mode", "wait_ms", "max_records", "max_bytes", "full", "logging", "name"])?;
     // `Err` is not an error here. `Ok` holds a `Strict` buffer and `Err` an `Eager` buffer, which are different types.

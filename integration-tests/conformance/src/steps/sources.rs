@@ -16,7 +16,6 @@ use crate::{
     value::Dyn,
 };
 
-/// Returns the timestamp extractor with this name.
 fn extractor<V: DynConvert>(name: &str) -> Result<TimestampExtractor<Dyn, V>, String> {
     Ok(match name {
         "record" => TimestampExtractor::Record,

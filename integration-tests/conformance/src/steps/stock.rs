@@ -1,4 +1,4 @@
-//! The *stock processors*: predefined processors that test cases refer to by name (`README.md`, section 4). They accept
+//! The predefined processors that test cases refer to by name (`README.md`, section 4). They accept
 //! keys and values of any type.
 use std::{marker::PhantomData, sync::Arc};
 
@@ -58,7 +58,7 @@ const KNOWN_PROCESSORS: [&str; 29] = [
     "last-and-flush",
 ];
 
-/// An instance of a stock processor in one task. `step` is its JSON definition, and `ticks` counts its punctuations.
+/// An instance of a predefined processor in one task. `step` is its JSON definition. `ticks` counts its punctuations.
 pub(crate) struct PredefinedProcessor<K, V> {
     step: Arc<Json>,
     key: Option<Arc<Expr>>,
@@ -67,7 +67,6 @@ pub(crate) struct PredefinedProcessor<K, V> {
     marker: PhantomData<fn(K, V)>,
 }
 
-/// An input record whose key and value have been converted to `Dyn`.
 struct DynRecord<'a> {
     key: Dyn,
     value: Dyn,

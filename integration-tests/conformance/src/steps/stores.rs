@@ -10,7 +10,6 @@ pub(crate) fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// Returns the store definition of a step.
 pub(crate) fn store(a: Args<'_>) -> BuildResult<Store<Dyn, Dyn>> {
     let spec = a.nested("store").ok_or_else(|| "a step without store".to_owned())?;
     spec.allow_fields(&[
@@ -64,7 +63,6 @@ pub(crate) fn store(a: Args<'_>) -> BuildResult<Store<Dyn, Dyn>> {
 }
 
 impl StepContext<'_> {
-    /// Applies an `addStore` step.
     pub(crate) fn add_store(&mut self, a: Args<'_>) -> BuildResult<StepOutput> {
         a.allow_fields(&["id", "op", "store", "key_serde", "value_serde"])?;
         let store = store(a)?;

@@ -96,7 +96,6 @@ fn join_any<K: Key, V: Row>(left: &KTable<K, V>, a: Args<'_>, ctx: &mut StepCont
 }
 
 impl StepContext<'_> {
-    /// Applies a `table` or `globalTable` step.
     pub(crate) fn table(&mut self, a: Args<'_>) -> BuildResult<StepOutput> {
         a.allow_fields(&["id", "op", "topic", "store", "extractor", "name"])?;
         let topic = a.required("topic")?;

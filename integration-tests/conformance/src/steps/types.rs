@@ -18,9 +18,7 @@ use crate::{
 
 /// A key type of a stream or table: `Dyn` or `Windowed<Dyn>`.
 pub(crate) trait Key: DynConvert {
-    /// Applies `windowedBy` to a grouped stream with this key type.
     fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> BuildResult<StepOutput>;
-    /// Applies `windowedBy` to cogrouped streams with this key type.
     fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> BuildResult<StepOutput>;
     /// Returns the `until-window-closes` suppression, which needs a windowed key.
     fn until_window_closes(buffer: BufferConfig<Strict>) -> BuildResult<Suppressed<Self>>;
@@ -58,7 +56,6 @@ impl Key for Windowed<Dyn> {
 pub(crate) trait Value: DynConvert {
     /// The value type of a table built from the stream.
     type Row: Row;
-    /// Applies `toTable`.
     fn to_table<K: Key>(stream: &KStream<K, Self>, materialized: Materialized<K, Self::Row>) -> KTable<K, Self::Row>;
     /// Applies `reduce` without windows. The next two methods apply it in time windows and in session windows.
     fn reduce<K: Key>(

@@ -4,7 +4,6 @@ use millstream_dsl::window::{EmitStrategy, SessionWindows, SlidingWindows, TimeW
 use super::{BuildFailure, BuildResult, stores::millis};
 use crate::arguments::Args;
 
-/// The windows of a step.
 pub(crate) enum WindowKind {
     Time(TimeWindows),
     Unlimited(UnlimitedWindows),
@@ -52,7 +51,6 @@ pub(crate) fn parse(a: Args<'_>) -> BuildResult<WindowKind> {
     })
 }
 
-/// Returns the emit strategy of a step.
 pub(super) fn strategy(a: Args<'_>) -> BuildResult<EmitStrategy> {
     match a.text("emit") {
         None | Some("on-update") => Ok(EmitStrategy::OnWindowUpdate),

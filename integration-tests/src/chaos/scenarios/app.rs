@@ -143,7 +143,6 @@ fn zombie(s: &mut Execution<'_>) -> ChaosResult {
     })
 }
 
-/// Counts how often an instance has logged the loss of its tasks.
 fn task_losses(log: &std::path::Path) -> usize {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let words = ["belong to somebody else", "Migrated"];

@@ -54,7 +54,7 @@ pub(super) const SCENARIOS: &[Scenario] = &[
 const DOWNTIME: Duration = Duration::from_secs(5);
 const TOPIC_ROLES: [&str; 4] = ["in", "-repartition", "-changelog", "out"];
 
-/// Kills (if `hard`) or gracefully stops a broker, restarts it after `downtime`, and waits until all replicas are in sync.
+/// Kills (if `hard`) or gracefully stops a broker, restarts it after `downtime`, and waits for in-sync replicas.
 fn bounce(env: &mut ChaosEnv, broker: usize, hard: bool, downtime: Duration) -> ChaosResult {
     let stopped_at = Instant::now();
     if hard {

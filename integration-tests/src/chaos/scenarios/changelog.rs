@@ -50,7 +50,6 @@ fn kill_both_and_wipe_state(app: &mut TestApp) -> ChaosResult {
     kill_and_wipe_state(app)
 }
 
-/// Kills the first instance and deletes its state.
 fn kill_and_wipe_state(app: &mut TestApp) -> ChaosResult {
     app.kill(0)?;
     Ok(fs::remove_dir_all(app.state_dir(0))?)
@@ -91,7 +90,6 @@ fn control_record_last(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult 
     restart(app, 1)
 }
 
-/// Returns the offset of the last record of each partition.
 fn last_offsets(s: &Execution<'_>, topic: &str, view: View) -> ChaosResult<BTreeMap<i32, i64>> {
     let all = s.env.observer.read_all(topic, view)?;
     Ok(all.iter().map(|r| (r.partition, r.offset)).collect())
@@ -276,7 +274,7 @@ fn deleted(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult {
     restart(app, 1)
 }
 
-/// Writes the backup `backup` to the empty changelog that the application has recreated. Then repeats the last value of
+/// Writes `backup` to the empty changelog that the application has recreated. Then repeats the last value of
 /// each key until each partition reaches its old end offset, which is in `ends`.
 fn restore_from_backup(s: &Execution<'_>, topic: &str, backup: &[ObservedRecord], ends: &[(i64, i64)]) -> ChaosResult {
     if s.env.observer.partitions(topic)? == 0 {

@@ -19,7 +19,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     run: failing_disk,
 }];
 
-/// The duration of the disk fault.
 const FAULT_DURATION: Duration = Duration::from_secs(6);
 const TMPFS_OPTIONS: &str = "size=48m";
 
@@ -147,7 +146,6 @@ impl SmallDisk {
         self.dir.join("filler")
     }
 
-    /// Fills the file system completely.
     fn fill(&self) -> ChaosResult {
         let mut file = fs::File::options().create(true).append(true).open(self.filler())?;
         for size in [1 << 20, 1 << 12, 1] {

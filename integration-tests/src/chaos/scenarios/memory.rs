@@ -66,7 +66,6 @@ fn memory_limited(s: &mut Execution<'_>) -> ChaosResult {
     Ok(())
 }
 
-/// Kills the instance if it is still running.
 fn kill_if_running(app: &mut TestApp) -> ChaosResult {
     let mut process = app.take(0)?;
     if process.has_ended() {
@@ -76,7 +75,6 @@ fn kill_if_running(app: &mut TestApp) -> ChaosResult {
     }
 }
 
-/// The mechanism that limits the memory of a process.
 enum Limiter {
     /// Limits resident memory, including the page cache. The kernel kills a process that exceeds it.
     Group(ControlGroup),

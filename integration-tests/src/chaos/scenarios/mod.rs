@@ -23,7 +23,6 @@ use super::{ApplicationFailure, scene::TestApp};
 use super::{ChaosResult, Execution, Scenario};
 use crate::proxy::{Action, Rule, RuleGuard, Side, api};
 
-/// Returns all scenarios, ordered by ID.
 pub(super) fn all() -> Vec<Scenario> {
     let mut all = [
         app::SCENARIOS,

@@ -66,7 +66,6 @@ pub(super) const SCENARIOS: &[Scenario] = &[
 /// The time allowed for the client to abandon a commit. Its commit timeout is 30 s.
 const ABANDON_LIMIT: Duration = Duration::from_secs(60);
 
-/// Longer than the transaction timeout.
 const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
 /// Longer than an instance waits for a commit response. It must then find out whether the commit succeeded.
 const BEYOND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);

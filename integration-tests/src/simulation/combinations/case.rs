@@ -194,7 +194,7 @@ impl Case<'_> {
         ))
     }
 
-    /// Schedules the input records. `deployed_ms` is the time of the last deployment, and faults end at `faults_end_ms`.
+    /// Schedules the input records. `deployed_ms` is the time of the last deployment.
     fn feed(
         &self,
         mut simulator: Simulator,

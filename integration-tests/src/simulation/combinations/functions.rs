@@ -3,7 +3,6 @@
 use super::plan::{CLOSING_KEY, Key};
 
 const PRIME: i64 = 1_000_003;
-/// The number of distinct foreign keys.
 const FOREIGN_KEYS: i64 = 4;
 /// The number of values that a list store keeps for each key.
 pub(super) const LIST_LENGTH: usize = 3;

@@ -12,7 +12,6 @@ use millstream::cluster::{
 
 use super::{Check, OUTPUT, SOURCES};
 
-/// The number of keys in each source topic.
 pub(super) const KEYS: u64 = 8;
 
 /// Maps each key to the IDs of the records in its committed row, in the order of processing.

@@ -68,7 +68,6 @@ impl Member {
         }));
     }
 
-    /// Asserts that no response arrives within `time`.
     pub(crate) fn expect_no_response(&mut self, time: Duration) {
         let start = Instant::now();
         while start.elapsed() < time {
@@ -94,7 +93,6 @@ impl Member {
         })
     }
 
-    /// Obtains a member ID from the coordinator.
     pub(crate) fn obtain_member_id(&mut self) {
         match self.send_with_retries(|member| member.begin_join(b"")) {
             Ok(ClassicResponse::Named(id)) => self.identity.member_id = id,

@@ -21,7 +21,6 @@ const CACHE_BYTES: u64 = 10 << 20;
 const UNCOMMITTED_BYTES: u64 = 16 << 20;
 /// The allowance for code, clients and threads on top of the budgets.
 const OVERHEAD_BYTES: u64 = 64 << 20;
-/// The longest wait for the next commit.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn load(observer: &Observer) {

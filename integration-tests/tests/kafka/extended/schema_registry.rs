@@ -85,7 +85,6 @@ fn schema_evolution_follows_the_registry_compatibility_level() {
     );
 }
 
-/// Sets the compatibility level to BACKWARD.
 fn set_backward_compatibility(server: &RegistryServer) {
     use std::io::{Read as _, Write as _};
     let url = server.url();
