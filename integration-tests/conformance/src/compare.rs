@@ -85,7 +85,7 @@ fn records_difference(want: Vec<&Json>, got: Vec<&Json>) -> Option<String> {
             (Some(w), Some(g)) if is_same_record(w, g) => {}
             (Some(w), Some(g)) => return Some(format!("record {i}: expected {} but got {}", excerpt(w), excerpt(g))),
             (Some(w), None) => return Some(format!("record {i} is missing: {}", excerpt(w))),
-            (None, Some(g)) => return Some(format!("record {i} is too much: {}", excerpt(g))),
+            (None, Some(g)) => return Some(format!("record {i} is unexpected: {}", excerpt(g))),
             (None, None) => {}
         }
     }
@@ -123,13 +123,13 @@ fn values_difference(path: &str, want: &Json, got: &Json) -> Option<String> {
             missing.or_else(|| {
                 g.iter()
                     .find(|(name, _)| !w.contains_key(*name))
-                    .map(|(name, v)| format!("{path}/{name} is too much: {}", excerpt(v)))
+                    .map(|(name, v)| format!("{path}/{name} is unexpected: {}", excerpt(v)))
             })
         }
         (Json::Array(w), Json::Array(g)) => (0..w.len().max(g.len())).find_map(|i| match (w.get(i), g.get(i)) {
             (Some(w), Some(g)) => values_difference(&format!("{path}/{i}"), w, g),
             (Some(w), None) => Some(format!("{path}/{i} is missing: {}", excerpt(w))),
-            (None, Some(g)) => Some(format!("{path}/{i} is too much: {}", excerpt(g))),
+            (None, Some(g)) => Some(format!("{path}/{i} is unexpected: {}", excerpt(g))),
             (None, None) => None,
         }),
         (Json::Number(w), Json::Number(g)) if w.as_f64() == g.as_f64() && w.as_i64() == g.as_i64() => None,

@@ -69,7 +69,7 @@ impl Dyn {
 
     /// Parses the key or value of an event, according to the serde of its topic.
     pub(crate) fn from_json(json: &Json, serde: &str) -> Result<Self, String> {
-        let type_error = || format!("{json} is no {serde}");
+        let type_error = || format!("{json} is not a valid {serde}");
         if json.is_null() {
             return Ok(Self::Null);
         }

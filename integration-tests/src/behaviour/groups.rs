@@ -138,12 +138,12 @@ pub fn another_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) ->
 pub fn recreated_group_accepts_a_new_topology_and_offsets(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let (group, topics) = (names.group(), [names.topic("t"), names.topic("u")]);
     create_topics(cluster, &topics.clone().map(|t| (t, 1)))?;
-    let mut groups = cluster.group_admin("behaviour")?.ok_or("groups cannot be looked at")?;
+    let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin client")?;
     assert_eq!(groups.describe(&group, LIMIT)?, None);
     groups.delete(&group, LIMIT)?;
     let old = topology_reading(&topics[..1]);
     let mut first = join_group(cluster, names, "a", &old, 1)?;
-    let description = groups.describe(&group, LIMIT)?.ok_or("there is a group")?;
+    let description = groups.describe(&group, LIMIT)?.ok_or("the group is missing")?;
     assert_eq!((description.members, description.topology.as_ref()), (1, Some(&old)));
     let at = |topic: &String| OffsetToCommit::new(TopicPartition::new(topic.as_str(), 0), 0, "kept");
     let offsets: Vec<OffsetToCommit> = topics.iter().map(at).collect();
@@ -161,7 +161,7 @@ pub fn recreated_group_accepts_a_new_topology_and_offsets(cluster: &dyn Cluster,
     assert_eq!(
         groups.describe(&group, LIMIT)?,
         None,
-        "offsets alone are no streams group"
+        "committing offsets must not create a streams group"
     );
     join_group(cluster, names, "b", &topology_reading(&topics), 1)?;
     assert_eq!(groups.committed(&group, LIMIT)?.len(), 2);

@@ -189,7 +189,7 @@ pub(super) fn join_group(
 
 /// Sends heartbeats until `members[i]` has acknowledged `counts[i]` active tasks, for every `i`.
 pub(super) fn await_tasks(members: &mut [&mut Member], counts: &[usize]) -> Result<()> {
-    heartbeat_until(members, "tasks to be spread", |members, _| {
+    heartbeat_until(members, "tasks to be assigned", |members, _| {
         let owns = |(m, count): (&&mut Member, &usize)| m.owned.active.len() == *count && !m.unacknowledged;
         members.iter().zip(counts).all(owns)
     })?;

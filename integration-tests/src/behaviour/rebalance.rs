@@ -32,10 +32,10 @@ pub fn a_second_member_gets_half_the_tasks_after_their_revocation(cluster: &dyn 
     }
     let kept = first.owned.active.clone();
     await_tasks(&mut [&mut first, &mut second], &[2, 2])?;
-    assert_eq!(first.owned.active, kept, "the keeper keeps");
+    assert_eq!(first.owned.active, kept, "the first member's retained tasks changed");
     let mut all = [first.owned.active.clone(), second.owned.active.clone()].concat();
     all.sort_unstable();
-    assert_eq!(all, tasks(0..4), "every task once");
+    assert_eq!(all, tasks(0..4), "every task must have exactly one owner");
     Ok(())
 }
 
@@ -68,14 +68,14 @@ pub fn session_expiry_reassigns_tasks(cluster: &dyn Cluster, names: &TestNames) 
         other.beat()?;
         assert!(
             last_beat.elapsed() < limit,
-            "the tasks of the silent member were never given on"
+            "the tasks of the silent member were never reassigned"
         );
         std::thread::sleep(Duration::from_millis(50));
     }
     // Allow for a small difference between the client and broker clocks.
     assert!(
         last_beat.elapsed() + Duration::from_millis(200) > names.session_timeout(),
-        "not before the timeout"
+        "removed before the timeout"
     );
     let woken = silent.beat();
     assert_rejected(&woken, ErrorClass::Migrated, 25);
@@ -128,7 +128,10 @@ pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cl
         (ErrorClass::Migrated, 25),
         "{rejection}"
     );
-    assert!(start.elapsed() > Duration::from_millis(1_500), "not before the timeout");
+    assert!(
+        start.elapsed() > Duration::from_millis(1_500),
+        "removed before the timeout"
+    );
     heartbeat_until(&mut [&mut other], "the tasks", |members, _| {
         members.iter().all(|m| m.owned.active.len() == 2)
     })?;

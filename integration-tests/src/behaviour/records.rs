@@ -36,10 +36,7 @@ pub fn records_arrive_in_order_with_their_offsets(cluster: &dyn Cluster, names: 
             .map(|i| format!("v{i}"))
             .collect();
         assert_eq!(texts(&seen), expected);
-        assert!(
-            seen.iter().map(|r| r.offset).eq(0..end),
-            "offsets are counted one by one"
-        );
+        assert!(seen.iter().map(|r| r.offset).eq(0..end), "offsets must be consecutive");
         assert_eq!(end, expected.len() as i64);
     }
     Ok(())
@@ -290,12 +287,12 @@ pub fn missing_topic_error_names_the_topic(cluster: &dyn Cluster, names: &TestNa
         .topic(&missing)
         .and_then(|topic| producer.partition_count(topic));
     let Err(error) = outcome else {
-        return Err("a missing topic has no partition count".into());
+        return Err("the lookup of a missing topic succeeded".into());
     };
     assert_eq!(error.class, ErrorClass::Fatal, "{error}");
     assert!(error.message.contains(&missing), "{error}");
     let exists = admin(cluster)?.partition_counts(&[missing], LIMIT)?;
-    assert!(exists.is_empty(), "asking does not create it");
+    assert!(exists.is_empty(), "the lookup must not create the topic");
     Ok(())
 }
 

@@ -140,7 +140,11 @@ pub fn abandoned_transaction_times_out(cluster: &dyn Cluster, names: &TestNames)
     producer.begin_transaction()?;
     send(&mut *producer, &partition, "k", "forgotten")?;
     flush(&mut *producer)?;
-    assert_eq!(log_offsets(cluster, &partition)?.1, 0, "open");
+    assert_eq!(
+        log_offsets(cluster, &partition)?.1,
+        0,
+        "the transaction must still be open"
+    );
     wait_for_end(cluster, &partition, 2)?;
     let (seen, end) = read_all(cluster, COMMITTED, &partition)?;
     assert_eq!((seen.len(), end), (0, 2));
@@ -157,7 +161,7 @@ pub fn abandoned_transaction_times_out(cluster: &dyn Cluster, names: &TestNames)
     send(&mut *successor, &partition, "k", "next")?;
     commit(&mut *successor)?;
     let visible = || Ok((texts(&read_all(cluster, COMMITTED, &partition)?.0) == ["next"]).then_some(()));
-    eventually("the heir's record", visible)?;
+    eventually("the new producer's record", visible)?;
     Ok(())
 }
 

@@ -214,7 +214,7 @@ impl Execution<'_> {
     pub(super) fn close(&mut self, mut app: TestApp) -> ChaosResult {
         // Let the feeder send every key once more after the last fault, so that a wrong row in the store is noticed.
         std::thread::sleep(Duration::from_millis(500));
-        let feeder = app.feeder.take().ok_or("the scene has no feeder any more")?;
+        let feeder = app.feeder.take().ok_or("the feeder has already been stopped")?;
         let sent = feeder.finish()?;
         if self.wait_for_counts(&app, &sent)?.is_none() && app.checker.seen().violations.is_empty() {
             let missing = app.checker.seen().describe_missing(&sent);
@@ -363,13 +363,13 @@ impl TestApp {
 
     pub(super) fn process(&mut self, index: usize) -> ChaosResult<&mut AppProcess> {
         let slot = self.instances.get_mut(index).and_then(Option::as_mut);
-        slot.ok_or_else(|| format!("instance {index} does not run").into())
+        slot.ok_or_else(|| format!("instance {index} is not running").into())
     }
 
     /// Stops managing an instance and hands its process to the caller.
     pub(super) fn take(&mut self, index: usize) -> ChaosResult<AppProcess> {
         let slot = self.instances.get_mut(index).and_then(Option::take);
-        slot.ok_or_else(|| format!("instance {index} does not run").into())
+        slot.ok_or_else(|| format!("instance {index} is not running").into())
     }
 
     pub(super) fn kill(&mut self, index: usize) -> ChaosResult {
@@ -386,7 +386,7 @@ impl TestApp {
     /// Waits until an instance is RUNNING. Returns the milliseconds since its start and the number of restored records.
     pub(super) fn wait_until_running(&mut self, index: usize) -> ChaosResult<(u64, u64)> {
         let running = self.process(index)?.wait_until_running(START_LIMIT);
-        running.ok_or_else(|| ApplicationFailure(format!("instance {index} does not run after {START_LIMIT:?}")).into())
+        running.ok_or_else(|| ApplicationFailure(format!("instance {index} not RUNNING after {START_LIMIT:?}")).into())
     }
 
     pub(super) fn wait_until_all_running(&mut self) -> ChaosResult {
@@ -418,7 +418,7 @@ impl TestApp {
         for (index, slot) in self.instances.iter_mut().enumerate() {
             if slot.as_mut().is_some_and(AppProcess::has_ended) {
                 let error = slot.take().and_then(|p| p.error());
-                ended.push((index, error.unwrap_or_else(|| "without a word".to_owned())));
+                ended.push((index, error.unwrap_or_else(|| "no error reported".to_owned())));
             }
         }
         ended
@@ -429,7 +429,7 @@ impl TestApp {
             let Some(process) = process.take() else { continue };
             outcome.record_memory_usage(process.peak_memory_bytes().unwrap_or_default());
             if !process.stop(STOP_LIMIT)? {
-                outcome.violation(format!("instance {index} did not stop in order within {STOP_LIMIT:?}"));
+                outcome.violation(format!("instance {index} did not stop cleanly within {STOP_LIMIT:?}"));
             }
         }
         Ok(())

@@ -52,7 +52,7 @@ pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &
     let total: u64 = expected.seen.iter().sum();
     if total != expected_total {
         outcome.violation(format!(
-            "the witness saw {total} results during the run, {expected_total} are right"
+            "the checker saw {total} results during the run, expected {expected_total}"
         ));
     }
     check_changelogs(observer, id, &fold, outcome)?;

@@ -81,7 +81,7 @@ impl ChaosEnv {
         let server = KafkaServer::start_with(&config)?;
         if server.pids().len() != BROKERS {
             return Err(
-                "faults need brokers of our own: unset MILLSTREAM_TEST_BOOTSTRAP, do without containers".into(),
+                "chaos tests need local brokers: unset MILLSTREAM_TEST_BOOTSTRAP and disable containers".into(),
             );
         }
         let observer = server.observer()?;
@@ -215,7 +215,7 @@ impl ChaosEnv {
         })? {
             Ok(())
         } else {
-            Err(format!("the controller does not miss broker {node} after {BROKER_EXPIRY_LIMIT:?}").into())
+            Err(format!("the controller has not fenced broker {node} after {BROKER_EXPIRY_LIMIT:?}").into())
         }
     }
 

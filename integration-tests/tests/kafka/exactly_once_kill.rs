@@ -169,7 +169,7 @@ fn kill_twenty_times(config: &ServerConfig, arguments: &[&str]) {
     for instance in fleet.instances.drain(..).flatten() {
         assert!(
             instance.stop(Duration::from_secs(20)).unwrap(),
-            "an instance did not stop in order"
+            "an instance did not stop cleanly"
         );
     }
 }

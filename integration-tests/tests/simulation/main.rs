@@ -28,7 +28,7 @@ fn assert_seeds_are_deterministic() {
         for seed in 0..20 {
             let [first, second] = [(); 2].map(|()| scenario(seed).unwrap().simulator.trace(seed).unwrap());
             assert!(!first.trace().unwrap().is_empty());
-            assert!(first.trace() == second.trace(), "seed {seed} does not repeat itself");
+            assert!(first.trace() == second.trace(), "seed {seed} is not deterministic");
             assert_eq!(first.records("out"), second.records("out"));
             assert_eq!(first.observed(), second.observed());
         }

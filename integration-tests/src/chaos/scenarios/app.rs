@@ -74,7 +74,7 @@ fn hard_kill(s: &mut Execution<'_>) -> ChaosResult {
     s.close(app)?;
     // At least 30 % of the kills must hit an open transaction. With fewer than 20 kills, that is left to chance.
     if s.count >= 20 && open * 10 < s.outcome.injected * 3 {
-        let message = format!("only {open} kills hit an open transaction: the row proves little");
+        let message = format!("only {open} kills hit an open transaction: too few for a valid run");
         s.outcome.harness_error(message);
     }
     to_running.sort_unstable();
@@ -173,7 +173,7 @@ fn graceful_shutdown(s: &mut Execution<'_>) -> ChaosResult {
         let mut process = app.take(0)?;
         process.signal(Signal::Terminate)?;
         if !process.wait_until_ended(Duration::from_secs(10)) {
-            return Err(ApplicationFailure("the instance did not stop in order within 10 s".into()).into());
+            return Err(ApplicationFailure("the instance did not stop cleanly within 10 s".into()).into());
         }
         if s.env.proxy.in_transaction(&app.client(0)) {
             s.outcome.violation("a clean shutdown has left a transaction open");
@@ -278,7 +278,7 @@ fn duplicate_identity(s: &mut Execution<'_>) -> ChaosResult {
             }
             let error = duplicate.error().unwrap_or_default();
             if !error.contains("locked by another instance") {
-                let message = format!("the second process ended without saying why: {error:?}");
+                let message = format!("the second process did not report the lock: {error:?}");
                 s.outcome.violation(message);
             }
             return Ok(());

@@ -75,7 +75,7 @@ fn control_record_last(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResult 
     let no_commits = [0, 1].map(|index| s.env.proxy.arm(drop_rule(index)));
     let dropped = no_commits.iter().filter(|rule| rule.wait_matched(1, PROGRESS_LIMIT));
     if dropped.count() == 0 {
-        return Err("nothing was to be committed".into());
+        return Err("no instance tried to commit".into());
     }
     app.kill(1)?;
     kill_and_wipe_state(app)?;
@@ -189,7 +189,7 @@ fn truncated_by_retention(s: &mut Execution<'_>, app: &mut TestApp) -> ChaosResu
     // The broker rejects record deletion on a compact-only topic, so the cleanup policy has to change first.
     if s.env.observer.delete_records(&topic, &grown).is_ok() {
         s.outcome
-            .violation("the broker cut records off a changelog that is only compacted");
+            .violation("the broker deleted records of a compact-only changelog");
     }
     let both = [("cleanup.policy", "compact,delete")];
     s.env.observer.configure_topic(&topic, &both)?;

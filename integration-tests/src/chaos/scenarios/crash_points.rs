@@ -75,8 +75,7 @@ fn crash_points(s: &mut Execution<'_>) -> ChaosResult {
         if trigger == Trigger::Revoke {
             let stopped = app.take(2)?.stop(Duration::from_secs(20))?;
             if !stopped {
-                s.outcome
-                    .violation("the instance that had joined did not stop in order");
+                s.outcome.violation("the instance that had joined did not stop cleanly");
             }
         }
         Ok(())

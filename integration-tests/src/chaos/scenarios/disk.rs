@@ -183,7 +183,7 @@ fn restore_interrupted(s: &mut Execution<'_>) -> ChaosResult {
             s.outcome.variant("stopped");
             app.process(0)?.signal(Signal::Terminate)?;
             if !app.process(0)?.wait_until_ended(Duration::from_secs(20)) {
-                return Err(ApplicationFailure("a stop while restoring takes too long".into()).into());
+                return Err(ApplicationFailure("shutdown during restoration timed out".into()).into());
             }
             drop(app.take(0)?);
         }

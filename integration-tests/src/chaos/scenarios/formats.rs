@@ -70,7 +70,7 @@ fn unknown_kind(s: &mut Execution<'_>, app: &mut TestApp, index: usize) -> Chaos
     app.start(index, &[])?;
     let mut process = app.take(index)?;
     if !process.wait_until_ended(END_LIMIT) {
-        return Err(ApplicationFailure("rows of an unknown kind are read".into()).into());
+        return Err(ApplicationFailure("an unknown store kind was accepted".into()).into());
     }
     let error = process.error().unwrap_or_default();
     if !error.contains("counts") {
@@ -80,7 +80,7 @@ fn unknown_kind(s: &mut Execution<'_>, app: &mut TestApp, index: usize) -> Chaos
     // Put the original metadata back, so that the instances can start again.
     for (task, before) in written {
         let database = open(&task)?;
-        let metadata_family = database.cf_handle(METADATA_FAMILY).ok_or("no marks")?;
+        let metadata_family = database.cf_handle(METADATA_FAMILY).ok_or("no metadata family")?;
         database.put_cf(metadata_family, LAYOUT_KEY, before)?;
     }
     restart(app, index)?;
@@ -110,7 +110,7 @@ fn open(task: &Path) -> ChaosResult<DB> {
 /// Rewrites the metadata of the store `counts` in one task. Returns the old metadata, or `None` if there is none.
 fn rewrite(task: &Path, stored_format: StoredFormat) -> ChaosResult<Option<Vec<u8>>> {
     let database = open(task)?;
-    let metadata_family = database.cf_handle(METADATA_FAMILY).ok_or("no marks")?;
+    let metadata_family = database.cf_handle(METADATA_FAMILY).ok_or("no metadata family")?;
     let Some(before) = database.get_cf(metadata_family, LAYOUT_KEY)? else {
         return Ok(None);
     };

@@ -117,7 +117,7 @@ fn stop(app: &mut TestApp, index: usize) -> ChaosResult {
     if app.take(index)?.stop(Duration::from_secs(10))? {
         Ok(())
     } else {
-        Err(ApplicationFailure(format!("instance {index} did not stop in order within 10 s")).into())
+        Err(ApplicationFailure(format!("instance {index} did not stop cleanly within 10 s")).into())
     }
 }
 
@@ -126,7 +126,7 @@ fn stop_with_long_timeout(app: &mut TestApp, index: usize) -> ChaosResult {
     if app.take(index)?.stop(END_LIMIT)? {
         Ok(())
     } else {
-        Err(ApplicationFailure(format!("instance {index} did not stop in order")).into())
+        Err(ApplicationFailure(format!("instance {index} did not stop cleanly")).into())
     }
 }
 

@@ -307,7 +307,7 @@ fn partition(s: &mut Execution<'_>) -> ChaosResult {
         let partition = s.env.proxy.block_traffic(NetworkPartition { client, brokers, side });
         std::thread::sleep(Duration::from_secs([5, 15, 30][(round / 4) as usize % 3]));
         if partition.matched() == 0 {
-            return Err("nothing was held back".into());
+            return Err("the partition blocked no traffic".into());
         }
         Ok(())
     })

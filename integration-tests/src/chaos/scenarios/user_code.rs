@@ -255,7 +255,7 @@ fn check_size_limit(s: &mut Execution<'_>, input: &str) -> ChaosResult {
     let before = hostile(s)?;
     s.env.observer.produce(input, &[record_of_size(LARGEST_BATCH + 1)])?;
     if hostile(s)? != before {
-        return Err("the broker took a record that is too large".into());
+        return Err("the broker accepted an oversized record".into());
     }
     Ok(())
 }

@@ -96,7 +96,7 @@ impl Member {
     pub(crate) fn obtain_member_id(&mut self) {
         match self.send_with_retries(|member| member.begin_join(b"")) {
             Ok(ClassicResponse::Named(id)) => self.identity.member_id = id,
-            other => panic!("{other:?} gives no name"),
+            other => panic!("{other:?} has no member ID"),
         }
     }
 
@@ -122,7 +122,7 @@ impl Member {
     pub(crate) fn await_sync(&mut self) -> Vec<u8> {
         match self.await_response() {
             Ok(ClassicResponse::Synced(assignment)) => assignment,
-            other => panic!("{other:?} is no assignment"),
+            other => panic!("{other:?} is not an assignment"),
         }
     }
 

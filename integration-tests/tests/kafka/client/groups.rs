@@ -328,7 +328,7 @@ fn a_member_survives_the_restart_of_its_broker_with_its_tasks() {
             a.poll_once();
             std::thread::sleep(Duration::from_millis(5));
         }
-        assert_eq!(a.partitions(), [0, 1], "an absent coordinator takes nothing away");
+        assert_eq!(a.partitions(), [0, 1], "tasks were lost during the coordinator outage");
         server.start_broker(0).unwrap();
     }
     a.wait_for_assignment(&[0, 1]);

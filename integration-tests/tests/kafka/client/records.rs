@@ -157,7 +157,7 @@ fn out_of_range_offset_is_reported_without_a_reset() {
         match consumer.fetch(&from, 10) {
             Err(error) => break error,
             Ok(Fetched::Nothing) => std::thread::sleep(Duration::from_millis(1)),
-            Ok(_) => panic!("nothing can be read there"),
+            Ok(_) => panic!("a fetch at an out-of-range offset succeeded"),
         }
     };
     assert_eq!(

@@ -15,7 +15,7 @@ fn topics_are_created_counted_purged_and_deleted() {
     admin.create_topics(std::slice::from_ref(&topic), TIMEOUT).unwrap();
     admin
         .create_topics(std::slice::from_ref(&topic), TIMEOUT)
-        .expect("creating it again changes nothing");
+        .expect("creating an existing topic must succeed");
     let missing = unique("missing");
     let counts = admin
         .partition_counts(&[missing.clone(), name.clone()], TIMEOUT)

@@ -134,7 +134,10 @@ fn migration_and_rollback_keep_exact_counts() {
         compared.err().map(|e| e.into_iter().take(5).collect::<Vec<_>>())
     );
     java.stop();
-    assert!(rust.stop(Duration::from_secs(20)).unwrap(), "it did not stop in order");
+    assert!(
+        rust.stop(Duration::from_secs(20)).unwrap(),
+        "unclean Millstream shutdown"
+    );
 }
 
 /// The same joins as in `Application.java`.

@@ -75,7 +75,7 @@ fn application_reauthenticates_and_reports_missing_credentials() {
         if said.contains("no Kerberos ticket for kafka/localhost") {
             break said;
         }
-        assert!(begin.elapsed() < Duration::from_secs(15), "nothing was said: {said}");
+        assert!(begin.elapsed() < Duration::from_secs(15), "no ticket error in: {said}");
         std::thread::sleep(Duration::from_millis(50));
     };
     assert!(message.contains("KRB5_CLIENT_KTNAME"), "{message}");
@@ -84,7 +84,7 @@ fn application_reauthenticates_and_reports_missing_credentials() {
     let app = start(&realm, port, directory.path(), Some(&ada));
     assert!(
         app.wait_until_running(TIMEOUT).is_some(),
-        "it did not start: {}",
+        "the application did not start: {}",
         fs::read_to_string(&log).unwrap()
     );
     let begin = Instant::now();

@@ -216,7 +216,7 @@ fn the_manifest_survives_an_outage_a_slow_restore_and_topology_changes() {
 fn sigterm_during_start_up_shuts_down_gracefully() {
     let mut set = StatefulSet::new();
     set.pods[0].start(4);
-    set.until("it waits for a missing topic", |set, _| {
+    set.until("the pod waits for a missing topic", |set, _| {
         set.proxy.seen(api::METADATA) > 0
     });
     set.scale_to_zero();
@@ -231,7 +231,7 @@ fn sigterm_during_start_up_shuts_down_gracefully() {
             .times(u64::MAX),
     );
     set.pods[0].start(4);
-    set.until("it loads the global table", |_, _| stalled.matched() > 0);
+    set.until("the pod loads the global table", |_, _| stalled.matched() > 0);
     set.scale_to_zero();
     assert!(set.pods[0].log().contains("PENDING_SHUTDOWN to NOT_RUNNING"));
 }
