@@ -78,11 +78,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
     let partitions = 1 + draw.next_below(4) as i32;
     let instances = 1 + draw.next_below(4) as usize;
     let threads = 1 + draw.next_below(2) as usize;
-    let standbys = if instances > 1 {
-        draw.next_below(3) as usize / 2
-    } else {
-        0
-    };
+    let standbys = usize::from(instances > 1 && draw.next_below(3) == 2);
     let commit_ms = pick(&mut draw, &[20, 100, 100, 500, 3_000]);
     let records = 50 + draw.next_below(200);
     let cache_bytes = match application {

@@ -113,17 +113,14 @@ fn expect_rejection(name: &str, bootstrap: &str, properties: &[(String, String)]
 
 #[test]
 fn security_misconfigurations_fail_quickly_with_a_reason() {
+    use CertKind::{Expired, Foreign, OtherHost, SelfSigned};
+
     let security = Security::new(1).unwrap();
-    let bad_certificates = [
-        CertKind::Expired,
-        CertKind::Foreign,
-        CertKind::SelfSigned,
-        CertKind::OtherHost,
-    ];
+    let bad_certificates = [Expired, Foreign, SelfSigned, OtherHost];
     let ports = free_ports(bad_certificates.len()).unwrap();
     let mut config = security.secure(ServerConfig::new(1));
-    for (shown, port) in bad_certificates.into_iter().zip(&ports) {
-        config = config.tls_listener(*port, &security.certificate(shown).unwrap());
+    for (kind, port) in bad_certificates.into_iter().zip(&ports) {
+        config = config.tls_listener(*port, &security.certificate(kind).unwrap());
     }
     let server = KafkaServer::start_with(&config).unwrap();
     server.observer().unwrap().create_topic("t", 1).unwrap();
@@ -131,18 +128,18 @@ fn security_misconfigurations_fail_quickly_with_a_reason() {
     let secure = security.bootstrap();
 
     let expected = HashMap::from([
-        (CertKind::Expired, "it has expired"),
+        (Expired, "it has expired"),
         (
-            CertKind::Foreign,
+            Foreign,
             "the authority that signed it is not trusted; set ssl.ca.location",
         ),
-        (CertKind::SelfSigned, "the authority that signed it is not trusted"),
-        (CertKind::OtherHost, "it is for elsewhere.example, not for localhost"),
+        (SelfSigned, "the authority that signed it is not trusted"),
+        (OtherHost, "it is for elsewhere.example, not for localhost"),
     ]);
     let tls = with_overrides(admin.clone(), &[("security.protocol", "SSL")]);
-    for (shown, port) in bad_certificates.into_iter().zip(&ports) {
-        let error = expect_rejection(&format!("{shown:?}"), &format!("localhost:{port}"), &tls);
-        assert!(error.message.contains(expected[&shown]), "{shown:?}: {error}");
+    for (kind, port) in bad_certificates.into_iter().zip(&ports) {
+        let error = expect_rejection(&format!("{kind:?}"), &format!("localhost:{port}"), &tls);
+        assert!(error.message.contains(expected[&kind]), "{kind:?}: {error}");
     }
     // Without host name verification, any name is accepted.
     let any_name = with_overrides(tls.clone(), &[("ssl.endpoint.identification.algorithm", "")]);
