@@ -92,7 +92,7 @@ fn send_between_valid_records(cluster: &MemoryCluster, bad: &BadRecord) {
     send(Some(b"after"), Some(&2i64.to_be_bytes()), 9);
 }
 
-fn written(cluster: &MemoryCluster) -> Vec<(String, i64)> {
+fn read_output(cluster: &MemoryCluster) -> Vec<(String, i64)> {
     let mut all = Vec::new();
     visit(cluster, "counts", Isolation::ReadCommitted, |key, value| {
         let key = String::from_utf8(key.to_vec()).unwrap();
@@ -123,7 +123,7 @@ fn assert_no_payload(name: &str, text: &str) {
 
 #[tokio::test]
 async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours() {
-    log::keep();
+    log::start_capture();
     for bad in &BAD_RECORDS {
         let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
         let broken = start_app(app(dir.path()), &cluster, copy_lines(TimestampExtractor::Record)).await;
@@ -134,20 +134,23 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         assert!(start.elapsed() < Duration::from_secs(30));
         let error = broken.error().unwrap();
         assert_eq!(error.kind(), ErrorKind::Processing, "{}: {error}", bad.name);
-        let place = error.context();
+        let context = error.context();
         assert_eq!(
             (
-                place.topic.as_deref(),
-                place.partition,
-                place.offset,
-                place.task.as_deref()
+                context.topic.as_deref(),
+                context.partition,
+                context.offset,
+                context.task.as_deref()
             ),
             (Some("lines"), Some(2), Some(1), Some("0_2")),
             "{}",
             bad.name
         );
         let text = error.to_string();
-        assert!(place.operator.as_deref() == Some("KSTREAM-SOURCE-0000000000"), "{text}");
+        assert!(
+            context.operator.as_deref() == Some("KSTREAM-SOURCE-0000000000"),
+            "{text}"
+        );
         assert!(text.contains(bad.message), "{}: {text}", bad.name);
         assert!(
             text.contains("what to do: correct the topology or the record"),
@@ -158,9 +161,9 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         // An instance that skips the record continues after it and does not repeat earlier records.
         let starting = app(dir.path()).handlers(skip_unreadable(None));
         let repaired = start_app(starting, &cluster, copy_lines(TimestampExtractor::LogAndSkip)).await;
-        until(bad.name, || written(&cluster).len() >= 2).await;
+        until(bad.name, || read_output(&cluster).len() >= 2).await;
         assert_eq!(
-            written(&cluster),
+            read_output(&cluster),
             [("before".into(), 1), ("after".into(), 2)],
             "{}",
             bad.name
@@ -168,18 +171,18 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         assert_eq!(repaired.metrics().records_dropped, 1, "{}", bad.name);
         close(repaired).await;
     }
-    let log = log::kept();
+    let log = log::captured();
     assert!(log.contains("a stream thread has failed"), "the log is being kept");
     assert_no_payload("the log", &log);
 }
 
 #[tokio::test]
 async fn missing_timestamp_uses_partition_time_if_configured() {
-    log::keep();
+    log::start_capture();
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     send_between_valid_records(&cluster, &BAD_RECORDS[4]);
     let app = start_app(app(dir.path()), &cluster, copy_lines(TimestampExtractor::PartitionTime)).await;
-    until("three records", || written(&cluster).len() >= 3).await;
+    until("three records", || read_output(&cluster).len() >= 3).await;
     let mut times = Vec::new();
     support::visit_records(&cluster, "counts", Isolation::ReadCommitted, |r| {
         times.push(r.timestamp)
@@ -199,7 +202,7 @@ fn write_with_other_partitioner(cluster: &MemoryCluster, topic: &str, keys: &[St
 
 #[tokio::test(flavor = "multi_thread")]
 async fn join_of_differently_partitioned_topics_is_reported() {
-    log::keep();
+    log::start_capture();
     let keys: Vec<String> = (0..2_000).map(|n| format!("key {n}")).collect();
     let cluster = cluster_with(&["orders", "customers"], 4);
     let orders = keys.iter().map(|key| (key.clone(), 7_i64));
@@ -215,7 +218,7 @@ async fn join_of_differently_partitioned_topics_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("disagree").state_dir(dir.path());
     run_app(app, &cluster, builder.build().unwrap()).await;
-    let warnings = log::kept();
+    let warnings = log::captured();
     let warnings: Vec<&str> = warnings
         .lines()
         .filter(|line| line.contains("a join misses records") && !line.contains("spaced"))
@@ -230,7 +233,7 @@ async fn join_of_differently_partitioned_topics_is_reported() {
 
 #[tokio::test]
 async fn abort_warning_names_the_operator_that_exceeded_the_transaction_timeout() {
-    log::keep();
+    log::start_capture();
     let cluster = cluster_with(&["photos", "thumbnails"], 1);
     cluster
         .write("photos", StringSerde, I64Serde, [("a", 0), ("b", 1), ("c", 0)])
@@ -247,11 +250,11 @@ async fn abort_warning_names_the_operator_that_exceeded_the_transaction_timeout(
         .transaction_timeout(seconds(1))
         .state_dir(dir.path());
     let _app = start_app(app, &cluster, builder.build().unwrap()).await;
-    let place = "task 0_0, operator resize, topic photos, partition 0, offset 1";
+    let location = "task 0_0, operator resize, topic photos, partition 0, offset 1";
     let start = Instant::now();
-    while !log::kept()
+    while !log::captured()
         .lines()
-        .any(|line| line.contains("WARN") && line.contains(place))
+        .any(|line| line.contains("WARN") && line.contains(location))
     {
         assert!(start.elapsed() < seconds(20), "no warning names the work");
         tokio::time::sleep(millis(100)).await;
@@ -260,7 +263,7 @@ async fn abort_warning_names_the_operator_that_exceeded_the_transaction_timeout(
 
 #[tokio::test]
 async fn a_join_of_topics_with_different_key_encodings_is_reported() {
-    log::keep();
+    log::start_capture();
     let cluster = MemoryCluster::new();
     let builder = StreamsBuilder::new();
     let dir = tempfile::tempdir().unwrap();
@@ -276,7 +279,7 @@ async fn a_join_of_topics_with_different_key_encodings_is_reported() {
     let app = KafkaStreams::builder("encodings").state_dir(dir.path());
     run_app(app, &cluster, builder.build().unwrap()).await;
     assert!(
-        log::kept()
+        log::captured()
             .lines()
             .any(|line| line.contains("a join misses records") && line.contains("spaced"))
     );

@@ -29,7 +29,7 @@ fn read(cluster: &MemoryCluster, topic: &str) -> Vec<(i64, i64)> {
     pairs
 }
 
-fn take(output: &MemoryOutput<i64, i64>) -> Vec<(i64, i64)> {
+fn take_rows(output: &MemoryOutput<i64, i64>) -> Vec<(i64, i64)> {
     let rows = output.take().into_iter();
     let mut pairs: Vec<_> = rows.map(|row| (row.key.unwrap(), row.value.unwrap())).collect();
     pairs.sort_unstable();
@@ -48,7 +48,7 @@ fn export(cluster: &MemoryCluster, topic: &str) -> Vec<(Vec<u8>, Vec<u8>, i64)> 
 
 /// Builds a topology that joins each payment with the limit in force at its time, and writes that limit, or -1 if there
 /// is none. A payment above 255 fails. With `cut_over`, earlier payments come from the history of a warm start.
-fn limits(cut_over: Option<i64>) -> Topology {
+fn limit_join_topology(cut_over: Option<i64>) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
     let rules = Consumed::<i64, i64>::topic("rules").on_error(LogAndContinue);
@@ -70,7 +70,7 @@ const TOPICS: [&str; 5] = ["rules", "payments", "out", "bad-rules", "bad-payment
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_in_which_rules_change_equals_its_replay() {
     let (cluster, dir) = (cluster_with(&TOPICS, PARTITIONS), tempfile::tempdir().unwrap());
-    let app = start_app(application(&dir), &cluster, limits(None)).await;
+    let app = start_app(application(&dir), &cluster, limit_join_topology(None)).await;
     for n in 0..40_i64 {
         if n == 7 {
             cluster.write("rules", I64Serde, StringSerde, [(0_i64, "bad")]).unwrap();
@@ -87,11 +87,11 @@ async fn a_run_in_which_rules_change_equals_its_replay() {
     for (threads, rows) in [(1, 8_192), (3, 1)] {
         let input = |topic: &str| MemoryInput::new(export(&cluster, topic)).row_order(RowOrder::Sort);
         let out = MemoryOutput::<i64, i64>::new();
-        let replay = Replay::new(&limits(None)).partitions(PARTITIONS);
+        let replay = Replay::new(&limit_join_topology(None)).partitions(PARTITIONS);
         let replay = replay.input("rules", input("rules"));
         let replay = replay.input("payments", input("payments")).output("out", out.clone());
         assert_eq!(replay.threads(threads).round_rows(rows).run().unwrap().skipped, 1);
-        assert_eq!(take(&out), live);
+        assert_eq!(take_rows(&out), live);
     }
 }
 
@@ -111,7 +111,7 @@ async fn a_warm_start_with_old_rules_and_a_failing_row_equals_its_replay() {
     ];
     write_numbers(&cluster, "rules", rules);
     write_numbers(&cluster, "payments", payments[2..].iter().copied());
-    let topology = limits(Some(cut_over));
+    let topology = limit_join_topology(Some(cut_over));
     let app = application(&dir).history("payments", MemoryInput::new(payments));
     run_app(app, &cluster, topology.clone()).await;
     assert_eq!(read(&cluster, "out"), [(1, -1), (2, 10), (4, 10), (5, 20)]);
@@ -122,7 +122,7 @@ async fn a_warm_start_with_old_rules_and_a_failing_row_equals_its_replay() {
     let replay = replay.input("payments", MemoryInput::new(payments));
     let replay = replay.output("out", out.clone());
     replay.output("bad-payments", letters.clone()).run().unwrap();
-    assert_eq!(take(&out), read(&cluster, "out"));
+    assert_eq!(take_rows(&out), read(&cluster, "out"));
     let letters: Vec<_> = letters.take().into_iter().map(|row| row.value.unwrap()).collect();
     assert_eq!(letters, [999_i64.to_be_bytes().to_vec()]);
 }
@@ -157,7 +157,7 @@ fn replay_passes_an_unreadable_row_to_the_error_handler_of_its_source() {
 }
 
 /// Builds a topology that replies to each payment request with the running total of the payment's card.
-fn totals(payments: Consumed<String, i64>, repartitions: bool) -> Topology {
+fn running_totals(payments: Consumed<String, i64>, repartitions: bool) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
     let mut payments = builder.requests::<String, i64>(payments, "totals");
@@ -178,11 +178,11 @@ fn requests(attempts: Vec<(&'static str, i64)>) -> impl Input<Key = String, Valu
 }
 
 #[test]
-fn a_replay_answers_requests_and_counts_a_retry_once() {
+fn replay_replies_to_requests_and_counts_a_retry_once() {
     for repartitions in [false, true] {
         let replies = MemoryOutput::<(), i64>::new();
         let attempts = requests(vec![("a", 1_000), ("b", 2_000), ("a", 3_000), ("c", 4_000)]);
-        let replay = Replay::new(&totals(Consumed::topic("payments"), repartitions)).partitions(PARTITIONS);
+        let replay = Replay::new(&running_totals(Consumed::topic("payments"), repartitions)).partitions(PARTITIONS);
         let replay = replay.input("payments", attempts).output("totals", replies.clone());
         replay.run().unwrap();
         let replies: Vec<_> = replies.take().into_iter().map(|row| row.value.unwrap()).collect();
@@ -195,7 +195,7 @@ async fn history_gets_no_replies_but_its_retries_are_recognized() {
     let cluster = cluster_with(&["payments", "totals"], PARTITIONS);
     let dir = tempfile::tempdir().unwrap();
     let cut_over = an_hour_ago();
-    let topology = totals(Consumed::topic("payments").history_before(cut_over), false);
+    let topology = running_totals(Consumed::topic("payments").history_before(cut_over), false);
     let history = requests(vec![("a", cut_over - 30), ("a", cut_over - 20), ("b", cut_over - 10)]);
     let app = application(&dir).history("payments", history);
     let app = caught_up_app(app, &cluster, topology).await;
@@ -220,7 +220,7 @@ fn inner_join_of_history_with_a_versioned_table_causes_a_warning() {
     let mut warnings = topology.warnings().iter();
     assert!(warnings.any(|warning| warning.contains("before the first version")));
     assert!(
-        limits(Some(1_000))
+        limit_join_topology(Some(1_000))
             .warnings()
             .iter()
             .all(|w| !w.contains("before the first version"))

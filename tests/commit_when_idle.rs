@@ -46,50 +46,54 @@ fn write(stage: &Stage<'_>, values: std::ops::Range<i64>) {
     stage.cluster().write("in", I64Serde, I64Serde, records).unwrap();
 }
 
-fn results(stage: &Stage<'_>) -> usize {
+fn result_count(stage: &Stage<'_>) -> usize {
     stage.cluster().read("out", I64Serde, I64Serde).unwrap().len()
 }
 
 /// Writes a few records one at a time, and returns their highest latency in milliseconds.
-fn latency(stage: &mut Stage<'_>) -> u64 {
-    let one = |n: i64| {
+fn latency_ms(stage: &mut Stage<'_>) -> u64 {
+    let measure_one = |n: i64| {
         write(stage, n..n + 1);
         let mut waited = 0;
-        while results(stage) <= n as usize {
+        while result_count(stage) <= n as usize {
             assert!(waited < 20_000, "no result");
             stage.advance(millis(5)).unwrap();
             waited += 5;
         }
         waited
     };
-    (0..5).map(one).max().unwrap()
+    (0..5).map(measure_one).max().unwrap()
 }
 
-fn commits(stage: &Stage<'_>) -> u64 {
+fn commit_count(stage: &Stage<'_>) -> u64 {
     stage.cluster().requests(RequestKind::EndTransaction)
 }
 
 #[test]
 fn results_do_not_wait_for_the_interval() {
     for guarantee in [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce] {
-        let with = run(config(guarantee), EventTime::default(), latency);
-        let without = run(config(guarantee).commit_when_idle(false), EventTime::default(), latency);
+        let with = run(config(guarantee), EventTime::default(), latency_ms);
+        let without = run(
+            config(guarantee).commit_when_idle(false),
+            EventTime::default(),
+            latency_ms,
+        );
         assert!(with < 200 && without > 2_000, "{guarantee:?}: {with} and {without} ms");
     }
 }
 
 #[test]
-fn an_idle_application_commits_no_more_often() {
+fn commit_when_idle_adds_no_commits_without_input() {
     for event_time in [EventTime::default(), EventTime::ordered().slack(seconds(5))] {
-        let idle_commits = |yes| {
-            let config = config(ProcessingGuarantee::ExactlyOnce).commit_when_idle(yes);
+        let idle_commits = |is_enabled| {
+            let config = config(ProcessingGuarantee::ExactlyOnce).commit_when_idle(is_enabled);
             run(config, event_time, |stage| {
                 write(stage, 0..1);
                 stage.advance(seconds(15)).unwrap();
-                assert_eq!(results(stage), 1);
-                let before = commits(stage);
+                assert_eq!(result_count(stage), 1);
+                let before = commit_count(stage);
                 stage.advance(seconds(30)).unwrap();
-                commits(stage) - before
+                commit_count(stage) - before
             })
         };
         // The two runs may make their periodic commits at different moments, so allow one extra commit.
@@ -101,12 +105,12 @@ fn an_idle_application_commits_no_more_often() {
 fn steady_input_causes_at_most_200_commits_a_second() {
     let config = config(ProcessingGuarantee::ExactlyOnce);
     let commits = run(config, EventTime::default(), |stage| {
-        let before = commits(stage);
+        let before = commit_count(stage);
         for n in 0..1_000 {
             write(stage, n..n + 1);
             stage.advance(millis(1)).unwrap();
         }
-        commits(stage) - before
+        commit_count(stage) - before
     });
     assert!((10..=200).contains(&commits), "{commits}");
 }
@@ -115,11 +119,11 @@ fn steady_input_causes_at_most_200_commits_a_second() {
 fn a_backlog_is_not_committed_after_each_fetch() {
     let config = config(ProcessingGuarantee::ExactlyOnce).buffered_records_per_partition(50);
     let commits = run(config, EventTime::default(), |stage| {
-        let before = commits(stage);
+        let before = commit_count(stage);
         write(stage, 0..10_000);
         stage.advance(seconds(30)).unwrap();
-        assert_eq!(results(stage), 10_000);
-        commits(stage) - before
+        assert_eq!(result_count(stage), 10_000);
+        commit_count(stage) - before
     });
     assert!(commits < 30, "{commits}");
 }
@@ -147,13 +151,13 @@ fn reply_store_is_logged_in_few_transactions_and_does_not_delay_a_retry() {
     };
     let ran = simulator.script(1, false, |stage| {
         stage.advance(seconds(20))?;
-        let (before, mut stored) = (commits(stage), BTreeSet::new());
+        let (before, mut stored) = (commit_count(stage), BTreeSet::new());
         for id in 0..250 {
             request(stage, id);
             stage.advance(millis(2))?;
             stored.insert(count(stage, "idle-in-replies-changelog"));
         }
-        let (all, with_changelog_writes) = (commits(stage) - before, stored.len() as u64);
+        let (all, with_changelog_writes) = (commit_count(stage) - before, stored.len() as u64);
         assert!(with_changelog_writes * 2 < all, "{with_changelog_writes} of {all}");
         stage.advance(millis(200))?;
         assert_eq!(count(stage, "idle-in-replies-changelog"), 250);

@@ -43,7 +43,7 @@ fn word_count_topology() -> Topology {
     builder.build().unwrap()
 }
 
-fn words(cluster: &MemoryCluster, words: &[&str]) {
+fn write_words(cluster: &MemoryCluster, words: &[&str]) {
     let mut writer = RawWriter::new(cluster, "words");
     for word in words {
         writer.send(0, None, Some(word.as_bytes()), None);
@@ -72,7 +72,7 @@ async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&st
         .record_cache_bytes(0)
         .state_dir(dir);
     let app = start_app(starting, cluster, word_count_topology()).await;
-    words(cluster, new);
+    write_words(cluster, new);
     let expected: BTreeMap<String, i64> = expected.iter().map(|(word, n)| ((*word).to_owned(), *n)).collect();
     let start = Instant::now();
     while counts(cluster) != expected {
@@ -86,16 +86,16 @@ async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&st
 
 /// Copies a state directory, without lock files and RocksDB's info files. `millstream-home` is omitted too. It names
 /// the host and the cluster of the recording, but the test loads the recorded topics into another cluster.
-fn copy(from: &Path, to: &Path) {
+fn copy_state_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let target = to.join(entry.file_name());
         let name = entry.file_name().into_string().unwrap();
         if entry.path().is_dir() {
-            copy(&entry.path(), &target);
+            copy_state_dir(&entry.path(), &target);
         } else if !["LOG", "OPTIONS", "LOCK", ".lock", "millstream-home"]
             .iter()
-            .any(|useless| name.starts_with(useless))
+            .any(|ignored| name.starts_with(ignored))
         {
             fs::copy(entry.path(), target).unwrap();
         }
@@ -113,13 +113,13 @@ fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
     bytes.map_or(Value::Null, |bytes| json!(bytes))
 }
 
-fn bytes(value: &Value) -> Option<Vec<u8>> {
+fn bytes_from_json(value: &Value) -> Option<Vec<u8>> {
     let bytes = value.as_array()?.iter().map(|byte| byte.as_u64().unwrap() as u8);
     Some(bytes.collect())
 }
 
 /// Serializes the single-partition topics and the group's committed offsets.
-fn record(cluster: &MemoryCluster) -> Value {
+fn export_cluster(cluster: &MemoryCluster) -> Value {
     let mut topics = BTreeMap::new();
     for topic in cluster.topics() {
         let mut records = Vec::new();
@@ -145,7 +145,7 @@ fn record(cluster: &MemoryCluster) -> Value {
     json!(topics)
 }
 
-fn replay(topics: &Value) -> MemoryCluster {
+fn import_cluster(topics: &Value) -> MemoryCluster {
     let cluster = MemoryCluster::new();
     for (topic, recorded) in topics.as_object().unwrap() {
         let configs: Vec<(String, String)> = serde_json::from_value(recorded["configs"].clone()).unwrap();
@@ -153,7 +153,7 @@ fn replay(topics: &Value) -> MemoryCluster {
         cluster.create_topic(topic, 1, &configs).unwrap();
         let mut writer = RawWriter::new(&cluster, topic);
         for row in recorded["records"].as_array().unwrap() {
-            let (key, value) = (bytes(&row[0]), bytes(&row[1]));
+            let (key, value) = (bytes_from_json(&row[0]), bytes_from_json(&row[1]));
             writer.send(0, key.as_deref(), value.as_deref(), row[2].as_i64());
         }
         writer.flush();
@@ -171,7 +171,7 @@ fn replay(topics: &Value) -> MemoryCluster {
     cluster
 }
 
-async fn write(folder: &Path) {
+async fn write_fixture(folder: &Path) {
     let (cluster, dir) = (cluster_with(&["words", "counts"], 1), tempfile::tempdir().unwrap());
     run(
         &cluster,
@@ -180,20 +180,20 @@ async fn write(folder: &Path) {
         &[("a", 3), ("b", 1), ("c", 1)],
     )
     .await;
-    copy(dir.path(), &folder.join("state"));
-    fs::write(folder.join("topics.json"), record(&cluster).to_string()).unwrap();
+    copy_state_dir(dir.path(), &folder.join("state"));
+    fs::write(folder.join("topics.json"), export_cluster(&cluster).to_string()).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn application_stopped_by_an_earlier_version_resumes() {
     if let Some(folder) = std::env::var_os("MILLSTREAM_RECORD") {
-        return write(&PathBuf::from(folder)).await;
+        return write_fixture(&PathBuf::from(folder)).await;
     }
     let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/earlier_versions");
     for version in fs::read_dir(all).unwrap().map(|entry| entry.unwrap().path()) {
         let topics: Value = serde_json::from_slice(&fs::read(version.join("topics.json")).unwrap()).unwrap();
-        let (cluster, dir) = (replay(&topics), tempfile::tempdir().unwrap());
-        copy(&version.join("state"), dir.path());
+        let (cluster, dir) = (import_cluster(&topics), tempfile::tempdir().unwrap());
+        copy_state_dir(&version.join("state"), dir.path());
         let restored = run(
             &cluster,
             dir.path(),

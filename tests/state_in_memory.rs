@@ -6,20 +6,20 @@ mod support;
 
 use std::collections::BTreeMap;
 
-use support::{Lines, app, assert_exactly_once, close, cluster, counted, log, start_app, word_count};
+use support::{Lines, app, assert_exactly_once, close, cluster, log, start_app, wait_for_counts, word_count};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_restores_counts_and_logs_that_state_is_in_memory() {
-    log::keep();
+    log::start_capture();
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     for run in 1..=2 {
         let app = start_app(app(dir.path()), &cluster, word_count()).await;
         lines.send_all(&["again"]);
         let words = BTreeMap::from([("again".to_owned(), run)]);
-        assert_exactly_once(&counted(&cluster, &words).await, &words);
+        assert_exactly_once(&wait_for_counts(&cluster, &words).await, &words);
         close(app).await;
-        let said = log::kept().matches("state is kept in memory").count();
+        let said = log::captured().matches("state is kept in memory").count();
         assert_eq!(said as i64, run, "once a start");
     }
 }

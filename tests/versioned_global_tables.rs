@@ -140,7 +140,7 @@ fn pay_at(cluster: &MemoryCluster, time: i64) {
 }
 
 #[test]
-fn a_live_record_does_not_wait_and_one_from_the_future_does() {
+fn only_records_with_future_timestamps_wait_for_the_global_table() {
     let merged = |builder: &StreamsBuilder| builder.stream(Consumed::<i64, i64>::topics(["payments", "other"]));
     let ordered = |builder: &StreamsBuilder| {
         builder.event_time(EventTime::ordered().slack(hours(1)));
@@ -208,7 +208,7 @@ fn a_corrupt_rule_is_one_dead_letter_for_all_instances_and_restarts() {
 }
 
 /// Checks that each payment was joined with the rule in force at its time. Returns the number of distinct results.
-fn check(run: &Run, is_eos: bool) -> usize {
+fn assert_joined_with_rule_in_force(run: &Run, is_eos: bool) -> usize {
     let parse = |bytes: &Option<Vec<u8>>| json::<Rule>().deserialize(bytes.as_deref()?).ok();
     let version = |r: &millstream::testing::SeenRecord| {
         parse(&r.value).map(|(limit, from)| (from.max(r.timestamp + LEAD_MS), limit))
@@ -275,7 +275,7 @@ fn with_faults_each_record_is_joined_with_the_version_of_its_time() {
             .records("rules", StringSerde, StringSerde, (0..20).map(rule))
             .records("payments", I64Serde, I64Serde, (0..100).map(|n| (n, n)));
         let run = simulator.run(seed).unwrap_or_else(|failure| panic!("{failure}"));
-        versions += check(&run, is_eos);
+        versions += assert_joined_with_rule_in_force(&run, is_eos);
     }
     assert!(versions as u64 > 2 * seeds);
 }
@@ -300,7 +300,7 @@ async fn start(cluster: &MemoryCluster, dir: &Path, topology: Topology) -> Kafka
 
 #[tokio::test(flavor = "multi_thread")]
 async fn versioning_can_be_switched_on_and_off_and_versions_can_be_queried() {
-    support::log::keep();
+    support::log::start_capture();
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     cluster.create_topics(&["payments", "counts", "bad-rules"], 1).unwrap();
     cluster
@@ -327,5 +327,5 @@ async fn versioning_can_be_switched_on_and_off_and_versions_can_be_queried() {
         cluster.read("counts", I64Serde, I64Serde).unwrap(),
         [(2, 1), (1, 1), (2, 2)]
     );
-    assert!(support::log::kept().contains("has cleanup.policy=compact, so compaction removes earlier versions"));
+    assert!(support::log::captured().contains("has cleanup.policy=compact, so compaction removes earlier versions"));
 }

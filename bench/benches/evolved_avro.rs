@@ -27,8 +27,8 @@ struct Order {
 /// The schema of a field, and its value.
 type Field = (Value, Value);
 
-fn field(name: &str, of: Value, value: Value) -> Field {
-    (json!({"name": name, "type": of}), value)
+fn field(name: &str, avro_type: Value, value: Value) -> Field {
+    (json!({"name": name, "type": avro_type}), value)
 }
 
 fn schema(fields: &[Field]) -> String {
@@ -56,14 +56,14 @@ fn main() {
         field("weight", json!("double"), json!(0.25)),
     ];
     let (registry, headers) = (SchemaRegistry::in_memory(), Headers::new());
-    let at = SerdeContext::value("orders", &headers);
+    let context = SerdeContext::value("orders", &headers);
     let encode_with = |evolve: fn(&mut Vec<Field>)| {
         let (mut fields, mut bytes) = (reader_fields.clone(), Vec::new());
         evolve(&mut fields);
         let writer = registry.avro_of::<Value>(&schema(&fields)).unwrap();
         let entry = |(schema, value): Field| (schema["name"].as_str().unwrap().to_owned(), value);
         let record: Map<_, _> = fields.into_iter().map(entry).collect();
-        writer.serialize_at(&record.into(), &at, &mut bytes).unwrap();
+        writer.serialize_at(&record.into(), &context, &mut bytes).unwrap();
         bytes
     };
     let cases = [
@@ -92,7 +92,7 @@ fn main() {
             let (start, mut read) = (Instant::now(), None);
             for _ in 0..RECORDS {
                 reader
-                    .deserialize_at(black_box(bytes), &at, black_box(&mut read))
+                    .deserialize_at(black_box(bytes), &context, black_box(&mut read))
                     .unwrap();
             }
             *nanos = nanos.min(start.elapsed().as_secs_f64() * 1e9 / f64::from(RECORDS));

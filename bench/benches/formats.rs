@@ -39,19 +39,19 @@ fn measure(c: &mut Criterion, name: &str, serde: &impl Serde<Order>) {
         weight: 0.25,
     };
     let (headers, mut bytes) = (Headers::new(), Vec::new());
-    let at = SerdeContext::value("orders", &headers);
+    let context = SerdeContext::value("orders", &headers);
     let mut group = c.benchmark_group("formats");
     group.throughput(Throughput::Elements(1));
     group.bench_function(format!("{name}, written"), |b| {
         b.iter(|| {
             bytes.clear();
-            serde.serialize_at(&order, &at, &mut bytes).unwrap();
+            serde.serialize_at(&order, &context, &mut bytes).unwrap();
             bytes.len()
         });
     });
     let mut read = None;
     group.bench_function(format!("{name}, read"), |b| {
-        b.iter(|| serde.deserialize_at(&bytes, &at, &mut read).unwrap());
+        b.iter(|| serde.deserialize_at(&bytes, &context, &mut read).unwrap());
     });
     assert_eq!(read.as_ref(), Some(&order));
     group.finish();

@@ -404,8 +404,8 @@ impl<'a> Feed<'a> {
             let n = self.next.replace(self.next.get() + 1);
             let topic = topics[(n % topics.len() as u64) as usize];
             // A step that is coprime with the key count visits every key.
-            let turn = n / topics.len() as u64;
-            write_key(turn.wrapping_mul(7_368_787) % self.keys, &mut key);
+            let round = n / topics.len() as u64;
+            write_key(round.wrapping_mul(7_368_787) % self.keys, &mut key);
             let time = i64::try_from(n * self.operator.step_us / 1_000).unwrap();
             // The foreign key of a record is its value.
             let value = if self.operator.rows {

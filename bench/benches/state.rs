@@ -228,7 +228,7 @@ fn windows(c: &mut Criterion) {
 }
 
 /// Measures encoding and decoding of one value.
-fn codec<T>(c: &mut Criterion, name: &str, serde: &dyn Serde<T>, value: &T) {
+fn measure_codec<T>(c: &mut Criterion, name: &str, serde: &dyn Serde<T>, value: &T) {
     let mut group = c.benchmark_group("codec");
     let mut bytes = Vec::new();
     group.bench_function(format!("{name}, encode"), |b| {
@@ -249,13 +249,13 @@ fn codec<T>(c: &mut Criterion, name: &str, serde: &dyn Serde<T>, value: &T) {
 
 fn codecs(c: &mut Criterion) {
     let text = "a text of medium length, as keys are".to_owned();
-    codec(c, "string", &StringSerde, &text);
-    codec(c, "i64", &I64Serde, &42);
+    measure_codec(c, "string", &StringSerde, &text);
+    measure_codec(c, "i64", &I64Serde, &42);
     let windowed = Windowed {
         key: text.clone(),
         window: Window { start: 0, end: 60_000 },
     };
-    codec(
+    measure_codec(
         c,
         "windowed string",
         &TimeWindowedSerde::new(StringSerde, 60_000),
@@ -263,7 +263,7 @@ fn codecs(c: &mut Criterion) {
     );
     let fields = ["card", "merchant", "currency", "country"];
     let object: BTreeMap<String, String> = fields.iter().map(|name| ((*name).to_owned(), text.clone())).collect();
-    codec(c, "json of four texts", &json::<BTreeMap<String, String>>(), &object);
+    measure_codec(c, "json of four texts", &json::<BTreeMap<String, String>>(), &object);
     c.bench_function("codec/headers, two added and cleared", |b| {
         let headers = Headers::new();
         b.iter(|| {

@@ -13,8 +13,8 @@ fn open(spec: StoreSpec) -> TaskState {
 }
 
 /// Counts the allocations of a thousand calls.
-fn allocations(mut one: impl FnMut(i64)) -> u64 {
-    allocation_counter::measure(|| (0..1_000).for_each(&mut one)).count_total
+fn count_allocations(mut call: impl FnMut(i64)) -> u64 {
+    allocation_counter::measure(|| (0..1_000).for_each(&mut call)).count_total
 }
 
 /// A new row may allocate twice: for its key and its value. `GROWTH` is the allowance for collections that grow.
@@ -28,7 +28,7 @@ fn updating_existing_row_does_not_allocate() {
     let store = state.key_value("kv").unwrap();
     let put = |n: i64| store.put(b"key", Some(&n.to_be_bytes()), n, &context).unwrap();
     put(0);
-    assert_eq!(allocations(put), 0, "key-value");
+    assert_eq!(count_allocations(put), 0, "key-value");
 
     for duplicates in [false, true] {
         let state = open(windows(duplicates));
@@ -36,12 +36,12 @@ fn updating_existing_row_does_not_allocate() {
         let put = |n: i64| assert!(store.put(b"key", Some(&n.to_be_bytes()), 5, n, &context).unwrap());
         put(0);
         let expected = if duplicates { NEW_ROW * 1_000 + GROWTH } else { 0 };
-        let allocated = allocations(put);
+        let allocated = count_allocations(put);
         assert!(allocated <= expected, "window, duplicates {duplicates}: {allocated}");
         let mut value = Vec::with_capacity(16);
         let get = |_| assert!(store.get(b"key", 5, &mut value).unwrap().is_some());
         if !duplicates {
-            assert_eq!(allocations(get), 0, "window get");
+            assert_eq!(count_allocations(get), 0, "window get");
         }
     }
 
@@ -49,7 +49,7 @@ fn updating_existing_row_does_not_allocate() {
     let store = state.session("sessions").unwrap();
     let put = |n: i64| assert!(store.put(b"key", 1, 5, Some(&n.to_be_bytes()), &context).unwrap());
     put(0);
-    assert_eq!(allocations(put), 0, "session");
+    assert_eq!(count_allocations(put), 0, "session");
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_new_window_allocates_its_row() {
     let state = open(windows(false));
     let store = state.window("windows").unwrap();
     let put = |n: i64| assert!(store.put(&n.to_be_bytes(), Some(b"v"), 5, 5, &context).unwrap());
-    let allocated = allocations(put);
+    let allocated = count_allocations(put);
     assert!(
         allocated <= NEW_ROW * 1_000 + GROWTH,
         "{allocated} allocations of 1000 puts"

@@ -54,7 +54,7 @@ fn values(cluster: &MemoryCluster, topic: &str) -> Vec<i64> {
 }
 
 #[tokio::test]
-async fn a_hanging_service_stops_input_at_the_limits_of_tasks_and_instance() {
+async fn hanging_service_causes_backpressure_at_hold_and_concurrency_limits() {
     // Each case is (keys, hold limit of a task in records and bytes, expected held records, expected calls in flight).
     // The cases test the record limit, the byte limit, and one hot key.
     for (keys, hold, held, in_flight) in [
@@ -156,7 +156,7 @@ impl AsyncProcessor<i64, i64> for Append {
 }
 
 #[tokio::test]
-async fn state_is_queryable_and_a_rejected_update_leaves_no_trace() {
+async fn async_state_is_queryable_and_unchanged_by_a_rejected_update() {
     let (cluster, dir) = (cluster(1, 1, 0), tempfile::tempdir().unwrap());
     let handlers = skip_rejected(Some("dead"));
     let topology = topology(EventTime::default(), |s| s.process_async(Append, Async::named("texts")));

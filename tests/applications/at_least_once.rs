@@ -50,14 +50,14 @@ async fn assert_no_loss(results: i64, operators: fn(&Stream) -> Stream) {
 }
 
 #[tokio::test]
-async fn a_record_that_is_repeated_after_a_failure_is_not_its_own_duplicate() {
+async fn deduplicate_does_not_drop_records_reprocessed_after_a_failure() {
     assert_no_loss(100, |input| input.deduplicate_with(|_, id| *id, hours(1), "once")).await;
 }
 
 /// Forwards each new maximum.
-struct Maximum;
+struct RunningMaximum;
 
-impl FixedKeyProcessor<String, i64, i64> for Maximum {
+impl FixedKeyProcessor<String, i64, i64> for RunningMaximum {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, String, i64>,
@@ -73,16 +73,16 @@ impl FixedKeyProcessor<String, i64, i64> for Maximum {
 }
 
 #[tokio::test]
-async fn a_processor_repeats_its_output() {
+async fn processor_output_is_not_lost_after_a_failure() {
     assert_no_loss(100, |input| {
         let store = Store::<String, i64>::key_value("maximum").caching(false);
-        input.process_values_with(|| Maximum, Processing::new().with_store(store))
+        input.process_values_with(|| RunningMaximum, Processing::new().with_store(store))
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_keyed_function_repeats_its_output() {
+async fn keyed_function_output_is_not_lost_after_a_failure() {
     assert_no_loss(100, |input| {
         input.process_keyed("maximum", |maximum: &mut i64, event, out| {
             if let KeyedEvent::Record(n) = event
@@ -97,7 +97,7 @@ async fn a_keyed_function_repeats_its_output() {
 }
 
 #[tokio::test]
-async fn a_count_reaches_its_threshold_again() {
+async fn count_threshold_result_is_not_lost_after_a_failure() {
     assert_no_loss(1, |input| {
         let counts = input.group_by_key().count_with(Materialized::named("n").caching(false));
         counts.to_stream().map_values(|n| n.unwrap_or(0)).filter(|_, n| *n == 3)
@@ -106,7 +106,7 @@ async fn a_count_reaches_its_threshold_again() {
 }
 
 #[tokio::test]
-async fn a_rolling_feature_reaches_its_threshold_again() {
+async fn rolling_threshold_result_is_not_lost_after_a_failure() {
     assert_no_loss(1, |input| {
         let mut features = Rolling::<i64>::named("recent").grace(hours(1));
         let [count] = features.count("count", [hours(1)]);
@@ -117,7 +117,7 @@ async fn a_rolling_feature_reaches_its_threshold_again() {
 }
 
 #[tokio::test]
-async fn a_stream_join_finds_its_matching_records_again() {
+async fn stream_join_results_are_not_lost_after_a_failure() {
     assert_no_loss(100, |input| {
         input.join_stream(&input.map_values(|n| *n), |n, _| *n, JoinWindows::of(millis(100)))
     })
@@ -125,7 +125,7 @@ async fn a_stream_join_finds_its_matching_records_again() {
 }
 
 #[tokio::test]
-async fn a_versioned_table_accepts_its_updates_again() {
+async fn versioned_table_updates_are_not_lost_after_a_failure() {
     assert_no_loss(100, |input| {
         let table = input.to_table_with(Materialized::named("versions").versioned(seconds(1)));
         table.to_stream().map_values(|n| n.unwrap_or(0))

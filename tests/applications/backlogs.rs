@@ -8,7 +8,7 @@ const RECORDS: i64 = 3_000;
 const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce];
 
 fn cluster() -> MemoryCluster {
-    support::logging();
+    support::init_logging();
     cluster_with(&["in", "other", "out"], 6)
 }
 

@@ -9,7 +9,8 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, TIMEOUT, app, assert_error, close, cluster, corrupt, counted, running_app, start_app, word_count,
+    self, Lines, TIMEOUT, app, assert_error, close, cluster, corrupt, running_app, start_app, wait_for_counts,
+    word_count,
 };
 use millstream::{Error, ErrorKind, cluster::memory::MemoryCluster};
 
@@ -45,10 +46,10 @@ async fn directory_locked_by_an_instance_of_this_process_fails_start() {
 }
 
 /// A child process that holds a file lock. It runs `flock` from util-linux, which every Debian system has.
-struct OtherProcess(Child);
+struct LockHolderProcess(Child);
 
-impl OtherProcess {
-    fn locks(file: &Path) -> Self {
+impl LockHolderProcess {
+    fn holding_lock(file: &Path) -> Self {
         let child = Command::new("flock")
             .arg("--exclusive")
             .arg(file)
@@ -65,7 +66,7 @@ impl OtherProcess {
     }
 }
 
-impl Drop for OtherProcess {
+impl Drop for LockHolderProcess {
     fn drop(&mut self) {
         self.0.kill().ok();
         self.0.wait().ok();
@@ -78,7 +79,7 @@ async fn directory_locked_by_another_process_fails_start() {
     fs::create_dir(dir.path().join("word-count")).unwrap();
     let lock = dir.path().join("word-count/.lock");
     fs::write(&lock, "").unwrap();
-    let other = OtherProcess::locks(&lock);
+    let other = LockHolderProcess::holding_lock(&lock);
     let error = start_error(dir.path()).await;
     assert_error_mentions(
         &error,
@@ -94,9 +95,9 @@ async fn inaccessible_directory_fails_start() {
     let file = dir.path().join("a-file");
     fs::write(&file, "").unwrap();
     // Even root cannot create a directory inside a regular file or in `/sys/kernel`.
-    for place in [file.as_path(), Path::new("/sys/kernel")] {
-        let error = start_error(place).await;
-        let path = place.join("word-count").to_string_lossy().into_owned();
+    for parent in [file.as_path(), Path::new("/sys/kernel")] {
+        let error = start_error(parent).await;
+        let path = parent.join("word-count").to_string_lossy().into_owned();
         assert_error_mentions(
             &error,
             ErrorKind::State,
@@ -162,7 +163,7 @@ async fn create_local_state(cluster: &MemoryCluster, dir: &Path, lines: &mut Lin
     for _ in 0..2 {
         let app = running_app(app(dir), cluster, word_count()).await;
         lines.send_many(100);
-        counted(cluster, &lines.words).await;
+        wait_for_counts(cluster, &lines.words).await;
         close(app).await;
     }
 }
@@ -173,22 +174,22 @@ type Corruption = fn(&Path);
 #[tokio::test]
 async fn corruption_at_startup_is_repaired_from_the_changelogs() {
     let garbage: Corruption = |file| fs::write(file, "garbage").unwrap();
-    let gone: Corruption = |file| fs::remove_file(file).unwrap();
+    let deleted: Corruption = |file| fs::remove_file(file).unwrap();
     let halved: Corruption = |file| {
         let file = fs::OpenOptions::new().write(true).open(file).unwrap();
         file.set_len(file.metadata().unwrap().len() / 2).unwrap();
     };
     let corruptions: [(&str, Corruption); 10] = [
         ("CURRENT", garbage),
-        ("CURRENT", gone),
+        ("CURRENT", deleted),
         ("MANIFEST", garbage),
-        ("MANIFEST", gone),
+        ("MANIFEST", deleted),
         ("MANIFEST", halved),
         (".sst", corrupt),
         (".sst", halved),
-        (".sst", gone),
+        (".sst", deleted),
         (".log", corrupt),
-        (".log", gone),
+        (".log", deleted),
     ];
     for (part, corruption) in corruptions {
         let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());

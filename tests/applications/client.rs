@@ -43,7 +43,7 @@ fn keys_are_partitioned_like_kafka_streams_and_null_keys_are_spread() {
     let mut reader = cluster
         .reader("words", OptionSerde::new(StringSerde), I64Serde, StartOffset::Earliest)
         .unwrap();
-    let (mut with_key, mut without) = (0, [0; 3]);
+    let (mut with_key, mut keyless) = (0, [0; 3]);
     reader
         .read_to_end(|record| match record.key {
             Some(key) => {
@@ -52,11 +52,11 @@ fn keys_are_partitioned_like_kafka_streams_and_null_keys_are_spread() {
                 assert_eq!(record.headers, [("trace".to_owned(), Some(b"x".to_vec()))]);
                 with_key += 1;
             }
-            None => without[usize::try_from(record.partition).unwrap()] += 1,
+            None => keyless[usize::try_from(record.partition).unwrap()] += 1,
         })
         .unwrap();
-    assert_eq!((with_key, without.iter().sum::<i32>()), (30, 10_000));
-    assert!(without.iter().all(|count| *count > 0), "{without:?}");
+    assert_eq!((with_key, keyless.iter().sum::<i32>()), (30, 10_000));
+    assert!(keyless.iter().all(|count| *count > 0), "{keyless:?}");
 }
 
 #[test]
@@ -161,8 +161,8 @@ async fn catching_up_waits_until_results_are_readable() {
         let results = write_in_open_transaction(&cluster, topic);
         let expected_lag = u64::from(topic.starts_with("late-"));
         assert_eq!(app.lag().await.unwrap(), expected_lag, "{topic}");
-        let soon = tokio::time::timeout(Duration::from_millis(300), app.until_caught_up(TIMEOUT));
-        assert!(soon.await.is_err(), "the records of {topic} are not readable yet");
+        let short_wait = tokio::time::timeout(Duration::from_millis(300), app.until_caught_up(TIMEOUT));
+        assert!(short_wait.await.is_err(), "the records of {topic} are not readable yet");
         commit_transaction(results);
         app.until_caught_up(TIMEOUT).await.unwrap();
     }

@@ -13,17 +13,17 @@ use millstream::{
 use tempfile::tempdir;
 
 use crate::{
-    final_results::{FINALS, Input, cluster, named, topology, values, write},
+    final_results::{FINALS, Input, by_window, cluster, topology, values, write},
     shop::app,
     support::{
         run_app,
         site::{MINUTE, now_ms, unwindowed},
         start_app,
     },
-    time_warnings::warnings,
+    time_warnings::capture_warnings,
 };
 
-fn ordered() -> EventTime {
+fn ordered_event_time() -> EventTime {
     EventTime::ordered().max_delay(millis(100))
 }
 
@@ -35,7 +35,7 @@ fn key(prefix: &str, partition: i32) -> String {
 
 fn final_counts(input: &Input) -> Input {
     let windows = input.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
-    named(&windows.emit(EmitStrategy::OnWindowClose).count())
+    by_window(&windows.emit(EmitStrategy::OnWindowClose).count())
 }
 
 /// Partition 2 never gets a record.
@@ -44,7 +44,7 @@ async fn idle_partition_emits_its_results_when_another_partition_advances_the_cl
     for (n, finals) in FINALS.into_iter().enumerate() {
         let (cluster, dir) = (cluster(3), tempdir().unwrap());
         let topology = topology(|builder, input| {
-            builder.event_time(ordered());
+            builder.event_time(ordered_event_time());
             finals(builder, input).to("out");
         });
         write(&cluster, "in", [(key("quiet", 0), 1_000), (key("busy", 1), 5 * MINUTE)]);
@@ -60,11 +60,11 @@ async fn idle_partition_emits_its_results_when_another_partition_advances_the_cl
 #[test]
 fn the_record_of_a_slow_producer_is_late_and_the_warning_gives_its_delay() {
     let builder = StreamsBuilder::new();
-    builder.event_time(ordered());
+    builder.event_time(ordered_event_time());
     let grouped = builder.stream::<String, i64>("slow-in").group_by_key();
     grouped.late("late").to("late");
     let windows = grouped.windowed_by(TimeWindows::of(minutes(1)));
-    named(&windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
+    by_window(&windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
     // The last record is written long after the first.
     let fast = (0..50).map(|_| (key("fast", 0), 1, 20 * MINUTE));
     let records = fast.chain([(key("slow", 1), 7_i64, 10 * MINUTE)]);
@@ -75,7 +75,7 @@ fn the_record_of_a_slow_producer_is_late_and_the_warning_gives_its_delay() {
         .timed_records("slow-in", StringSerde, I64Serde, records)
         .faults(Faults::none())
         .lasting(seconds(30));
-    let lines = warnings(|| {
+    let lines = capture_warnings(|| {
         let late = simulator.run(1).unwrap().read("late", StringSerde, I64Serde).unwrap();
         assert_eq!(late, [(key("slow", 1), 7)]);
     });
@@ -89,7 +89,7 @@ async fn a_rewind_recovers_every_task_from_a_future_timestamp_in_one_partition()
     for rekeys in [false, true] {
         let (cluster, dir) = (cluster(3), tempdir().unwrap());
         let topology = topology(|builder, input| {
-            builder.event_time(ordered());
+            builder.event_time(ordered_event_time());
             final_counts(&if rekeys { input.repartition() } else { input }).to("out");
         });
         let first = [
@@ -113,7 +113,7 @@ async fn a_first_record_from_next_year_does_not_advance_the_clock() {
     let (cluster, dir) = (cluster(3), tempdir().unwrap());
     let now = now_ms() / MINUTE * MINUTE;
     let topology = topology(|builder, input| {
-        builder.event_time(ordered());
+        builder.event_time(ordered_event_time());
         final_counts(&input).to("out");
     });
     let app = start_app(app(&dir), &cluster, topology).await;
@@ -149,7 +149,7 @@ impl Processor<String, i64, String, i64> for Backdate {
 fn records_that_a_processor_backdates_are_not_late() {
     for hold in [None, Some(minutes(10))] {
         let topology = topology(|builder, input| {
-            builder.event_time(ordered());
+            builder.event_time(ordered_event_time());
             let processing = Processing::new().named("backdate");
             let processing = hold.into_iter().fold(processing, Processing::hold);
             final_counts(&input.process_with(|| Backdate, processing)).to("out");
@@ -189,7 +189,7 @@ fn ordered_topology_caches_a_store_only_before_a_sink_or_if_requested() {
 }
 
 #[test]
-fn a_sum_after_suppress_is_right_or_has_a_warning() {
+fn sum_after_suppress_is_correct_if_ordered_and_warns_otherwise() {
     let sums = |event_time| {
         topology(|builder, input| {
             builder.event_time(event_time);
@@ -244,7 +244,7 @@ fn a_join_with_a_view_of_the_same_table_has_a_warning_whose_remedy_works() {
 #[test]
 fn overdue_timers_keep_the_stamp_of_their_record_across_a_crash() {
     let topology = topology(|builder, input| {
-        builder.event_time(ordered());
+        builder.event_time(ordered_event_time());
         let results = input.process_keyed("timers", |_: &mut i64, event, out| match event {
             KeyedEvent::Record(0) => (10..60).for_each(|n| out.set_timer(&n.to_string(), At::StreamTime(n))),
             KeyedEvent::Record(n) => out.emit(*n),
@@ -290,7 +290,7 @@ mod extended {
     async fn a_million_timers_of_a_quiet_partition_fire_over_many_commits() {
         let (cluster, dir) = (cluster(3), tempdir().unwrap());
         let topology = topology(|builder, input| {
-            builder.event_time(ordered());
+            builder.event_time(ordered_event_time());
             let fired = final_counts(&input).process_keyed("timers", |fired: &mut i64, event, out| match event {
                 KeyedEvent::Record(_) => (0..1_000).for_each(|n| out.timer_in(&n.to_string(), minutes(5))),
                 KeyedEvent::Timer(_) if *fired == 999 => out.emit(std::mem::take(fired) + 1),

@@ -19,11 +19,11 @@ fn app(dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
     KafkaStreams::builder("copies").state_dir(dir.path())
 }
 
-/// Returns a topology that copies the topic `lines` to `counts`, and calls `each` for every line.
-fn copy_topology(each: impl Fn() + Send + Sync + 'static) -> Topology {
+/// Returns a topology that copies the topic `lines` to `counts`, and calls `on_line` for every line.
+fn copy_topology(on_line: impl Fn() + Send + Sync + 'static) -> Topology {
     let builder = StreamsBuilder::new();
     let lines = builder.stream::<Option<String>, String>("lines");
-    lines.peek(move |_, _| each()).to("counts");
+    lines.peek(move |_, _| on_line()).to("counts");
     builder.build().unwrap()
 }
 
@@ -50,7 +50,7 @@ async fn start_blocked_app(cluster: &MemoryCluster, dir: &tempfile::TempDir) -> 
 
 /// This test only checks that the takeover happens. Tests in `core/src/membership` check that it takes one second.
 #[tokio::test]
-async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_the_brokers_heartbeat_interval() {
+async fn tasks_move_after_a_clean_shutdown_without_waiting_for_the_heartbeat_interval() {
     let config = MemoryClusterConfig {
         heartbeat_interval_ms: 600_000,
         session_timeout_ms: 1_800_000,
@@ -135,10 +135,10 @@ async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     assert!(waiting > 0, "they wait for it");
     if cfg!(feature = "rocksdb") {
         // The state directory stores the instance's identity.
-        let again = start_app(app(&dirs[0]), &cluster, copy_topology(|| ())).await;
+        let restarted = start_app(app(&dirs[0]), &cluster, copy_topology(|| ())).await;
         until_copied(&cluster, 60).await;
         assert_eq!(second.metrics().tasks_restored, before, "nothing has moved");
-        close(again).await;
+        close(restarted).await;
     }
     close(second).await;
 }

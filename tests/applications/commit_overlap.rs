@@ -18,12 +18,12 @@ use crate::support::{TIMEOUT, close, until};
 
 /// Holds one EndTxn request until the test decides how it is delivered.
 #[derive(Default)]
-struct Gate {
+struct EndTxnGate {
     is_armed: AtomicBool,
     held: Mutex<Option<Box<dyn Message>>>,
 }
 
-impl Network for Gate {
+impl Network for EndTxnGate {
     fn send(&self, _: Connection, mut message: Box<dyn Message>) {
         if message.kind() == RequestKind::EndTransaction && self.is_armed.swap(false, SeqCst) {
             *self.held.lock().unwrap() = Some(message);
@@ -62,7 +62,7 @@ impl Fixture {
     /// Starts the application, and returns while the commit of one record per key is in flight.
     async fn start() -> Self {
         let cluster = MemoryCluster::new();
-        let gate = Arc::new(Gate::default());
+        let gate = Arc::new(EndTxnGate::default());
         let dir = tempfile::tempdir().unwrap();
         cluster.create_topics(&["in", "out", "padding"], 4).unwrap();
         let builder = StreamsBuilder::new();
@@ -112,7 +112,7 @@ impl Fixture {
             .collect()
     }
 
-    fn deliver(&mut self, delivery: Delivery) {
+    fn deliver_commit(&mut self, delivery: Delivery) {
         let mut commit = self.commit.take().unwrap();
         if delivery != Delivery::RequestLost {
             commit.arrive().unwrap();
@@ -147,7 +147,7 @@ async fn results_wait_for_the_commit_and_queries_see_only_what_is_committed() {
             (vec![1], Some(1))
         );
     }
-    fixture.deliver(Delivery::Answered);
+    fixture.deliver_commit(Delivery::Answered);
     assert_eq!(fixture.assert_counted_once().await, 0);
 }
 
@@ -156,7 +156,7 @@ async fn later_work_is_repeated_if_the_commit_fails_or_its_response_is_lost() {
     for delivery in [Delivery::RequestLost, Delivery::AnswerLost] {
         let mut fixture = Fixture::start().await;
         fixture.process_more().await;
-        fixture.deliver(delivery);
+        fixture.deliver_commit(delivery);
         assert_eq!(fixture.assert_counted_once().await, 1, "{delivery:?}");
     }
 }
@@ -168,7 +168,7 @@ async fn output_beyond_the_memory_limit_waits_for_the_commit() {
         fixture.write(200 << 10);
         tokio::time::sleep(millis(200)).await;
         assert!(fixture.app.metrics().records_processed <= 2 * KEYS.unsigned_abs());
-        fixture.deliver(delivery);
+        fixture.deliver_commit(delivery);
         let aborts = fixture.assert_counted_once().await;
         assert_eq!(aborts, u64::from(delivery != Delivery::Answered), "{delivery:?}");
     }
@@ -180,7 +180,7 @@ async fn a_failing_record_stops_the_thread_after_the_commit_of_earlier_ones() {
     fixture.process_more().await;
     fixture.write(POISON);
     tokio::time::sleep(millis(200)).await;
-    fixture.deliver(Delivery::Answered);
+    fixture.deliver_commit(Delivery::Answered);
     until("the application has failed", || fixture.app.error().is_some()).await;
     assert_eq!(fixture.app.error().unwrap().kind(), millstream::ErrorKind::Processing);
     let counts: Vec<_> = (0..KEYS).map(|key| fixture.counts(key)).collect();

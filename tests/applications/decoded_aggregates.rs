@@ -31,7 +31,7 @@ fn add(value: i64, mut list: List) -> List {
 }
 
 /// Returns a topology that collects the values into a list for each key, or for each key and window.
-fn lists(kind: Kind) -> Topology {
+fn list_topology(kind: Kind) -> Topology {
     let builder = StreamsBuilder::new();
     builder.default_serde::<List>(json());
     let grouped = builder.stream::<i64, i64>("in").group_by_key();
@@ -73,20 +73,20 @@ fn input(records: i64, poisoned: bool) -> Vec<(i64, i64, i64)> {
     (0..records).map(record).collect()
 }
 
-fn latest(updates: Vec<(String, Option<List>)>) -> BTreeMap<String, List> {
+fn latest_lists(updates: Vec<(String, Option<List>)>) -> BTreeMap<String, List> {
     let rows = BTreeMap::from_iter(updates).into_iter();
     rows.filter_map(|(key, list)| Some((key, list?))).collect()
 }
 
 /// Computes the reference results with the test driver, which encodes every update.
 fn expected(kind: Kind, input: &[(i64, i64, i64)]) -> BTreeMap<String, List> {
-    let driver = TopologyTestDriver::new(&lists(kind)).unwrap();
+    let driver = TopologyTestDriver::new(&list_topology(kind)).unwrap();
     let topic = driver.input("in", I64Serde, I64Serde).unwrap();
     for (key, value, timestamp) in input.iter().filter(|(_, value, _)| *value != POISON) {
         topic.at_ms(*timestamp).pipe(*key, *value).unwrap();
     }
     let output = driver.output("out", StringSerde, OptionSerde::new(json::<List>()));
-    latest(output.unwrap().read_key_values().unwrap())
+    latest_lists(output.unwrap().read_key_values().unwrap())
 }
 
 fn cluster(input: &[(i64, i64, i64)]) -> MemoryCluster {
@@ -117,10 +117,10 @@ async fn results_do_not_depend_on_the_size_of_the_cache_or_on_skipped_records() 
             let (input, dir) = (input(600, poisoned), tempfile::tempdir().unwrap());
             let handlers = if poisoned { skip_failed() } else { Handlers::default() };
             let (config, cluster) = (config(&dir).record_cache_bytes(cache_bytes), cluster(&input));
-            run(config.handlers(handlers), &cluster, lists(kind), input.len()).await;
+            run(config.handlers(handlers), &cluster, list_topology(kind), input.len()).await;
             let updates = cluster.read("out", StringSerde, OptionSerde::new(json::<List>()));
             assert_eq!(
-                latest(updates.unwrap()),
+                latest_lists(updates.unwrap()),
                 expected(kind, &input),
                 "{kind:?}, {cache_bytes}, {poisoned}"
             );
@@ -133,7 +133,7 @@ fn results_survive_faults() {
     for (seed, kind) in (0..12).zip(KINDS.into_iter().cycle()) {
         let input = input(300, false);
         let config = StreamsConfig::new("lists").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-        let simulator = Simulator::new(config, lists(kind))
+        let simulator = Simulator::new(config, list_topology(kind))
             .instances(2)
             .topic("in", 3)
             .topic("out", 3);
@@ -143,7 +143,7 @@ fn results_survive_faults() {
             .unwrap();
         let updates = run.read("out", StringSerde, OptionSerde::new(json::<List>()));
         assert_eq!(
-            latest(updates.unwrap()),
+            latest_lists(updates.unwrap()),
             expected(kind, &input),
             "{kind:?}, seed {seed}"
         );
@@ -155,17 +155,17 @@ static SERDE_CALLS: AtomicUsize = AtomicUsize::new(0);
 /// Counts how often it is serialized or deserialized.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(from = "i64", into = "i64")]
-struct Counted(i64);
+struct SerdeCallCounter(i64);
 
-impl From<i64> for Counted {
+impl From<i64> for SerdeCallCounter {
     fn from(number: i64) -> Self {
         SERDE_CALLS.fetch_add(1, SeqCst);
         Self(number)
     }
 }
 
-impl From<Counted> for i64 {
-    fn from(counted: Counted) -> Self {
+impl From<SerdeCallCounter> for i64 {
+    fn from(counted: SerdeCallCounter) -> Self {
         SERDE_CALLS.fetch_add(1, SeqCst);
         counted.0
     }
@@ -174,9 +174,9 @@ impl From<Counted> for i64 {
 #[tokio::test]
 async fn an_aggregate_is_not_serialized_for_each_record() {
     let builder = StreamsBuilder::new();
-    builder.default_serde::<Counted>(json());
+    builder.default_serde::<SerdeCallCounter>(json());
     let grouped = builder.stream::<i64, i64>("in").group_by_key();
-    let counts = grouped.aggregate(Counted::default, |_, _, count| Counted(count.0 + 1));
+    let counts = grouped.aggregate(SerdeCallCounter::default, |_, _, count| SerdeCallCounter(count.0 + 1));
     counts.to_stream().to("out");
     let (cluster, dir) = (cluster(&input(2_000, false)), tempfile::tempdir().unwrap());
     run(config(&dir), &cluster, builder.build().unwrap(), 2_000).await;

@@ -45,7 +45,7 @@ fn write(cluster: &MemoryCluster, mut input: Vec<Input>) {
     }
 }
 
-fn settings(state: &tempfile::TempDir) -> KafkaStreamsBuilder {
+fn app_builder(state: &tempfile::TempDir) -> KafkaStreamsBuilder {
     KafkaStreams::builder("test")
         .state_dir(state.path())
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
@@ -72,7 +72,7 @@ async fn replay_until(
 ) -> Vec<(String, i64)> {
     let (cluster, state) = (cluster(partitions), tempfile::tempdir().unwrap());
     write(&cluster, input);
-    let app = start_app(settings(&state), &cluster, topology).await;
+    let app = start_app(app_builder(&state), &cluster, topology).await;
     until("the last result", || is_complete(&output(&cluster))).await;
     app.until_caught_up(TIMEOUT).await.unwrap();
     close(app).await;
@@ -104,7 +104,7 @@ fn last_counts(output: &[(String, i64)]) -> BTreeMap<i64, i64> {
 }
 
 /// Each record times out after 15 minutes. The timeouts are counted in windows of 5 minutes.
-fn timeouts(event_time: EventTime, grace: Duration) -> Topology {
+fn timeout_topology(event_time: EventTime, grace: Duration) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(event_time);
     let overdue = builder
@@ -141,7 +141,7 @@ fn values(output: Vec<(String, i64)>) -> Vec<i64> {
 /// Both partitions have a record every 30 seconds for 15 minutes, so no gap exceeds the grace period of one minute.
 async fn timeouts_after_the_end_of_a_backlog(partitions: i32) -> BTreeMap<i64, i64> {
     let input = (0..60).map(|n| ("in", key(n as i32 % 2, n), 1, n * 15_000)).collect();
-    let topology = timeouts(EventTime::ordered().close_when_idle(minutes(1)), minutes(1));
+    let topology = timeout_topology(EventTime::ordered().close_when_idle(minutes(1)), minutes(1));
     last_counts(
         &replay_until(topology, partitions, input, |output| {
             last_counts(output).get(&25) == Some(&20)
@@ -193,7 +193,7 @@ async fn control_a_row_does_not_expire_early_without_close_when_idle() {
 async fn control_a_row_does_not_expire_early_on_live_input() {
     let (cluster, state) = (cluster(1), tempfile::tempdir().unwrap());
     let topology = online_users(EventTime::ordered().close_when_idle(minutes(1)), Duration::ZERO);
-    let app = start_app(settings(&state), &cluster, topology).await;
+    let app = start_app(app_builder(&state), &cluster, topology).await;
     let now = now_ms() - START;
     write(&cluster, vec![("in", key(0, 0), 1, now)]);
     for n in 1..=3 {
@@ -209,7 +209,7 @@ async fn control_a_row_does_not_expire_early_on_live_input() {
 async fn timeouts_of_minutes_15_to_20(partitions: i32) -> i64 {
     let mut input: Vec<Input> = (0..=60).map(|n| ("in", key(1, n), 1, n * MINUTE)).collect();
     input.extend([("in", key(0, 0), 1, 0), ("in", key(0, 1), 1, 60 * MINUTE)]);
-    last_counts(&replay(timeouts(EventTime::ordered(), minutes(5)), partitions, input).await)[&15]
+    last_counts(&replay(timeout_topology(EventTime::ordered(), minutes(5)), partitions, input).await)[&15]
 }
 
 #[tokio::test]
@@ -258,7 +258,7 @@ async fn alerts_on_the_third_payment(live: bool) -> Vec<i64> {
         return values(replay(builder.build().unwrap(), 1, input).await);
     }
     let (cluster, state) = (cluster(1), tempfile::tempdir().unwrap());
-    let app = start_app(settings(&state), &cluster, builder.build().unwrap()).await;
+    let app = start_app(app_builder(&state), &cluster, builder.build().unwrap()).await;
     for record in input {
         write(&cluster, vec![record]);
         app.until_caught_up(TIMEOUT).await.unwrap();
@@ -344,12 +344,12 @@ async fn counts_by_minute(restart: bool) -> BTreeMap<i64, i64> {
             ("in", key(0, 0), 0, 10 * MINUTE),
         ],
     );
-    let mut app = start_app(settings(&state), &cluster, topology()).await;
+    let mut app = start_app(app_builder(&state), &cluster, topology()).await;
     if restart {
         until("the first timer", || fired.load(SeqCst) > 0).await;
         close(app).await;
         assert!(fired.load(SeqCst) < 1000, "the restart came too late for this test");
-        app = start_app(settings(&state), &cluster, topology()).await;
+        app = start_app(app_builder(&state), &cluster, topology()).await;
     }
     until("the last timer", || fired.load(SeqCst) >= 1000).await;
     let mut rest: Vec<Input> = (1..=11).map(|n| ("in", key(1, 0), 1, n * MINUTE)).collect();
@@ -370,7 +370,7 @@ async fn a_restart_between_timers_changes_no_result() {
 }
 
 #[tokio::test]
-async fn control_the_same_timers_without_a_restart() {
+async fn control_timers_give_the_same_counts_without_a_restart() {
     assert_eq!(counts_by_minute(false).await, expected_counts_by_minute());
 }
 
@@ -405,7 +405,7 @@ async fn the_speed_of_a_left_join_changes_no_result() {
 }
 
 #[tokio::test]
-async fn control_a_fast_left_join() {
+async fn control_fast_left_join_counts_all_unmatched_records() {
     assert_eq!(unpaid_orders_counted(Duration::ZERO).await, 10);
 }
 
@@ -434,6 +434,6 @@ async fn another_key_does_not_split_a_session_at_the_gap() {
 }
 
 #[tokio::test]
-async fn control_the_other_key_in_another_partition() {
+async fn control_key_in_another_partition_does_not_split_a_session() {
     assert_eq!(sessions_at_the_gap(2).await, [2]);
 }

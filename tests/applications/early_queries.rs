@@ -5,7 +5,7 @@ use millstream::{ErrorKind, prelude::*};
 use crate::support::TIMEOUT;
 
 #[tokio::test]
-async fn a_handle_from_before_the_start_retries_and_then_keeps_its_options() -> Result<(), BoxError> {
+async fn query_handle_created_before_start_works_afterwards_with_its_options() -> Result<(), BoxError> {
     let builder = StreamsBuilder::new();
     let counts = builder.stream::<String, i64>("in").group_by_key().count().queryable();
     let unknown = StreamsBuilder::new()

@@ -9,7 +9,8 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, app, close, cluster, counted, error_of, running_app, start_app, transactional_producer, word_count,
+    self, Lines, app, close, cluster, error_of, running_app, start_app, transactional_producer, wait_for_counts,
+    word_count,
 };
 use futures::StreamExt;
 use millstream::{ErrorKind, State, UncaughtAction, cluster::memory::MemoryCluster};
@@ -49,9 +50,9 @@ async fn replaced_thread_resumes_from_the_last_commit() {
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
     let failures = Arc::new(AtomicU32::new(0));
-    let seen = failures.clone();
+    let failure_counter = failures.clone();
     let starting = app(dir.path()).on_uncaught_error(move |_| {
-        seen.fetch_add(1, SeqCst);
+        failure_counter.fetch_add(1, SeqCst);
         UncaughtAction::ReplaceThread
     });
     let app = running_app(starting, &cluster, support::word_count_failing(3)).await;
@@ -68,9 +69,9 @@ async fn one_instance_can_shut_down_the_application() {
     let cluster = cluster();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mut lines = Lines::new(&cluster);
-    let all = |_: &millstream::Error| UncaughtAction::ShutdownApplication;
-    let first = start_app(app(dirs[0].path()).on_uncaught_error(all), &cluster, word_count()).await;
-    let second = start_app(app(dirs[1].path()).on_uncaught_error(all), &cluster, word_count()).await;
+    let stop_all = |_: &millstream::Error| UncaughtAction::ShutdownApplication;
+    let first = start_app(app(dirs[0].path()).on_uncaught_error(stop_all), &cluster, word_count()).await;
+    let second = start_app(app(dirs[1].path()).on_uncaught_error(stop_all), &cluster, word_count()).await;
     lines.send_all(&["poison"]);
     let mut kinds = [error_of(&first).await.kind(), error_of(&second).await.kind()];
     kinds.sort_by_key(|k| *k == ErrorKind::ShutdownRequested);
@@ -92,7 +93,7 @@ async fn missing_source_topics_are_named() {
 }
 
 #[tokio::test]
-async fn instance_recovers_after_its_transactional_id_is_taken_over() {
+async fn instance_recovers_after_its_producer_is_fenced() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
@@ -101,7 +102,7 @@ async fn instance_recovers_after_its_transactional_id_is_taken_over() {
     for _ in 0..10 {
         lines.send_many(200);
         tokio::time::sleep(Duration::from_millis(7)).await;
-        let _usurper = transactional_producer(&cluster, &id, Duration::from_secs(10));
+        let _fencing_producer = transactional_producer(&cluster, &id, Duration::from_secs(10));
         lines.send_many(50);
     }
     lines.assert_counted_once(&cluster).await;
@@ -125,8 +126,8 @@ async fn several_threads_share_the_tasks_of_an_instance() {
     lines.send_many(20);
     lines.assert_counted_once(&cluster).await;
     let restored = app.metrics().records_restored;
-    let kept = cfg!(feature = "rocksdb");
-    assert_eq!(restored == 0, kept, "dropping the handle closes cleanly: {restored}");
+    let on_disk = cfg!(feature = "rocksdb");
+    assert_eq!(restored == 0, on_disk, "dropping the handle closes cleanly: {restored}");
     close(app).await;
 }
 
@@ -143,7 +144,7 @@ async fn too_many_uncommitted_bytes_force_a_commit() {
         lines.send(&format!("word-{i}"));
     }
     lines.send_many(1);
-    counted(&cluster, &lines.words).await;
+    wait_for_counts(&cluster, &lines.words).await;
     assert!(app.metrics().forced_commits > 0, "{:?}", app.metrics());
     close(app).await;
 }

@@ -48,7 +48,7 @@ pub(crate) fn values(cluster: &MemoryCluster, prefix: &str) -> Vec<i64> {
 }
 
 /// Converts windowed results to a stream with `key@start` as the key.
-pub(crate) fn named(windows: &KTable<Windowed<String>, i64>) -> Input {
+pub(crate) fn by_window(windows: &KTable<Windowed<String>, i64>) -> Input {
     windows
         .to_stream()
         .map(|w, n| (format!("{}@{}", w.key, w.window.start), n.unwrap_or(-1)))
@@ -60,15 +60,15 @@ pub(crate) type Finals = fn(&StreamsBuilder, Input) -> Input;
 pub(crate) const FINALS: [Finals; 5] = [
     |_, input| {
         let windows = input.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
-        named(&windows.emit(EmitStrategy::OnWindowClose).count())
+        by_window(&windows.emit(EmitStrategy::OnWindowClose).count())
     },
     |_, input| {
         let windows = input.group_by_key().windowed_by(SlidingWindows::of(minutes(1)));
-        named(&windows.emit(EmitStrategy::OnWindowClose).count())
+        by_window(&windows.emit(EmitStrategy::OnWindowClose).count())
     },
     |_, input| {
         let windows = input.group_by_key().windowed_by(SessionWindows::of(minutes(1)));
-        named(&windows.emit(EmitStrategy::OnWindowClose).count())
+        by_window(&windows.emit(EmitStrategy::OnWindowClose).count())
     },
     suppressed,
     |builder, input| {
@@ -83,7 +83,7 @@ pub(crate) const FINALS: [Finals; 5] = [
 
 pub(crate) fn suppressed(_: &StreamsBuilder, input: Input) -> Input {
     let counts = input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count();
-    named(&counts.suppress(Suppressed::until_window_closes(BufferConfig::unbounded())))
+    by_window(&counts.suppress(Suppressed::until_window_closes(BufferConfig::unbounded())))
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn a_backlog_loses_no_window_that_is_emitted_on_close() {
         let windows = input
             .group_by_key()
             .windowed_by(TimeWindows::of(minutes(1)).grace(seconds(10)));
-        named(&windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
+        by_window(&windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
     });
     for cache in [0, 1 << 20] {
         let (cluster, dir) = (cluster(1), tempdir().unwrap());
@@ -121,12 +121,12 @@ async fn all_results_before_a_gap_are_emitted_once_caught_up() {
 }
 
 #[tokio::test]
-async fn final_results_of_a_backlog_reach_a_window_after_a_repartition_in_time() {
+async fn final_results_of_a_backlog_are_not_late_after_a_repartition() {
     for (n, finals) in FINALS.into_iter().enumerate() {
         let topology = topology(|b, input| {
             let all = finals(b, input).group_by(|_, _| "all".to_owned());
             let windows = all.windowed_by(TimeWindows::of(minutes(1)).grace(minutes(5)));
-            named(&windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
+            by_window(&windows.emit(EmitStrategy::OnWindowClose).count()).to("out");
         });
         let (cluster, dir) = (cluster(4), tempdir().unwrap());
         write(&cluster, "in", (0..1_000).map(|n| (format!("key {n}"), n * 5_000)));
@@ -138,7 +138,7 @@ async fn final_results_of_a_backlog_reach_a_window_after_a_repartition_in_time()
 
 /// Removes the operator clocks from the committed offset metadata, and keeps only the version byte and the partition
 /// time (9 bytes). Earlier releases and Kafka Streams commit the metadata in this form.
-pub(crate) fn forget_clocks(cluster: &MemoryCluster) {
+pub(crate) fn remove_committed_clocks(cluster: &MemoryCluster) {
     let mut offsets = cluster.committed_offsets("shop");
     for offset in &mut offsets {
         offset.metadata = STANDARD.encode(&STANDARD.decode(&offset.metadata).unwrap()[..9]);
@@ -158,7 +158,7 @@ async fn a_final_result_stays_final_after_a_restart_a_move_and_an_upgrade() {
         );
         run_app(app(&dirs[0]), &cluster, topology.clone()).await;
         if upgrades {
-            forget_clocks(&cluster);
+            remove_committed_clocks(&cluster);
         }
         write(&cluster, "in", [("ann", 4_000), ("ben", 61_000), ("cat", 120_000)]);
         run_app(app(&dirs[usize::from(moves)]), &cluster, topology.clone()).await;
@@ -174,7 +174,7 @@ async fn restart_does_not_advance_a_window_clock_to_the_time_of_filtered_records
         write(&cluster, "in", [("ann", 1_000), ("ignored", 900_000)]);
         run_app(app(&dir), &cluster, topology.clone()).await;
         if upgrades {
-            forget_clocks(&cluster);
+            remove_committed_clocks(&cluster);
         }
         write(&cluster, "in", [("ann", 2_000), ("ben", 60_000)]);
         run_app(app(&dir), &cluster, topology.clone()).await;
@@ -184,8 +184,9 @@ async fn restart_does_not_advance_a_window_clock_to_the_time_of_filtered_records
 
 #[tokio::test]
 async fn no_result_is_written_for_a_record_that_the_window_store_has_dropped() {
-    let topology =
-        topology(|_, input| named(&input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count()).to("out"));
+    let topology = topology(|_, input| {
+        by_window(&input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count()).to("out")
+    });
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     write(&cluster, "in", [("fast clock", 3_000_000)]);
     run_app(app(&dir).record_cache_bytes(0), &cluster, topology.clone()).await;
@@ -242,7 +243,7 @@ async fn skipped_record_does_not_delete_the_sessions_that_it_would_have_merged()
         let sessions = input
             .group_by_key()
             .windowed_by(SessionWindows::of(millis(10)).grace(minutes(1)));
-        named(&sessions.aggregate(|| 0, add, |_, a, b| a + b)).to("out");
+        by_window(&sessions.aggregate(|| 0, add, |_, a, b| a + b)).to("out");
     });
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     write(&cluster, "in", [0, 20, 10, 10].map(|time| ("ann", time)));

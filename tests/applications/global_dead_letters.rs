@@ -4,10 +4,10 @@ use millstream::prelude::*;
 
 use crate::support::skip_unreadable;
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_skipped_record_of_a_global_table_is_a_dead_letter() -> Outcome {
+async fn a_skipped_record_of_a_global_table_is_a_dead_letter() -> TestResult {
     let builder = StreamsBuilder::new();
     let limits = builder.global_table(Consumed::<String, i64>::topic("rules").value_serde(json()));
     let payments = builder.stream::<String, i64>("payments");

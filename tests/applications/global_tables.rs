@@ -23,7 +23,7 @@ const GUARANTEES: [ProcessingGuarantee; 2] = [AtLeastOnce, ExactlyOnce];
 const TIMESTAMP: i64 = 1_795_000_000_000;
 
 /// Returns a topology that joins (visitor, city code) records with a global table of city names.
-fn visits(materialized: Materialized<String, String>) -> Topology {
+fn visit_join(materialized: Materialized<String, String>) -> Topology {
     let builder = StreamsBuilder::new();
     let cities = builder.global_table_with("cities", materialized);
     builder
@@ -37,12 +37,12 @@ fn visits(materialized: Materialized<String, String>) -> Topology {
     builder.build().unwrap()
 }
 
-fn names() -> Materialized<String, String> {
+fn name_store() -> Materialized<String, String> {
     Materialized::named("names")
 }
 
 /// A topology that fails on every visit.
-fn failing() -> Topology {
+fn failing_topology() -> Topology {
     let builder = StreamsBuilder::new();
     let cities = builder.global_table::<String, String>("cities");
     builder
@@ -69,7 +69,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        support::logging();
+        support::init_logging();
         let cluster = cluster_with(&["visits", "out"], PARTITIONS);
         cluster
             .create_topic("cities", 2, &[("cleanup.policy", "compact")])
@@ -94,20 +94,20 @@ impl Fixture {
     }
 
     /// Writes a city and flushes. A code that ends in an odd digit goes to partition 1, any other code to partition 0.
-    fn city(&mut self, code: &str, name: Option<&str>) {
+    fn write_city(&mut self, code: &str, name: Option<&str>) {
         let partition = i32::from(code.ends_with(['1', '3', '5', '7', '9']));
         self.send_city(partition, code, name.map(str::as_bytes));
         self.cities.flush();
     }
 
-    fn visit(&mut self, visitor: &str, city: &str) {
+    fn write_visit(&mut self, visitor: &str, city: &str) {
         let partition = i32::try_from(visitor.len()).unwrap() % PARTITIONS;
         let (key, value) = (Some(visitor.as_bytes()), Some(city.as_bytes()));
         self.visits.send(partition, key, value, Some(TIMESTAMP));
         self.visits.flush();
     }
 
-    fn out(&self) -> BTreeMap<String, Vec<String>> {
+    fn read_output(&self) -> BTreeMap<String, Vec<String>> {
         let mut out: BTreeMap<String, Vec<String>> = BTreeMap::new();
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         visit(&self.cluster, "out", Isolation::ReadCommitted, |key, value| {
@@ -117,10 +117,10 @@ impl Fixture {
     }
 
     /// Waits until the visitor has `count` results and returns them.
-    async fn seen(&self, visitor: &str, count: usize) -> Vec<String> {
+    async fn wait_for_results(&self, visitor: &str, count: usize) -> Vec<String> {
         let start = Instant::now();
         loop {
-            let seen = self.out().remove(visitor).unwrap_or_default();
+            let seen = self.read_output().remove(visitor).unwrap_or_default();
             if seen.len() >= count {
                 return seen;
             }
@@ -133,9 +133,9 @@ impl Fixture {
     async fn visit_until_joined(&mut self, visitor: &str, city: &str, name: &str) {
         let start = Instant::now();
         loop {
-            let before = self.out().remove(visitor).map_or(0, |seen| seen.len());
-            self.visit(visitor, city);
-            let seen = self.seen(visitor, before + 1).await;
+            let before = self.read_output().remove(visitor).map_or(0, |seen| seen.len());
+            self.write_visit(visitor, city);
+            let seen = self.wait_for_results(visitor, before + 1).await;
             if seen.last().is_some_and(|last| last == name) {
                 return;
             }
@@ -145,9 +145,9 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates() {
+async fn global_table_is_restored_before_processing_and_updated_on_every_thread() {
     for guarantee in GUARANTEES {
-        for materialized in [names(), names().in_memory()] {
+        for materialized in [name_store(), name_store().in_memory()] {
             let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
             for code in 0..3_000 {
                 fixture.send_city(code % 2, &format!("c{code}"), Some(format!("city {code}").as_bytes()));
@@ -155,16 +155,16 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
             fixture.cities.flush();
             // These visitors cover every partition, and therefore both threads.
             for (visitor, city) in [("a", "c0"), ("bb", "c2999"), ("ccc", "c1500"), ("dddd", "nowhere")] {
-                fixture.visit(visitor, city);
+                fixture.write_visit(visitor, city);
             }
-            let app = start_app(app(guarantee, dir.path()), &fixture.cluster, visits(materialized)).await;
-            assert_eq!(fixture.seen("a", 1).await, ["city 0"]);
-            assert_eq!(fixture.seen("bb", 1).await, ["city 2999"]);
-            assert_eq!(fixture.seen("ccc", 1).await, ["city 1500"]);
-            assert_eq!(fixture.seen("dddd", 1).await, ["?"]);
-            fixture.city("c0", Some("Rome"));
-            fixture.city("c2999", None);
-            fixture.city("nowhere", Some("Atlantis"));
+            let app = start_app(app(guarantee, dir.path()), &fixture.cluster, visit_join(materialized)).await;
+            assert_eq!(fixture.wait_for_results("a", 1).await, ["city 0"]);
+            assert_eq!(fixture.wait_for_results("bb", 1).await, ["city 2999"]);
+            assert_eq!(fixture.wait_for_results("ccc", 1).await, ["city 1500"]);
+            assert_eq!(fixture.wait_for_results("dddd", 1).await, ["?"]);
+            fixture.write_city("c0", Some("Rome"));
+            fixture.write_city("c2999", None);
+            fixture.write_city("nowhere", Some("Atlantis"));
             for visitor in ["a", "bb", "ccc"] {
                 fixture.visit_until_joined(visitor, "c0", "Rome").await;
                 fixture.visit_until_joined(visitor, "c2999", "?").await;
@@ -185,23 +185,26 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn restart_restores_new_records_of_a_persistent_store_and_all_of_an_in_memory_store() {
-    for (materialized, again) in [(names as fn() -> _, 1), (|| names().in_memory(), 101)] {
+    for (materialized, restored) in [(name_store as fn() -> _, 1), (|| name_store().in_memory(), 101)] {
         let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
         for code in 0..100 {
-            fixture.city(&format!("c{code}"), Some("old"));
+            fixture.write_city(&format!("c{code}"), Some("old"));
         }
-        let first = fixture.start(dir.path(), visits(materialized())).await;
+        let first = fixture.start(dir.path(), visit_join(materialized())).await;
         fixture.visit_until_joined("a", "c7", "old").await;
         assert_eq!(first.metrics().records_restored, 100);
         // Simulate a kill: no flush and no leave request.
         first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
-        fixture.city("c7", Some("new"));
-        let second = fixture.start(dir.path(), visits(materialized())).await;
-        let before = fixture.out()["a"].len();
-        fixture.visit("a", "c7");
-        fixture.visit("a", "c8");
-        assert_eq!(fixture.seen("a", before + 2).await[before..], ["new", "old"]);
-        assert_eq!(second.metrics().records_restored, again);
+        fixture.write_city("c7", Some("new"));
+        let second = fixture.start(dir.path(), visit_join(materialized())).await;
+        let before = fixture.read_output()["a"].len();
+        fixture.write_visit("a", "c7");
+        fixture.write_visit("a", "c8");
+        assert_eq!(
+            fixture.wait_for_results("a", before + 2).await[before..],
+            ["new", "old"]
+        );
+        assert_eq!(second.metrics().records_restored, restored);
         close(second).await;
     }
 }
@@ -210,38 +213,38 @@ async fn restart_restores_new_records_of_a_persistent_store_and_all_of_an_in_mem
 async fn store_that_does_not_match_its_topic_is_rebuilt() {
     let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     for code in ["c1", "c2", "c4"] {
-        fixture.city(code, Some("old"));
+        fixture.write_city(code, Some("old"));
     }
-    let start = || app(AtLeastOnce, dir.path()).start_on(fixture.cluster.clone(), visits(names()));
+    let start = || app(AtLeastOnce, dir.path()).start_on(fixture.cluster.clone(), visit_join(name_store()));
     start().await.unwrap().close(CloseOptions::default()).await.unwrap();
     // Delete records beyond the checkpointed offset.
-    fixture.city("c6", Some("gone"));
-    fixture.city("c8", Some("new"));
+    fixture.write_city("c6", Some("gone"));
+    fixture.write_city("c8", Some("new"));
     delete_records(&fixture.cluster, &[(TopicPartition::new("cities", 0), 3)]);
     let starting = app(AtLeastOnce, dir.path());
-    let again = start_app(starting, &fixture.cluster, visits(names())).await;
+    let restarted = start_app(starting, &fixture.cluster, visit_join(name_store())).await;
     for (visitor, city, name) in [
         ("a", "c8", "new"),
         ("b", "c1", "old"),
         ("c", "c2", "?"),
         ("d", "c6", "?"),
     ] {
-        fixture.visit(visitor, city);
-        assert_eq!(fixture.seen(visitor, 1).await, [name], "{city}");
+        fixture.write_visit(visitor, city);
+        assert_eq!(fixture.wait_for_results(visitor, 1).await, [name], "{city}");
     }
-    close(again).await;
+    close(restarted).await;
 }
 
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn corrupt_directory_is_rebuilt() {
     let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
-    fixture.city("c1", Some("Rome"));
-    close(fixture.start(dir.path(), visits(names())).await).await;
+    fixture.write_city("c1", Some("Rome"));
+    close(fixture.start(dir.path(), visit_join(name_store())).await).await;
     std::fs::write(dir.path().join("visits/global/CURRENT"), "garbage").unwrap();
-    let app = fixture.start(dir.path(), visits(names())).await;
-    fixture.visit("a", "c1");
-    assert_eq!(fixture.seen("a", 1).await, ["Rome"]);
+    let app = fixture.start(dir.path(), visit_join(name_store())).await;
+    fixture.write_visit("a", "c1");
+    assert_eq!(fixture.wait_for_results("a", 1).await, ["Rome"]);
     assert_eq!(app.metrics().records_restored, 1);
     close(app).await;
 }
@@ -260,13 +263,13 @@ fn corrupt_tables(dir: &Path) -> usize {
 #[tokio::test]
 async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_store() {
     let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
-    fixture.city("c1", Some("Rome"));
+    fixture.write_city("c1", Some("Rome"));
     let cluster = fixture.cluster.clone();
-    let start = || app(ExactlyOnce, dir.path()).start_on(cluster.clone(), visits(names()));
+    let start = || app(ExactlyOnce, dir.path()).start_on(cluster.clone(), visit_join(name_store()));
     start().await.unwrap().close(CloseOptions::default()).await.unwrap();
     let broken = start().await.unwrap();
     assert!(corrupt_tables(&dir.path().join("visits/global")) > 0);
-    fixture.visit("a", "c1");
+    fixture.write_visit("a", "c1");
     let error = error_of(&broken).await;
     assert_eq!(error.kind(), ErrorKind::State, "{error}");
     let text = error.to_string();
@@ -281,7 +284,7 @@ async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_s
     }
     drop(broken);
     let repaired = start().await.unwrap();
-    assert_eq!(fixture.seen("a", 1).await, ["Rome"]);
+    assert_eq!(fixture.wait_for_results("a", 1).await, ["Rome"]);
     assert_eq!(repaired.metrics().records_restored, 1);
     close(repaired).await;
 }
@@ -289,10 +292,10 @@ async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_s
 #[tokio::test]
 async fn instance_can_restart_as_soon_as_the_final_state_is_reported() {
     let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
-    fixture.city("c1", Some("Rome"));
-    fixture.visit("a", "c1");
+    fixture.write_city("c1", Some("Rome"));
+    fixture.write_visit("a", "c1");
     for _ in 0..20 {
-        let app = fixture.start(dir.path(), failing()).await;
+        let app = fixture.start(dir.path(), failing_topology()).await;
         let last = app.state_changes().collect::<Vec<_>>().await;
         assert_eq!(last.last(), Some(&State::Error));
         assert_eq!(app.error().unwrap().kind(), ErrorKind::Processing);
@@ -313,12 +316,12 @@ fn numbers_by_city() -> Topology {
 #[tokio::test]
 async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
     // The bad record arrives either before start-up, so that `start` fails, or while the instance runs.
-    for before in [true, false] {
+    for is_before_start in [true, false] {
         let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
         fixture.send_city(1, "c1", Some(&7i64.to_be_bytes()));
         fixture.cities.flush();
-        if before {
-            fixture.city("c3", Some("canary"));
+        if is_before_start {
+            fixture.write_city("c3", Some("canary"));
         }
         let started = app(ExactlyOnce, dir.path())
             .start_on(fixture.cluster.clone(), numbers_by_city())
@@ -326,9 +329,9 @@ async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
         let error = match started {
             Err(error) => error,
             Ok(app) => {
-                assert!(!before);
+                assert!(!is_before_start);
                 app.until_running(TIMEOUT).await.unwrap();
-                fixture.city("c3", Some("canary"));
+                fixture.write_city("c3", Some("canary"));
                 let error = error_of(&app).await;
                 assert_eq!(app.state(), State::Error);
                 error
@@ -349,8 +352,8 @@ async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
         let skipping = skip_unreadable(None);
         let starting = app(ExactlyOnce, dir.path()).handlers(skipping);
         let app = start_app(starting, &fixture.cluster, numbers_by_city()).await;
-        fixture.visit("a", "c1");
-        assert_eq!(fixture.seen("a", 1).await, ["7"]);
+        fixture.write_visit("a", "c1");
+        assert_eq!(fixture.wait_for_results("a", 1).await, ["7"]);
         assert_eq!(app.metrics().records_dropped, 1);
         close(app).await;
     }
@@ -363,7 +366,7 @@ async fn missing_global_topic_is_named() {
     cluster.create_topic("visits", 1, &[]).unwrap();
     let error = app(AtLeastOnce, dir.path())
         .missing_topic_timeout(Duration::from_millis(200))
-        .start_on(cluster, visits(names()))
+        .start_on(cluster, visit_join(name_store()))
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::MissingSourceTopic);
@@ -371,9 +374,9 @@ async fn missing_global_topic_is_named() {
 }
 
 /// Keeps the longest name of each city, using only the records of its own topic.
-struct Longest(Option<KeyValueStore<String, String>>);
+struct LongestNameProcessor(Option<KeyValueStore<String, String>>);
 
-impl Processor<String, String, (), ()> for Longest {
+impl Processor<String, String, (), ()> for LongestNameProcessor {
     fn init(&mut self, ctx: &ProcessorContext<'_, (), ()>) -> Result<(), BoxError> {
         self.0 = Some(ctx.store("longest")?);
         Ok(())
@@ -422,7 +425,7 @@ fn city_lister_topology() -> Topology {
     builder.add_global_store(
         Store::<String, String>::key_value("longest"),
         Consumed::<String, String>::topic("cities"),
-        || Longest(None),
+        || LongestNameProcessor(None),
     );
     builder
         .stream::<String, String>("visits")
@@ -435,12 +438,12 @@ fn city_lister_topology() -> Topology {
 async fn global_store_is_writable_only_by_its_own_processor() {
     let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     for (code, name) in [("c1", "Rome"), ("c2", "Paris"), ("c1", "Roma aeterna"), ("c2", "P")] {
-        fixture.city(code, Some(name));
+        fixture.write_city(code, Some(name));
     }
     let app = fixture.start(dir.path(), city_lister_topology()).await;
-    fixture.visit("a", "all");
-    assert_eq!(fixture.seen("a", 1).await, ["Roma aeterna Paris"]);
-    fixture.visit("a", "write");
+    fixture.write_visit("a", "all");
+    assert_eq!(fixture.wait_for_results("a", 1).await, ["Roma aeterna Paris"]);
+    fixture.write_visit("a", "write");
     let text = error_of(&app).await.to_string();
     for part in ["longest", "is global and only read here", "topic visits", "offset 1"] {
         assert!(text.contains(part), "no {part} in {text}");
@@ -448,9 +451,9 @@ async fn global_store_is_writable_only_by_its_own_processor() {
 }
 
 #[tokio::test]
-async fn a_topology_of_global_tables_alone_runs_and_stops() {
+async fn global_only_topology_starts_and_closes() {
     let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
-    fixture.city("c1", Some("Rome"));
+    fixture.write_city("c1", Some("Rome"));
     let builder = StreamsBuilder::new();
     builder.global_table::<String, String>("cities");
     let starting = app(ExactlyOnce, dir.path());

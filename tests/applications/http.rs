@@ -105,7 +105,7 @@ async fn any_instance_serves_any_key_while_one_is_killed() {
         .close(CloseOptions::default().timeout(Duration::ZERO))
         .await
         .unwrap_err();
-    let (start, mut refused) = (Instant::now(), 0);
+    let (start, mut rejected) = (Instant::now(), 0);
     loop {
         let mut missing = 0;
         for key in &keys {
@@ -119,8 +119,8 @@ async fn any_instance_serves_any_key_while_one_is_killed() {
         if missing == 0 {
             break;
         }
-        refused += missing;
-        assert!(start.elapsed() < TIMEOUT, "{refused} requests were rejected");
+        rejected += missing;
+        assert!(start.elapsed() < TIMEOUT, "{rejected} requests were rejected");
     }
     for app in apps {
         close(app).await;
@@ -184,8 +184,8 @@ async fn invalid_requests_get_a_clear_error() {
         ("/tables/counts?limit=many", 400, r#"{"error":"#),
         ("/nothing", 404, ""),
     ] {
-        let (seen, body) = get(port, path, "").await;
-        assert_eq!(seen, status, "{path}: {body}");
+        let (actual_status, body) = get(port, path, "").await;
+        assert_eq!(actual_status, status, "{path}: {body}");
         assert!(body.contains(part), "{path}: {body}");
     }
     assert_eq!(get(hidden, "/tables/counts/7", "").await.0, 403);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Lines, PARTITIONS, TIMEOUT, app, bounds, close, cluster, committed, counted, start_app, word_count,
+    Lines, PARTITIONS, TIMEOUT, app, bounds, close, cluster, committed, start_app, wait_for_counts, word_count,
 };
 use millstream::{KafkaStreams, cluster::Isolation, dsl::prelude::*};
 
@@ -15,19 +15,23 @@ async fn processed_repartition_records_are_purged() {
     let app = start_app(app, &cluster, word_count()).await;
     let mut lines = Lines::new(&cluster);
     lines.send_many(3_000);
-    counted(&cluster, &lines.words).await;
+    wait_for_counts(&cluster, &lines.words).await;
 
-    let kept = |topic: &str| bounds(&cluster, topic, Isolation::ReadCommitted);
+    let ranges = |topic: &str| bounds(&cluster, topic, Isolation::ReadCommitted);
     let start = Instant::now();
-    while kept("word-count-words-repartition")
+    while ranges("word-count-words-repartition")
         .iter()
         .any(|(first, end)| first < end)
     {
-        assert!(start.elapsed() < TIMEOUT, "{:?}", kept("word-count-words-repartition"));
+        assert!(
+            start.elapsed() < TIMEOUT,
+            "{:?}",
+            ranges("word-count-words-repartition")
+        );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // User topics are never purged.
-    assert!(kept("lines").iter().all(|(first, end)| *first == 0 && *end > 0));
+    assert!(ranges("lines").iter().all(|(first, end)| *first == 0 && *end > 0));
     lines.send_many(300);
     lines.assert_counted_once(&cluster).await;
     close(app).await;

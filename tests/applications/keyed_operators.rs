@@ -76,7 +76,7 @@ fn merged_topics() -> Shop {
     shop
 }
 
-fn recent(input: &KStream<String, i64>) {
+fn rolling_count(input: &KStream<String, i64>) {
     let mut features = Rolling::<i64>::named("recent").grace(hours(1));
     let [count] = features.count("payments", [hours(1)]);
     input.group_by_key().rolling(features, move |_, r| r[count]).to("out");
@@ -85,8 +85,8 @@ fn recent(input: &KStream<String, i64>) {
 #[tokio::test]
 async fn rolling_features_of_merged_topics_with_different_partition_counts_are_rejected() {
     let shop = merged_topics();
-    let merged = topology(|builder| recent(&builder.stream("in").merge(&builder.stream("other"))));
-    let one_source = topology(|builder| recent(&builder.stream(Consumed::topics(["in", "other"]))));
+    let merged = topology(|builder| rolling_count(&builder.stream("in").merge(&builder.stream("other"))));
+    let one_source = topology(|builder| rolling_count(&builder.stream(Consumed::topics(["in", "other"]))));
     for topology in [merged, one_source] {
         let error = shop.run_as(shop.app(), topology).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::IncorrectlyPartitioned);
@@ -97,10 +97,10 @@ async fn rolling_features_of_merged_topics_with_different_partition_counts_are_r
 }
 
 #[tokio::test]
-async fn rolling_features_of_repartitioned_topics_are_right() {
+async fn rolling_features_of_repartitioned_topics_are_correct() {
     let shop = merged_topics();
     shop.run(topology(|builder| {
-        recent(&builder.stream("in").merge(&builder.stream("other")).repartition());
+        rolling_count(&builder.stream("in").merge(&builder.stream("other")).repartition());
     }))
     .await;
     assert_eq!(shop.output().iter().filter(|(_, count)| *count == 1).count(), 40);
@@ -112,10 +112,11 @@ async fn rolling_features_of_repartitioned_topics_are_right() {
 async fn rolling_features_with_state_start_despite_different_partition_counts() {
     let shop = merged_topics();
     shop.cluster.create_topics(&["third"], 2).unwrap();
-    shop.run(topology(|builder| recent(&builder.stream("other")))).await;
+    shop.run(topology(|builder| rolling_count(&builder.stream("other"))))
+        .await;
     shop.write("third", [("guest", 1, ago(HOUR))]);
     shop.run(topology(|builder| {
-        recent(&builder.stream("other").merge(&builder.stream("third")))
+        rolling_count(&builder.stream("other").merge(&builder.stream("third")))
     }))
     .await;
     assert_eq!(shop.output().len(), 41);

@@ -25,7 +25,7 @@ fn app(dir: &TempDir) -> KafkaStreamsBuilder {
     KafkaStreams::builder("shop").state_dir(dir.path())
 }
 
-fn transactional(dir: &TempDir) -> KafkaStreamsBuilder {
+fn exactly_once_builder(dir: &TempDir) -> KafkaStreamsBuilder {
     app(dir)
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .transaction_timeout(seconds(2))
@@ -36,7 +36,7 @@ fn results(cluster: &MemoryCluster) -> Vec<String> {
     records.into_iter().map(|(key, _)| key).collect()
 }
 
-async fn wait(mut done: impl FnMut() -> bool) {
+async fn wait_until(mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
         assert!(start.elapsed() < TIMEOUT, "timed out");
@@ -46,7 +46,7 @@ async fn wait(mut done: impl FnMut() -> bool) {
 
 /// Counts by key, and simulates a slow service call for each result. The results are large enough to fill producer
 /// batches, so the transaction begins before the commit, and its timeout runs during the cache flush.
-fn slow_after_cache(second_cache: bool) -> Topology {
+fn slow_call_after_cache(second_cache: bool) -> Topology {
     let builder = StreamsBuilder::new();
     let mut counts = builder.stream::<String, i64>("in").group_by_key().count();
     if second_cache {
@@ -62,27 +62,27 @@ fn slow_after_cache(second_cache: bool) -> Topology {
 
 async fn assert_commits_everything(partitions: i32, topology: Topology) {
     let (cluster, dir) = (cluster(partitions, 400, 1), tempdir().unwrap());
-    let app = transactional(&dir).commit_interval(millis(500));
+    let app = exactly_once_builder(&dir).commit_interval(millis(500));
     let _app = start_app(app, &cluster, topology).await;
-    wait(|| cluster.committed_offsets("shop").iter().map(|o| o.offset).sum::<i64>() == 400).await;
+    wait_until(|| cluster.committed_offsets("shop").iter().map(|o| o.offset).sum::<i64>() == 400).await;
     assert_eq!(results(&cluster).len(), 400);
 }
 
 #[tokio::test]
 async fn a_slow_function_after_a_record_cache_gets_its_results_committed() {
-    assert_commits_everything(1, slow_after_cache(false)).await;
+    assert_commits_everything(1, slow_call_after_cache(false)).await;
 }
 
 #[tokio::test]
 async fn chained_caches_of_many_tasks_share_one_budget() {
-    assert_commits_everything(8, slow_after_cache(true)).await;
+    assert_commits_everything(8, slow_call_after_cache(true)).await;
 }
 
 #[tokio::test]
 async fn closing_does_not_wait_for_a_backlog_in_the_cache() {
     let (cluster, dir) = (cluster(1, 6_000, 1), tempdir().unwrap());
-    let app = start_app(app(&dir), &cluster, slow_after_cache(false)).await;
-    wait(|| app.metrics().records_processed > 100).await;
+    let app = start_app(app(&dir), &cluster, slow_call_after_cache(false)).await;
+    wait_until(|| app.metrics().records_processed > 100).await;
     tokio::time::sleep(millis(500)).await;
     app.close(CloseOptions::default().timeout(seconds(15))).await.unwrap();
     assert_eq!(
@@ -104,7 +104,7 @@ async fn record_cache_still_merges_updates_if_downstream_work_is_cheap() {
         let (cluster, dir) = (cluster(2, 1_000, 5), tempdir().unwrap());
         let app = app(&dir).commit_interval(minutes(10));
         let app = start_app(app, &cluster, builder.build().unwrap()).await;
-        wait(|| app.metrics().records_processed == 5_000).await;
+        wait_until(|| app.metrics().records_processed == 5_000).await;
         close(app).await;
         let results = results(&cluster).len();
         assert!((1_000..=max_results).contains(&results), "{results}");
@@ -113,13 +113,13 @@ async fn record_cache_still_merges_updates_if_downstream_work_is_cheap() {
 
 /// A processor with `schedules` wall-clock punctuations. Each calls `work` and emits a large record, keyed by task ID.
 #[derive(Clone, Copy)]
-struct Reports {
+struct ReportPunctuator {
     schedules: usize,
     every: Duration,
     work: fn(),
 }
 
-impl Processor<String, i64, String, String> for Reports {
+impl Processor<String, i64, String, String> for ReportPunctuator {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
         for _ in 0..self.schedules {
             ctx.schedule(self.every, PunctuationType::WallClock)?;
@@ -142,11 +142,11 @@ impl Processor<String, i64, String, String> for Reports {
     }
 }
 
-fn reports(schedules: usize, every: Duration, work: fn()) -> Topology {
+fn report_topology(schedules: usize, every: Duration, work: fn()) -> Topology {
     let builder = StreamsBuilder::new();
     builder
         .stream::<String, i64>("in")
-        .process(move || Reports { schedules, every, work })
+        .process(move || ReportPunctuator { schedules, every, work })
         .to("out");
     builder.build().unwrap()
 }
@@ -154,29 +154,29 @@ fn reports(schedules: usize, every: Duration, work: fn()) -> Topology {
 #[tokio::test]
 async fn punctuations_of_many_tasks_need_not_fit_into_one_transaction() {
     let (cluster, dir) = (cluster(16, 0, 0), tempdir().unwrap());
-    let topology = reports(1, seconds(1), || sleep(millis(300)));
-    let _app = start_app(transactional(&dir), &cluster, topology).await;
-    wait(|| BTreeSet::from_iter(results(&cluster)).len() == 16).await;
+    let topology = report_topology(1, seconds(1), || sleep(millis(300)));
+    let _app = start_app(exactly_once_builder(&dir), &cluster, topology).await;
+    wait_until(|| BTreeSet::from_iter(results(&cluster)).len() == 16).await;
 }
 
 #[tokio::test]
 async fn punctuations_of_one_task_need_not_fit_into_one_transaction() {
     let (cluster, dir) = (cluster(1, 0, 0), tempdir().unwrap());
-    let topology = reports(12, millis(200), || sleep(millis(300)));
-    let _app = start_app(transactional(&dir), &cluster, topology).await;
-    wait(|| results(&cluster).len() >= 3).await;
+    let topology = report_topology(12, millis(200), || sleep(millis(300)));
+    let _app = start_app(exactly_once_builder(&dir), &cluster, topology).await;
+    wait_until(|| results(&cluster).len() >= 3).await;
 }
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_paused_instance_with_an_overdue_punctuation_sleeps() {
     static THREAD: std::sync::OnceLock<std::path::PathBuf> = std::sync::OnceLock::new();
-    let topology = reports(1, millis(100), || {
+    let topology = report_topology(1, millis(100), || {
         THREAD.get_or_init(|| std::fs::canonicalize("/proc/thread-self/status").unwrap());
     });
     let (cluster, dir) = (cluster(1, 0, 0), tempdir().unwrap());
     let app = start_app(app(&dir), &cluster, topology).await;
-    wait(|| THREAD.get().is_some()).await;
+    wait_until(|| THREAD.get().is_some()).await;
     app.handle().pause().unwrap();
     tokio::time::sleep(millis(300)).await;
     let waits = || -> u64 {
@@ -193,5 +193,5 @@ async fn a_paused_instance_with_an_overdue_punctuation_sleeps() {
     assert!((1..200).contains(&waits), "{waits} waits in a second");
     let before = results(&cluster).len();
     app.handle().resume().unwrap();
-    wait(|| results(&cluster).len() > before).await;
+    wait_until(|| results(&cluster).len() > before).await;
 }

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    self, Lines, PARTITIONS, TIMEOUT, close, cluster, cluster_with, cluster_with_heartbeat, counted, records_in,
-    running_app, skip_failed, start_app, word_count,
+    self, Lines, PARTITIONS, TIMEOUT, close, cluster, cluster_with, cluster_with_heartbeat, records_in, running_app,
+    skip_failed, start_app, wait_for_counts, word_count,
 };
 use millstream::{
     cluster::Isolation,
@@ -13,7 +13,7 @@ use millstream::{
 };
 
 /// Returns the first report that satisfies the condition.
-async fn report_when(app: &MetricsHandle, what: &str, condition: impl Fn(&MetricsReport) -> bool) -> MetricsReport {
+async fn wait_for_report(app: &MetricsHandle, what: &str, condition: impl Fn(&MetricsReport) -> bool) -> MetricsReport {
     let start = Instant::now();
     loop {
         let report = app.report();
@@ -53,25 +53,25 @@ async fn lag_counts_unprocessed_records() {
 
     let records = |n: i32| (0..n).map(|n| (n.to_string(), "record"));
     cluster.write("left", StringSerde, StringSerde, records(100)).unwrap();
-    let waiting = report_when(&metrics, "waiting", |r| lag(r, "left") == 100 && lag(r, "right") == 0).await;
+    let waiting = wait_for_report(&metrics, "waiting", |r| lag(r, "left") == 100 && lag(r, "right") == 0).await;
     assert_eq!(waiting.lag_records(), 100);
     assert!(
         waiting.lag_seconds() > 0.0 && waiting.lag_seconds() < 60.0,
         "{waiting:#?}"
     );
     assert_eq!(waiting.counters.records_processed, 0);
-    let later = report_when(&metrics, "older", |r| r.lag_seconds() > waiting.lag_seconds()).await;
+    let later = wait_for_report(&metrics, "older", |r| r.lag_seconds() > waiting.lag_seconds()).await;
     assert!(later.at_ms > waiting.at_ms);
 
     // Now the older records of `left` are processed. The records of `right` wait, because `left` is empty again.
     cluster.write("right", StringSerde, StringSerde, records(100)).unwrap();
-    let over = report_when(&metrics, "processed", |r| lag(r, "left") == 0 && lag(r, "right") == 100).await;
-    assert_eq!(over.counters.records_processed, 100);
-    let ends: i64 = partitions(&over, "left").map(|p| p.end.unwrap()).sum();
+    let processed = wait_for_report(&metrics, "processed", |r| lag(r, "left") == 0 && lag(r, "right") == 100).await;
+    assert_eq!(processed.counters.records_processed, 100);
+    let ends: i64 = partitions(&processed, "left").map(|p| p.end.unwrap()).sum();
     assert_eq!(ends, 100);
 
     let committed = |r: &MetricsReport| partitions(r, "left").all(|p| p.committed == p.end);
-    let done = report_when(&metrics, "committed", committed).await;
+    let done = wait_for_report(&metrics, "committed", committed).await;
     assert!(partitions(&done, "left").all(|p| p.end_to_end_latency.count >= 1 && p.lag_seconds == Some(0.0)));
     assert!(
         partitions(&done, "right").all(|p| p.end_to_end_latency.count == 0),
@@ -100,7 +100,7 @@ async fn restored_record_count_matches_the_changelog() {
     lines.send_many(200);
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let first = start_app(support::app(dirs[0].path()), &cluster, word_count()).await;
-    counted(&cluster, &lines.words).await;
+    wait_for_counts(&cluster, &lines.words).await;
     close(first).await;
 
     let changelog = records_in(&cluster, "word-count-counts-changelog", Isolation::ReadCommitted) as u64;
@@ -126,29 +126,29 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
         apps.push(app.start_on(cluster.clone(), word_count()).await.unwrap());
     }
     // Each instance has standby replicas of the other instance's tasks, so both instances report every store.
-    let copies = |r: &MetricsReport| r.stores.iter().filter(|store| store.is_copy).count();
+    let standbys = |r: &MetricsReport| r.stores.iter().filter(|store| store.is_copy).count();
     let has_active_and_standby_stores =
-        |r: &MetricsReport| r.stores.len() == PARTITIONS as usize && (1..3).contains(&copies(r));
+        |r: &MetricsReport| r.stores.len() == PARTITIONS as usize && (1..3).contains(&standbys(r));
     for app in &apps {
-        report_when(&app.metrics_handle(), "shared", has_active_and_standby_stores).await;
+        wait_for_report(&app.metrics_handle(), "shared", has_active_and_standby_stores).await;
     }
     let mut lines = Lines::new(&cluster);
     lines.send_many(200);
-    counted(&cluster, &lines.words).await;
+    wait_for_counts(&cluster, &lines.words).await;
     let changes = records_in(&cluster, "word-count-counts-changelog", Isolation::ReadCommitted) as u64;
-    let mut copied = 0;
+    let mut replicated = 0;
     for app in &apps {
         let is_caught_up = |r: &MetricsReport| {
-            let mut copies = r.stores.iter().filter(|store| store.is_copy);
-            has_active_and_standby_stores(r) && copies.all(|copy| copy.remaining_records == Some(0))
+            let mut standbys = r.stores.iter().filter(|store| store.is_copy);
+            has_active_and_standby_stores(r) && standbys.all(|standby| standby.remaining_records == Some(0))
         };
-        let report = report_when(&app.metrics_handle(), "whole", is_caught_up).await;
-        let copies = report.stores.iter().filter(|store| store.is_copy);
-        copied += copies.map(|copy| copy.restored_records).sum::<u64>();
+        let report = wait_for_report(&app.metrics_handle(), "whole", is_caught_up).await;
+        let standbys = report.stores.iter().filter(|store| store.is_copy);
+        replicated += standbys.map(|standby| standby.restored_records).sum::<u64>();
         assert!(report.openmetrics().contains(r#"role="standby"} "#));
     }
     // The number can be lower: a standby replica does not restore what its instance processed before the task moved.
-    assert!((1..=changes).contains(&copied), "{copied} of {changes} changes");
+    assert!((1..=changes).contains(&replicated), "{replicated} of {changes} changes");
     for app in apps {
         close(app).await;
     }
@@ -176,7 +176,7 @@ async fn dropped_records_have_a_reason() {
         .write("in", OptionSerde::new(StringSerde), StringSerde, values)
         .unwrap();
     let metrics = app.metrics_handle();
-    let report = report_when(&metrics, "dropped", |r| r.dropped.total() == 4).await;
+    let report = wait_for_report(&metrics, "dropped", |r| r.dropped.total() == 4).await;
     assert_eq!(report.dropped.of(DropReason::Null), 3);
     assert_eq!(report.dropped.of(DropReason::Processing), 1);
     assert_eq!(report.counters.records_dropped, 4);

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Lines, PARTITIONS, app, close, cluster, counted, delete_topic, ended, running_app, word_count};
+use crate::support::{
+    Lines, PARTITIONS, app, close, cluster, delete_topic, running_app, wait_for_counts, wait_until_stopped, word_count,
+};
 use millstream::ErrorKind;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -12,7 +14,7 @@ async fn recreated_topic_is_read_again() {
     let mut lines = Lines::new(&cluster);
     let app = running_app(app(dir.path()), &cluster, word_count()).await;
     lines.send_many(30);
-    counted(&cluster, &lines.words).await;
+    wait_for_counts(&cluster, &lines.words).await;
 
     delete_topic(&cluster, "lines");
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -33,7 +35,7 @@ async fn deleted_topic_is_named_in_the_error() {
 
     let start = Instant::now();
     delete_topic(&cluster, "lines");
-    ended(&app).await;
+    wait_until_stopped(&app).await;
     assert!(start.elapsed() >= timeout, "{:?}", start.elapsed());
     let error = app.error().unwrap();
     assert_eq!(error.kind(), ErrorKind::MissingSourceTopic, "{error}");

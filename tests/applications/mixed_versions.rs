@@ -64,7 +64,7 @@ struct Shop {
 
 impl Shop {
     fn new() -> Self {
-        support::logging();
+        support::init_logging();
         let topics = [
             "orders",
             "orders-counts",
@@ -94,7 +94,7 @@ impl Shop {
     }
 
     /// Writes one more record for each key, and checks that every record so far was counted exactly once.
-    async fn count(&mut self, app: &KafkaStreams) {
+    async fn write_and_verify(&mut self, app: &KafkaStreams) {
         self.rounds += 1;
         for topic in ["orders", "visits"] {
             let records = (0..KEYS).map(|n| (format!("key {n}"), 1_i64));
@@ -112,7 +112,7 @@ impl Shop {
     }
 }
 
-async fn until_it_has_a_task_or_fails(app: &KafkaStreams) {
+async fn wait_for_task_or_failure(app: &KafkaStreams) {
     let is_settled = || app.metrics().tasks_restored > 0 || app.error().is_some();
     until("it has a task or an error", is_settled).await;
 }
@@ -120,7 +120,7 @@ async fn until_it_has_a_task_or_fails(app: &KafkaStreams) {
 async fn assert_rejected(started: millstream::Result<KafkaStreams>, version: Version) {
     let error = match started {
         Ok(app) => {
-            until_it_has_a_task_or_fails(&app).await;
+            wait_for_task_or_failure(&app).await;
             assert_eq!(app.metrics().tasks_restored, 0, "{version:?}");
             app.close(CloseOptions::default()).await.unwrap_err()
         }
@@ -133,7 +133,7 @@ async fn assert_rejected(started: millstream::Result<KafkaStreams>, version: Ver
 async fn an_incompatible_version_is_rejected_until_the_running_one_has_stopped() {
     let mut shop = Shop::new();
     let mut running = shop.start(0, Version::First).await.unwrap();
-    shop.count(&running).await;
+    shop.write_and_verify(&running).await;
     // Each version also removes what the previous version added. The existing task directories therefore belong to
     // different sub-topologies after each change.
     let versions = [
@@ -145,10 +145,10 @@ async fn an_incompatible_version_is_rejected_until_the_running_one_has_stopped()
     ];
     for version in versions {
         assert_rejected(shop.start(1, version).await, version).await;
-        shop.count(&running).await;
+        shop.write_and_verify(&running).await;
         close(running).await;
         running = shop.start(0, version).await.unwrap();
-        shop.count(&running).await;
+        shop.write_and_verify(&running).await;
     }
 }
 
@@ -157,14 +157,14 @@ async fn a_streams_group_rejects_reordered_subtopologies_until_it_is_empty() {
     let mut shop = Shop::new();
     let app = |shop: &Shop, dir| shop.app(dir).group_protocol(GroupProtocol::Streams);
     let old = start_app(app(&shop, 0), &shop.cluster, topology(Version::First)).await;
-    shop.count(&old).await;
+    shop.write_and_verify(&old).await;
     let new = app(&shop, 1)
         .startup_timeout(seconds(1))
         .start_on(shop.cluster.clone(), topology(Version::Reordered));
     assert_rejected(new.await, Version::Reordered).await;
     close(old).await;
     let new = start_app(app(&shop, 0), &shop.cluster, topology(Version::Reordered)).await;
-    shop.count(&new).await;
+    shop.write_and_verify(&new).await;
 }
 
 /// A restarted static member inherits the assignment and the group leadership of the member that it replaces.
@@ -174,25 +174,25 @@ async fn an_incompatible_version_that_replaces_the_leader_is_rejected() {
     let mut shop = Shop::new();
     let leader = shop.start(0, Version::First).await.unwrap();
     let follower = shop.start(1, Version::Filtered).await.unwrap();
-    until_it_has_a_task_or_fails(&follower).await;
-    shop.count(&follower).await;
+    wait_for_task_or_failure(&follower).await;
+    shop.write_and_verify(&follower).await;
     leader.close(CloseOptions::default().remain_in_group()).await.unwrap();
     assert_rejected(shop.start(0, Version::Reordered).await, Version::Reordered).await;
-    shop.count(&follower).await;
+    shop.write_and_verify(&follower).await;
     // When the group has only one member, any version may replace that member.
     follower.close(CloseOptions::default().remain_in_group()).await.unwrap();
-    let only = shop.start(1, Version::AddedStore).await.unwrap();
-    shop.count(&only).await;
+    let sole_member = shop.start(1, Version::AddedStore).await.unwrap();
+    shop.write_and_verify(&sole_member).await;
 }
 
 #[tokio::test]
 async fn the_assignment_of_an_earlier_release_is_checked() {
     let mut shop = Shop::new();
     let old = shop.start_earlier_release(0, Version::First).await;
-    shop.count(&old).await;
+    shop.write_and_verify(&old).await;
     for version in [Version::Reordered, Version::AddedStore] {
         assert_rejected(shop.start(1, version).await, version).await;
-        shop.count(&old).await;
+        shop.write_and_verify(&old).await;
     }
 }
 
@@ -200,37 +200,37 @@ async fn the_assignment_of_an_earlier_release_is_checked() {
 async fn an_earlier_release_with_unknown_task_numbers_gets_no_task() {
     let mut shop = Shop::new();
     let new = shop.start(0, Version::First).await.unwrap();
-    shop.count(&new).await;
+    shop.write_and_verify(&new).await;
     let old = shop.start_earlier_release(1, Version::Reordered).await;
     // Leave time for the second rebalance, which would hand tasks over.
     tokio::time::sleep(seconds(2)).await;
-    shop.count(&new).await;
+    shop.write_and_verify(&new).await;
     assert_eq!(old.metrics().tasks_restored, 0);
     close(new).await;
-    shop.count(&old).await;
+    shop.write_and_verify(&old).await;
 }
 
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
-async fn a_compatible_version_rolls_over_an_earlier_release() {
+async fn rolling_upgrade_from_an_earlier_release_counts_exactly_once() {
     let mut shop = Shop::new();
     let leader = shop.start_earlier_release(0, Version::First).await;
     let old = shop.start_earlier_release(1, Version::First).await;
-    until_it_has_a_task_or_fails(&old).await;
-    shop.count(&old).await;
+    wait_for_task_or_failure(&old).await;
+    shop.write_and_verify(&old).await;
     leader.close(CloseOptions::default().remain_in_group()).await.unwrap();
     let leader = shop.start(0, Version::Filtered).await.unwrap();
-    shop.count(&leader).await;
+    shop.write_and_verify(&leader).await;
     let third = shop.start(2, Version::Filtered).await.unwrap();
-    until_it_has_a_task_or_fails(&third).await;
+    wait_for_task_or_failure(&third).await;
     let before = old.metrics().records_processed;
-    shop.count(&third).await;
+    shop.write_and_verify(&third).await;
     assert!(
         old.metrics().records_processed > before,
         "the earlier release keeps tasks under the new leader"
     );
     close(old).await;
-    shop.count(&leader).await;
+    shop.write_and_verify(&leader).await;
 }
 
 /// Makes an instance behave like a release that neither sends nor checks a topology fingerprint.

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    self, Lines, PARTITIONS, TIMEOUT, app, bounds, close, cluster_with, counted, error_of, plain_producer, start_app,
-    visit, word_count,
+    self, Lines, PARTITIONS, TIMEOUT, app, bounds, close, cluster_with, error_of, plain_producer, start_app, visit,
+    wait_for_counts, word_count,
 };
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams,
@@ -156,7 +156,7 @@ async fn counts_downstream_of_a_repartition_topic_keep_their_partition_count() {
     let mut lines = Lines::new(&cluster);
     let running = start_app(app(dir.path()), &cluster, word_count()).await;
     lines.send_many(30);
-    counted(&cluster, &lines.words).await;
+    wait_for_counts(&cluster, &lines.words).await;
     cluster.add_partitions("lines", PARTITIONS + 2).unwrap();
     assert_eq!(error_of(&running).await.kind(), ErrorKind::PartitionsAdded);
     running.close(CloseOptions::default()).await.ok();

@@ -8,7 +8,7 @@ use crate::support::{self, Lines, close, error_of, running_app, until, word_coun
 
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 
-fn named(name: &str, dir: &Path) -> KafkaStreamsBuilder {
+fn named_instance(name: &str, dir: &Path) -> KafkaStreamsBuilder {
     support::app(dir)
         .instance_name(name)
         .transaction_timeout(minutes(5))
@@ -20,7 +20,7 @@ async fn a_replacement_without_a_disk_takes_over_and_aborts_the_open_transaction
     for protocol in PROTOCOLS {
         let (cluster, root) = (support::cluster(), tempfile::tempdir().unwrap());
         let start = |name, dir, interval| {
-            let app = named(name, &root.path().join::<&str>(dir))
+            let app = named_instance(name, &root.path().join::<&str>(dir))
                 .group_protocol(protocol)
                 .stream_threads(2);
             app.commit_interval(interval).start_on(cluster.clone(), word_count())
@@ -52,7 +52,7 @@ async fn older_of_two_instances_with_the_same_name_stops_and_results_stay_exact(
     for protocol in PROTOCOLS {
         let (cluster, root) = (support::cluster(), tempfile::tempdir().unwrap());
         let start = |dir: &str| {
-            let app = named("pod", &root.path().join(dir)).group_protocol(protocol);
+            let app = named_instance("pod", &root.path().join(dir)).group_protocol(protocol);
             app.start_on(cluster.clone(), word_count())
         };
         let mut lines = Lines::new(&cluster);
@@ -78,7 +78,7 @@ async fn older_of_two_instances_with_the_same_name_stops_and_results_stay_exact(
 #[tokio::test]
 async fn two_instances_that_start_together_under_one_name_do_not_both_run() {
     let (cluster, root) = (support::cluster(), tempfile::tempdir().unwrap());
-    let start = |dir: &str| named("pod", &root.path().join(dir)).start_on(cluster.clone(), word_count());
+    let start = |dir: &str| named_instance("pod", &root.path().join(dir)).start_on(cluster.clone(), word_count());
     let apps: [_; 2] = tokio::join!(start("a"), start("b")).into();
     until("one is rejected", || {
         let mut errors = apps
@@ -98,7 +98,7 @@ async fn a_new_topology_does_not_wait_for_a_predecessor_that_remained_in_the_gro
         for store in stores {
             lines.count_with(*store).to_stream().to("counts");
         }
-        let app = running_app(named("pod", dir.path()), &cluster, builder.build().unwrap()).await;
+        let app = running_app(named_instance("pod", dir.path()), &cluster, builder.build().unwrap()).await;
         app.close(CloseOptions::default().remain_in_group()).await.unwrap();
     }
 }

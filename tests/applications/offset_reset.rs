@@ -19,7 +19,7 @@ use millstream::{
 };
 
 /// Writes a record to the only partition of `clicks`, with a timestamp that is `age` in the past.
-fn send(clicks: &mut RawWriter, value: &str, age: Duration) {
+fn send_with_age(clicks: &mut RawWriter, value: &str, age: Duration) {
     let timestamp = now_ms() - i64::try_from(age.as_millis()).unwrap();
     clicks.send(0, None, Some(value.as_bytes()), Some(timestamp));
     clicks.flush();
@@ -46,7 +46,7 @@ async fn until_output_is(cluster: &MemoryCluster, expected: &[&str]) {
 }
 
 fn cluster() -> (MemoryCluster, RawWriter) {
-    support::logging();
+    support::init_logging();
     let cluster = MemoryCluster::new();
     cluster.create_topic("clicks", 1, &[]).unwrap();
     cluster.create_topic("out", PARTITIONS, &[]).unwrap();
@@ -68,7 +68,7 @@ async fn start(cluster: &MemoryCluster, dir: &std::path::Path) -> KafkaStreams {
 async fn reset_by_duration_skips_older_records() {
     let (cluster, mut clicks) = cluster();
     for (value, age) in [("old", hours(2)), ("young", minutes(30)), ("late", hours(3))] {
-        send(&mut clicks, value, age);
+        send_with_age(&mut clicks, value, age);
     }
     let dir = tempfile::tempdir().unwrap();
     let app = start(&cluster, dir.path()).await;
@@ -77,7 +77,7 @@ async fn reset_by_duration_skips_older_records() {
     close(app).await;
 
     // A committed offset takes precedence over the reset policy.
-    send(&mut clicks, "very late", hours(4));
+    send_with_age(&mut clicks, "very late", hours(4));
     let app = start(&cluster, dir.path()).await;
     until_output_is(&cluster, &["young", "late", "very late"]).await;
     close(app).await;
@@ -86,10 +86,10 @@ async fn reset_by_duration_skips_older_records() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reset_by_duration_starts_at_the_end_if_all_records_are_older() {
     let (cluster, mut clicks) = cluster();
-    send(&mut clicks, "old", hours(2));
+    send_with_age(&mut clicks, "old", hours(2));
     let dir = tempfile::tempdir().unwrap();
     let app = start(&cluster, dir.path()).await;
-    send(&mut clicks, "new", Duration::ZERO);
+    send_with_age(&mut clicks, "new", Duration::ZERO);
     until_output_is(&cluster, &["new"]).await;
     close(app).await;
 }
@@ -160,7 +160,7 @@ impl Consumer for SpuriousErrorConsumer {
 async fn spurious_out_of_range_error_does_not_reset_the_offset() {
     let (cluster, mut clicks) = cluster();
     for value in ["one", "two"] {
-        send(&mut clicks, value, Duration::ZERO);
+        send_with_age(&mut clicks, value, Duration::ZERO);
     }
     let dir = tempfile::tempdir().unwrap();
     let builder = StreamsBuilder::new();
@@ -175,7 +175,7 @@ async fn spurious_out_of_range_error_does_not_reset_the_offset() {
         .await
         .unwrap();
     until_output_is(&cluster, &["one", "two"]).await;
-    send(&mut clicks, "three", Duration::ZERO);
+    send_with_age(&mut clicks, "three", Duration::ZERO);
     // A reset to the beginning would deliver these records again.
     until_output_is(&cluster, &["one", "two", "three"]).await;
     assert!(has_failed.load(SeqCst));

@@ -26,8 +26,8 @@ fn name_of(name: Option<&String>) -> String {
 fn table() -> Topology {
     let builder = StreamsBuilder::new();
     // Shorten tombstone retention from a day to a millisecond.
-    let kept = Materialized::<String, String>::named("customers").topic_config("delete.retention.ms", "1");
-    let customers = builder.table_with("customers", kept);
+    let store = Materialized::<String, String>::named("customers").topic_config("delete.retention.ms", "1");
+    let customers = builder.table_with("customers", store);
     let calls = builder.stream::<String, String>("calls");
     calls.left_join(&customers, |_, name| name_of(name)).to("answers");
     builder.build().unwrap()
@@ -58,7 +58,7 @@ async fn look_up(
         .state_dir(dir);
     let app = start_app(starting, cluster, topology).await;
     let start = Instant::now();
-    let waits_for = |records: usize| {
+    let is_waiting_for = |records: usize| {
         let processed = app.metrics().records_processed;
         assert!(start.elapsed() < TIMEOUT, "{processed} records processed");
         processed < records as u64
@@ -67,7 +67,7 @@ async fn look_up(
         write(cluster, "customers", key, *row);
     }
     let rows = if tasks_read_rows { rows.len() } else { 0 };
-    while waits_for(rows) {
+    while is_waiting_for(rows) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     if !tasks_read_rows {
@@ -75,7 +75,7 @@ async fn look_up(
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     write(cluster, "calls", "ann", Some("a call"));
-    while waits_for(rows + 1) {
+    while is_waiting_for(rows + 1) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     close(app).await;

@@ -37,7 +37,7 @@ fn build(event_time: EventTime, define: impl FnOnce(&StreamsBuilder)) -> Topolog
 }
 
 /// Gives all records the same key and repartitions them, so that they all pass through one partition.
-fn funnel(builder: &StreamsBuilder) {
+fn to_one_key(builder: &StreamsBuilder) {
     let all = builder.stream::<i64, Option<i64>>("lines").select_key(|_, _| 0i64);
     all.repartition_with(Repartitioned::named("all")).to("counts");
 }
@@ -94,7 +94,7 @@ fn first_copy_of_each_record_is_in_order_under_at_least_once() {
     let config = StreamsConfig::new("app")
         .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .repartition_purge_interval(seconds(1));
-    let simulator = simulator(config, build(strict(), funnel), 100);
+    let simulator = simulator(config, build(strict(), to_one_key), 100);
     for seed in 0..5 {
         let (mut values, mut seen) = (values(&run(&simulator, seed)), BTreeSet::new());
         values.retain(|n| seen.insert(*n));
@@ -103,8 +103,8 @@ fn first_copy_of_each_record_is_in_order_under_at_least_once() {
 }
 
 #[test]
-fn with_slack_each_record_passes_once_and_is_late_by_less_than_the_slack() {
-    let simulator = simulator(exactly_once(), build(strict().slack(seconds(5)), funnel), 100);
+fn slack_bounds_reordering_and_each_record_is_delivered_once() {
+    let simulator = simulator(exactly_once(), build(strict().slack(seconds(5)), to_one_key), 100);
     for seed in 0..5 {
         let mut values = values(&run(&simulator, seed));
         assert!(
@@ -226,7 +226,7 @@ fn send(cluster: &MemoryCluster, topic: &str, records: impl IntoIterator<Item = 
 }
 
 /// Returns the timestamps of the output records. Also asserts that their values and headers are what `send` wrote.
-fn received(cluster: &MemoryCluster) -> Vec<i64> {
+fn output_timestamps(cluster: &MemoryCluster) -> Vec<i64> {
     let (mut times, headers) = (Vec::new(), Headers::new());
     visit_records(cluster, "counts", Isolation::ReadCommitted, |record| {
         let time = record.timestamp;
@@ -264,7 +264,7 @@ async fn held_records_count_as_lag_report_the_blocking_writer_and_survive_a_rest
         "lines",
         (0..3_000).map(|n| (i32::from(n % 10 == 0), START_MS + n)),
     );
-    let waiting = build(EventTime::ordered().max_delay(hours(1)), funnel);
+    let waiting = build(EventTime::ordered().max_delay(hours(1)), to_one_key);
     let first = start_app(app(directory.path()), &cluster, waiting).await;
     let blockers = || {
         first
@@ -280,11 +280,11 @@ async fn held_records_count_as_lag_report_the_blocking_writer_and_survive_a_rest
         (ORDERED_TOPIC, Some("0_2"))
     );
     assert!(first.lag().await.unwrap() >= 3_000);
-    assert!(received(&cluster).is_empty());
+    assert!(output_timestamps(&cluster).is_empty());
     close(first).await;
 
-    let _second = caught_up_app(app(directory.path()), &cluster, build(strict(), funnel)).await;
-    assert_eq!(received(&cluster), Vec::from_iter(START_MS..START_MS + 3_000));
+    let _second = caught_up_app(app(directory.path()), &cluster, build(strict(), to_one_key)).await;
+    assert_eq!(output_timestamps(&cluster), Vec::from_iter(START_MS..START_MS + 3_000));
 }
 
 #[tokio::test]
@@ -292,38 +292,38 @@ async fn late_foreign_and_mistimed_records_pass_and_leave_the_order_intact() {
     let (cluster, directory) = (support::cluster(), tempfile::tempdir().unwrap());
     let mut expected = vec![START_MS, START_MS * 1_000, START_MS + 5];
     send(&cluster, "lines", expected.iter().map(|time| (0, *time)));
-    let app = caught_up_app(app(directory.path()), &cluster, build(EventTime::ordered(), funnel)).await;
+    let app = caught_up_app(app(directory.path()), &cluster, build(EventTime::ordered(), to_one_key)).await;
     send(&cluster, "lines", [(1, START_MS - 1_000)]);
     app.until_caught_up(TIMEOUT).await.unwrap();
     send(&cluster, "lines", (10..100).map(|n| (n % 3, START_MS + i64::from(n))));
     app.until_caught_up(TIMEOUT).await.unwrap();
     expected.extend([START_MS - 1_000].into_iter().chain(START_MS + 10..START_MS + 100));
-    assert_eq!(received(&cluster), expected);
+    assert_eq!(output_timestamps(&cluster), expected);
     send(&cluster, ORDERED_TOPIC, [(0, 8)]);
     app.until_caught_up(TIMEOUT).await.unwrap();
-    assert!(received(&cluster).contains(&8));
+    assert!(output_timestamps(&cluster).contains(&8));
 }
 
 #[tokio::test]
 async fn records_within_the_slack_do_not_wait_for_idle_writers() {
     let (cluster, directory) = (support::cluster(), tempfile::tempdir().unwrap());
-    let topology = build(EventTime::ordered().slack(seconds(5)).max_delay(hours(1)), funnel);
+    let topology = build(EventTime::ordered().slack(seconds(5)).max_delay(hours(1)), to_one_key);
     send(
         &cluster,
         "lines",
         [(0, 0), (1, 0), (2, 0), (0, 4_999), (0, 5_000)].map(|(p, ms)| (p, START_MS + ms)),
     );
     let app = start_app(app(directory.path()), &cluster, topology).await;
-    until(|| received(&cluster).contains(&(START_MS + 4_999)).then_some(())).await;
+    until(|| output_timestamps(&cluster).contains(&(START_MS + 4_999)).then_some(())).await;
     close(app).await;
-    assert!(!received(&cluster).contains(&(START_MS + 5_000)));
+    assert!(!output_timestamps(&cluster).contains(&(START_MS + 5_000)));
 }
 
 #[tokio::test]
-async fn markers_are_not_lag() {
+async fn progress_markers_do_not_count_as_lag() {
     let (cluster, directory) = (support::cluster(), tempfile::tempdir().unwrap());
     send(&cluster, "lines", [(0, now_ms())]);
-    let topology = build(strict().close_when_idle(millis(500)), funnel);
+    let topology = build(strict().close_when_idle(millis(500)), to_one_key);
     let app = app(directory.path())
         .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .commit_interval(hours(1));
@@ -331,7 +331,7 @@ async fn markers_are_not_lag() {
     let records = || support::records_in(&cluster, ORDERED_TOPIC, Isolation::ReadUncommitted);
     let before = records();
     until(|| (records() > before + 20).then_some(())).await;
-    assert_eq!((app.lag().await.unwrap(), received(&cluster).len()), (0, 1));
+    assert_eq!((app.lag().await.unwrap(), output_timestamps(&cluster).len()), (0, 1));
 }
 
 #[tokio::test]
@@ -359,7 +359,7 @@ async fn unorderable_topologies_are_rejected() {
         .group_protocol(GroupProtocol::Classic)
         .join_kafka_streams(true);
     let error = app
-        .start_on(support::cluster(), build(strict(), funnel))
+        .start_on(support::cluster(), build(strict(), to_one_key))
         .await
         .err()
         .unwrap();

@@ -25,7 +25,7 @@ fn app(name: &str, dir: &std::path::Path) -> KafkaStreamsBuilder {
 }
 
 /// Runs the topology until it has processed all input.
-async fn caught_up(dir: &std::path::Path, cluster: MemoryCluster, builder: &StreamsBuilder) -> KafkaStreams {
+async fn start_and_catch_up(dir: &std::path::Path, cluster: MemoryCluster, builder: &StreamsBuilder) -> KafkaStreams {
     caught_up_app(app("kinds", dir), &cluster, builder.build().unwrap()).await
 }
 
@@ -43,7 +43,7 @@ async fn tables_serve_key_and_range_queries() {
     );
     cluster.write("rates", StringSerde, I64Serde, [("usd", 7)]).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let app = caught_up(dir.path(), cluster, &builder).await;
+    let app = start_and_catch_up(dir.path(), cluster, &builder).await;
 
     let ann = "ann".to_owned();
     let sums = app.local(&sums).unwrap();
@@ -88,13 +88,13 @@ async fn window_session_and_versioned_stores_serve_time_queries() {
     write_timed(&cluster, "in", visits);
     write_timed(&cluster, "prices", [("tea", 3, 1_000), ("tea", 5, 2_000)]);
     let dir = tempfile::tempdir().unwrap();
-    let app = caught_up(dir.path(), cluster, &builder).await;
+    let app = start_and_catch_up(dir.path(), cluster, &builder).await;
 
     let (ann, tea) = ("ann".to_owned(), "tea".to_owned());
     let windows = app.local(&windows).unwrap();
     let counts = windows.fetch(&ann, 0, i64::MAX).unwrap();
-    let shown: Vec<_> = counts.iter().map(|(w, n)| (w.start, w.end, *n)).collect();
-    assert_eq!(shown, [(0, 60_000, 2), (60_000, 120_000, 1)]);
+    let rows: Vec<_> = counts.iter().map(|(w, n)| (w.start, w.end, *n)).collect();
+    assert_eq!(rows, [(0, 60_000, 2), (60_000, 120_000, 1)]);
     let first = Windowed {
         key: ann.clone(),
         window: Window { start: 0, end: 60_000 },
@@ -105,8 +105,8 @@ async fn window_session_and_versioned_stores_serve_time_queries() {
 
     let sessions = app.local(&sessions).unwrap();
     let visits = sessions.fetch(&ann, 0, i64::MAX).unwrap();
-    let shown: Vec<_> = visits.iter().map(|(w, n)| (w.start, w.end, *n)).collect();
-    assert_eq!(shown, [(1_000, 5_000, 2), (70_000, 70_000, 1)]);
+    let rows: Vec<_> = visits.iter().map(|(w, n)| (w.start, w.end, *n)).collect();
+    assert_eq!(rows, [(1_000, 5_000, 2), (70_000, 70_000, 1)]);
 
     let prices = app.local(&prices).unwrap();
     assert_eq!(prices.get(&tea).unwrap().unwrap(), 5);

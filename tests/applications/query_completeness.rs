@@ -138,8 +138,8 @@ async fn an_instance_with_only_standby_replicas_serves_them_once_they_have_caugh
     let (cluster, first, second) = (cluster(1, 2_000), tempdir().unwrap(), tempdir().unwrap());
     let active = caught_up_app(app(&first).standby_replicas(1), &cluster, counting()).await;
     let starting = app(&second).standby_replicas(1).restore_batch_records(10);
-    let spare = start_app(starting, &cluster, counting()).await;
-    let standby = table(&spare, "counts").with_standbys();
+    let standby_app = start_app(starting, &cluster, counting()).await;
+    let standby = table(&standby_app, "counts").with_standbys();
     until("the standby replica has caught up", || {
         assert!(!standby.get(&key(1_999)).is_ok_and(|count| count.is_none()));
         count_rows(&standby).map(|rows| assert_eq!(rows, 2_000)).is_ok()
@@ -148,10 +148,10 @@ async fn an_instance_with_only_standby_replicas_serves_them_once_they_have_caugh
     assert_eq!(*standby.get(&key(7)).unwrap(), Some(1));
     assert_eq!(*standby.get(&key(2_000)).unwrap(), None);
     until("a scan of active tasks is rejected", || {
-        count_rows(&table(&spare, "counts")).unwrap_err().kind() == ErrorKind::NotHere
+        count_rows(&table(&standby_app, "counts")).unwrap_err().kind() == ErrorKind::NotHere
     })
     .await;
-    for app in [spare, active] {
+    for app in [standby_app, active] {
         close(app).await;
     }
 }
@@ -220,13 +220,13 @@ async fn a_standby_replica_of_an_optimized_source_table_serves_queries() {
     let (cluster, first, second) = (cluster(1, 40), tempdir().unwrap(), tempdir().unwrap());
     let classic = |dir| app(dir).group_protocol(GroupProtocol::Classic).standby_replicas(1);
     let active = caught_up_app(classic(&first), &cluster, topology.clone()).await;
-    let spare = caught_up_app(classic(&second), &cluster, topology).await;
-    let standby = table(&spare, "rows").with_standbys();
+    let standby_app = caught_up_app(classic(&second), &cluster, topology).await;
+    let standby = table(&standby_app, "rows").with_standbys();
     until("the standby replica has caught up", || {
         count_rows(&standby).map(|rows| assert_eq!(rows, 40)).is_ok()
     })
     .await;
-    for app in [spare, active] {
+    for app in [standby_app, active] {
         close(app).await;
     }
 }

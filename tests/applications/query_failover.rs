@@ -30,7 +30,7 @@ use crate::{
 /// The network between one instance and Kafka. It can lose all requests, all fetches, or the next EndTxn request.
 #[derive(Default)]
 struct FaultyNetwork {
-    is_cut: AtomicBool,
+    is_partitioned: AtomicBool,
     drops_fetches: AtomicBool,
     drops_commits: AtomicBool,
 }
@@ -47,7 +47,7 @@ impl Network for FaultyNetwork {
         message.answer();
     }
     fn fate(&self, kind: RequestKind) -> Delivery {
-        match self.is_cut.load(SeqCst) || (kind == RequestKind::Fetch && self.drops_fetches.load(SeqCst)) {
+        match self.is_partitioned.load(SeqCst) || (kind == RequestKind::Fetch && self.drops_fetches.load(SeqCst)) {
             true => Delivery::RequestLost,
             false => Delivery::Answered,
         }
@@ -66,27 +66,27 @@ impl Network for FaultyNetwork {
 struct Instance {
     app: KafkaStreams,
     port: u16,
-    link: Arc<FaultyNetwork>,
+    network: Arc<FaultyNetwork>,
     counts: Local<String, i64>,
     _dir: tempfile::TempDir,
 }
 
 impl Instance {
-    async fn start(cluster: &MemoryCluster, with: impl Fn(KafkaStreamsBuilder) -> KafkaStreamsBuilder) -> Self {
+    async fn start(cluster: &MemoryCluster, configure: impl Fn(KafkaStreamsBuilder) -> KafkaStreamsBuilder) -> Self {
         let (topology, counts) = counting();
-        let (port, link, dir) = (
+        let (port, network, dir) = (
             free_port(),
             Arc::<FaultyNetwork>::default(),
             tempfile::tempdir().unwrap(),
         );
-        let app = with(support::app(dir.path()).application_server("127.0.0.1", port));
-        let app = app.start_on(cluster.through(link.clone()), topology).await.unwrap();
+        let app = configure(support::app(dir.path()).application_server("127.0.0.1", port));
+        let app = app.start_on(cluster.through(network.clone()), topology).await.unwrap();
         app.until_caught_up(TIMEOUT).await.unwrap();
         Self {
             counts: app.local(&counts).unwrap(),
             app,
             port,
-            link,
+            network,
             _dir: dir,
         }
     }
@@ -127,7 +127,7 @@ async fn staleness_stays_low_while_idle_and_covers_every_missed_update() {
     tokio::time::sleep(millis(1_100)).await;
     until("an idle replica is fresh", || standby.read(seconds(1)).is_ok()).await;
 
-    standby.link.drops_fetches.store(true, SeqCst);
+    standby.network.drops_fetches.store(true, SeqCst);
     cluster.write("in", StringSerde, I64Serde, [("k", 1_i64)]).unwrap();
     owner.app.until_caught_up(TIMEOUT).await.unwrap();
     tokio::time::sleep(millis(1_100)).await;
@@ -142,8 +142,8 @@ async fn staleness_stays_low_while_idle_and_covers_every_missed_update() {
         503
     );
 
-    standby.link.drops_fetches.store(false, SeqCst);
-    owner.link.is_cut.store(true, SeqCst);
+    standby.network.drops_fetches.store(false, SeqCst);
+    owner.network.is_partitioned.store(true, SeqCst);
     until("the owner doubts itself", || {
         owner.read(seconds(1)) == Err(ErrorKind::Retry)
     })
@@ -152,7 +152,7 @@ async fn staleness_stays_low_while_idle_and_covers_every_missed_update() {
         matches!(standby.read(seconds(1)), Ok((Some(2), _)))
     })
     .await;
-    owner.link.is_cut.store(false, SeqCst);
+    owner.network.is_partitioned.store(false, SeqCst);
 }
 
 #[tokio::test]
@@ -196,14 +196,14 @@ async fn forwarded_queries_keep_their_status_and_an_instance_serves_while_it_res
         ("/a/b", 200, r#"{"key":"a/b","value":1"#),
     ] {
         for port in [owner.port, other.port] {
-            let (seen, body) = get(port, &format!("/tables/counts{path}"), "").await;
+            let (actual_status, body) = get(port, &format!("/tables/counts{path}"), "").await;
             assert!(
-                seen == status && body.contains(part) && !body.contains('\\'),
-                "{path}: {seen} {body}"
+                actual_status == status && body.contains(part) && !body.contains('\\'),
+                "{path}: {actual_status} {body}"
             );
         }
     }
-    other.link.drops_fetches.store(true, SeqCst);
+    other.network.drops_fetches.store(true, SeqCst);
     close(owner.app).await;
     until("it restores", || {
         !other.app.handle().is_ready() && !other.app.handle().restoring().is_empty()
@@ -250,10 +250,10 @@ async fn task_blocked_by_a_hanging_transaction_reports_it() {
     })
     .await;
     let other = Instance::start(&cluster, |app| app).await;
-    owner.link.drops_commits.store(true, SeqCst);
+    owner.network.drops_commits.store(true, SeqCst);
     cluster.write("in", StringSerde, I64Serde, [("k", 1_i64)]).unwrap();
-    until("the commit is lost", || !owner.link.drops_commits.load(SeqCst)).await;
-    owner.link.is_cut.store(true, SeqCst);
+    until("the commit is lost", || !owner.network.drops_commits.load(SeqCst)).await;
+    owner.network.is_partitioned.store(true, SeqCst);
     owner
         .app
         .close(CloseOptions::default().timeout(Duration::ZERO))

@@ -23,14 +23,14 @@ fn cluster(partitions: i32, records: usize) -> MemoryCluster {
     cluster
 }
 
-/// Returns a topology that sleeps for `each` per record. Its results are large enough to fill producer batches, so the
+/// Returns a topology that sleeps for `delay` per record. Its results are large enough to fill producer batches, so the
 /// transaction begins long before the commit.
-fn slow(each: Duration) -> Topology {
+fn slow_topology(delay: Duration) -> Topology {
     let builder = StreamsBuilder::new();
     builder
         .stream::<Option<String>, String>("in")
         .map_values(move |address| {
-            std::thread::sleep(each);
+            std::thread::sleep(delay);
             address.repeat(300)
         })
         .to("out");
@@ -50,7 +50,7 @@ async fn backlog_of_slow_records_is_committed_incrementally() {
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .transaction_timeout(Duration::from_secs(1))
         .state_dir(dir.path());
-    let app = start_app(starting, &cluster, slow(Duration::from_millis(2))).await;
+    let app = start_app(starting, &cluster, slow_topology(Duration::from_millis(2))).await;
     let start = Instant::now();
     let mut done = 0;
     while done < 3_000 && start.elapsed() < Duration::from_secs(25) {
@@ -68,7 +68,7 @@ async fn close_finishes_the_current_record_and_commits() {
     let cluster = cluster(1, 1_000);
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("slow").state_dir(dir.path());
-    let app = start_app(app, &cluster, slow(Duration::from_millis(20))).await;
+    let app = start_app(app, &cluster, slow_topology(Duration::from_millis(20))).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     let start = Instant::now();
     let closed = app.close(CloseOptions::default().timeout(Duration::from_secs(5))).await;
@@ -86,13 +86,13 @@ async fn close_finishes_the_current_record_and_commits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_tasks_of_one_thread_take_turns() {
+async fn slow_tasks_of_one_thread_do_not_starve_each_other() {
     let cluster = cluster(3, 1_000);
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("slow")
         .commit_interval(Duration::from_millis(100))
         .state_dir(dir.path());
-    let app = start_app(app, &cluster, slow(Duration::from_millis(10))).await;
+    let app = start_app(app, &cluster, slow_topology(Duration::from_millis(10))).await;
     let start = Instant::now();
     while committed(&cluster).len() < 3 && start.elapsed() < Duration::from_secs(10) {
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -35,7 +35,7 @@ async fn until_output_is(cluster: &MemoryCluster, wanted: &[&str]) {
 
 #[tokio::test]
 async fn new_matching_topics_are_read_by_existing_and_new_tasks() {
-    support::logging();
+    support::init_logging();
     let cluster = cluster_with(&["log-web", "gathered"], 1);
     write(&cluster, "log-web", &["a", "b"]);
     let dir = tempfile::tempdir().unwrap();
@@ -57,9 +57,9 @@ async fn new_matching_topics_are_read_by_existing_and_new_tasks() {
     drain(running).await;
 
     write(&cluster, "log-mail", &["g"]);
-    let again = app().await.unwrap();
+    let restarted = app().await.unwrap();
     until_output_is(&cluster, &["a", "b", "c", "d", "e", "f", "g"]).await;
-    close(again).await;
+    close(restarted).await;
 }
 
 #[tokio::test]
@@ -67,7 +67,7 @@ async fn streams_group_rejects_patterns_with_advice() {
     let cluster = MemoryCluster::new();
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("logs").state_dir(dir.path());
-    let refused = app.start_on(cluster, pattern_topology()).await.err().unwrap();
-    assert_eq!(refused.kind(), ErrorKind::Topology);
-    assert!(refused.message().contains("GroupProtocol::Classic"), "{refused}");
+    let rejected = app.start_on(cluster, pattern_topology()).await.err().unwrap();
+    assert_eq!(rejected.kind(), ErrorKind::Topology);
+    assert!(rejected.message().contains("GroupProtocol::Classic"), "{rejected}");
 }

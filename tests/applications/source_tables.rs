@@ -14,7 +14,7 @@ use crate::support::{
 const KEYS: i64 = 40;
 
 fn cluster() -> MemoryCluster {
-    support::logging();
+    support::init_logging();
     cluster_with_heartbeat(200, &["prices", "asks", "out", "updates", "dead"], 4)
 }
 
@@ -24,7 +24,7 @@ fn app(dir: &TempDir) -> KafkaStreamsBuilder {
 
 /// Joins each record of `asks` with the price of its key, or with -1 if there is no price. The timestamp extractor uses
 /// the price as the timestamp, so a record with a negative price is dropped.
-fn prices_in(optimizations: Optimizations, store: Materialized<String, i64>) -> Topology {
+fn prices_with_store(optimizations: Optimizations, store: Materialized<String, i64>) -> Topology {
     let builder = StreamsBuilder::with_config(TopologyConfig {
         optimizations,
         ..TopologyConfig::default()
@@ -39,7 +39,7 @@ fn prices_in(optimizations: Optimizations, store: Materialized<String, i64>) -> 
 }
 
 fn prices(optimizations: Optimizations) -> Topology {
-    prices_in(optimizations, Materialized::named("prices"))
+    prices_with_store(optimizations, Materialized::named("prices"))
 }
 
 fn write(cluster: &MemoryCluster, topic: &str, keys: Range<i64>, value: Option<i64>) {
@@ -105,7 +105,7 @@ async fn rows_are_restored_with_their_extracted_timestamps() {
     let cluster = cluster();
     write(&cluster, "prices", 0..KEYS, Some(7));
     write(&cluster, "prices", 0..KEYS, Some(5));
-    let topology = prices_in(Optimizations::ALL, Materialized::named("prices").versioned(hours(1)));
+    let topology = prices_with_store(Optimizations::ALL, Materialized::named("prices").versioned(hours(1)));
     assert_eq!(processed_and_restored(&cluster, &topology).await, [7; 40]);
 }
 
@@ -113,7 +113,7 @@ async fn rows_are_restored_with_their_extracted_timestamps() {
 async fn rows_are_restored_in_the_format_of_their_store() {
     let cluster = cluster();
     write(&cluster, "prices", 0..KEYS, Some(7));
-    let topology = prices_in(
+    let topology = prices_with_store(
         Optimizations::ALL,
         Materialized::named("prices").value_serde(json::<i64>()),
     );
@@ -136,7 +136,7 @@ async fn a_global_table_drops_the_same_records_on_every_instance() {
     );
 }
 
-async fn switched_off_and_on(protocol: GroupProtocol, prices: fn(Optimizations) -> Topology) {
+async fn assert_toggling_loses_nothing(protocol: GroupProtocol, prices: fn(Optimizations) -> Topology) {
     let (cluster, kept_dir) = (cluster(), tempdir().unwrap());
     let mut expected = vec![3; 40];
     write(&cluster, "prices", 0..KEYS, Some(3));
@@ -169,19 +169,20 @@ async fn switched_off_and_on(protocol: GroupProtocol, prices: fn(Optimizations) 
 
 #[tokio::test]
 async fn the_optimisation_is_switched_off_and_on_without_loss_in_a_streams_group() {
-    switched_off_and_on(GroupProtocol::Streams, prices).await;
+    assert_toggling_loses_nothing(GroupProtocol::Streams, prices).await;
 }
 
 #[tokio::test]
 async fn the_optimisation_is_switched_off_and_on_without_loss_in_a_classic_group() {
-    switched_off_and_on(GroupProtocol::Classic, prices).await;
+    assert_toggling_loses_nothing(GroupProtocol::Classic, prices).await;
 }
 
 #[tokio::test]
 async fn the_optimisation_of_a_versioned_table_is_switched_off_and_on_without_loss() {
     // The history must cover decades: tombstones have wall-clock timestamps, and prices have timestamps near 0.
-    let versioned = |optimizations| prices_in(optimizations, Materialized::named("prices").versioned(hours(2_000_000)));
-    switched_off_and_on(GroupProtocol::Classic, versioned).await;
+    let versioned =
+        |optimizations| prices_with_store(optimizations, Materialized::named("prices").versioned(hours(2_000_000)));
+    assert_toggling_loses_nothing(GroupProtocol::Classic, versioned).await;
 }
 
 /// Deletes the processed records of `prices`, as retention does.
@@ -194,10 +195,10 @@ fn expire_prices(cluster: &MemoryCluster) {
     delete_records(cluster, &below);
 }
 
-async fn failure_of(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> millstream::Error {
+async fn run_until_failure(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> millstream::Error {
     match app.start_on(cluster.clone(), topology).await {
         Ok(app) => {
-            support::ended(&app).await;
+            support::wait_until_stopped(&app).await;
             app.close(CloseOptions::default()).await.unwrap_err()
         }
         Err(error) => error,
@@ -227,7 +228,7 @@ async fn switching_on_is_rejected_if_the_source_has_lost_rows() {
     close(first).await;
     expire_prices(&cluster);
     for dir in [&kept_dir, &empty] {
-        let error = failure_of(app(dir), &cluster, prices(Optimizations::ALL)).await;
+        let error = run_until_failure(app(dir), &cluster, prices(Optimizations::ALL)).await;
         assert_eq!(error.kind(), ErrorKind::TopologyChanged, "{error}");
     }
     assert_eq!(
@@ -258,7 +259,7 @@ async fn interrupted_changelog_backfill_restarts_after_an_upgrade() {
     cluster
         .create_topic(CHANGELOG, 4, &[("max.message.bytes", "100000")])
         .unwrap();
-    failure_of(app(&dirs[1]), &cluster, prices(Optimizations::NONE)).await;
+    run_until_failure(app(&dirs[1]), &cluster, prices(Optimizations::NONE)).await;
     set_topic_config(&cluster, CHANGELOG, "max.message.bytes", "1000000");
     run(app(&dirs[2]), &cluster, prices(Optimizations::NONE)).await;
     let logged = BTreeMap::from_iter(cluster.read(CHANGELOG, StringSerde, I64Serde).unwrap());
@@ -267,9 +268,9 @@ async fn interrupted_changelog_backfill_restarts_after_an_upgrade() {
     assert_eq!(run(app(&dirs[3]), &cluster, prices(Optimizations::NONE)).await, [3; 40]);
 }
 
-struct Double;
+struct StoreDoubledValue;
 
-impl Processor<String, i64, (), ()> for Double {
+impl Processor<String, i64, (), ()> for StoreDoubledValue {
     fn process(&mut self, ctx: &ProcessorContext<'_, (), ()>, record: Record<'_, String, i64>) -> Result<(), BoxError> {
         ctx.store::<KeyValueStore<String, i64>>("doubled")?
             .put(record.key, &(record.value * 2))?;
@@ -283,7 +284,7 @@ async fn a_read_only_store_is_restored_through_its_processor() {
     write(&cluster, "prices", 0..KEYS, Some(3));
     let mut builder = TopologyBuilder::new();
     let store = Store::<String, i64>::key_value("doubled");
-    builder.add_read_only_store::<String, i64, _, _, _>(store, "source", "prices", "double", || Double);
+    builder.add_read_only_store::<String, i64, _, _, _>(store, "source", "prices", "double", || StoreDoubledValue);
     let topology = builder.build().unwrap();
     for dir in [tempdir().unwrap(), tempdir().unwrap()] {
         let app = start_app(app(&dir), &cluster, topology.clone()).await;
@@ -324,7 +325,7 @@ async fn a_read_only_store_does_not_restore_records_from_the_future() {
     let cluster = cluster();
     let mut builder = TopologyBuilder::new();
     let (store, prices) = (Store::<String, i64>::key_value("doubled"), with_future_prices(&cluster));
-    builder.add_read_only_store::<String, i64, _, _, _>(store, "source", prices, "double", || Double);
+    builder.add_read_only_store::<String, i64, _, _, _>(store, "source", prices, "double", || StoreDoubledValue);
     let topology = builder.build().unwrap();
     for dir in [tempdir().unwrap(), tempdir().unwrap()] {
         let app = start_app(app(&dir), &cluster, topology.clone()).await;

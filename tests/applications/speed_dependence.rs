@@ -32,7 +32,7 @@ async fn count_incorrect_features(event_time: EventTime) -> (usize, Vec<String>)
 }
 
 #[tokio::test]
-async fn two_threads_give_right_features_or_a_warning() {
+async fn two_threads_give_correct_features_or_a_warning() {
     let (incorrect_count, warnings) = count_incorrect_features(EventTime::default()).await;
     assert!(
         incorrect_count == 0 || warnings.iter().any(|warning| warning.contains("recent")),
@@ -41,6 +41,6 @@ async fn two_threads_give_right_features_or_a_warning() {
 }
 
 #[tokio::test]
-async fn two_threads_give_right_features_with_ordering() {
+async fn two_threads_give_correct_features_with_ordering() {
     assert_eq!(count_incorrect_features(EventTime::ordered()).await, (0, Vec::new()));
 }

@@ -6,8 +6,8 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, PARTITIONS, TIMEOUT, close, cluster_with_config, counted, records_in, running_app, start_app, until,
-    word_count,
+    self, Lines, PARTITIONS, TIMEOUT, close, cluster_with_config, records_in, running_app, start_app, until,
+    wait_for_counts, word_count,
 };
 use millstream::{
     CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder,
@@ -20,7 +20,7 @@ use millstream::{
 const CHANGELOG: &str = "word-count-counts-changelog";
 
 fn cluster(protocol: GroupProtocol) -> MemoryCluster {
-    support::logging();
+    support::init_logging();
     let config = MemoryClusterConfig {
         heartbeat_interval_ms: 200,
         // Let both instances join before the first assignment. If the first instance started with all tasks, it would
@@ -71,7 +71,7 @@ async fn assert_standby_promotion(protocol: GroupProtocol) {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     send(&mut lines, 20_000);
-    counted(&cluster, &lines.words).await;
+    wait_for_counts(&cluster, &lines.words).await;
     // Each change was processed by one instance and either replicated or restored by the other.
     let changes = records_in(&cluster, CHANGELOG, Isolation::ReadCommitted) as u64;
     assert!(changes >= 20_000);

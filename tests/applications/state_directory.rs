@@ -19,7 +19,7 @@ fn stateless_topology() -> Topology {
     builder.build().unwrap()
 }
 
-fn words() -> MemoryCluster {
+fn cluster_with_words() -> MemoryCluster {
     cluster_with(&["words", "loud"], 2)
 }
 
@@ -36,14 +36,14 @@ async fn stateless_application_runs_without_a_writable_directory() {
     // Even root cannot create a directory under a file.
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
-    if let Err(error) = start_stateless(&words(), &file.join("state")).await {
+    if let Err(error) = start_stateless(&cluster_with_words(), &file.join("state")).await {
         panic!("it has no store: {error}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_stateless_instances_run_side_by_side() {
-    let (cluster, dir) = (words(), tempfile::tempdir().unwrap());
+    let (cluster, dir) = (cluster_with_words(), tempfile::tempdir().unwrap());
     let first = start_stateless(&cluster, dir.path()).await.unwrap();
     let second = match start_stateless(&cluster, dir.path()).await {
         Ok(second) => second,
@@ -77,7 +77,7 @@ async fn start(cluster: &MemoryCluster, dir: &Path) -> KafkaStreams {
 }
 
 /// Returns a cluster whose topic `visits` has one record for each page.
-fn pages() -> MemoryCluster {
+fn cluster_with_visits() -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topic("visits", TASKS, &[]).unwrap();
     cluster.create_topic("counts", PARTITIONS, &[]).unwrap();
@@ -109,7 +109,7 @@ fn counts(cluster: &MemoryCluster) -> BTreeMap<Vec<u8>, i64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_of_unassigned_tasks_is_deleted() {
-    let cluster = pages();
+    let cluster = cluster_with_visits();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let first = start(&cluster, dirs[0].path()).await;
     until("still counting", || first.metrics().records_processed >= PAGES as u64).await;
@@ -133,7 +133,7 @@ async fn state_of_unassigned_tasks_is_deleted() {
 async fn a_new_cluster_gets_fresh_state() {
     let dir = tempfile::tempdir().unwrap();
     for run in 1..=2 {
-        let cluster = pages();
+        let cluster = cluster_with_visits();
         let app = start(&cluster, dir.path()).await;
         until("not all are counted", || counts(&cluster).len() == PAGES as usize).await;
         close(app).await;
@@ -143,12 +143,12 @@ async fn a_new_cluster_gets_fresh_state() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_is_restored_after_clean_up() {
-    let (cluster, dir) = (pages(), tempfile::tempdir().unwrap());
+    let (cluster, dir) = (cluster_with_visits(), tempfile::tempdir().unwrap());
     let app = start(&cluster, dir.path()).await;
     until("not all are counted", || counts(&cluster).len() == PAGES as usize).await;
     if cfg!(feature = "rocksdb") {
-        let refused = visits(dir.path()).0.clean_up().unwrap_err();
-        assert_eq!(refused.kind(), millstream::ErrorKind::StateLocked);
+        let rejected = visits(dir.path()).0.clean_up().unwrap_err();
+        assert_eq!(rejected.kind(), millstream::ErrorKind::StateLocked);
     }
     close(app).await;
     visits(dir.path()).0.clean_up().unwrap();

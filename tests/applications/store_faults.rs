@@ -47,7 +47,7 @@ fn write(cluster: &MemoryCluster, topic: &str, key: &str, records: &[(usize, i64
     writer.flush().unwrap();
 }
 
-fn set_limit(cluster: &MemoryCluster, suffix: &str, bytes: usize) {
+fn set_max_message_bytes(cluster: &MemoryCluster, suffix: &str, bytes: usize) {
     for topic in cluster.topics().iter().filter(|topic| topic.ends_with(suffix)) {
         set_topic_config(cluster, topic, "max.message.bytes", &bytes.to_string());
     }
@@ -189,7 +189,7 @@ async fn every_store_rejects_an_update_that_exceeds_the_limit_of_its_changelog()
         };
         write(&cluster, "in", "ann", &[(600, 1)]);
         run(app(&first), &cluster, stores(&kinds, false)).await.unwrap();
-        set_limit(&cluster, "-changelog", 2_000);
+        set_max_message_bytes(&cluster, "-changelog", 2_000);
         write(&cluster, "in", "ann", &[(3_000, 2), (10, 3)]);
         let aborts = run(app(&first), &cluster, stores(&kinds, false)).await.unwrap();
         assert_eq!(aborts, 0);
@@ -218,9 +218,9 @@ async fn a_row_too_large_for_the_producer_stops_the_application_only_if_the_hand
     let app = || lenient(&dir).processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     let strict = app().handlers(Handlers::default());
     let error = run(strict, &cluster, stores(&["plain"], false)).await.unwrap_err();
-    let place = (error.context().store.as_deref(), error.context().offset);
+    let location = (error.context().store.as_deref(), error.context().offset);
     assert_eq!(
-        (error.kind(), place),
+        (error.kind(), location),
         (ErrorKind::Production, (Some("plain"), Some(2))),
         "{error}"
     );
@@ -235,7 +235,7 @@ async fn a_limit_that_changes_while_the_application_runs_is_followed() {
     let app = start_app(app, &cluster, stores(&["plain"], false)).await;
     app.until_running(TIMEOUT).await.unwrap();
     for (limit, records, expected) in [(100_000, 1, 600), (2_000, 40, 1_800), (100_000, 2, 3_000)] {
-        set_limit(&cluster, "-changelog", limit);
+        set_max_message_bytes(&cluster, "-changelog", limit);
         write(&cluster, "in", "ann", &vec![(600, 1); records]);
         app.until_caught_up(TIMEOUT).await.unwrap();
         assert_eq!(latest(&cluster)["plain"], expected);
@@ -245,7 +245,7 @@ async fn a_limit_that_changes_while_the_application_runs_is_followed() {
 #[tokio::test]
 async fn many_results_that_are_too_large_for_their_sink_cause_one_abort() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
-    set_limit(&cluster, "out", 1_000);
+    set_max_message_bytes(&cluster, "out", 1_000);
     let records: Vec<_> = (0..40).map(|time| (2_000, time)).chain([(5, 40)]).collect();
     write(&cluster, "in", "ann", &records);
     let builder = StreamsBuilder::new();
@@ -257,7 +257,7 @@ async fn many_results_that_are_too_large_for_their_sink_cause_one_abort() {
 #[tokio::test]
 async fn oversized_dead_letter_reports_what_it_omits() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
-    set_limit(&cluster, "dead", 10_000);
+    set_max_message_bytes(&cluster, "dead", 10_000);
     // The second record fits into the dead letter topic only without the headers that a dead letter adds.
     write(&cluster, "in", "ann", &[(3, 1), (9_990, 2), (200_000, 3)]);
     write(&cluster, "in", &"k".repeat(20_000), &[(3, 4)]);

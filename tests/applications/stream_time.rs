@@ -6,7 +6,9 @@ use millstream::{ErrorKind, prelude::*};
 use tempfile::tempdir;
 
 use crate::{
-    final_results::{FINALS, Finals, Input, cluster, forget_clocks, named, suppressed, topology, values, write},
+    final_results::{
+        FINALS, Finals, Input, by_window, cluster, remove_committed_clocks, suppressed, topology, values, write,
+    },
     shop::app,
     support::{
         RawWriter, TIMEOUT, caught_up_app, close, run_app,
@@ -74,7 +76,7 @@ fn two_stages(builder: &StreamsBuilder, input: Input) {
         .group_by(|_, _| "all".to_owned())
         .windowed_by(TimeWindows::of(hours(1)));
     hourly.late("too-late").to("late");
-    named(&hourly.emit(EmitStrategy::OnWindowClose).reduce(|sum, n| sum + n)).to("out");
+    by_window(&hourly.emit(EmitStrategy::OnWindowClose).reduce(|sum, n| sum + n)).to("out");
 }
 
 #[tokio::test]
@@ -91,10 +93,10 @@ async fn finish_closes_stage_after_stage_on_all_instances_and_a_later_run_contin
     close(one).await;
     close(two).await;
 
-    let again = start(0).await.unwrap();
-    again.finish(TIMEOUT).await.unwrap();
+    let restarted = start(0).await.unwrap();
+    restarted.finish(TIMEOUT).await.unwrap();
     write(&cluster, "in", records(1));
-    again.finish(TIMEOUT).await.unwrap();
+    restarted.finish(TIMEOUT).await.unwrap();
     assert_eq!(values(&cluster, ""), [500, 500]);
 }
 
@@ -105,7 +107,7 @@ async fn finish_closes_the_windows_of_an_earlier_version() {
         let topology = topology(|b, input| finals(b, input).to("out"));
         write(&cluster, "in", [("ann", 100_000)]);
         run_app(app(&dir), &cluster, topology.clone()).await;
-        forget_clocks(&cluster);
+        remove_committed_clocks(&cluster);
         let starting = KafkaStreams::builder("shop").state_dir(dir.path());
         let app = start_app(starting, &cluster, topology).await;
         app.finish(TIMEOUT).await.unwrap();

@@ -7,8 +7,8 @@ use crate::support::{error_of, site::unwindowed, skip_unreadable, start_app};
 const NOW: i64 = 1_800_000_000_000;
 
 /// Returns the warnings that `run` logs on this thread.
-pub(crate) fn warnings(run: impl FnOnce()) -> Vec<String> {
-    crate::support::logging();
+pub(crate) fn capture_warnings(run: impl FnOnce()) -> Vec<String> {
+    crate::support::init_logging();
     let file = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt()
         .with_max_level(tracing::Level::WARN)
@@ -26,7 +26,7 @@ fn assert_mentions(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "{parts:?}: {text}");
 }
 
-fn counting(consumed: Consumed<String, i64>, handlers: Handlers) -> TopologyTestDriver {
+fn counting_driver(consumed: Consumed<String, i64>, handlers: Handlers) -> TopologyTestDriver {
     let builder = StreamsBuilder::new();
     let windows = builder
         .stream(consumed)
@@ -58,7 +58,7 @@ fn async_fallbacks_are_reported_at_a_limited_rate() {
         .stream::<String, i64>("in")
         .map_values_async(fail, calls)
         .to("out");
-    let lines = warnings(|| {
+    let lines = capture_warnings(|| {
         let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
         pipe(&driver, &[(0, 0); 10]);
         driver.advance_wall_clock(minutes(1)).unwrap();
@@ -71,9 +71,9 @@ fn async_fallbacks_are_reported_at_a_limited_rate() {
 }
 
 #[test]
-fn a_jump_and_the_drops_after_it_are_reported_at_a_limited_rate() {
-    let lines = warnings(|| {
-        let driver = counting(Consumed::topic("in"), Handlers::default());
+fn warnings_for_stream_time_jumps_and_late_records_are_rate_limited() {
+    let lines = capture_warnings(|| {
+        let driver = counting_driver(Consumed::topic("in"), Handlers::default());
         pipe(&driver, &[(NOW, 0), (NOW + 3_000_000, 0)]);
         pipe(&driver, &[(NOW, 0); 100]);
         driver.advance_wall_clock(minutes(1)).unwrap();
@@ -94,7 +94,7 @@ fn a_jump_and_the_drops_after_it_are_reported_at_a_limited_rate() {
 #[test]
 fn wrong_timestamp_unit_is_reported_but_a_gap_of_two_days_is_not() {
     let warnings_for = |records: &[(i64, i64)]| {
-        warnings(|| pipe(&counting(Consumed::topic("in"), Handlers::default()), records)).concat()
+        capture_warnings(|| pipe(&counting_driver(Consumed::topic("in"), Handlers::default()), records)).concat()
     };
     for (time, unit) in [
         (NOW / 1_000, "in seconds"),
@@ -107,10 +107,10 @@ fn wrong_timestamp_unit_is_reported_but_a_gap_of_two_days_is_not() {
 }
 
 #[test]
-fn records_beyond_max_ahead_become_dead_letters_and_move_no_time() {
+fn records_beyond_max_ahead_are_dead_lettered_and_do_not_advance_stream_time() {
     let handlers = skip_unreadable(Some("dead"));
     let times = TimestampExtractor::<String, i64>::custom(|record| *record.value);
-    let driver = counting(Consumed::topic("in").timestamps(times).max_ahead(minutes(5)), handlers);
+    let driver = counting_driver(Consumed::topic("in").timestamps(times).max_ahead(minutes(5)), handlers);
     let (past, future) = (NOW - 3_600_000, NOW + 300_001);
     pipe(
         &driver,
@@ -161,7 +161,7 @@ async fn by_default_max_ahead_stops_the_instance_at_the_record() {
 }
 
 #[test]
-fn a_limit_that_would_be_ignored_fails_the_build() {
+fn ineffective_max_ahead_is_a_build_error() {
     let limited = || Consumed::<String, i64>::topic("in").max_ahead(minutes(5));
     let (global, shared) = (StreamsBuilder::new(), StreamsBuilder::new());
     global.global_table::<String, i64>(limited());
@@ -176,8 +176,8 @@ fn a_limit_that_would_be_ignored_fails_the_build() {
 
 #[test]
 fn a_store_after_a_key_change_needs_a_repartition() {
-    struct Nothing;
-    impl FixedKeyProcessor<i64, i64, i64> for Nothing {
+    struct Noop;
+    impl FixedKeyProcessor<i64, i64, i64> for Noop {
         fn process(
             &mut self,
             _: &FixedKeyContext<'_, '_, i64, i64>,
@@ -189,10 +189,10 @@ fn a_store_after_a_key_change_needs_a_repartition() {
     let builder = StreamsBuilder::new();
     let rekeyed = builder.stream::<String, i64>("in").select_key(|_, n| *n);
     let storing = |name: &str| Processing::new().with_store(Store::<i64, i64>::key_value(name));
-    rekeyed.process_values(|| Nothing);
-    rekeyed.process_values_with(|| Nothing, storing("wrong").named("counter"));
-    rekeyed.repartition().process_values_with(|| Nothing, storing("right"));
-    let lines = warnings(|| drop(TopologyTestDriver::new(&builder.build().unwrap()).unwrap()));
+    rekeyed.process_values(|| Noop);
+    rekeyed.process_values_with(|| Noop, storing("wrong").named("counter"));
+    rekeyed.repartition().process_values_with(|| Noop, storing("right"));
+    let lines = capture_warnings(|| drop(TopologyTestDriver::new(&builder.build().unwrap()).unwrap()));
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert_mentions(&lines[0], &["counter", "store wrong", "repartition()"]);
 }

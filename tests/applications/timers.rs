@@ -9,13 +9,13 @@ use crate::{
     shop::app,
     support::{
         TIMEOUT, caught_up_app, close, optimized_builder, run_app,
-        site::{HOUR, MINUTE, unconfirmed},
+        site::{HOUR, MINUTE, unconfirmed_payments},
         start_app, until, write_timed,
     },
 };
 
 /// The first record of a key sets a timer, and the second record cancels it. A timer that fires emits its timestamp.
-fn timeouts(input: &Input, keyed: Keyed<String, i64>, due: fn(&KeyedContext<'_, String, i64>) -> At) {
+fn add_timeouts(input: &Input, keyed: Keyed<String, i64>, due: fn(&KeyedContext<'_, String, i64>) -> At) {
     let fired = input.process_keyed(keyed, move |pending: &mut i64, event, out| {
         match event {
             KeyedEvent::Record(_) if *pending == 0 => out.set_timer("timeout", due(out)),
@@ -57,7 +57,7 @@ async fn restored_timers_fire_over_several_commits_before_the_record_that_trigge
                 builder.event_time(EventTime::ordered().max_delay(millis(50)));
                 input = input.select_key(|key, _| key.clone());
             }
-            timeouts(&input, "t".into(), in_a_second);
+            add_timeouts(&input, "t".into(), in_a_second);
         });
         let app = |n: usize| {
             app(&dirs[n])
@@ -89,7 +89,7 @@ async fn timers_on_a_new_source_topic_use_the_stream_time_of_that_topic() {
         let builder = StreamsBuilder::new();
         let customers = builder.table_with::<String, i64>("customers", "customers");
         if has_payments {
-            unconfirmed(&builder.stream("payments"))
+            unconfirmed_payments(&builder.stream("payments"))
                 .left_join(&customers, |amount, _| *amount)
                 .to("out");
         }
@@ -111,7 +111,7 @@ fn timers_after_an_async_call_fire_when_the_source_has_passed_them() {
             builder.event_time(event_time);
             let echo = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
             let large = input.filter(|_, amount| *amount >= 1_000);
-            unconfirmed(&large.map_values_async(echo, Async::named("echo"))).to("out");
+            unconfirmed_payments(&large.map_values_async(echo, Async::named("echo"))).to("out");
         });
         let driver = TopologyTestDriver::new(&topology).unwrap();
         driver.pipe_at("in", "ann".to_owned(), 5_000_i64, 0).unwrap();
@@ -127,7 +127,7 @@ async fn timers_fire_on_idle_input() {
     let (cluster, dir) = (cluster(3), tempdir().unwrap());
     let topology = topology(|builder, input| {
         builder.event_time(EventTime::ordered().max_delay(millis(50)).close_when_idle(minutes(1)));
-        timeouts(&input.select_key(|key, _| key.to_uppercase()), "t".into(), in_a_second);
+        add_timeouts(&input.select_key(|key, _| key.to_uppercase()), "t".into(), in_a_second);
     });
     write(&cluster, "in", keys(30, 0).chain(keys(10, 999)));
     let app = start_app(app(&dir), &cluster, topology).await;
@@ -145,7 +145,7 @@ async fn overdue_wall_clock_timers_wait_for_the_backlog_and_its_async_calls() {
         Ok::<_, BoxError>(call.value)
     };
     let topology = topology(|_, input| {
-        timeouts(&input.map_values_async(slow, Async::named("slow")), "t".into(), |_| {
+        add_timeouts(&input.map_values_async(slow, Async::named("slow")), "t".into(), |_| {
             At::WallClock(5)
         })
     });
@@ -184,7 +184,7 @@ async fn wall_clock_timers_keep_up_with_a_backlog() {
 #[tokio::test]
 async fn a_promoted_standby_serves_and_fires_the_timers() {
     let (cluster, dirs) = (cluster(2), [tempdir().unwrap(), tempdir().unwrap()]);
-    let topology = topology(|_, input| timeouts(&input, Keyed::named("t").ttl(seconds(1)), in_a_second));
+    let topology = topology(|_, input| add_timeouts(&input, Keyed::named("t").ttl(seconds(1)), in_a_second));
     let start = |n: usize| {
         app(&dirs[n])
             .standby_replicas(1)
@@ -222,7 +222,8 @@ impl Serde<String> for UpperCase {
 #[tokio::test]
 async fn timers_and_expiring_state_follow_a_key_migration() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
-    let with = |keyed: Keyed<String, i64>| topology(|_, input| timeouts(&input, keyed.ttl(seconds(2)), in_a_second));
+    let with =
+        |keyed: Keyed<String, i64>| topology(|_, input| add_timeouts(&input, keyed.ttl(seconds(2)), in_a_second));
     write(&cluster, "in", keys(5, 0));
     run_app(app(&dir), &cluster, with(Keyed::named("t"))).await;
     write(&cluster, "in", keys(3, 10).chain(keys(1, 5_000)));
@@ -231,9 +232,9 @@ async fn timers_and_expiring_state_follow_a_key_migration() {
     assert_eq!(compacted(&cluster, "shop-t-changelog"), [("KEY 0000".to_owned(), 1)]);
 }
 
-struct Remember;
+struct StoreValue;
 
-impl Processor<String, i64, (), ()> for Remember {
+impl Processor<String, i64, (), ()> for StoreValue {
     fn process(&mut self, ctx: &ProcessorContext<'_, (), ()>, record: Record<'_, String, i64>) -> Result<(), BoxError> {
         Ok(ctx
             .store::<KeyValueStore<String, i64>>("plain")?
@@ -250,7 +251,7 @@ async fn a_ttl_can_be_added_to_existing_state_and_removed_again() {
             (rows, plain) = (rows.ttl(seconds(10)), plain.ttl(seconds(10)));
         }
         topology(|_, input| {
-            input.process_with(|| Remember, Processing::new().with_store(plain));
+            input.process_with(|| StoreValue, Processing::new().with_store(plain));
             input
                 .to_table_with(rows)
                 .group_by(|_, n| ("all".to_owned(), *n))

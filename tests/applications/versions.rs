@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, TIMEOUT, app, close, cluster, commit_offsets, counted, running_app, start_app, until,
+    self, Lines, TIMEOUT, app, close, cluster, commit_offsets, running_app, start_app, until, wait_for_counts,
 };
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, TopologyChanges,
@@ -46,9 +46,9 @@ enum Addition {
     Count,
 }
 
-struct Idle;
+struct NoopProcessor;
 
-impl Processor<Option<String>, String, (), ()> for Idle {
+impl Processor<Option<String>, String, (), ()> for NoopProcessor {
     fn process(
         &mut self,
         _: &ProcessorContext<'_, (), ()>,
@@ -59,15 +59,15 @@ impl Processor<Option<String>, String, (), ()> for Idle {
 }
 
 /// Counts words, with explicit names for all stores and internal topics.
-fn named_count(more: Addition) -> Topology {
+fn named_count(addition: Addition) -> Topology {
     let builder = StreamsBuilder::new();
     let mut words = builder.stream::<Option<String>, String>("lines");
-    match more {
+    match addition {
         Addition::Nothing => {}
         Addition::Filter => words = words.filter(|_, word| !word.is_empty()),
         Addition::Store => {
             let store = Processing::new().with_store(Store::<String, i64>::key_value("extra"));
-            let _ = words.process_with(|| Idle, store);
+            let _ = words.process_with(|| NoopProcessor, store);
         }
         Addition::Count => {
             let grouped = words.group_by_with(|_, word| word.len().to_string(), Grouped::named("lengths"));
@@ -83,7 +83,7 @@ fn named_count(more: Addition) -> Topology {
 async fn try_run(cluster: &MemoryCluster, dir: &Path, topology: Topology, lines: &mut Lines) -> Result<(), Error> {
     let app = app(dir).start_on(cluster.clone(), topology).await?;
     lines.send_all(&["oak", "elm", "oak", "fir", "oak"]);
-    counted(cluster, &lines.words).await;
+    wait_for_counts(cluster, &lines.words).await;
     app.close(CloseOptions::default()).await
 }
 
@@ -95,14 +95,14 @@ async fn run(cluster: &MemoryCluster, dir: &Path, topology: Topology, lines: &mu
 async fn named_operators_keep_their_state_when_others_are_added() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    for more in [
+    for addition in [
         Addition::Nothing,
         Addition::Filter,
         Addition::Store,
         Addition::Nothing,
         Addition::Count,
     ] {
-        run(&cluster, dir.path(), named_count(more), &mut lines).await;
+        run(&cluster, dir.path(), named_count(addition), &mut lines).await;
     }
     lines.assert_counted_once(&cluster).await;
     assert!(cluster.committed_offsets("word-count-topology-change").is_empty());
@@ -141,15 +141,15 @@ async fn any_topology_change_is_accepted_before_there_is_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_longer_retention_reaches_the_changelog() {
+async fn longer_store_retention_updates_the_changelog_config() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-    let per_minute = |kept: Duration| {
+    let per_minute = |retention_period: Duration| {
         let builder = StreamsBuilder::new();
         let _ = builder
             .stream::<String, String>("lines")
             .group_by_key()
             .windowed_by(TimeWindows::of(minutes(1)))
-            .count_with(Materialized::named("per-minute").retention(kept));
+            .count_with(Materialized::named("per-minute").retention(retention_period));
         builder.build().unwrap()
     };
     let retention = || {
@@ -158,8 +158,8 @@ async fn a_longer_retention_reaches_the_changelog() {
         found.parse::<i64>().unwrap()
     };
     let mut seen = Vec::new();
-    for kept in [hours(1), hours(2)] {
-        let app = running_app(app(dir.path()), &cluster, per_minute(kept)).await;
+    for retention_period in [hours(1), hours(2)] {
+        let app = running_app(app(dir.path()), &cluster, per_minute(retention_period)).await;
         close(app).await;
         seen.push(retention());
     }
@@ -167,12 +167,12 @@ async fn a_longer_retention_reaches_the_changelog() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_changes_while_the_previous_version_runs() {
+async fn topology_change_is_rejected_while_the_previous_version_runs() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     let old = start_app(app(dir.path()), &cluster, named_count(Addition::Nothing)).await;
-    let beside = tempfile::tempdir().unwrap();
-    let new = app(beside.path()).startup_timeout(Duration::from_secs(1));
+    let other_dir = tempfile::tempdir().unwrap();
+    let new = app(other_dir.path()).startup_timeout(Duration::from_secs(1));
     let error = new
         .start_on(cluster.clone(), named_count(Addition::Store))
         .await
@@ -195,7 +195,7 @@ struct DisconnectingCluster {
 struct DisconnectingGroupAdmin(Box<dyn GroupAdmin>, Arc<AtomicU32>);
 
 impl DisconnectingGroupAdmin {
-    fn pass(&mut self) -> ClusterResult<&mut dyn GroupAdmin> {
+    fn admit_request(&mut self) -> ClusterResult<&mut dyn GroupAdmin> {
         let gone = |_| ClusterError::new(ErrorClass::Fatal, 0, "killed");
         let remaining_requests = self.1.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1));
         remaining_requests.map_err(gone)?;
@@ -205,16 +205,16 @@ impl DisconnectingGroupAdmin {
 
 impl GroupAdmin for DisconnectingGroupAdmin {
     fn describe(&mut self, group: &str, timeout: Duration) -> ClusterResult<Option<GroupDescription>> {
-        self.pass()?.describe(group, timeout)
+        self.admit_request()?.describe(group, timeout)
     }
     fn committed(&mut self, group: &str, timeout: Duration) -> ClusterResult<Vec<OffsetToCommit>> {
-        self.pass()?.committed(group, timeout)
+        self.admit_request()?.committed(group, timeout)
     }
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> ClusterResult<()> {
-        self.pass()?.commit(group, offsets, timeout)
+        self.admit_request()?.commit(group, offsets, timeout)
     }
     fn delete(&mut self, group: &str, timeout: Duration) -> ClusterResult<()> {
-        self.pass()?.delete(group, timeout)
+        self.admit_request()?.delete(group, timeout)
     }
 }
 
@@ -241,24 +241,24 @@ impl Cluster for DisconnectingCluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deployment_that_is_killed_anywhere_is_finished_by_the_next_start() {
+async fn interrupted_deployment_is_completed_by_the_next_start() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     run(&cluster, dir.path(), named_count(Addition::Nothing), &mut lines).await;
     let mut interrupted = 0;
     for requests in 0.. {
-        let more = [Addition::Store, Addition::Nothing][requests as usize % 2];
-        let leaving = DisconnectingCluster {
+        let addition = [Addition::Store, Addition::Nothing][requests as usize % 2];
+        let disconnecting = DisconnectingCluster {
             cluster: cluster.clone(),
             remaining_requests: Arc::new(AtomicU32::new(requests)),
         };
-        let started = app(dir.path()).start_on(leaving, named_count(more)).await;
-        let got_through = match started {
+        let started = app(dir.path()).start_on(disconnecting, named_count(addition)).await;
+        let succeeded = match started {
             Ok(app) => app.close(CloseOptions::default()).await.is_ok(),
             Err(_) => false,
         };
-        run(&cluster, dir.path(), named_count(more), &mut lines).await;
-        if got_through {
+        run(&cluster, dir.path(), named_count(addition), &mut lines).await;
+        if succeeded {
             break;
         }
         interrupted += 1;
@@ -318,7 +318,7 @@ async fn application_that_failed_before_its_first_commit_can_restart() {
     let logged = || support::records_in(&cluster, "word-count-counts-changelog", Isolation::ReadUncommitted);
     until("a count is logged", || logged() > 0).await;
     lines.send_all(&["flaky"]);
-    support::ended(&running).await;
+    support::wait_until_stopped(&running).await;
     running.close(CloseOptions::default()).await.unwrap_err();
     // A real broker runs this cleanup within ten minutes.
     cluster.clean_logs();

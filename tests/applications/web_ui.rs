@@ -32,7 +32,7 @@ async fn start(cluster: &MemoryCluster, port: u16, token: &str) -> (KafkaStreams
     (app.start_on(cluster.clone(), topology).await.unwrap(), dir)
 }
 
-async fn overview_when(port: u16, done: impl Fn(&Value) -> bool) -> Value {
+async fn wait_for_overview(port: u16, done: impl Fn(&Value) -> bool) -> Value {
     let start = Instant::now();
     loop {
         let overview: Value = serde_json::from_str(&get(port, "/page/overview", AUTHORIZED).await.1).unwrap();
@@ -45,7 +45,7 @@ async fn overview_when(port: u16, done: impl Fn(&Value) -> bool) -> Value {
 }
 
 #[tokio::test]
-async fn the_overview_has_the_status_of_each_instance_or_the_reason_why_not() {
+async fn overview_has_a_status_or_an_error_for_each_instance() {
     let (cluster, mut apps) = (cluster(), Vec::new());
     let frozen_listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let frozen = frozen_listener.local_addr().unwrap().port();
@@ -56,7 +56,7 @@ async fn the_overview_has_the_status_of_each_instance_or_the_reason_why_not() {
     for (index, port) in [(0, own), (1, healthy), (2, other_token), (1, misrouted)] {
         serve(&apps[index].0, port).await;
     }
-    overview_when(own, |overview| {
+    wait_for_overview(own, |overview| {
         let others = overview["others"].as_array().unwrap();
         let has = |port: u16, field: &str, text: &str| {
             let found = others
@@ -89,7 +89,7 @@ async fn the_overview_counts_dead_letters_and_the_lag_of_a_paused_instance() {
     tokio::time::sleep(millis(300)).await;
     cluster.write("in", StringSerde, I64Serde, valid(50)).unwrap();
 
-    let overview = overview_when(port, |overview| overview["brokers"]["inputs"].is_array()).await;
+    let overview = wait_for_overview(port, |overview| overview["brokers"]["inputs"].is_array()).await;
     let inputs = overview["brokers"]["inputs"].as_array().unwrap();
     let tasks: Value = inputs.iter().map(|input| input["task"].clone()).collect();
     assert_eq!(tasks, json!(["0_0", "0_1", "0_2", "0_3", "0_4", "0_5"]));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, TIMEOUT, cached_word_count, close, cluster, counted, exactly_once_app, running_app, start_app,
+    self, Lines, TIMEOUT, cached_word_count, close, cluster, exactly_once_app, running_app, start_app, wait_for_counts,
     word_count,
 };
 use millstream::{CloseOptions, GroupProtocol, KafkaStreamsBuilder, ProcessingGuarantee, State};
@@ -18,7 +18,7 @@ fn app(guarantee: ProcessingGuarantee, dir: &Path) -> KafkaStreamsBuilder {
         .commit_interval(Duration::from_millis(50))
 }
 
-async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) {
+async fn assert_two_instances_share_work(guarantee: ProcessingGuarantee, protocol: GroupProtocol) {
     let app = |guarantee, dir: &Path| app(guarantee, dir).group_protocol(protocol);
     let cluster = cluster();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -59,22 +59,22 @@ async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) 
 
 #[tokio::test]
 async fn two_instances_share_the_work_at_least_once() {
-    two_instances(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Streams).await;
+    assert_two_instances_share_work(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Streams).await;
 }
 
 #[tokio::test]
 async fn two_instances_share_the_work_exactly_once() {
-    two_instances(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams).await;
+    assert_two_instances_share_work(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams).await;
 }
 
 #[tokio::test]
 async fn two_instances_share_the_work_of_a_classic_group_at_least_once() {
-    two_instances(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic).await;
+    assert_two_instances_share_work(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic).await;
 }
 
 #[tokio::test]
 async fn two_instances_share_the_work_of_a_classic_group_exactly_once() {
-    two_instances(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Classic).await;
+    assert_two_instances_share_work(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Classic).await;
 }
 
 #[tokio::test]
@@ -144,7 +144,7 @@ fn assert_rising(values: &BTreeMap<String, Vec<i64>>, words: &BTreeMap<String, i
 }
 
 #[tokio::test]
-async fn a_lost_disk_is_restored_from_the_changelog() {
+async fn state_is_restored_from_the_changelog_after_disk_loss() {
     let cluster = cluster();
     let mut lines = Lines::new(&cluster);
     let mut restored = 0;
@@ -158,7 +158,7 @@ async fn a_lost_disk_is_restored_from_the_changelog() {
             lines.send_many(50);
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        assert_rising(&counted(&cluster, &lines.words).await, &lines.words);
+        assert_rising(&wait_for_counts(&cluster, &lines.words).await, &lines.words);
         close(app).await;
     }
     assert!(restored >= 14, "seven words, written at least twice: {restored}");

@@ -11,7 +11,7 @@ async fn sources_and_sinks_keep_their_progress_by_name_and_do_not_change_the_man
         Broker::new(Recovery::Position, 1),
         Target::with_offsets(),
     );
-    let with = |name: &str| {
+    let with_connectors = |name: &str| {
         let app = env.app("a").source("in", SourceOptions::new(log.clone()).named(name));
         app.sink("out", SinkOptions::new(target.clone()).named(name))
     };
@@ -31,18 +31,18 @@ async fn sources_and_sinks_keep_their_progress_by_name_and_do_not_change_the_man
     assert_eq!(manifests(), 1);
 
     log.publish((10..20).map(message));
-    run(with("first")).await;
+    run(with_connectors("first")).await;
     assert_eq!(target.numbers(), up_to(20), "an added sink starts at the beginning");
 
     log.publish((30..40).map(message));
     env.write(20..30);
     run(env.app("a")).await;
     assert_eq!((env.numbers("out"), target.numbers()), (up_to(30), up_to(20)));
-    run(with("first")).await;
+    run(with_connectors("first")).await;
     assert_eq!(target.numbers(), up_to(40), "both continue after their removal");
 
     target.lock().values.clear();
-    run(with("second")).await;
+    run(with_connectors("second")).await;
     assert_eq!(target.numbers(), sorted((0..40).chain(10..20).chain(30..40)));
     assert_eq!(manifests(), 1);
 }

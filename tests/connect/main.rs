@@ -35,7 +35,7 @@ fn up_to(end: usize) -> Vec<usize> {
     (0..end).collect()
 }
 
-fn copy() -> Topology {
+fn copy_topology() -> Topology {
     let builder = StreamsBuilder::new();
     builder.stream::<String, String>("in").to("out");
     builder.build().unwrap()
@@ -67,7 +67,7 @@ impl TestEnv {
     }
 
     fn with_input(settings: &[(&str, &str)]) -> Self {
-        support::logging();
+        support::init_logging();
         let cluster = cluster_with_heartbeat(50, &["out", "dead"], PARTITIONS);
         cluster.create_topic("in", PARTITIONS, settings).unwrap();
         let dir = tempfile::tempdir().unwrap();
@@ -79,17 +79,17 @@ impl TestEnv {
     }
 
     async fn start(&self, app: KafkaStreamsBuilder) -> KafkaStreams {
-        start_app(app, &self.cluster, copy()).await
+        start_app(app, &self.cluster, copy_topology()).await
     }
 
     /// Runs an instance until it has caught up.
     async fn run(&self, app: KafkaStreamsBuilder) {
-        run_app(app, &self.cluster, copy()).await;
+        run_app(app, &self.cluster, copy_topology()).await;
     }
 
     /// Returns the error with which the start fails, or else the error that stops the running instance.
-    async fn failure(&self, app: KafkaStreamsBuilder) -> Error {
-        match app.start_on(self.cluster.clone(), copy()).await {
+    async fn run_until_failure(&self, app: KafkaStreamsBuilder) -> Error {
+        match app.start_on(self.cluster.clone(), copy_topology()).await {
             Ok(app) => error_of(&app).await,
             Err(error) => error,
         }
@@ -125,7 +125,7 @@ impl TestEnv {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_pass_once_under_each_guarantee_and_protocol_and_across_a_restart() {
+async fn messages_are_delivered_once_under_each_guarantee_and_protocol_across_a_restart() {
     use {GroupProtocol::*, ProcessingGuarantee::*};
     for (guarantee, protocol, broker) in [
         (ExactlyOnce, Streams, Broker::queue()),
@@ -174,9 +174,9 @@ async fn splits_and_partitions_move_with_their_tasks() {
 #[tokio::test]
 async fn invalid_setups_fail_at_start_up() {
     let (env, broker, target) = (TestEnv::new(), Broker::queue(), Target::default());
-    let fails = async |app: KafkaStreamsBuilder, kind, text| {
+    let assert_fails = async |app: KafkaStreamsBuilder, kind, text| {
         assert_error(
-            &app.start_on(env.cluster.clone(), copy()).await.unwrap_err(),
+            &app.start_on(env.cluster.clone(), copy_topology()).await.unwrap_err(),
             kind,
             text,
         );
@@ -184,41 +184,41 @@ async fn invalid_setups_fail_at_start_up() {
     let source = || env.app("a").source("in", broker.clone());
     let sink = || env.app("a").sink("out", target.clone());
     let invalid = ErrorKind::Configuration;
-    fails(source().source("in", broker.clone()), invalid, "same name").await;
-    fails(
+    assert_fails(source().source("in", broker.clone()), invalid, "same name").await;
+    assert_fails(
         sink().sink("out", SinkOptions::new(target.clone()).named("a/b")),
         invalid,
         "name is invalid",
     )
     .await;
     let uncommitted = source().processing_guarantee(ProcessingGuarantee::AtLeastOnce);
-    fails(uncommitted.read_committed(false), invalid, "aborted").await;
-    fails(
+    assert_fails(uncommitted.read_committed(false), invalid, "aborted").await;
+    assert_fails(
         source().source("dead", SourceOptions::new(broker.clone()).max_lag(9)),
         invalid,
         "max_lag",
     )
     .await;
-    fails(
+    assert_fails(
         sink().sink("typo", target.clone()),
         ErrorKind::MissingSourceTopic,
         "typo",
     )
     .await;
     let split = SourceOptions::new(Broker::new(Recovery::Position, 99)).partition_per_split();
-    fails(env.app("a").source("in", split), invalid, "has 99 splits").await;
-    fails(sink().sink("app-x-changelog", target.clone()), invalid, "internal").await;
+    assert_fails(env.app("a").source("in", split), invalid, "has 99 splits").await;
+    assert_fails(sink().sink("app-x-changelog", target.clone()), invalid, "internal").await;
     broker.lock().error = Some(ConnectError::fatal("wrong password"));
-    fails(
+    assert_fails(
         source(),
         invalid,
         "the source in (a test broker) cannot start: wrong password",
     )
     .await;
     broker.lock().error = Some(ConnectError::unavailable("connection refused"));
-    fails(source().startup_timeout(seconds(1)), invalid, "connection refused").await;
+    assert_fails(source().startup_timeout(seconds(1)), invalid, "connection refused").await;
     target.lock().error = Some(ConnectError::fatal("no such table"));
-    fails(
+    assert_fails(
         sink(),
         invalid,
         "the sink out (a test target) cannot start: no such table",

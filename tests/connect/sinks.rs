@@ -70,7 +70,7 @@ async fn rejected_record_goes_to_the_production_handler() {
     let (env, target) = (TestEnv::new(), Target::with_offsets());
     let values = |from: usize| (from..from + 100).map(|n| n.to_string()).chain(["bad".into()]);
     env.write(values(0).chain(values(100)));
-    let error = env.failure(env.app("a").sink("in", target.clone())).await;
+    let error = env.run_until_failure(env.app("a").sink("in", target.clone())).await;
     assert_error(&error, ErrorKind::Production, "rejects a record: not a number");
     assert!(error.context().offset.is_some());
     let handlers = support::skip_rejected(Some("dead"));
@@ -97,7 +97,7 @@ async fn deleted_records_are_an_error_unless_they_were_published() {
         env.write(100..150);
         env.run(env.app("a")).await;
         delete_all(&env, "out");
-        let error = env.failure(env.app("a").sink("out", target.clone())).await;
+        let error = env.run_until_failure(env.app("a").sink("out", target.clone())).await;
         assert_error(&error, ErrorKind::OffsetsLost, "deleted before they were published");
     }
 }

@@ -14,7 +14,7 @@ fn message_with(n: usize, change: impl FnOnce(&mut Message)) -> Message {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn redelivered_messages_are_stored_once_also_by_the_next_owner() {
+async fn redelivered_messages_are_deduplicated_across_task_owners() {
     let (env, broker) = (TestEnv::new(), Broker::queue());
     broker.publish((0..200).chain(190..200).map(message));
     broker.lock().failing_acknowledgements = 2;
@@ -124,7 +124,7 @@ async fn invalid_message_stops_the_instance_and_stays_in_its_queue() {
     for (invalid, reason) in invalid_messages() {
         let (env, broker) = (TestEnv::with_input(&STRICT), Broker::queue());
         broker.publish([message(0), invalid]);
-        let error = env.failure(env.app("a").source("in", broker.clone())).await;
+        let error = env.run_until_failure(env.app("a").source("in", broker.clone())).await;
         assert_error(&error, ErrorKind::Processing, reason);
         assert_eq!(env.cluster.open_transactions(), [""; 0]);
         let system = broker.lock();

@@ -50,7 +50,7 @@ async fn aborted_updates_are_not_restored_under_at_least_once() {
     env.run(version(i64::MAX)).await.unwrap();
     let app = env.app().transaction_timeout(minutes(5)).commit_interval(minutes(1));
     let app = env.start(app, version(i64::MAX)).await;
-    app.until_running(env.left()).await.unwrap();
+    app.until_running(env.time_left()).await.unwrap();
     env.write("in", [("ann", 1_000_000, t + 1)]);
     let end = |isolation| bounds(&env.cluster, "shop-totals-changelog", isolation)[0].1;
     env.until("the update is sent", || {

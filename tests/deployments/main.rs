@@ -17,7 +17,7 @@ use millstream::{
     cluster::{Cluster, Isolation},
     prelude::*,
 };
-use support::site::{self, TestEnv, publish, topology};
+use support::site::{self, TestEnv, topology, write_window_counts};
 
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 const MANIFEST: &str = "shop-millstream-manifest";
@@ -27,20 +27,20 @@ fn windowed(name: &'static str, size_minutes: u64, origin: i64) -> Topology {
     topology(|builder| {
         let clicks = builder.stream::<String, i64>("in").group_by_key();
         let windows = clicks.windowed_by(TimeWindows::of(minutes(size_minutes)));
-        publish(&windows.count_with(name), origin);
+        write_window_counts(&windows.count_with(name), origin);
     })
 }
 
 impl TestEnv {
-    async fn run_in(&self, protocol: GroupProtocol, topology: Topology) {
+    async fn run_with_protocol(&self, protocol: GroupProtocol, topology: Topology) {
         self.run_as(self.app().group_protocol(protocol), topology)
             .await
             .unwrap();
     }
 
     /// Checks that the start fails with an error that has all of `parts`, and that it writes nothing.
-    async fn rejects(&self, protocol: GroupProtocol, topology: Topology, parts: &[&str]) {
-        let before = self.contents();
+    async fn assert_rejected(&self, protocol: GroupProtocol, topology: Topology, parts: &[&str]) {
+        let before = self.cluster_snapshot();
         let started = self
             .app()
             .group_protocol(protocol)
@@ -50,16 +50,16 @@ impl TestEnv {
         for part in parts {
             assert!(error.to_string().contains(part), "no `{part}` in: {error}");
         }
-        assert_eq!(self.contents(), before);
+        assert_eq!(self.cluster_snapshot(), before);
     }
 
     /// Returns a snapshot for comparison: the offset range of every partition, the committed offsets and the group.
-    fn contents(&self) -> String {
+    fn cluster_snapshot(&self) -> String {
         let mut admin = self.cluster.admin("test").unwrap();
-        let partitions = admin.partitions(&self.cluster.topics(), self.left()).unwrap();
-        let ends = admin.offsets(&partitions, Isolation::ReadUncommitted, self.left());
+        let partitions = admin.partitions(&self.cluster.topics(), self.time_left()).unwrap();
+        let ends = admin.offsets(&partitions, Isolation::ReadUncommitted, self.time_left());
         let mut groups = self.cluster.group_admin("test").unwrap().unwrap();
-        let group = groups.describe("shop", self.left()).unwrap();
+        let group = groups.describe("shop", self.time_left()).unwrap();
         format!(
             "{:?}",
             (partitions, ends, self.cluster.committed_offsets("shop"), group)

@@ -24,13 +24,13 @@ fn manifests(env: &TestEnv) -> Vec<(String, String)> {
 async fn run_first_version(protocol: GroupProtocol) -> (TestEnv, i64) {
     let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(HOUR));
     env.write("in", [("ann", 1, t)]);
-    env.run_in(protocol, windowed("clicks", 1, t)).await;
+    env.run_with_protocol(protocol, windowed("clicks", 1, t)).await;
     (env, t)
 }
 
 async fn assert_count_continues(env: &TestEnv, protocol: GroupProtocol, t: i64) {
     env.write("in", [("ann", 1, t)]);
-    env.run_in(protocol, windowed("clicks", 1, t)).await;
+    env.run_with_protocol(protocol, windowed("clicks", 1, t)).await;
     assert_eq!(env.values("out", "ann@0"), [1, 2]);
 }
 
@@ -51,7 +51,8 @@ async fn an_application_without_a_manifest_adopts_its_settings() {
         let (env, t) = run_first_version(protocol).await;
         env.delete(MANIFEST);
         assert_count_continues(&env, protocol, t).await;
-        env.rejects(protocol, windowed("clicks", 2, t), &["window size"]).await;
+        env.assert_rejected(protocol, windowed("clicks", 2, t), &["window size"])
+            .await;
     }
 }
 
@@ -60,10 +61,10 @@ async fn without_a_manifest_a_streams_group_reveals_renamed_and_converted_stores
     let (env, t) = run_first_version(GroupProtocol::Streams).await;
     env.delete(MANIFEST);
     let renamed = windowed("visits", 1, t);
-    env.rejects(GroupProtocol::Streams, renamed, &["would be given up"])
+    env.assert_rejected(GroupProtocol::Streams, renamed, &["would be given up"])
         .await;
     let plain = topology(|builder| drop(builder.stream::<String, i64>("in").group_by_key().count_with("clicks")));
-    env.rejects(GroupProtocol::Streams, plain, &["was compact,delete and is compact"])
+    env.assert_rejected(GroupProtocol::Streams, plain, &["was compact,delete and is compact"])
         .await;
 }
 
@@ -82,7 +83,7 @@ async fn an_unreadable_manifest_stops_the_start_until_its_topic_is_deleted() {
         env.cluster
             .write(MANIFEST, StringSerde, StringSerde, [("", value)])
             .unwrap();
-        env.rejects(
+        env.assert_rejected(
             protocol,
             windowed("clicks", 1, t),
             &[message, MANIFEST, "delete this topic"],
@@ -158,7 +159,7 @@ async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
         env.write("in", [("ann", 1, t)]);
         let cluster = HookedCluster(env.cluster.clone(), Arc::new(deny));
         let app = env.app().start_on(cluster, windowed("clicks", 1, t)).await.unwrap();
-        app.until_caught_up(env.left()).await.unwrap();
+        app.until_caught_up(env.time_left()).await.unwrap();
         assert_eq!(env.values("out", "ann@0"), [1, 2]);
         assert_eq!(manifests(&env).len(), usize::from(denied == Client::Consumer));
     }
@@ -173,17 +174,17 @@ async fn only_one_of_two_conflicting_versions_runs_if_they_start_together() {
         topology(|builder| {
             let clicks = builder.stream::<String, i64>("in").group_by_key();
             let windows = TimeWindows::of(minutes(2)).advance_by(minutes(advance));
-            publish(&clicks.windowed_by(windows).count_with("clicks"), 0);
+            write_window_counts(&clicks.windowed_by(windows).count_with("clicks"), 0);
         })
     };
     let (barrier, waits) = (Barrier::new(2), std::sync::atomic::AtomicU32::new(0));
-    let meet = move |client| {
+    let wait_at_barrier = move |client| {
         if client == Client::Producer && waits.fetch_add(1, std::sync::atomic::Ordering::SeqCst) < 2 {
             barrier.wait();
         }
         Ok(())
     };
-    let cluster = HookedCluster(env.cluster.clone(), Arc::new(meet));
+    let cluster = HookedCluster(env.cluster.clone(), Arc::new(wait_at_barrier));
     let (first, other) = tokio::join!(
         env.app().start_on(cluster.clone(), version(1)),
         env.app().state_dir(second.path()).start_on(cluster, version(2)),
@@ -195,11 +196,11 @@ async fn only_one_of_two_conflicting_versions_runs_if_they_start_together() {
     };
     assert!(error.message().contains("window advance"), "{error}");
     env.write("in", [("ann", 1, ago(HOUR))]);
-    app.until_caught_up(env.left()).await.unwrap();
+    app.until_caught_up(env.time_left()).await.unwrap();
     env.close(app).await.unwrap();
     env.cluster.clean_logs();
     assert_eq!(manifests(&env).len(), 2);
-    env.rejects(GroupProtocol::Streams, version(3 - advance), &["window advance"])
+    env.assert_rejected(GroupProtocol::Streams, version(3 - advance), &["window advance"])
         .await;
     env.run(version(advance)).await.unwrap();
 }
@@ -222,7 +223,7 @@ async fn the_tasks_of_a_new_application_wait_for_its_manifest() {
     let app = env.app().start_on(cluster, windowed("clicks", 1, 0)).await.unwrap();
     app.until_running(seconds(1)).await.unwrap_err();
     is_down.store(false, Relaxed);
-    app.until_running(env.left()).await.unwrap();
+    app.until_running(env.time_left()).await.unwrap();
     assert_eq!(manifests(&env).len(), 1);
 }
 
@@ -239,5 +240,5 @@ async fn manifest_outage_stops_a_changed_version_but_not_one_without_a_manifest(
     );
     env.delete(MANIFEST);
     let app = start(windowed("clicks", 1, t)).await.unwrap();
-    app.until_running(env.left()).await.unwrap();
+    app.until_running(env.time_left()).await.unwrap();
 }

@@ -12,11 +12,11 @@ use crate::{PROTOCOLS, site::*, windowed};
 const CLASSIC: GroupProtocol = GroupProtocol::Classic;
 
 /// Asserts that `new` is rejected while `old` is running, and accepted after `old` has stopped.
-async fn needs_a_full_stop(old: Topology, new: Topology, change: &str) {
+async fn assert_needs_full_stop(old: Topology, new: Topology, change: &str) {
     let (env, other_host) = (TestEnv::new(&["in", "refunds", "out"], 2), tempfile::tempdir().unwrap());
     let app = env.app().group_protocol(CLASSIC).state_dir(other_host.path());
     let app = env.start(app, old).await;
-    app.until_running(env.left()).await.unwrap();
+    app.until_running(env.time_left()).await.unwrap();
     let next = env.app().group_protocol(CLASSIC).startup_timeout(seconds(1));
     let error = next.start_on(env.cluster.clone(), new.clone()).await.err().unwrap();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
@@ -24,16 +24,16 @@ async fn needs_a_full_stop(old: Topology, new: Topology, change: &str) {
         assert!(error.to_string().contains(part), "{error}");
     }
     env.close(app).await.unwrap();
-    env.run_in(CLASSIC, new).await;
+    env.run_with_protocol(CLASSIC, new).await;
 }
 
 #[tokio::test]
 async fn an_empty_store_is_not_renamed_while_the_previous_version_can_write_it() {
-    needs_a_full_stop(windowed("clicks", 1, 0), windowed("visits", 1, 0), "clicks is removed").await;
+    assert_needs_full_stop(windowed("clicks", 1, 0), windowed("visits", 1, 0), "clicks is removed").await;
 }
 
 /// Counts the results of a left join in windows. The join and the window are in the same task.
-fn joined(grace: Duration, origin: i64) -> Topology {
+fn left_join(grace: Duration, origin: i64) -> Topology {
     topology(|builder| {
         let [payments, refunds] = ["in", "refunds"].map(|topic| builder.stream::<String, i64>(topic));
         let results = payments.left_join_stream(
@@ -42,7 +42,7 @@ fn joined(grace: Duration, origin: i64) -> Topology {
             JoinWindows::of(seconds(1)).grace(grace),
         );
         let windows = TimeWindows::of(minutes(1)).grace(grace + minutes(1));
-        publish(
+        write_window_counts(
             &results.group_by_key().windowed_by(windows).count_with("counts"),
             origin,
         );
@@ -52,7 +52,7 @@ fn joined(grace: Duration, origin: i64) -> Topology {
 /// In a rolling deployment, a task could move back to the previous version, whose shorter hold would make results late.
 #[tokio::test]
 async fn longer_hold_before_a_window_needs_a_full_stop() {
-    needs_a_full_stop(joined(minutes(1), 0), joined(hours(1), 0), "stream join").await;
+    assert_needs_full_stop(left_join(minutes(1), 0), left_join(hours(1), 0), "stream join").await;
 }
 
 #[tokio::test]
@@ -62,12 +62,12 @@ async fn a_shorter_hold_before_a_window_of_the_same_task_needs_finish() {
         // The joined result for `bob` advances the window's clock while the join still buffers the unmatched `ann`.
         env.write("in", [("ann", 1, t), ("bob", 1, t + 30 * MINUTE)]);
         env.write("refunds", [("bob", 1, t + 30 * MINUTE)]);
-        env.run_in(protocol, joined(hours(1), t)).await;
+        env.run_with_protocol(protocol, left_join(hours(1), t)).await;
         let parts = ["grace period", "would be late", "KafkaStreams::finish"];
-        env.rejects(protocol, joined(minutes(1), t), &parts).await;
-        env.finish(env.app().group_protocol(protocol), joined(hours(1), t))
+        env.assert_rejected(protocol, left_join(minutes(1), t), &parts).await;
+        env.finish(env.app().group_protocol(protocol), left_join(hours(1), t))
             .await;
-        env.run_in(protocol, joined(minutes(1), t)).await;
+        env.run_with_protocol(protocol, left_join(minutes(1), t)).await;
         assert_eq!(env.values("out", "ann@0"), [1]);
     }
 }

@@ -52,17 +52,17 @@ async fn state_follows_added_partitions_with_the_previous_count_and_partitioner(
             let pinned = |count| Repartitioned::named("pinned").partitions(count);
             let counter_after = |topic| topology(|builder| counter(&builder.stream("in").repartition_with(topic)));
             produce(&env, is_default, ago(HOUR)).await;
-            env.run_in(protocol, topology(|builder| counter(&builder.stream("in"))))
+            env.run_with_protocol(protocol, topology(|builder| counter(&builder.stream("in"))))
                 .await;
             env.cluster.add_partitions("in", 4).unwrap();
             produce(&env, is_default, ago(HOUR)).await;
             let parts = ["would lose their state", "Repartitioned::partitioner"];
             if is_default {
-                env.rejects(protocol, counter_after(pinned(4)), &parts).await;
-                env.run_in(protocol, counter_after(pinned(2))).await;
+                env.assert_rejected(protocol, counter_after(pinned(4)), &parts).await;
+                env.run_with_protocol(protocol, counter_after(pinned(2))).await;
             } else {
-                env.rejects(protocol, counter_after(pinned(2)), &parts).await;
-                env.run_in(protocol, counter_after(pinned(2).partitioner(by_value)))
+                env.assert_rejected(protocol, counter_after(pinned(2)), &parts).await;
+                env.run_with_protocol(protocol, counter_after(pinned(2).partitioner(by_value)))
                     .await;
             }
             let counts = env.read("out").into_iter().filter(|(_, count)| *count == 2);
@@ -84,12 +84,12 @@ async fn a_repartition_topic_can_be_renamed_once_its_records_are_processed() {
             })
         };
         env.write("in", [("ann", 1, ago(HOUR))]);
-        env.run_in(protocol, version("old")).await;
+        env.run_with_protocol(protocol, version("old")).await;
         env.write("shop-old-repartition", [("ann", 2, ago(HOUR))]);
         let parts = ["shop-old-repartition is not used any more", "1 or more records"];
-        env.rejects(protocol, version("new"), &parts).await;
-        env.run_in(protocol, version("old")).await;
-        env.run_in(protocol, version("new")).await;
+        env.assert_rejected(protocol, version("new"), &parts).await;
+        env.run_with_protocol(protocol, version("old")).await;
+        env.run_with_protocol(protocol, version("new")).await;
         assert_eq!(env.values("out", "ann"), [1, 2]);
     }
 }
@@ -145,12 +145,12 @@ async fn ordering_can_be_disabled_after_the_application_has_caught_up() {
     for round in 1..=6 {
         env.write("in", (0..30).map(|n| (format!("user {n}"), n, now_ms())));
         let old = env.start(app(), version(ordered.close_when_idle(millis(500)))).await;
-        old.until_caught_up(env.left()).await.unwrap();
+        old.until_caught_up(env.time_left()).await.unwrap();
         tokio::time::sleep(millis(round * 170)).await;
         assert_eq!(old.lag().await.unwrap(), 0);
         env.close(old).await.unwrap();
         env.run_as(app(), version(EventTime::default())).await.unwrap();
-        if env.left() < seconds(8) {
+        if env.time_left() < seconds(8) {
             break;
         }
     }

@@ -30,14 +30,14 @@ fn per_minute(input: &KStream<String, i64>, emit: EmitStrategy) -> KTable<Window
 /// the operator is removed, changelog topic).
 const BUFFERING_OPERATORS: [(Define, &str, &str); 4] = [
     (
-        |_, input| publish(&per_minute(input, EmitStrategy::OnWindowClose), 0),
+        |_, input| write_window_counts(&per_minute(input, EmitStrategy::OnWindowClose), 0),
         "the windowed aggregation clicks is removed: its unemitted results would be lost",
         "shop-clicks-changelog",
     ),
     (
         |_, input| {
             let until = Suppressed::until_window_closes(BufferConfig::unbounded()).named("final");
-            publish(&per_minute(input, EmitStrategy::OnWindowUpdate).suppress(until), 0);
+            write_window_counts(&per_minute(input, EmitStrategy::OnWindowUpdate).suppress(until), 0);
         },
         "its suppressed updates would be lost (1 are pending)",
         "shop-final-store-changelog",
@@ -71,12 +71,12 @@ async fn an_operator_with_unemitted_results_can_be_removed_after_finish() {
         for (define, message, _) in BUFFERING_OPERATORS {
             let env = test_env();
             env.write("in", [("ann", 1, ago(HOUR))]);
-            env.run_in(protocol, with_operator(define)).await;
-            env.rejects(protocol, without_operator(), &[message, "KafkaStreams::finish"])
+            env.run_with_protocol(protocol, with_operator(define)).await;
+            env.assert_rejected(protocol, without_operator(), &[message, "KafkaStreams::finish"])
                 .await;
             env.finish(env.app().group_protocol(protocol), with_operator(define))
                 .await;
-            env.run_in(protocol, without_operator()).await;
+            env.run_with_protocol(protocol, without_operator()).await;
             assert_eq!(env.read("out").len(), 1, "{message}");
         }
     }
@@ -85,7 +85,7 @@ async fn an_operator_with_unemitted_results_can_be_removed_after_finish() {
 #[tokio::test]
 async fn pending_work_is_discarded_with_its_changelog() {
     let timers: (Define, _, _) = (
-        |_, input| unconfirmed(input).to("out"),
+        |_, input| unconfirmed_payments(input).to("out"),
         "its timers would be lost",
         "shop-unconfirmed-timers-changelog",
     );
@@ -94,7 +94,7 @@ async fn pending_work_is_discarded_with_its_changelog() {
         env.write("in", [("ann", 1, ago(HOUR))]);
         env.run(with_operator(define)).await.unwrap();
         let remedy = format!("deleting the topic {changelog}");
-        env.rejects(GroupProtocol::Streams, without_operator(), &[message, &remedy])
+        env.assert_rejected(GroupProtocol::Streams, without_operator(), &[message, &remedy])
             .await;
         env.delete(changelog);
         env.write("in", [("bob", 1, ago(0))]);
@@ -107,14 +107,14 @@ async fn pending_work_is_discarded_with_its_changelog() {
 async fn an_operator_with_timers_can_be_removed_once_they_have_fired_or_are_cancelled() {
     for protocol in PROTOCOLS {
         let (env, t) = (test_env(), ago(6 * HOUR));
-        let timers = || with_operator(|_, input| unconfirmed(input).to("out"));
+        let timers = || with_operator(|_, input| unconfirmed_payments(input).to("out"));
         env.write("in", [("ann", 70, t), ("bob", 80, t)]);
-        env.run_in(protocol, timers()).await;
-        env.rejects(protocol, without_operator(), &["unconfirmed-timers", "2 are pending"])
+        env.run_with_protocol(protocol, timers()).await;
+        env.assert_rejected(protocol, without_operator(), &["unconfirmed-timers", "2 are pending"])
             .await;
         env.write("in", [("ann", 0, t + 1), ("cem", 0, t + HOUR)]);
-        env.run_in(protocol, timers()).await;
-        env.run_in(protocol, without_operator()).await;
+        env.run_with_protocol(protocol, timers()).await;
+        env.run_with_protocol(protocol, without_operator()).await;
         assert_eq!(env.read("out"), [("bob".to_owned(), 80)]);
     }
 }
@@ -128,7 +128,7 @@ fn hanging_echo(input: &KStream<String, i64>) {
 }
 
 /// Runs and closes a version whose async operator `echo` hangs, so that 5 records remain in the operator's store.
-async fn hang(env: &TestEnv, app: KafkaStreamsBuilder) {
+async fn run_with_hanging_calls(env: &TestEnv, app: KafkaStreamsBuilder) {
     let hanging = with_operator(|_, input| hanging_echo(input));
     env.write("in", (0..5).map(|n| ("ann", n, ago(HOUR))));
     let app = env.start(app, hanging).await;
@@ -146,13 +146,13 @@ async fn an_async_operator_can_be_removed_once_it_has_caught_up_and_can_return()
                 let app = env.app().group_protocol(protocol).commit_interval(millis(50));
                 app.processing_guarantee(guarantee)
             };
-            hang(&env, app()).await;
+            run_with_hanging_calls(&env, app()).await;
             let parts = [
                 "async operator echo-held-records is removed",
                 "5 are pending",
                 "catch up",
             ];
-            env.rejects(protocol, without_operator(), &parts).await;
+            env.assert_rejected(protocol, without_operator(), &parts).await;
             let working = || with_operator(|_, input| echo(input).to("out"));
             env.run_as(app(), working()).await.unwrap();
             env.write("in", [("bob", 1, ago(0))]);
@@ -166,10 +166,11 @@ async fn an_async_operator_can_be_removed_once_it_has_caught_up_and_can_return()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn held_records_are_found_without_a_manifest_and_can_be_discarded() {
     let env = test_env();
-    hang(&env, env.app()).await;
+    run_with_hanging_calls(&env, env.app()).await;
     env.delete(crate::MANIFEST);
     let remedy = "deleting the topic shop-echo-held-records-changelog";
-    env.rejects(GroupProtocol::Streams, without_operator(), &[remedy]).await;
+    env.assert_rejected(GroupProtocol::Streams, without_operator(), &[remedy])
+        .await;
     env.delete("shop-echo-held-records-changelog");
     env.run(without_operator()).await.unwrap();
 }
@@ -191,18 +192,18 @@ async fn store_that_missed_input_can_only_be_added_again_empty_or_renamed() {
             let env = test_env();
             for names in [&["clicks"][..], &[]] {
                 env.write("in", [("ann", 1, ago(HOUR))]);
-                env.run_in(protocol, counting(names)).await;
+                env.run_with_protocol(protocol, counting(names)).await;
             }
             let parts = [
                 "the table clicks was removed earlier",
                 "deleting the topic shop-clicks-changelog",
             ];
-            env.rejects(protocol, counting(&["clicks"]), &parts).await;
+            env.assert_rejected(protocol, counting(&["clicks"]), &parts).await;
             if name == "clicks" {
                 env.delete("shop-clicks-changelog");
             }
             env.write("in", [("ann", 1, ago(HOUR))]);
-            env.run_in(protocol, counting(&[name])).await;
+            env.run_with_protocol(protocol, counting(&[name])).await;
             assert_eq!(env.values("out", "ann"), [1, 1]);
         }
     }
@@ -213,10 +214,10 @@ async fn store_that_missed_no_input_keeps_its_rows_when_added_again() {
     for protocol in PROTOCOLS {
         let env = test_env();
         env.write("in", [("ann", 1, ago(HOUR))]);
-        env.run_in(protocol, counting(&["clicks"])).await;
-        env.run_in(protocol, counting(&[])).await;
+        env.run_with_protocol(protocol, counting(&["clicks"])).await;
+        env.run_with_protocol(protocol, counting(&[])).await;
         env.write("in", [("ann", 1, ago(HOUR))]);
-        env.run_in(protocol, counting(&["clicks"])).await;
+        env.run_with_protocol(protocol, counting(&["clicks"])).await;
         assert_eq!(env.values("out", "ann"), [1, 2]);
     }
 }
@@ -226,12 +227,12 @@ async fn a_store_is_replaced_in_two_deployments() {
     for protocol in PROTOCOLS {
         let env = test_env();
         env.write("in", [("ann", 1, ago(HOUR))]);
-        env.run_in(protocol, counting(&["clicks"])).await;
+        env.run_with_protocol(protocol, counting(&["clicks"])).await;
         let parts = ["give it the name clicks again", "separate deployments"];
-        env.rejects(protocol, counting(&["visits"]), &parts).await;
-        env.run_in(protocol, counting(&["clicks", "visits"])).await;
+        env.assert_rejected(protocol, counting(&["visits"]), &parts).await;
+        env.run_with_protocol(protocol, counting(&["clicks", "visits"])).await;
         env.write("in", [("ann", 1, ago(HOUR))]);
-        env.run_in(protocol, counting(&["visits"])).await;
+        env.run_with_protocol(protocol, counting(&["visits"])).await;
         assert_eq!(env.values("out", "ann"), [1, 1]);
     }
 }
@@ -244,12 +245,12 @@ async fn a_version_that_a_classic_group_rejects_retires_no_store() {
     let app = || env.app().group_protocol(GroupProtocol::Classic);
     env.write("in", [("ann", 1, ago(HOUR))]);
     let old = env.start(app(), counting(&["clicks"])).await;
-    old.until_caught_up(env.left()).await.unwrap();
+    old.until_caught_up(env.time_left()).await.unwrap();
     assert!(is_rejected(
         env.run_as(app().state_dir(second.path()), counting(&[])).await
     ));
     env.write("in", [("ann", 1, ago(HOUR))]);
-    old.until_caught_up(env.left()).await.unwrap();
+    old.until_caught_up(env.time_left()).await.unwrap();
     env.close(old).await.unwrap();
     env.write("in", [("ann", 1, ago(HOUR))]);
     env.run_as(app(), counting(&["clicks"])).await.unwrap();
@@ -284,7 +285,7 @@ async fn a_rollback_does_not_fire_the_timers_of_an_earlier_deployment() {
             let payments = builder.stream::<String, i64>("in");
             payments.to("copy");
             if has_timers {
-                unconfirmed(&payments).to("out");
+                unconfirmed_payments(&payments).to("out");
             }
         })
     };

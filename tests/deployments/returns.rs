@@ -6,7 +6,7 @@ use millstream::prelude::*;
 
 use crate::{PROTOCOLS, site::*};
 
-type Add = fn(&StreamsBuilder, &KTable<String, i64>);
+type AddOperator = fn(&StreamsBuilder, &KTable<String, i64>);
 
 fn write(table: &KTable<String, i64>) {
     table.to_stream().map_values(|value| value.unwrap_or(-1)).to("out");
@@ -15,9 +15,9 @@ fn write(table: &KTable<String, i64>) {
 /// Deploys the operator `add`, removes it, and adds it again. If `misses_input` is true, the table's values double
 /// while the operator is absent. If the last deployment is rejected, deletes the topics that the error names and
 /// retries. Returns the last result of each key.
-async fn add_again(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_input: bool) -> Vec<i64> {
+async fn add_again(add: AddOperator, protocol: GroupProtocol, is_ordered: bool, misses_input: bool) -> Vec<i64> {
     let (env, t) = (TestEnv::new(&["in", "other", "out"], 4), ago(HOUR));
-    let run = async |add: Add| {
+    let run = async |add: AddOperator| {
         let app = env.app().group_protocol(protocol);
         let version = topology(|builder| {
             if is_ordered {
@@ -52,7 +52,7 @@ async fn add_again(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_i
     BTreeMap::from_iter(env.read("out")).into_values().collect()
 }
 
-async fn check(add: Add, unchanged: &[i64], doubled: &[i64]) {
+async fn assert_results_after_readding(add: AddOperator, unchanged: &[i64], doubled: &[i64]) {
     for (protocol, is_ordered) in PROTOCOLS.into_iter().zip([false, true]) {
         assert_eq!(
             add_again(add, protocol, is_ordered, false).await,
@@ -69,25 +69,25 @@ async fn check(add: Add, unchanged: &[i64], doubled: &[i64]) {
 
 #[tokio::test]
 async fn an_aggregation_counts_each_row_once() {
-    let add: Add = |_, items| {
+    let add: AddOperator = |_, items| {
         let groups = items.group_by(|_, n| ("all".to_owned(), *n));
         write(&groups.reduce_with(|sum, n| sum + n, |sum, n| sum - n, "sum"));
     };
-    check(add, &[11], &[22]).await;
+    assert_results_after_readding(add, &[11], &[22]).await;
 }
 
 #[tokio::test]
 async fn a_ranking_has_the_current_rows() {
-    check(|_, items| ranking(items, 5), &[2], &[3]).await;
+    assert_results_after_readding(|_, items| ranking(items, 5), &[2], &[3]).await;
 }
 
 #[tokio::test]
 async fn a_foreign_key_join_has_the_current_rows() {
-    let add: Add = |builder, items| {
+    let add: AddOperator = |builder, items| {
         let other = builder.table_with::<String, i64>("other", "prices");
         write(&items.join_on(&other, |_| "food/jam".to_owned(), |a, b| a + b));
     };
-    check(add, &[1_001, 1_010], &[1_002, 1_000, 1_020]).await;
+    assert_results_after_readding(add, &[1_001, 1_010], &[1_002, 1_000, 1_020]).await;
 }
 
 /// A task records which operators have received a table's existing rows in the offset metadata of its first input. Here
@@ -106,9 +106,9 @@ async fn join_has_the_current_rows_if_the_first_input_is_added_again() {
         env.write("a", [("jam", 1_000, t)]);
         for (n, joins) in [(1, true), (2, false)] {
             env.write("in", [("jam", n, t + n)]);
-            env.run_in(protocol, version(joins)).await;
+            env.run_with_protocol(protocol, version(joins)).await;
         }
-        env.run_in(protocol, version(true)).await;
+        env.run_with_protocol(protocol, version(true)).await;
         assert_eq!(env.values("out", "jam").last(), Some(&1_002));
     }
 }

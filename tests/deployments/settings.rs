@@ -9,7 +9,7 @@ fn topology_of(define: Define) -> Topology {
     topology(|builder| define(&builder.stream("in")))
 }
 
-fn time(input: &KStream<String, i64>, windows: TimeWindows, emit: EmitStrategy) {
+fn count_in_time_windows(input: &KStream<String, i64>, windows: TimeWindows, emit: EmitStrategy) {
     let _ = input
         .group_by_key()
         .windowed_by(windows)
@@ -18,7 +18,7 @@ fn time(input: &KStream<String, i64>, windows: TimeWindows, emit: EmitStrategy) 
 }
 
 fn tumbling(input: &KStream<String, i64>) {
-    time(input, TimeWindows::of(minutes(2)), EmitStrategy::OnWindowUpdate);
+    count_in_time_windows(input, TimeWindows::of(minutes(2)), EmitStrategy::OnWindowUpdate);
 }
 
 fn sliding(input: &KStream<String, i64>, size: u64) {
@@ -68,7 +68,7 @@ const CONFLICTS: [(Define, Define, &str); 12] = [
     (
         tumbling,
         |s| {
-            time(
+            count_in_time_windows(
                 s,
                 TimeWindows::of(minutes(2)).advance_by(minutes(1)),
                 EmitStrategy::OnWindowUpdate,
@@ -78,7 +78,7 @@ const CONFLICTS: [(Define, Define, &str); 12] = [
     ),
     (
         tumbling,
-        |s| time(s, TimeWindows::of(minutes(2)), EmitStrategy::OnWindowClose),
+        |s| count_in_time_windows(s, TimeWindows::of(minutes(2)), EmitStrategy::OnWindowClose),
         "was on update and is on window close",
     ),
     (tumbling, |s| sliding(s, 2), "was time and is sliding"),
@@ -114,9 +114,10 @@ async fn settings_that_would_misread_the_rows_are_rejected_and_the_previous_vers
         for (old, new, message) in CONFLICTS {
             let env = TestEnv::new(&["in", "out"], 1);
             env.write("in", [("ann", 1, ago(HOUR))]);
-            env.run_in(protocol, topology_of(old)).await;
-            env.rejects(protocol, topology_of(new), &[message, "Remedy"]).await;
-            env.run_in(protocol, topology_of(old)).await;
+            env.run_with_protocol(protocol, topology_of(old)).await;
+            env.assert_rejected(protocol, topology_of(new), &[message, "Remedy"])
+                .await;
+            env.run_with_protocol(protocol, topology_of(old)).await;
         }
     }
 }
@@ -126,15 +127,15 @@ async fn another_window_size_starts_empty_under_a_new_name() {
     for protocol in PROTOCOLS {
         let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
         env.write("in", (0..8).map(|n| ("ann", 1, t + n * MINUTE)));
-        env.run_in(protocol, windowed("clicks", 1, t)).await;
+        env.run_with_protocol(protocol, windowed("clicks", 1, t)).await;
         env.write("in", [("ann", 1, t + 9 * MINUTE), ("ann", 1, t + 9 * MINUTE)]);
         let parts = [
             "window size of the windowed aggregation clicks was 60000 ms and is 600000 ms",
             "give the store a new name and delete the topic shop-clicks-changelog",
         ];
-        env.rejects(protocol, windowed("clicks", 10, t), &parts).await;
+        env.assert_rejected(protocol, windowed("clicks", 10, t), &parts).await;
         env.delete("shop-clicks-changelog");
-        env.run_in(protocol, windowed("clicks-10", 10, t)).await;
+        env.run_with_protocol(protocol, windowed("clicks-10", 10, t)).await;
         assert_eq!(env.values("out", "ann@0").last(), Some(&2));
     }
 }
@@ -173,7 +174,7 @@ async fn the_windows_of_an_empty_store_may_change_unless_the_other_version_runs(
         let (env, second) = (TestEnv::new(&["in", "out"], 1), tempfile::tempdir().unwrap());
         let hopping: Define = |s| {
             let windows = TimeWindows::of(minutes(2)).advance_by(minutes(1));
-            time(s, windows, EmitStrategy::OnWindowUpdate);
+            count_in_time_windows(s, windows, EmitStrategy::OnWindowUpdate);
         };
         let app = || env.app().group_protocol(protocol);
         let old = env.start(app(), topology_of(tumbling)).await;
@@ -183,7 +184,7 @@ async fn the_windows_of_an_empty_store_may_change_unless_the_other_version_runs(
             .unwrap_err();
         assert!(error.message().contains("the other version is running"), "{error}");
         env.close(old).await.unwrap();
-        env.run_in(protocol, topology_of(hopping)).await;
+        env.run_with_protocol(protocol, topology_of(hopping)).await;
     }
 }
 
@@ -196,7 +197,7 @@ async fn a_classic_group_extends_the_retention_of_a_changelog_but_does_not_short
             let store = Materialized::named("clicks").retention(days(declared));
             let _ = clicks.windowed_by(TimeWindows::of(minutes(1))).count_with(store);
         });
-        env.run_in(GroupProtocol::Classic, version).await;
+        env.run_with_protocol(GroupProtocol::Classic, version).await;
         let configs = env.cluster.topic_configs("shop-clicks-changelog").unwrap();
         let retention = ("retention.ms".to_owned(), (expected * DAY).to_string());
         assert!(configs.contains(&retention), "{configs:?}");
@@ -246,7 +247,7 @@ fn roll_up(t: i64, grace: std::time::Duration) -> Topology {
         let windows = counts
             .group_by_key_with("all")
             .windowed_by(TimeWindows::of(minutes(10)));
-        publish(
+        write_window_counts(
             &windows
                 .emit(EmitStrategy::OnWindowClose)
                 .reduce_with(|a, b| a + b, "sums"),
@@ -262,11 +263,11 @@ async fn a_shorter_grace_period_before_a_roll_up_needs_finish() {
     for protocol in PROTOCOLS {
         let env = TestEnv::new(&["in", "out"], 2);
         env.write("in", (0..30).map(|n| (format!("user {n}"), 1, t + n * MINUTE)));
-        env.run_in(protocol, version(hours(1))).await;
+        env.run_with_protocol(protocol, version(hours(1))).await;
         let parts = ["grace period", "minutes", "would be late", "KafkaStreams::finish"];
-        env.rejects(protocol, version(minutes(1)), &parts).await;
+        env.assert_rejected(protocol, version(minutes(1)), &parts).await;
         env.finish(env.app().group_protocol(protocol), version(hours(1))).await;
-        env.run_in(protocol, version(minutes(1))).await;
+        env.run_with_protocol(protocol, version(minutes(1))).await;
         assert_eq!(Vec::from_iter(env.read("out").into_iter().map(|(_, sum)| sum)), [10; 3]);
     }
 }
@@ -279,7 +280,7 @@ async fn a_longer_grace_period_before_a_roll_up_needs_a_full_stop() {
     let other_host = tempfile::tempdir().unwrap();
     let app = env.app().group_protocol(classic).state_dir(other_host.path());
     let app = env.start(app, roll_up(t, minutes(1))).await;
-    app.until_caught_up(env.left()).await.unwrap();
+    app.until_caught_up(env.time_left()).await.unwrap();
     let next = env.app().group_protocol(classic);
     let error = next
         .start_on(env.cluster.clone(), roll_up(t, hours(1)))
@@ -289,7 +290,7 @@ async fn a_longer_grace_period_before_a_roll_up_needs_a_full_stop() {
     assert!(error.to_string().contains("stop all its instances"), "{error}");
     env.close(app).await.unwrap();
     env.write("in", (15..30).chain([200]).map(click));
-    env.run_in(classic, roll_up(t, hours(1))).await;
+    env.run_with_protocol(classic, roll_up(t, hours(1))).await;
     assert_eq!(Vec::from_iter(env.read("out").into_iter().map(|(_, sum)| sum)), [10; 3]);
 }
 
@@ -309,14 +310,14 @@ async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
                 .map_values(|_| 1_i64)
                 .group_by_with(|_, _| "all".to_owned(), Grouped::named("all"));
             let windows = all.windowed_by(TimeWindows::of(minutes(1)));
-            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("minutes"), t);
+            write_window_counts(&windows.emit(EmitStrategy::OnWindowClose).count_with("minutes"), t);
         })
     };
     env.write("in", [("ann", 1, t)]);
     let other_host = tempfile::tempdir().unwrap();
     let app = env.app().group_protocol(classic).state_dir(other_host.path());
     let app = env.start(app, version(false)).await;
-    app.until_caught_up(env.left()).await.unwrap();
+    app.until_caught_up(env.time_left()).await.unwrap();
     let next = env.app().group_protocol(classic);
     let error = next.start_on(env.cluster.clone(), version(true)).await.err().unwrap();
     assert!(
@@ -325,7 +326,7 @@ async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
     );
     env.close(app).await.unwrap();
     env.write("in", [("ben", 1, t + 1), ("cat", 1, t + HOUR)]);
-    env.run_in(classic, version(true)).await;
+    env.run_with_protocol(classic, version(true)).await;
     assert_eq!(env.values("out", "all@0"), [2]);
 }
 
@@ -338,7 +339,7 @@ async fn a_shorter_grace_period_before_a_roll_up_needs_a_full_stop_too() {
     let other_host = tempfile::tempdir().unwrap();
     let app = classic().state_dir(other_host.path());
     let app = env.start(app, roll_up(t, hours(1))).await;
-    app.until_running(env.left()).await.unwrap();
+    app.until_running(env.time_left()).await.unwrap();
     let next = classic().start_on(env.cluster.clone(), roll_up(t, minutes(1))).await;
     assert!(next.is_err_and(|error| error.to_string().contains("stop all its instances")));
     env.close(app).await.unwrap();

@@ -11,7 +11,7 @@ fn windowed(windows: TimeWindows, counts_all: bool) -> Topology {
     topology(|builder| {
         let clicks = builder.stream::<String, i64>("in").group_by_key();
         let windows = clicks.windowed_by(windows);
-        publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), DAY);
+        write_window_counts(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), DAY);
         if counts_all {
             let _ = clicks.count_with("totals");
         }

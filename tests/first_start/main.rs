@@ -9,7 +9,7 @@ mod settings;
 use millstream::prelude::*;
 
 /// Runs `test` in a child process, `times` times, and returns true. In that child it returns false, so the body runs.
-fn in_child(test: &str, times: usize) -> bool {
+fn rerun_in_child_process(test: &str, times: usize) -> bool {
     if std::env::var_os("IS_CHILD").is_some() {
         return false;
     }
@@ -42,10 +42,10 @@ async fn start(app: KafkaStreamsBuilder, partitions: i32) -> KafkaStreams {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn start_on_many_partitions_logs_few_lines() {
-    if in_child("start_on_many_partitions_logs_few_lines", 1) {
+    if rerun_in_child_process("start_on_many_partitions_logs_few_lines", 1) {
         return;
     }
-    log::keep();
+    log::start_capture();
     let dir = tempfile::tempdir().unwrap();
     let app = start(
         KafkaStreams::builder("quiet").state_dir(dir.path()).stream_threads(4),
@@ -54,7 +54,7 @@ async fn start_on_many_partitions_logs_few_lines() {
     .await;
     app.until_caught_up(seconds(60)).await.unwrap();
     tokio::time::sleep(millis(2_200)).await;
-    let text = log::kept();
+    let text = log::captured();
     let lines = |level| text.lines().filter(|line| line.contains(level)).collect::<Vec<_>>();
     let (info, warnings) = (lines(" INFO "), lines(" WARN "));
     assert!(info.len() <= 10, "{info:#?}");
@@ -72,7 +72,7 @@ async fn start_on_many_partitions_logs_few_lines() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exit_while_databases_open_keeps_its_status() {
-    if in_child("exit_while_databases_open_keeps_its_status", 5) {
+    if rerun_in_child_process("exit_while_databases_open_keeps_its_status", 5) {
         return;
     }
     let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("exit");

@@ -21,14 +21,14 @@ fn category(item: &str) -> String {
 }
 
 /// Returns an environment whose topic `in` has the sales of three items in two categories, and their timestamp.
-fn shop() -> (TestEnv, i64) {
+fn env_with_sales() -> (TestEnv, i64) {
     let (env, t) = (TestEnv::new(&["in", "other", "out", "copy", "ranked"], 2), ago(HOUR));
     env.write("in", [("food/tea", 900, t), ("food/jam", 80, t), ("toys/car", 7, t)]);
     (env, t)
 }
 
 /// Defines the table `sold`, which all versions share, and writes its updates to the topic `copy`.
-fn sold(builder: &StreamsBuilder) -> Table {
+fn sold_table(builder: &StreamsBuilder) -> Table {
     let sold = builder.table_with("in", "sold");
     write(&sold, "copy");
     sold
@@ -62,10 +62,10 @@ fn assert_rejected(env: &TestEnv, result: millstream::Result<()>, parts: &[&str]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_ranking_that_is_added_to_a_table_has_its_existing_rows() {
     for mode in Mode::all() {
-        let (env, t) = shop();
-        mode.run(&env, |builder| drop(sold(builder))).await;
+        let (env, t) = env_with_sales();
+        mode.run(&env, |builder| drop(sold_table(builder))).await;
         env.write("in", [("food/salt", 1, t + 1)]);
-        mode.run(&env, |builder| ranking(&sold(builder), 10)).await;
+        mode.run(&env, |builder| ranking(&sold_table(builder), 10)).await;
         assert_table(&env, &[("food", 3), ("toys", 1)]);
         assert_eq!(env.read("copy").len(), 4, "{mode:?}");
     }
@@ -74,16 +74,16 @@ async fn a_ranking_that_is_added_to_a_table_has_its_existing_rows() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_added_aggregation_gets_the_rows_once() {
     for is_ordered in [false, true] {
-        let ((env, t), mode) = (shop(), Mode { is_ordered, ..EOS });
+        let ((env, t), mode) = (env_with_sales(), Mode { is_ordered, ..EOS });
         let version = |builder: &StreamsBuilder, has_counts: bool| {
-            let large = sold(builder).filter(|_, sold| *sold > 10);
+            let large = sold_table(builder).filter(|_, sold| *sold > 10);
             write(&totals(&large, "totals"), "out");
             if has_counts {
                 let groups = large.group_by(|item, sold| (format!("{} items", category(item)), *sold));
                 write(&groups.count_with("items"), "out");
             }
         };
-        mode.run(&env, |builder| drop(sold(builder))).await;
+        mode.run(&env, |builder| drop(sold_table(builder))).await;
         env.write("in", [("food/tea", 500, t + 1)]);
         mode.run(&env, |builder| version(builder, false)).await;
         assert_table(&env, &[("food", 580)]);
@@ -96,10 +96,10 @@ async fn each_added_aggregation_gets_the_rows_once() {
 
 #[tokio::test]
 async fn a_renamed_repartition_topic_is_not_filled_again() {
-    let (env, _) = shop();
+    let (env, _) = env_with_sales();
     for name in ["before", "after"] {
         let version = |builder: &StreamsBuilder| {
-            let groups = sold(builder).group_by_with(|item, sold| (category(item), *sold), Grouped::named(name));
+            let groups = sold_table(builder).group_by_with(|item, sold| (category(item), *sold), Grouped::named(name));
             write(&groups.count_with("items"), "out");
         };
         EOS.run(&env, version).await;
@@ -113,9 +113,9 @@ async fn a_back_fill_resumes_after_a_failure() {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
     let (env, empty) = (TestEnv::new(&["in", "out", "copy"], 1), tempdir().unwrap());
     env.write("in", (0..100).map(|n| (format!("food/{n}"), 1, ago(HOUR))));
-    EOS.run(&env, |builder| drop(sold(builder))).await;
+    EOS.run(&env, |builder| drop(sold_table(builder))).await;
     let version = |builder: &StreamsBuilder| {
-        let slow = sold(builder).map_values(|sold| {
+        let slow = sold_table(builder).map_values(|sold| {
             std::thread::sleep(millis(15));
             assert_ne!(CALLS.fetch_add(1, SeqCst), 70, "a failure");
             *sold
@@ -131,13 +131,13 @@ async fn a_back_fill_resumes_after_a_failure() {
 }
 
 fn both_tables(builder: &StreamsBuilder) -> (Table, Table) {
-    (sold(builder), builder.table_with("other", "returned"))
+    (sold_table(builder), builder.table_with("other", "returned"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_added_join_emits_each_result_once() {
     for mode in Mode::all() {
-        let (env, t) = shop();
+        let (env, t) = env_with_sales();
         env.write("other", [("food/tea", 100, t), ("food/oil", 2, t)]);
         mode.run(&env, |builder| drop(both_tables(builder))).await;
         let version = |builder: &StreamsBuilder| {
@@ -161,7 +161,7 @@ async fn an_added_join_emits_each_result_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_aggregation_of_an_added_join_counts_each_row_once() {
     for is_stored in [false, true] {
-        let (env, t) = shop();
+        let (env, t) = env_with_sales();
         env.write("other", [("food/tea", 100, t), ("food/oil", 2, t)]);
         EOS.run(&env, |builder| drop(both_tables(builder))).await;
         let version = |builder: &StreamsBuilder| {
@@ -180,7 +180,7 @@ async fn an_aggregation_of_an_added_join_counts_each_row_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_added_foreign_key_join_and_its_aggregation_have_the_existing_rows() {
-    let (env, t) = shop();
+    let (env, t) = env_with_sales();
     env.write("other", [("food", 2, t), ("toys", 3, t)]);
     EOS.run(&env, |builder| drop(both_tables(builder))).await;
     let version = |builder: &StreamsBuilder| {
@@ -198,7 +198,7 @@ async fn an_added_foreign_key_join_and_its_aggregation_have_the_existing_rows() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn back_fill_sends_the_rows_of_every_kind_of_stored_table() {
     for kind in ["versioned", "aggregate", "cogroup", "windows", "sessions"] {
-        let (env, _) = shop();
+        let (env, _) = env_with_sales();
         let version = |builder: &StreamsBuilder, is_counted: bool| {
             let grouped = || builder.stream::<String, i64>("in").group_by_key();
             macro_rules! count {
@@ -237,11 +237,11 @@ async fn back_fill_sends_the_rows_of_every_kind_of_stored_table() {
 
 #[tokio::test]
 async fn a_filter_that_gains_a_store_is_filled_without_repeating_its_output() {
-    let (env, _) = shop();
-    EOS.run(&env, |builder| write(&sold(builder).filter(|_, _| true), "copy"))
+    let (env, _) = env_with_sales();
+    EOS.run(&env, |builder| write(&sold_table(builder).filter(|_, _| true), "copy"))
         .await;
     let version = |builder: &StreamsBuilder| {
-        let large = sold(builder).filter_with(|_, _| true, "large");
+        let large = sold_table(builder).filter_with(|_, _| true, "large");
         write(&large, "copy");
         write(&totals(&large, "totals"), "out");
     };
@@ -252,13 +252,13 @@ async fn a_filter_that_gains_a_store_is_filled_without_repeating_its_output() {
 
 #[tokio::test]
 async fn an_aggregation_is_added_with_exactly_once_and_continues_with_at_least_once() {
-    let (env, t) = shop();
+    let (env, t) = env_with_sales();
     let mode = Mode {
         guarantee: ProcessingGuarantee::AtLeastOnce,
         ..EOS
     };
-    let version = |builder: &StreamsBuilder| write(&totals(&sold(builder), "totals"), "out");
-    mode.run(&env, |builder| drop(sold(builder))).await;
+    let version = |builder: &StreamsBuilder| write(&totals(&sold_table(builder), "totals"), "out");
+    mode.run(&env, |builder| drop(sold_table(builder))).await;
     assert_rejected(&env, mode.try_run(&env, version).await, &["totals", "ExactlyOnce"]);
     EOS.run(&env, version).await;
     env.write("in", [("toys/car", 9, t + 1)]);
@@ -269,7 +269,7 @@ async fn an_aggregation_is_added_with_exactly_once_and_continues_with_at_least_o
 #[tokio::test]
 async fn a_table_without_a_store_is_rejected_unless_the_loss_is_accepted() {
     for operator in ["best", "totals", "KSTREAM-JOIN"] {
-        let (env, t) = shop();
+        let (env, t) = env_with_sales();
         let version = |builder: &StreamsBuilder| {
             let sold = builder.stream::<String, i64>("in").to_table();
             match operator {
@@ -300,14 +300,14 @@ async fn a_table_without_a_store_is_rejected_unless_the_loss_is_accepted() {
 #[tokio::test]
 async fn store_added_to_a_source_table_is_filled_from_its_topic() {
     let unstored = |builder: &StreamsBuilder| write(&builder.table("in"), "copy");
-    let (env, _) = shop();
+    let (env, _) = env_with_sales();
     EOS.run(&env, unstored).await;
     let result = EOS.try_run(&env, |builder| ranking(&builder.table("in"), 10)).await;
     assert_rejected(&env, result, &["best", "table_with"]);
-    EOS.run(&env, |builder| ranking(&sold(builder), 10)).await;
+    EOS.run(&env, |builder| ranking(&sold_table(builder), 10)).await;
     assert_table(&env, &[("food", 2), ("toys", 1)]);
 
-    let (env, _) = shop();
+    let (env, _) = env_with_sales();
     EOS.run(&env, unstored).await;
     EOS.run(&env, |builder| write(&totals(&builder.table("in"), "totals"), "out"))
         .await;
@@ -317,9 +317,9 @@ async fn store_added_to_a_source_table_is_filled_from_its_topic() {
 
 #[tokio::test]
 async fn a_second_aggregation_needs_its_own_repartition_topic() {
-    let (env, _) = shop();
+    let (env, _) = env_with_sales();
     let version = |builder: &StreamsBuilder, is_shared: Option<bool>| {
-        let sold = sold(builder);
+        let sold = sold_table(builder);
         let groups = sold.group_by_with(|item, sold| (category(item), *sold), Grouped::named("groups"));
         drop(groups.count_with("items"));
         match is_shared {
@@ -340,14 +340,16 @@ async fn a_second_aggregation_needs_its_own_repartition_topic() {
 
 #[tokio::test]
 async fn an_operator_is_added_before_a_suppress_that_holds_updates() {
-    let (env, _) = shop();
+    let (env, _) = env_with_sales();
     let limited =
         |sold: &Table| sold.suppress(Suppressed::until_time_limit(hours(1), BufferConfig::unbounded()).named("limit"));
-    EOS.run(&env, |builder| drop(limited(&sold(builder)))).await;
-    let result = EOS.try_run(&env, |builder| ranking(&limited(&sold(builder)), 10)).await;
+    EOS.run(&env, |builder| drop(limited(&sold_table(builder)))).await;
+    let result = EOS
+        .try_run(&env, |builder| ranking(&limited(&sold_table(builder)), 10))
+        .await;
     assert_rejected(&env, result, &["best", "before `suppress`"]);
     let version = |builder: &StreamsBuilder| {
-        let sold = sold(builder);
+        let sold = sold_table(builder);
         drop(limited(&sold));
         ranking(&sold, 10);
     };
@@ -359,7 +361,7 @@ async fn an_operator_is_added_before_a_suppress_that_holds_updates() {
 async fn an_operator_is_added_after_a_suppress_that_has_emitted_its_updates() {
     let env = TestEnv::new(&["in", "out", "copy", "ranked"], 1);
     let limited = |builder: &StreamsBuilder| {
-        sold(builder).suppress(Suppressed::until_time_limit(seconds(1), BufferConfig::unbounded()).named("limit"))
+        sold_table(builder).suppress(Suppressed::until_time_limit(seconds(1), BufferConfig::unbounded()).named("limit"))
     };
     env.write("in", [("food/tea", 900, ago(HOUR))]);
     let earlier = || topology(|builder| drop(limited(builder)));

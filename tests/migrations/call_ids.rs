@@ -10,7 +10,7 @@ fn write(env: &TestEnv, amounts: std::ops::RangeInclusive<i64>) {
     env.write("in", amounts.map(|amount| ("ann", amount, ago(HOUR))));
 }
 
-fn recreate(env: &TestEnv) {
+fn recreate_input_topic(env: &TestEnv) {
     env.delete("in");
     env.cluster.create_topics(&["in"], 1).unwrap();
 }
@@ -22,17 +22,17 @@ async fn records_of_a_recreated_topic_get_new_call_ids() {
         let builder = || env.app().processing_guarantee(guarantee);
         write(&env, 1..=5);
         let app = env.start(builder(), ledger.topology()).await;
-        app.until_caught_up(env.left()).await.unwrap();
-        recreate(&env);
+        app.until_caught_up(env.time_left()).await.unwrap();
+        recreate_input_topic(&env);
         write(&env, 6..=7);
-        env.until("the last record is booked", || ledger.booked().contains(&7))
+        env.until("the last record is booked", || ledger.booked_amounts().contains(&7))
             .await;
-        app.until_caught_up(env.left()).await.unwrap();
+        app.until_caught_up(env.time_left()).await.unwrap();
         env.close(app).await.unwrap();
         // After a restart, the application must not reuse the call IDs of the deleted topic.
         write(&env, 8..=9);
         env.run_as(builder(), ledger.topology()).await.unwrap();
-        assert_eq!(ledger.booked(), Vec::from_iter(1..=9));
+        assert_eq!(ledger.booked_amounts(), Vec::from_iter(1..=9));
     }
 }
 
@@ -41,13 +41,13 @@ async fn records_after_a_truncation_get_new_call_ids() {
     let (env, ledger) = (TestEnv::new(&["in"], 1), Ledger::default());
     write(&env, 1..=5);
     let app = env.start(env.app(), ledger.topology()).await;
-    app.until_caught_up(env.left()).await.unwrap();
+    app.until_caught_up(env.time_left()).await.unwrap();
     env.cluster.truncate("in", 0, 3).unwrap();
     write(&env, 6..=8);
-    env.until("the last record is booked", || ledger.booked().contains(&8))
+    env.until("the last record is booked", || ledger.booked_amounts().contains(&8))
         .await;
-    app.until_caught_up(env.left()).await.unwrap();
-    assert_eq!(ledger.booked(), Vec::from_iter(1..=8));
+    app.until_caught_up(env.time_left()).await.unwrap();
+    assert_eq!(ledger.booked_amounts(), Vec::from_iter(1..=8));
 }
 
 /// The topic is recreated while the application is stopped and its store still has a record whose call never completed.
@@ -73,7 +73,7 @@ async fn a_held_record_keeps_its_call_id() {
     env.until("the record is called", || !calls.lock().unwrap().is_empty())
         .await;
     env.close(app).await.unwrap();
-    recreate(&env);
+    recreate_input_topic(&env);
     write(&env, 2..=2);
     env.run(version(false)).await.unwrap();
     let mut calls = calls.lock().unwrap().clone();

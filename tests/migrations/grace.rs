@@ -57,7 +57,7 @@ fn results(env: &TestEnv, key: &str) -> BTreeMap<String, i64> {
     results
 }
 
-fn stores(results: &BTreeMap<String, i64>) -> usize {
+fn count_stores(results: &BTreeMap<String, i64>) -> usize {
     let stores: BTreeSet<_> = results.keys().filter_map(|name| name.split(' ').next()).collect();
     stores.len()
 }
@@ -76,7 +76,7 @@ async fn a_shorter_grace_period_loses_no_final_result() {
             mode.run(&env, |builder| final_counts(builder, second_grace, t)).await;
             outputs.push(results(&env, "ann"));
         }
-        assert_eq!(stores(&outputs[0]), 8);
+        assert_eq!(count_stores(&outputs[0]), 8);
         assert_eq!(outputs[1], outputs[0], "{mode:?} {short:?}");
     }
 }
@@ -92,7 +92,7 @@ async fn a_shorter_grace_period_emits_what_it_closes_and_survives_a_failure() {
             let clicks = builder.stream::<String, i64>("in").group_by_key();
             let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
             let counts = windows.emit(EmitStrategy::OnWindowClose).count_with("clicks");
-            publish(&counts, t);
+            write_window_counts(&counts, t);
             counts.to_stream().for_each(|_, _| {
                 std::thread::sleep(millis(30));
                 assert_ne!(EMITTED.fetch_add(1, SeqCst), 20, "a failure");
@@ -116,14 +116,14 @@ async fn versions_with_different_grace_periods_overlap() {
     let app = || env.app().group_protocol(GroupProtocol::Classic);
     env.write("in", (0..10).flat_map(|n| users("ann", t + n * MINUTE)));
     let old = env.start(app(), version(hours(1))).await;
-    old.until_caught_up(env.left()).await.unwrap();
+    old.until_caught_up(env.time_left()).await.unwrap();
     let new = app().state_dir(second.path());
     let new = env.start(new, version(Duration::ZERO)).await;
     env.until("the new version has emitted", || !env.read("out").is_empty())
         .await;
     env.close(new).await.unwrap();
     env.write("in", users("ann", t));
-    old.until_caught_up(env.left()).await.unwrap();
+    old.until_caught_up(env.time_left()).await.unwrap();
     env.close(old).await.unwrap();
     env.write("in", users("bob", t + 3 * HOUR));
     env.run_as(app(), version(Duration::ZERO)).await.unwrap();
@@ -140,7 +140,7 @@ async fn after_a_longer_grace_period_closed_windows_stay_closed() {
         );
         mode.run(&env, |builder| final_counts(builder, Duration::ZERO, t)).await;
         let emitted = results(&env, "ann");
-        assert_eq!(stores(&emitted), 8);
+        assert_eq!(count_stores(&emitted), 8);
         // Windows that closed under the old grace period must stay closed, also after a second restart.
         env.write("in", [("bob", 1, t + 40 * MINUTE), ("cem", 1, t + 20 * MINUTE)]);
         mode.run(&env, |builder| final_counts(builder, hours(1), t)).await;
@@ -148,7 +148,7 @@ async fn after_a_longer_grace_period_closed_windows_stay_closed() {
         mode.run(&env, |builder| final_counts(builder, hours(1), t)).await;
         assert_eq!(results(&env, "ann"), emitted, "{mode:?}");
         assert_eq!(
-            stores(&results(&env, "cem")),
+            count_stores(&results(&env, "cem")),
             8,
             "{mode:?}: the new grace period applies"
         );
@@ -163,7 +163,7 @@ async fn after_a_longer_grace_period_each_record_is_counted_or_late() {
             let clicks = builder.stream::<String, i64>("in").group_by_key();
             let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
             windows.late("too-late").to("late");
-            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), t);
+            write_window_counts(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), t);
         })
     };
     env.write(
@@ -192,7 +192,7 @@ async fn a_shorter_retention_keeps_open_windows() {
             let clicks = builder.stream::<String, i64>("in").group_by_key();
             let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(minutes(10)));
             let store = Materialized::named("clicks").retention(retention);
-            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with(store), t);
+            write_window_counts(&windows.emit(EmitStrategy::OnWindowClose).count_with(store), t);
         })
     };
     for (n, retention) in (0..).zip([days(1), minutes(11), days(1)]) {

@@ -55,6 +55,6 @@ fn clicks_per_minute(grace: Duration, origin: i64) -> Topology {
     site::topology(|builder| {
         let clicks = builder.stream::<String, i64>("in").group_by_key();
         let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
-        site::publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), origin);
+        site::write_window_counts(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), origin);
     })
 }

@@ -9,11 +9,11 @@ use crate::site::*;
 /// `n` goes from 1 to 2 in a rolling restart. Each of 100 groups has two rows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rolling_restart_with_a_larger_n_completes_every_list() {
-    roll(ProcessingGuarantee::ExactlyOnce).await;
-    roll(ProcessingGuarantee::AtLeastOnce).await;
+    assert_rolling_restart_completes_lists(ProcessingGuarantee::ExactlyOnce).await;
+    assert_rolling_restart_completes_lists(ProcessingGuarantee::AtLeastOnce).await;
 }
 
-async fn roll(guarantee: ProcessingGuarantee) {
+async fn assert_rolling_restart_completes_lists(guarantee: ProcessingGuarantee) {
     let (env, t, second) = (TestEnv::new(&["in", "out"], 4), ago(HOUR), tempdir().unwrap());
     let version = |n| topology(|builder| ranking(&builder.table_with("in", "sold"), n));
     env.write("in", (0..200).map(|n| (format!("group {}/{n}", n / 2), n, t)));
@@ -24,7 +24,7 @@ async fn roll(guarantee: ProcessingGuarantee) {
             .commit_interval(millis(100))
     };
     let old = env.start(app(), version(1)).await;
-    old.until_caught_up(env.left()).await.unwrap();
+    old.until_caught_up(env.time_left()).await.unwrap();
     let new = env.start(app().state_dir(second.path()), version(2)).await;
     let running = || {
         new.metrics_handle()
@@ -37,23 +37,23 @@ async fn roll(guarantee: ProcessingGuarantee) {
     env.until("the new instance has half of the tasks", || running() >= 4)
         .await;
     tokio::time::sleep(seconds(1)).await;
-    new.until_caught_up(env.left()).await.unwrap();
+    new.until_caught_up(env.time_left()).await.unwrap();
     env.close(old).await.unwrap();
     env.until("the new instance has all tasks", || running() == 8).await;
-    let short = || {
+    let incomplete_lists = || {
         BTreeMap::from_iter(env.read("out"))
             .into_values()
             .filter(|length| *length != 2)
             .count()
     };
     for _ in 0..30 {
-        new.until_caught_up(env.left()).await.unwrap();
-        if short() == 0 {
+        new.until_caught_up(env.time_left()).await.unwrap();
+        if incomplete_lists() == 0 {
             return;
         }
         tokio::time::sleep(millis(100)).await;
     }
-    assert_eq!(short(), 0, "groups whose list still has one row");
+    assert_eq!(incomplete_lists(), 0, "groups whose list still has one row");
 }
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn a_restart_with_the_same_n_emits_nothing() {
 
 /// The new version has no input lag, but it needs several steps to rank all groups again with the new `n`.
 #[tokio::test]
-async fn an_application_has_caught_up_only_after_it_has_ranked_again() {
+async fn catching_up_waits_for_the_ranking_to_be_rebuilt() {
     const GROUPS: i64 = 3_000;
     let env = TestEnv::new(&["in", "out"], 2);
     let version = |n| topology(|builder| ranking(&builder.table_with("in", "sold"), n));

@@ -45,7 +45,7 @@ async fn a_preview_of_a_new_rolling_operator_does_not_claim_a_complete_horizon()
     let cards = builder.stream::<String, i64>("in").group_by_key();
     cards.rolling(features, move |_, recent| recent[count]).to("out");
     let app = env.start(env.app(), builder.build().unwrap()).await;
-    app.until_running(env.left()).await.unwrap();
+    app.until_running(env.time_left()).await.unwrap();
     let local = app.local(&query).unwrap();
     let is_complete = |day: i64| {
         local
@@ -55,14 +55,14 @@ async fn a_preview_of_a_new_rolling_operator_does_not_claim_a_complete_horizon()
     };
     assert!(!is_complete(1));
     env.write("in", [("ann", 1, t + DAY)]);
-    app.until_caught_up(env.left()).await.unwrap();
+    app.until_caught_up(env.time_left()).await.unwrap();
     assert_eq!([2, 12].map(is_complete), [false, true]);
     env.close(app).await.unwrap();
 }
 
 /// Most partitions of the operator get their first record only after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_operator_that_was_there_from_the_start_is_complete() {
+async fn rolling_operator_of_the_first_deployment_has_complete_features() {
     let (env, t) = (TestEnv::new(&["in", "out"], 4), ago(DAY));
     let version = || {
         topology(|builder| {
@@ -128,15 +128,15 @@ async fn the_values_of_a_removed_distinct_count_are_deleted() {
         let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(9 * DAY));
         env.write("in", (1..=40).map(|n| ("ann", n, t + n * MINUTE)));
         mode.run(&env, |builder| version(builder, true)).await;
-        let before = env.rows_with(CHANGELOG, "address-");
+        let before = env.count_rows_with(CHANGELOG, "address-");
         env.write("in", [("ann", 0, t + HOUR)]);
         mode.run(&env, |builder| version(builder, false)).await;
-        assert_eq!(env.rows_with(CHANGELOG, "address-"), before - 40, "{mode:?}");
+        assert_eq!(env.count_rows_with(CHANGELOG, "address-"), before - 40, "{mode:?}");
         assert_eq!(env.values("out", "ann").last(), Some(&5));
         // The records themselves expire after the longest horizon.
         env.write("in", (3..300).map(|n| ("ann", 0, t + n * 30 * MINUTE)));
         mode.run(&env, |builder| version(builder, false)).await;
-        assert_eq!(env.rows_with(CHANGELOG, "address-"), 0, "{mode:?}");
+        assert_eq!(env.count_rows_with(CHANGELOG, "address-"), 0, "{mode:?}");
     }
 }
 
@@ -152,7 +152,7 @@ async fn idle_keys_expire_by_the_shortened_horizon_or_grace_period() {
         env.write("in", (1..=20).map(|n| ("ann", 1, t + n * DAY)));
         mode.run(&env, |builder| recent(&builder.stream("in"), days(1), hours(1)))
             .await;
-        assert_eq!(env.rows_with(CHANGELOG, "former-"), 0, "{mode:?}");
+        assert_eq!(env.count_rows_with(CHANGELOG, "former-"), 0, "{mode:?}");
         assert_eq!(env.values("out", "ann").last(), Some(&2));
     }
 }

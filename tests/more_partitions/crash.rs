@@ -59,7 +59,7 @@ impl Network for Crash {
 impl TestEnv {
     /// Starts moving the state of `shop` to the application `id`. Kills the instance after `steps` steps, or as soon as
     /// `id` has committed offsets, which completes the move. Returns whether the move is complete.
-    pub(crate) async fn crash(&self, id: &str, topology: Topology, kind: Option<RequestKind>, steps: i64) -> bool {
+    pub(crate) async fn crash_move(&self, id: &str, topology: Topology, kind: Option<RequestKind>, steps: i64) -> bool {
         let (cluster, group) = (self.cluster.clone(), id.to_owned());
         let crash = Arc::new(Crash {
             kind,

@@ -35,7 +35,7 @@ fn counts() -> Topology {
 }
 
 impl TestEnv {
-    fn grow(&self, partitions: i32) {
+    fn grow_inputs(&self, partitions: i32) {
         for topic in INPUTS {
             self.cluster.add_partitions(topic, partitions).unwrap();
         }

@@ -20,14 +20,14 @@ async fn assert_rejected(env: &TestEnv, app: KafkaStreamsBuilder, topology: Topo
     assert_eq!(env.topics_and_offsets_of("grown"), [""; 0]);
 }
 
-/// Runs `topology` on `old` partitions, calls `meanwhile`, and asserts that a move to 6 partitions fails with `cause`.
-async fn rejected_after(old: i32, topology: Topology, meanwhile: impl FnOnce(&TestEnv), cause: &str) -> TestEnv {
+/// Runs `topology` on `old` partitions, calls `before_move`, and asserts that a move to 6 partitions fails with `cause`.
+async fn assert_no_move(old: i32, topology: Topology, before_move: impl FnOnce(&TestEnv), cause: &str) -> TestEnv {
     let env = test_env(old);
     env.write_keys(30);
     env.run(topology.clone()).await.unwrap();
-    meanwhile(&env);
+    before_move(&env);
     if old < 6 {
-        env.grow(6);
+        env.grow_inputs(6);
     }
     let before = env.topics_and_offsets_of("shop");
     assert_rejected(&env, env.grown_app(), topology, cause).await;
@@ -35,13 +35,13 @@ async fn rejected_after(old: i32, topology: Topology, meanwhile: impl FnOnce(&Te
     env
 }
 
-fn of_input<T>(define: impl FnOnce(KStream<String, i64>) -> T) -> Topology {
+fn input_topology<T>(define: impl FnOnce(KStream<String, i64>) -> T) -> Topology {
     topology(|builder| drop(define(builder.stream("in"))))
 }
 
-struct Last;
+struct StoreUnderFixedKey;
 
-impl Processor<String, i64, String, i64> for Last {
+impl Processor<String, i64, String, i64> for StoreUnderFixedKey {
     fn process(
         &mut self,
         ctx: &ProcessorContext<'_, String, i64>,
@@ -53,9 +53,9 @@ impl Processor<String, i64, String, i64> for Last {
 }
 
 fn own_keys() -> Topology {
-    of_input(|input| {
+    input_topology(|input| {
         input.process_with(
-            || Last,
+            || StoreUnderFixedKey,
             Processing::new().with_store(Store::<String, i64>::key_value("own")),
         )
     })
@@ -63,8 +63,8 @@ fn own_keys() -> Topology {
 
 #[tokio::test]
 async fn a_dry_run_reports_the_stores() {
-    let env = rejected_after(6, counts(), |_| {}, "no store gets more partitions").await;
-    env.grow(8);
+    let env = assert_no_move(6, counts(), |_| {}, "no store gets more partitions").await;
+    env.grow_inputs(8);
     let settings = env.dir.path().join("move.properties");
     std::fs::write(
         &settings,
@@ -98,7 +98,7 @@ async fn a_running_application_cannot_move_but_a_dry_run_checks_its_rows() {
     let env = test_env(2);
     env.write_keys(30);
     let old = env.start(env.app(), own_keys()).await;
-    old.until_caught_up(env.left()).await.unwrap();
+    old.until_caught_up(env.time_left()).await.unwrap();
     assert_rejected(&env, env.grown_app(), own_keys(), "still running").await;
     assert_rejected(&env, env.grown_app().move_dry_run(true), own_keys(), "keys of its own").await;
     env.close(old).await.unwrap();
@@ -108,33 +108,33 @@ async fn a_running_application_cannot_move_but_a_dry_run_checks_its_rows() {
 async fn rows_whose_partition_is_unknown_cannot_move() {
     let by_value = |_: &str, _: &String, n: &i64, count: i32| Some(vec![*n as i32 % count]);
     let custom = Repartitioned::named("custom").partitioner(by_value);
-    let custom = of_input(|input| input.repartition_with(custom).group_by_key().count());
+    let custom = input_topology(|input| input.repartition_with(custom).group_by_key().count());
     tokio::join!(
-        rejected_after(2, custom, |_| {}, "its input has a custom partitioner"),
-        rejected_after(2, own_keys(), |_| {}, "store own: rows are not where"),
-        rejected_after(1, own_keys(), |_| {}, "a single partition cannot show"),
+        assert_no_move(2, custom, |_| {}, "its input has a custom partitioner"),
+        assert_no_move(2, own_keys(), |_| {}, "store own: rows are not where"),
+        assert_no_move(1, own_keys(), |_| {}, "a single partition cannot show"),
     );
 }
 
 #[tokio::test]
 async fn a_store_without_a_changelog_cannot_move() {
-    let unlogged = of_input(|input| {
+    let unlogged = input_topology(|input| {
         input
             .group_by_key()
             .count_with(Materialized::named("local").logging(false))
     });
-    let env = rejected_after(2, unlogged.clone(), |_| {}, "store local: it has no changelog").await;
+    let env = assert_no_move(2, unlogged.clone(), |_| {}, "store local: it has no changelog").await;
     env.run_as(env.grown_app().topology_changes(TopologyChanges::Always), unlogged)
         .await
         .unwrap();
     let builder = optimized_builder();
     builder.table_with::<String, i64>("in", "rows").to_stream().to("out");
-    rejected_after(2, builder.build().unwrap(), |_| {}, "restored from its source topic").await;
+    assert_no_move(2, builder.build().unwrap(), |_| {}, "restored from its source topic").await;
 }
 
 #[tokio::test]
 async fn unprocessed_records_and_corrupt_logs_cannot_move() {
-    let regrouped = of_input(|input| {
+    let regrouped = input_topology(|input| {
         input
             .repartition_with(Repartitioned::named("keys"))
             .group_by_key()
@@ -143,14 +143,14 @@ async fn unprocessed_records_and_corrupt_logs_cannot_move() {
     let unread = |env: &TestEnv| env.write("shop-keys-repartition", [("k", 1, ago(HOUR))]);
     let expire = |env: &TestEnv| env.cluster.expire_offsets("shop", &[TopicPartition::new("in", 1)]);
     tokio::join!(
-        rejected_after(2, regrouped, unread, "has up to 1 unprocessed records"),
-        rejected_after(
+        assert_no_move(2, regrouped, unread, "has up to 1 unprocessed records"),
+        assert_no_move(
             2,
             counts(),
             |env| env.write_keys(30),
             "unprocessed records in their old partitions"
         ),
-        rejected_after(2, counts(), expire, "in-1 has no committed offset"),
+        assert_no_move(2, counts(), expire, "in-1 has no committed offset"),
     );
     // Offset metadata records the changelog positions of the previous commit, so two commits are needed.
     let env = test_env(2);
@@ -159,7 +159,7 @@ async fn unprocessed_records_and_corrupt_logs_cannot_move() {
         env.run(counts()).await.unwrap();
     }
     env.cluster.truncate("shop-counts-changelog", 0, 0).unwrap();
-    env.grow(6);
+    env.grow_inputs(6);
     assert_rejected(&env, env.grown_app(), counts(), "recreated or truncated").await;
 }
 
@@ -171,7 +171,7 @@ async fn held_async_records_cannot_move() {
         std::future::pending::<Result<i64, BoxError>>()
     };
     let env = test_env(2);
-    let topology = of_input(|input| {
+    let topology = input_topology(|input| {
         input
             .map_values_async(hangs, Async::named("call"))
             .group_by_key()
@@ -181,7 +181,7 @@ async fn held_async_records_cannot_move() {
     let old = env.start(env.app(), topology.clone()).await;
     calls.recv().await;
     env.close(old).await.unwrap();
-    env.grow(6);
+    env.grow_inputs(6);
     assert_rejected(&env, env.grown_app(), topology, "are pending").await;
 }
 
@@ -193,8 +193,8 @@ async fn buffered_results_that_could_become_late_need_a_multiple_of_the_old_part
         let joined = input.outer_join_stream(&other, |_, _| 1_i64, JoinWindows::of(seconds(1)));
         let _ = joined.group_by_key().windowed_by(TimeWindows::of(seconds(1))).count();
     });
-    let env = rejected_after(4, chained.clone(), |_| {}, "the clocks of its partitions differ").await;
-    env.grow(8);
+    let env = assert_no_move(4, chained.clone(), |_| {}, "the clocks of its partitions differ").await;
+    env.grow_inputs(8);
     env.run_as(env.grown_app(), chained).await.unwrap();
 }
 
@@ -218,7 +218,7 @@ async fn sinks_history_and_other_topologies_cannot_move() {
     let requests = topology(|builder| builder.requests::<String, i64>("other", "out").reply());
     let env = test_env(2);
     env.run(requests).await.unwrap();
-    env.grow(6);
+    env.grow_inputs(6);
     assert_rejected(&env, env.grown_app(), counts(), "the topology differs").await;
     assert_rejected(&env, env.successor("grown", "typo"), counts(), "typo has no manifest").await;
     assert_rejected(
@@ -244,7 +244,7 @@ async fn state_cannot_move_to_an_application_that_has_already_run() {
     let env = test_env(2);
     env.write_keys(30);
     env.run(counts()).await.unwrap();
-    env.grow(6);
+    env.grow_inputs(6);
     env.run_as(KafkaStreams::builder("grown").state_dir(env.dir.path()), counts())
         .await
         .unwrap();

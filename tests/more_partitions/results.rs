@@ -19,11 +19,11 @@ async fn results(old: i32, guarantee: ProcessingGuarantee, is_ordered: bool, (or
     if moves {
         env.run_as(tuned(env.app()), topology.clone()).await.unwrap();
         before = env.topics_and_offsets_of("shop");
-        env.grow(6);
+        env.grow_inputs(6);
         // An even number of steps kills the instance before an EndTxn request, and an odd number before its response.
         let mut steps = 10 + i64::from(old) + i64::from(is_ordered);
         while !env
-            .crash("grown", topology.clone(), Some(RequestKind::EndTransaction), steps)
+            .crash_move("grown", topology.clone(), Some(RequestKind::EndTransaction), steps)
             .await
         {
             steps += 1;
@@ -36,7 +36,7 @@ async fn results(old: i32, guarantee: ProcessingGuarantee, is_ordered: bool, (or
     Results::read(&env.cluster, is_ordered)
 }
 
-async fn compare(old: i32, is_ordered: bool) {
+async fn assert_move_keeps_results(old: i32, is_ordered: bool) {
     let origin = ago(HOUR);
     let (expected, first, second) = tokio::join!(
         results(old, ExactlyOnce, is_ordered, (origin, false)),
@@ -49,22 +49,22 @@ async fn compare(old: i32, is_ordered: bool) {
 
 #[tokio::test]
 async fn every_store_moves_from_2_to_6_partitions() {
-    compare(2, false).await;
+    assert_move_keeps_results(2, false).await;
 }
 
 #[tokio::test]
 async fn every_store_moves_from_4_to_6_partitions() {
-    compare(4, false).await;
+    assert_move_keeps_results(4, false).await;
 }
 
 #[tokio::test]
 async fn every_ordered_store_moves_from_2_to_6_partitions() {
-    compare(2, true).await;
+    assert_move_keeps_results(2, true).await;
 }
 
 #[tokio::test]
 async fn every_ordered_store_moves_from_4_to_6_partitions() {
-    compare(4, true).await;
+    assert_move_keeps_results(4, true).await;
 }
 
 /// Keys 0 and 6 are in different partitions out of 4, and in the same partition out of 6.
@@ -77,7 +77,7 @@ async fn a_partition_that_is_days_behind_keeps_its_open_windows_and_versions_thr
             .stream::<String, i64>("in")
             .group_by_key()
             .windowed_by(TimeWindows::of(minutes(1)));
-        publish(&windows.emit(EmitStrategy::OnWindowClose).count(), t);
+        write_window_counts(&windows.emit(EmitStrategy::OnWindowClose).count(), t);
         let table = builder.table_with(
             "table",
             Materialized::<String, i64>::named("versions").versioned(minutes(1)),
@@ -90,12 +90,12 @@ async fn a_partition_that_is_days_behind_keeps_its_open_windows_and_versions_thr
     env.write("in", [(ahead, 1, t), (behind, 1, t), (ahead, 1, t + 2 * DAY)]);
     env.write("table", [(behind, 7, t), (ahead, 8, t + 2 * DAY)]);
     env.run(topology.clone()).await.unwrap();
-    env.grow(6);
-    assert!(env.crash("grown", topology.clone(), None, i64::MAX).await);
+    env.grow_inputs(6);
+    assert!(env.crash_move("grown", topology.clone(), None, i64::MAX).await);
     env.cluster.clean_logs();
     env.write("other", [(behind, 0, t + 2 * DAY)]);
     env.run_as(env.grown_app(), topology.clone()).await.unwrap();
-    env.grow(9);
+    env.grow_inputs(9);
     env.write("in", [(ahead, 1, t + 3 * DAY)]);
     env.write("other", [(behind, 0, t + 3 * DAY)]);
     env.run_as(env.successor("third", "grown"), topology).await.unwrap();
@@ -117,7 +117,7 @@ async fn later_join_records_do_not_replace_moved_ones_of_the_same_time() {
     });
     env.write("in", (0..20).map(|n| (&keys[2], n, t)).chain([(&keys[0], 0, t)]));
     env.run(topology.clone()).await.unwrap();
-    env.grow(6);
+    env.grow_inputs(6);
     env.write("in", (1..40).map(|n| (&keys[0], n, t)));
     env.write("other", [(&keys[0], 0, t + 1)]);
     env.run_as(env.grown_app(), topology).await.unwrap();
@@ -150,7 +150,7 @@ async fn rolling_features_that_were_added_later_keep_their_slots_and_stay_incomp
         env.write_keys(30);
         env.run(version(has_count)).await.unwrap();
     }
-    env.grow(6);
+    env.grow_inputs(6);
     env.write_keys(30);
     env.run_as(env.grown_app(), version(true)).await.unwrap();
     (0..30).for_each(|n| assert_eq!(env.values("out", &format!("k{n}")), [n, 2 * n, 3 * n]));
@@ -169,7 +169,7 @@ async fn evicted_rows_stay_evicted() {
     let write = || env.write("in", [(&keys[0], 1, t), (&keys[2], 1, t)]);
     write();
     env.run(topology.clone()).await.unwrap();
-    env.grow(6);
+    env.grow_inputs(6);
     write();
     env.run_as(env.grown_app(), topology).await.unwrap();
     assert_eq!([0, 2].map(|n| env.values("out", &keys[n])), [[1, 1], [1, 2]]);
@@ -209,14 +209,21 @@ async fn request_retried_after_the_move_gets_its_original_reply() {
             let app = env.start(app.commit_when_idle(true), topology.clone()).await;
             let mut sums = Vec::new();
             for (key, id) in keys.iter().flat_map(|key| ids.iter().map(move |id| (key, *id))) {
-                sums.push(client.request(key.clone(), 5).id(id).timeout(env.left()).await.unwrap());
+                sums.push(
+                    client
+                        .request(key.clone(), 5)
+                        .id(id)
+                        .timeout(env.time_left())
+                        .await
+                        .unwrap(),
+                );
             }
-            app.until_caught_up(env.left()).await.unwrap();
+            app.until_caught_up(env.time_left()).await.unwrap();
             env.close(app).await.unwrap();
             sums
         };
         assert_eq!(sums(env.app(), &["first"]).await, [5; 12]);
-        env.grow(6);
+        env.grow_inputs(6);
         assert_eq!(
             sums(env.grown_app(), &["second", "first", "third"]).await,
             [10, 5, 15].repeat(12)

@@ -5,17 +5,17 @@ use crate::{counts, site::*, test_env};
 
 const CHANGELOG: &str = "grown-counts-changelog";
 
-async fn grown(keys: i64) -> TestEnv {
+async fn env_with_added_partitions(keys: i64) -> TestEnv {
     let env = test_env(2);
     env.write_keys(keys);
     env.run(counts()).await.unwrap();
-    env.grow(3);
+    env.grow_inputs(3);
     env
 }
 
 #[tokio::test]
 async fn a_crash_at_any_request_changes_no_record_or_offset() {
-    let env = grown(12).await;
+    let env = env_with_added_partitions(12).await;
     let outcome = |id: &str| {
         let mut rows = env.read(&format!("{id}-counts-changelog"));
         rows.sort();
@@ -24,31 +24,31 @@ async fn a_crash_at_any_request_changes_no_record_or_offset() {
             Vec::from_iter(env.cluster.committed_offsets(id).iter().map(|o| o.offset)),
         )
     };
-    assert!(env.crash("whole", counts(), None, i64::MAX).await);
+    assert!(env.crash_move("whole", counts(), None, i64::MAX).await);
     assert_eq!(outcome("whole").0.len(), 12);
     for steps in 0.. {
         let id = format!("after{steps}");
-        if env.crash(&id, counts(), None, steps).await {
+        if env.crash_move(&id, counts(), None, steps).await {
             assert!(steps > 50, "{steps}");
             break;
         }
-        assert!(env.crash(&id, counts(), None, i64::MAX).await);
+        assert!(env.crash_move(&id, counts(), None, i64::MAX).await);
         assert_eq!(outcome(&id), outcome("whole"), "{steps}");
     }
 }
 
 #[tokio::test]
 async fn a_move_resumes_within_a_partition() {
-    let env = grown(12_000).await;
-    assert!(!env.crash("grown", counts(), Some(EndTransaction), 3).await);
+    let env = env_with_added_partitions(12_000).await;
+    assert!(!env.crash_move("grown", counts(), Some(EndTransaction), 3).await);
     assert_eq!(env.read(CHANGELOG).len(), 10_000);
-    assert!(env.crash("grown", counts(), None, i64::MAX).await);
+    assert!(env.crash_move("grown", counts(), None, i64::MAX).await);
     assert_eq!(env.read(CHANGELOG).len(), 12_000);
 }
 
 #[tokio::test]
 async fn instances_that_start_together_move_once_and_restart_without_the_old_state() {
-    let env = grown(3_000).await;
+    let env = env_with_added_partitions(3_000).await;
     let start = |name: &str| {
         env.grown_app()
             .state_dir(env.dir.path().join(name))
@@ -68,13 +68,13 @@ async fn instances_that_start_together_move_once_and_restart_without_the_old_sta
 }
 
 #[tokio::test]
-async fn no_task_runs_on_a_copy_that_is_wrong_or_outdated() {
+async fn no_task_runs_on_wrong_or_outdated_moved_state() {
     for (topic, cause) in [
         (CHANGELOG, "verification failed"),
         ("shop-counts-changelog", "since the move began"),
     ] {
-        let env = grown(12).await;
-        assert!(!env.crash("grown", counts(), Some(EndTransaction), 3).await);
+        let env = env_with_added_partitions(12).await;
+        assert!(!env.crash_move("grown", counts(), Some(EndTransaction), 3).await);
         env.write(topic, [("k0", 99, ago(HOUR))]);
         let error = env.run_as(env.grown_app(), counts()).await.unwrap_err();
         assert!(error.message().contains(cause), "{error}");
@@ -90,8 +90,8 @@ async fn compaction_during_a_move_does_not_fail_its_verification() {
     let env = test_env(2);
     (0..3).for_each(|_| env.write_keys(12));
     env.run_as(env.app().record_cache_bytes(0), counts()).await.unwrap();
-    env.grow(3);
-    assert!(!env.crash("grown", counts(), Some(EndTransaction), 3).await);
+    env.grow_inputs(3);
+    assert!(!env.crash_move("grown", counts(), Some(EndTransaction), 3).await);
     env.cluster.clean_logs();
     assert!(env.read(CHANGELOG).len() < 36);
     env.write_keys(12);

@@ -11,7 +11,7 @@ use tempfile::tempdir;
 
 use crate::support::{
     commit_offsets,
-    site::{HOUR, MINUTE, SECOND, TestEnv, ago, publish, topology, unconfirmed},
+    site::{HOUR, MINUTE, SECOND, TestEnv, ago, topology, unconfirmed_payments, write_window_counts},
 };
 
 /// An application with final results enables ordering, as the manual describes: it is drained and stopped first.
@@ -25,7 +25,7 @@ async fn enabling_ordering_emits_no_final_result_twice() {
                 .stream::<String, i64>("in")
                 .group_by_with(|_, n| format!("shop {n}"), Grouped::named("shops"));
             let windows = shops.windowed_by(TimeWindows::of(minutes(1)).grace(seconds(30)));
-            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("sales"), t);
+            write_window_counts(&windows.emit(EmitStrategy::OnWindowClose).count_with("sales"), t);
         })
     };
     let ordered = EventTime::ordered().max_delay(millis(100));
@@ -53,7 +53,7 @@ async fn enabling_ordering_keeps_windows_closed() {
             let counts = shops
                 .windowed_by(TimeWindows::of(minutes(1)))
                 .count_with(Materialized::named("sales").caching(false));
-            publish(
+            write_window_counts(
                 &counts.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()).named("final")),
                 t,
             );
@@ -76,7 +76,7 @@ async fn enabling_ordering_keeps_windows_closed() {
 }
 
 /// Counts per minute, and publishes final results either directly or through `suppress`.
-fn finals(source: &str, suppresses: bool, event_time: EventTime, origin: i64) -> Topology {
+fn final_counts(source: &str, suppresses: bool, event_time: EventTime, origin: i64) -> Topology {
     topology(|builder| {
         builder.event_time(event_time);
         let shops = builder
@@ -91,7 +91,7 @@ fn finals(source: &str, suppresses: bool, event_time: EventTime, origin: i64) ->
                 .suppress(Suppressed::until_window_closes(BufferConfig::unbounded()).named("final")),
             false => windows.emit(EmitStrategy::OnWindowClose).count_with(store),
         };
-        publish(&results, origin);
+        write_window_counts(&results, origin);
     })
 }
 
@@ -121,7 +121,7 @@ fn assert_each_result_once(env: &TestEnv, minutes: i64, case: &str) {
 }
 
 /// Processes two minutes in two runs, and calls `change` after each run. Asserts that no final result is repeated.
-async fn assert_survives(change: impl Fn(&TestEnv)) {
+async fn assert_no_repeats(change: impl Fn(&TestEnv)) {
     for (suppresses, guarantee, moves) in [
         (false, ExactlyOnce, true),
         (false, AtLeastOnce, false),
@@ -132,7 +132,7 @@ async fn assert_survives(change: impl Fn(&TestEnv)) {
         for minute in 1..=2 {
             write_minute(&env, "in", t, minute);
             let app = env.app().processing_guarantee(guarantee);
-            env.run_as(app, finals("in", suppresses, EventTime::default(), t))
+            env.run_as(app, final_counts("in", suppresses, EventTime::default(), t))
                 .await
                 .unwrap();
             change(&env);
@@ -146,7 +146,7 @@ async fn assert_survives(change: impl Fn(&TestEnv)) {
 
 #[tokio::test]
 async fn clearing_the_offset_metadata_repeats_no_final_result() {
-    assert_survives(|env| change_offsets(env, |all| all.iter_mut().for_each(|offset| offset.metadata.clear()))).await;
+    assert_no_repeats(|env| change_offsets(env, |all| all.iter_mut().for_each(|offset| offset.metadata.clear()))).await;
 }
 
 /// On a mirrored cluster, the committed offsets and their metadata can be older than the changelogs.
@@ -154,7 +154,7 @@ async fn clearing_the_offset_metadata_repeats_no_final_result() {
 async fn offsets_that_are_behind_the_state_repeat_no_final_result() {
     for suppresses in [false, true] {
         let (mut env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
-        let version = || finals("in", suppresses, EventTime::default(), t);
+        let version = || final_counts("in", suppresses, EventTime::default(), t);
         write_minute(&env, "in", t, 1);
         env.run(version()).await.unwrap();
         let earlier = env.cluster.committed_offsets("shop");
@@ -179,7 +179,7 @@ async fn another_source_topic_repeats_no_final_result() {
                 .group_by_key()
                 .windowed_by(TimeWindows::of(minutes(1)));
             let store = Materialized::named("sales").retention(hours(1));
-            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with(store), t);
+            write_window_counts(&windows.emit(EmitStrategy::OnWindowClose).count_with(store), t);
         });
         env.run(version).await.unwrap();
     }
@@ -195,7 +195,9 @@ async fn switching_ordering_on_and_off_repeats_no_final_result() {
         for (minute, event_time) in (1..=4).zip(times.iter().cycle()) {
             write_minute(&env, "in", t, minute);
             let app = env.app().topology_changes(millstream::TopologyChanges::Always);
-            env.run_as(app, finals("in", suppresses, *event_time, t)).await.unwrap();
+            env.run_as(app, final_counts("in", suppresses, *event_time, t))
+                .await
+                .unwrap();
         }
         assert_each_result_once(&env, 4, &format!("{suppresses}"));
     }
@@ -229,9 +231,11 @@ async fn timers_fire_once_across_an_offset_reset() {
     let (env, t) = (TestEnv::new(&["in", "out"], 1), ago(6 * HOUR));
     for (key, amount, minute) in [("ann", 1, 0), ("ben", 2, 20), ("cat", 3, 40)] {
         env.write("in", [(key, amount, t + minute * MINUTE)]);
-        env.run(topology(|builder| unconfirmed(&builder.stream("in")).to("out")))
-            .await
-            .unwrap();
+        env.run(topology(|builder| {
+            unconfirmed_payments(&builder.stream("in")).to("out")
+        }))
+        .await
+        .unwrap();
         change_offsets(&env, |offsets| offsets[0].metadata.clear());
     }
     assert_eq!(env.read("out"), [("ann".to_owned(), 1), ("ben".to_owned(), 2)]);
@@ -251,7 +255,7 @@ async fn outdated_clocks_committed_by_kafka_streams_reopen_no_window() {
                 .group_by_key()
                 .windowed_by(TimeWindows::of(minutes(1)));
             let counts = windows.count_with(Materialized::named("sales").retention(hours(1)).logging(false));
-            publish(&counts, t);
+            write_window_counts(&counts, t);
         })
     };
     write_minute(&env, "in", t, 1);

@@ -10,7 +10,7 @@ use millstream::{
 
 use crate::support::{
     commit_offsets,
-    site::{HOUR, TestEnv, ago, echo, publish, topology, unconfirmed},
+    site::{HOUR, TestEnv, ago, echo, topology, unconfirmed_payments, write_window_counts},
 };
 
 /// Returns the committed offsets of a count over several topics, with a record in each.
@@ -28,12 +28,12 @@ async fn offsets_of_a_count(topics: usize, partitions: i32) -> Vec<OffsetToCommi
     env.cluster.committed_offsets("shop")
 }
 
-fn longest(offsets: &[OffsetToCommit]) -> usize {
+fn max_len(offsets: &[OffsetToCommit]) -> usize {
     offsets.iter().map(|offset| offset.metadata.len()).max().unwrap()
 }
 
 /// Returns the names of the entries in offset metadata. They follow 13 bytes of version, partition time and count.
-fn names(metadata: &str) -> Vec<Vec<u8>> {
+fn entry_names(metadata: &str) -> Vec<Vec<u8>> {
     let (bytes, mut names) = (STANDARD.decode(metadata).unwrap(), Vec::new());
     let mut rest = bytes.get(13..).unwrap_or_default();
     while let Some((length, tail)) = rest.split_first_chunk::<4>() {
@@ -49,14 +49,17 @@ fn names(metadata: &str) -> Vec<Vec<u8>> {
 async fn one_thread_commits_2000_partitions() {
     let offsets = offsets_of_a_count(100, 20).await;
     assert_eq!(offsets.len(), 2000);
-    assert!(longest(&offsets) <= 300, "{} bytes", longest(&offsets));
+    assert!(max_len(&offsets) <= 300, "{} bytes", max_len(&offsets));
 }
 
 /// Kafka Streams merges the metadata entries of all partitions of a task, and commits all of them with each partition.
 #[tokio::test]
 async fn kafka_streams_can_commit_the_metadata_that_it_takes_over() {
     let offsets = offsets_of_a_count(80, 1).await;
-    let union: BTreeSet<_> = offsets.iter().flat_map(|offset| names(&offset.metadata)).collect();
+    let union: BTreeSet<_> = offsets
+        .iter()
+        .flat_map(|offset| entry_names(&offset.metadata))
+        .collect();
     let length = (13 + union.iter().map(|name| 12 + name.len()).sum::<usize>()).div_ceil(3) * 4;
     assert!(length <= 400, "Kafka Streams would commit {length} bytes");
 }
@@ -69,11 +72,11 @@ async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
             let windows = input
                 .group_by(|_, n| n.to_string())
                 .windowed_by(TimeWindows::of(minutes(1)));
-            publish(&windows.emit(EmitStrategy::OnWindowClose).count(), 0);
+            write_window_counts(&windows.emit(EmitStrategy::OnWindowClose).count(), 0);
         },
         |_, input| {
             let counts = input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count();
-            publish(
+            write_window_counts(
                 &counts.suppress(Suppressed::until_window_closes(BufferConfig::unbounded())),
                 0,
             );
@@ -89,8 +92,8 @@ async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
                 .join(&builder.table::<String, i64>("other"), |a, b| a + b)
                 .to("out")
         },
-        |_, input| unconfirmed(&echo(input)).to("out"),
-        |_, input| unconfirmed(&input.select_key(|_, n| n.to_string()).repartition()).to("out"),
+        |_, input| unconfirmed_payments(&echo(input)).to("out"),
+        |_, input| unconfirmed_payments(&input.select_key(|_, n| n.to_string()).repartition()).to("out"),
     ];
     let mut lengths = Vec::new();
     for (define, is_ordered) in cases.into_iter().flat_map(|define| [(define, false), (define, true)]) {
@@ -108,7 +111,7 @@ async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
             define(builder, &builder.stream("in"));
         });
         env.run(topology).await.unwrap();
-        lengths.push(longest(&env.cluster.committed_offsets("shop")));
+        lengths.push(max_len(&env.cluster.committed_offsets("shop")));
     }
     assert!(lengths.iter().all(|length| *length <= 300), "{lengths:?}");
 }
@@ -158,17 +161,19 @@ async fn unknown_entries_are_committed_again() {
     env.run(copy()).await.unwrap();
     let committed = &env.cluster.committed_offsets("shop")[0];
     assert_eq!(committed.offset, 2);
-    assert!(names(&committed.metadata).contains(&b"#future".to_vec()));
+    assert!(entry_names(&committed.metadata).contains(&b"#future".to_vec()));
 }
 
 #[test]
-fn the_in_process_cluster_rejects_what_a_broker_would() {
+fn in_process_cluster_enforces_the_offset_metadata_limit() {
     let env = TestEnv::new(&["in"], 1000);
     let mut groups = env.cluster.group_admin("operator").unwrap().unwrap();
     let mut commit = |partitions: i32, bytes: usize| {
         let offset = |partition| OffsetToCommit::new(TopicPartition::new("in", partition), 0, "A".repeat(bytes));
         let offsets: Vec<_> = (0..partitions).map(offset).collect();
-        groups.commit("shop", &offsets, env.left()).map_err(|error| error.code)
+        groups
+            .commit("shop", &offsets, env.time_left())
+            .map_err(|error| error.code)
     };
     assert_eq!(commit(1, 4097), Err(codes::OFFSET_METADATA_TOO_LARGE));
     assert_eq!(commit(800, 1266), Err(codes::INVALID_COMMIT_OFFSET_SIZE));

@@ -9,18 +9,18 @@ use millstream::{
 
 use crate::{input, ordered, run};
 
-fn copy() -> Replay {
+fn copy_replay() -> Replay {
     Replay::new(&ordered(|builder| builder.stream::<i64, i64>("in").to("out")))
 }
 
 #[test]
-fn a_wrong_setting_is_an_error_that_lists_what_exists() {
-    let with_input = || copy().input("in", input(&[]));
+fn invalid_setting_error_lists_the_valid_choices() {
+    let with_input = || copy_replay().input("in", input(&[]));
     let cases = [
-        (copy(), "reads `in`, which has no input"),
-        (copy().input("inn", input(&[])), "it does read `in`"),
+        (copy_replay(), "reads `in`, which has no input"),
+        (copy_replay().input("inn", input(&[])), "it does read `in`"),
         (
-            copy().input("in", MemoryInput::new([(1_i64, 1.0_f64, 0_i64)])),
+            copy_replay().input("in", MemoryInput::new([(1_i64, 1.0_f64, 0_i64)])),
             "declares (i64, i64)",
         ),
         (with_input().input("in", input(&[])), "two inputs"),
@@ -66,9 +66,9 @@ impl Input for InputWithBadRow {
 }
 
 #[test]
-fn the_deserialization_handler_decides_about_a_bad_row() {
+fn bad_row_goes_to_the_deserialization_handler() {
     let output = MemoryOutput::<i64, i64>::new();
-    let failing = copy()
+    let failing = copy_replay()
         .round_rows(10)
         .input("in", InputWithBadRow(0))
         .output("out", output.clone());
@@ -78,7 +78,7 @@ fn the_deserialization_handler_decides_about_a_bad_row() {
         deserialization: Arc::new(LogAndContinue),
         ..Handlers::default()
     };
-    let (_, report) = run(copy().handlers(handlers).input("in", InputWithBadRow(0)));
+    let (_, report) = run(copy_replay().handlers(handlers).input("in", InputWithBadRow(0)));
     assert_eq!((report.read, report.written, report.skipped), (5_000, 4_999, 1));
 }
 
@@ -97,6 +97,6 @@ fn a_failing_operator_or_input_ends_the_replay() {
         .unwrap_err();
     assert!(error.context().operator.is_some(), "{error}");
     let panicking = MemoryInput::new((0_i64..).map(|n| (n, 10 / (3 - n), n)));
-    let error = copy().input("in", panicking).run().unwrap_err();
+    let error = copy_replay().input("in", panicking).run().unwrap_err();
     assert!(error.message().contains("replay-read-in has panicked"), "{error}");
 }

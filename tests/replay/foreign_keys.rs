@@ -84,7 +84,7 @@ const JOIN_VARIANTS: [fn(&Table, &Table) -> Table; 11] = [
 
 /// `results` compares large rounds with rounds of a single row, in which no row can overtake another.
 #[test]
-fn results_do_not_depend_on_the_rounds() {
+fn results_do_not_depend_on_the_round_size() {
     let mut state = 1_u64;
     let mut random_below = |n: i64| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);

@@ -25,7 +25,7 @@ fn the_end_of_the_input_closes_windows_stage_by_stage() {
 }
 
 #[test]
-fn a_global_row_applies_from_its_time_on() {
+fn global_table_row_is_visible_from_its_timestamp() {
     let topology = ordered(|builder| {
         let payments = builder.stream::<i64, i64>("in").repartition();
         let rates = builder.global_table::<i64, i64>("rates");
@@ -89,7 +89,7 @@ fn max_ahead_compares_with_the_real_time() {
 }
 
 #[test]
-fn async_calls_need_permission() {
+fn async_calls_in_a_replay_require_opting_in() {
     let topology = ordered(|builder| {
         let double = |call: Call<i64, i64>| async move { Ok::<_, BoxError>(2 * call.value) };
         builder

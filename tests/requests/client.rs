@@ -69,7 +69,7 @@ async fn concurrent_attempts_of_two_clients_are_counted_once_across_a_restart() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_application_gives_unknown_and_a_retry_gets_the_reply() {
+async fn request_to_a_stopped_application_has_unknown_outcome_and_its_retry_succeeds() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let client = client(&cluster);
     let error = client
@@ -118,9 +118,9 @@ async fn overload_is_an_immediate_error_until_a_request_is_dropped() {
 
 /// A network that queues all messages until the test calls `deliver`.
 #[derive(Default)]
-struct Held(Mutex<Vec<Box<dyn Message>>>);
+struct MessageQueue(Mutex<Vec<Box<dyn Message>>>);
 
-impl Held {
+impl MessageQueue {
     fn deliver(&self) {
         for mut message in std::mem::take(&mut *self.0.lock().unwrap()) {
             message.arrive().unwrap();
@@ -129,7 +129,7 @@ impl Held {
     }
 }
 
-impl Network for Held {
+impl Network for MessageQueue {
     fn send(&self, _: Connection, message: Box<dyn Message>) {
         self.0.lock().unwrap().push(message);
     }
@@ -149,7 +149,11 @@ impl Network for Held {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_was_not_sent_is_never_processed() {
-    let (cluster, dir, network) = (cluster(), tempfile::tempdir().unwrap(), Arc::new(Held::default()));
+    let (cluster, dir, network) = (
+        cluster(),
+        tempfile::tempdir().unwrap(),
+        Arc::new(MessageQueue::default()),
+    );
     let topology = totals(0, EventTime::default(), REPLIES);
     let app = application(&dir).start_on(cluster.clone(), topology).await.unwrap();
     let client = client(&cluster.through(network.clone()));
@@ -272,7 +276,7 @@ async fn a_request_that_the_broker_rejects_or_the_topology_drops_fails_immediate
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_in_another_partition_than_its_key_is_reported() {
-    super::log::keep();
+    super::log::start_capture();
     let (cluster, dir, builder) = (cluster(), tempfile::tempdir().unwrap(), StreamsBuilder::new());
     cluster.create_topics(&["growing"], 3).unwrap();
     let requester = || cluster.requester::<String, i64, i64>("growing", REPLIES).unwrap();
@@ -287,7 +291,7 @@ async fn a_request_in_another_partition_than_its_key_is_reported() {
             assert_eq!(client.request(card.to_string(), 5).await, Ok(5));
         }
         let warning = "requests in topic growing are not in the default partition";
-        assert_eq!(super::log::kept().contains(warning), is_reported);
+        assert_eq!(super::log::captured().contains(warning), is_reported);
     }
     app.close(CloseOptions::default()).await.unwrap();
 }

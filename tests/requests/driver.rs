@@ -146,7 +146,7 @@ fn an_invalid_request_gets_an_error_reply_and_changes_nothing() {
 }
 
 #[test]
-fn a_request_sees_all_earlier_arrivals_whatever_the_clocks_of_the_callers() {
+fn request_sees_all_earlier_requests_despite_client_clock_skew() {
     let builder = StreamsBuilder::new();
     let mut features = Rolling::<i64>::named("recent").grace(seconds(1));
     let [spent] = features.sum("spent", [hours(1)], |cents| *cents);
@@ -336,7 +336,7 @@ fn paths_that_would_merge_or_lose_requests_are_rejected() {
 }
 
 #[test]
-fn only_the_caches_on_the_way_to_the_reply_are_disabled() {
+fn only_caches_upstream_of_the_reply_are_disabled() {
     let builder = StreamsBuilder::new();
     let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
     payments.group_by_key().count_with("on-the-way").to_stream().reply();

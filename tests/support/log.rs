@@ -34,7 +34,7 @@ impl MakeWriter<'_> for LogCapture {
 }
 
 /// Starts capturing log output at every level.
-pub fn keep() {
+pub fn start_capture() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         tracing_subscriber::fmt()
@@ -46,6 +46,6 @@ pub fn keep() {
 }
 
 /// Returns the captured output.
-pub fn kept() -> String {
+pub fn captured() -> String {
     String::from_utf8_lossy(&log()).into_owned()
 }

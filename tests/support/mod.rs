@@ -41,7 +41,7 @@ pub use topics::*;
 
 /// Counts the words in each line. Processing fails for the word `poison`.
 pub fn word_count() -> Topology {
-    counting(|word| if word == "poison" { Err("poison") } else { Ok(()) })
+    word_count_with_check(|word| if word == "poison" { Err("poison") } else { Ok(()) })
 }
 
 /// A minimal word count with a record cache on its table.
@@ -59,14 +59,14 @@ pub fn cached_word_count() -> Topology {
 
 /// A word count that fails `times` times on the word `flaky` before counting it.
 pub fn word_count_failing(times: u32) -> Topology {
-    let left = AtomicU32::new(times);
-    counting(move |word| {
-        let fails = word == "flaky" && left.fetch_update(SeqCst, SeqCst, |n| n.checked_sub(1)).is_ok();
+    let failures_left = AtomicU32::new(times);
+    word_count_with_check(move |word| {
+        let fails = word == "flaky" && failures_left.fetch_update(SeqCst, SeqCst, |n| n.checked_sub(1)).is_ok();
         if fails { Err("flaky") } else { Ok(()) }
     })
 }
 
-fn counting(check: impl Fn(&str) -> Result<(), &'static str> + Send + Sync + 'static) -> Topology {
+fn word_count_with_check(check: impl Fn(&str) -> Result<(), &'static str> + Send + Sync + 'static) -> Topology {
     let builder = StreamsBuilder::new();
     builder
         .stream::<Option<String>, String>("lines")
@@ -154,7 +154,7 @@ pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
 }
 
 /// Waits until the application has stopped, with or without an error.
-pub async fn ended(app: &KafkaStreams) {
+pub async fn wait_until_stopped(app: &KafkaStreams) {
     let start = Instant::now();
     while !app.state().is_final() {
         assert!(start.elapsed() < TIMEOUT, "still {}", app.state());
@@ -164,7 +164,7 @@ pub async fn ended(app: &KafkaStreams) {
 
 /// Waits until the application has failed, and returns its error.
 pub async fn error_of(app: &KafkaStreams) -> Error {
-    ended(app).await;
+    wait_until_stopped(app).await;
     app.error().unwrap()
 }
 
@@ -186,7 +186,7 @@ pub fn corrupt(file: &Path) {
 }
 
 /// Enables the library's log for debugging, for example with `RUST_LOG=millstream=debug`.
-pub fn logging() {
+pub fn init_logging() {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -196,7 +196,7 @@ pub fn logging() {
 }
 
 pub fn cluster() -> MemoryCluster {
-    logging();
+    init_logging();
     cluster_with(&["lines", "counts"], PARTITIONS)
 }
 
@@ -255,7 +255,7 @@ impl Lines {
 
     /// Waits until all sent words are counted, and asserts that each was counted exactly once.
     pub async fn assert_counted_once(&self, cluster: &dyn Cluster) {
-        assert_exactly_once(&counted(cluster, &self.words).await, &self.words);
+        assert_exactly_once(&wait_for_counts(cluster, &self.words).await, &self.words);
     }
 }
 
@@ -313,7 +313,7 @@ pub fn committed(cluster: &dyn Cluster, topic: &str) -> BTreeMap<String, Vec<i64
 }
 
 /// Waits until the count of every word in the topic `counts` has reached its number in `words`. Returns all counts.
-pub async fn counted(cluster: &dyn Cluster, words: &BTreeMap<String, i64>) -> BTreeMap<String, Vec<i64>> {
+pub async fn wait_for_counts(cluster: &dyn Cluster, words: &BTreeMap<String, i64>) -> BTreeMap<String, Vec<i64>> {
     let start = Instant::now();
     loop {
         let now = committed(cluster, "counts");

@@ -21,18 +21,18 @@ const STREAMS_GROUP_HEARTBEAT: i16 = 88;
 /// Starts a broker that has the topics `lines` and `counts` and does not support streams groups. Returns its port.
 /// With `early_access`, it lists the `StreamsGroupHeartbeat` API but has not finalized the feature, like Kafka 4.1.
 pub fn start(early_access: bool) -> u16 {
-    serve_all(move |stream, port| while handle_request(stream, early_access, port).is_ok() {})
+    spawn_server(move |stream, port| while handle_request(stream, early_access, port).is_ok() {})
 }
 
 /// Starts a broker that accepts connections and never responds.
 pub fn start_silent() -> u16 {
-    serve_all(|stream, _| {
-        let mut nothing = [0; 1024];
-        while stream.read(&mut nothing).is_ok_and(|n| n > 0) {}
+    spawn_server(|stream, _| {
+        let mut buffer = [0; 1024];
+        while stream.read(&mut buffer).is_ok_and(|n| n > 0) {}
     })
 }
 
-fn serve_all(serve: impl Fn(&mut TcpStream, u16) + Clone + Send + 'static) -> u16 {
+fn spawn_server(serve: impl Fn(&mut TcpStream, u16) + Clone + Send + 'static) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -114,8 +114,8 @@ fn metadata(request: &MetadataRequest, port: u16) -> MetadataResponse {
         .with_node_id(BrokerId(1))
         .with_host(StrBytes::from_static_str("127.0.0.1"))
         .with_port(i32::from(port));
-    let asked = request.topics.clone().unwrap_or_default();
-    let topics = asked.into_iter().filter_map(|topic| topic.name).map(|name: TopicName| {
+    let names = request.topics.clone().unwrap_or_default();
+    let topics = names.into_iter().filter_map(|topic| topic.name).map(|name: TopicName| {
         let partitions = (0..super::PARTITIONS).map(|index| {
             MetadataResponsePartition::default()
                 .with_partition_index(index)

@@ -44,14 +44,14 @@ impl TestEnv {
         }
     }
 
-    pub fn left(&self) -> Duration {
+    pub fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now()).max(millis(500))
     }
 
     pub fn app(&self) -> KafkaStreamsBuilder {
         KafkaStreams::builder("shop")
             .state_dir(self.dir.path())
-            .startup_timeout(self.left())
+            .startup_timeout(self.time_left())
             .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
     }
 
@@ -62,15 +62,15 @@ impl TestEnv {
     /// Starts, emits all pending results with [`KafkaStreams::finish`], and closes.
     pub async fn finish(&self, app: KafkaStreamsBuilder, topology: Topology) {
         let app = self.start(app, topology).await;
-        app.finish(self.left()).await.unwrap();
+        app.finish(self.time_left()).await.unwrap();
         self.close(app).await.unwrap();
     }
 
     /// Starts, processes all input, and closes.
     pub async fn run_as(&self, app: KafkaStreamsBuilder, topology: Topology) -> millstream::Result<()> {
         let app = app.start_on(self.cluster.clone(), topology).await?;
-        let result = match app.until_running(self.left()).await {
-            Ok(()) => app.until_caught_up(self.left()).await,
+        let result = match app.until_running(self.time_left()).await {
+            Ok(()) => app.until_caught_up(self.time_left()).await,
             failed => failed,
         };
         let result = app.error().map_or(result, Err);
@@ -82,7 +82,7 @@ impl TestEnv {
     }
 
     pub async fn close(&self, app: KafkaStreams) -> millstream::Result<()> {
-        app.close(CloseOptions::default().timeout(self.left())).await
+        app.close(CloseOptions::default().timeout(self.time_left())).await
     }
 
     pub async fn until(&self, what: &str, mut done: impl FnMut() -> bool) {
@@ -114,7 +114,7 @@ impl TestEnv {
     }
 
     /// Counts the changelog records that compaction would keep and whose key or value contains `text`.
-    pub fn rows_with(&self, changelog: &str, text: &str) -> usize {
+    pub fn count_rows_with(&self, changelog: &str, text: &str) -> usize {
         let records = self
             .cluster
             .read(changelog, BytesSerde, OptionSerde::new(BytesSerde))
@@ -131,7 +131,7 @@ impl TestEnv {
 pub fn is_rejected(result: millstream::Result<()>) -> bool {
     use ErrorKind::{Configuration, IncorrectlyPartitioned, PartitionsAdded, State, Topology, TopologyChanged};
     let Err(error) = result else { return false };
-    let clear = [
+    let rejection_kinds = [
         Configuration,
         IncorrectlyPartitioned,
         PartitionsAdded,
@@ -139,7 +139,7 @@ pub fn is_rejected(result: millstream::Result<()>) -> bool {
         Topology,
         TopologyChanged,
     ];
-    assert!(clear.contains(&error.kind()), "{error}");
+    assert!(rejection_kinds.contains(&error.kind()), "{error}");
     true
 }
 
@@ -150,7 +150,7 @@ pub fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
 }
 
 /// Writes windowed results to `out`. The key is `key@minute`, where `minute` is the window start relative to `origin`.
-pub fn publish(windows: &KTable<Windowed<String>, i64>, origin: i64) {
+pub fn write_window_counts(windows: &KTable<Windowed<String>, i64>, origin: i64) {
     let name = move |w: &Windowed<String>| format!("{}@{}", w.key, (w.window.start - origin) / MINUTE);
     windows
         .to_stream()
@@ -167,7 +167,7 @@ pub fn unwindowed(windows: &KTable<Windowed<String>, i64>) -> KStream<String, i6
 
 /// A nonzero amount opens a payment, and 0 confirms it. Emits the amounts not confirmed within 15
 /// minutes.
-pub fn unconfirmed(payments: &KStream<String, i64>) -> KStream<String, i64> {
+pub fn unconfirmed_payments(payments: &KStream<String, i64>) -> KStream<String, i64> {
     payments.process_keyed("unconfirmed", |open: &mut i64, event, out| match event {
         KeyedEvent::Record(0) => {
             *open = 0;
@@ -210,7 +210,7 @@ impl Ledger {
         })
     }
 
-    pub fn booked(&self) -> Vec<i64> {
+    pub fn booked_amounts(&self) -> Vec<i64> {
         let mut amounts: Vec<i64> = self.0.lock().unwrap().values().copied().collect();
         amounts.sort_unstable();
         amounts

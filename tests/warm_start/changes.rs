@@ -15,11 +15,12 @@ async fn history_cannot_be_added_after_input_was_processed() {
     close(env.run(env.app("a"), counting(None)).await).await;
     let app = || env.app("a").history("payments", rows(env.payments(-10..0)));
     let (topology, kind) = (counting(Some(env.cut_over)), ErrorKind::TopologyChanged);
-    env.fails(app(), topology.clone(), kind, "Remedy: use a new application ID")
+    env.assert_fails(app(), topology.clone(), kind, "Remedy: use a new application ID")
         .await;
     assert!(!env.cluster.topics().contains(&HISTORY.to_owned()));
     let forced = app().topology_changes(TopologyChanges::Always);
-    env.fails(forced, topology, kind, "has already processed input").await;
+    env.assert_fails(forced, topology, kind, "has already processed input")
+        .await;
 
     close(env.run(env.app("a"), counting(None)).await).await;
     env.assert_counted(0..10);
@@ -34,7 +35,7 @@ async fn cut_over_cannot_change_but_can_be_removed_in_a_rolling_deployment() {
         let old = app("a").history("payments", rows(env.payments(-100..0)));
         let old = env.run(old, counting(Some(env.cut_over))).await;
         let moved = counting(Some(env.cut_over - 5));
-        env.fails(app("b"), moved, ErrorKind::TopologyChanged, "Remedy: keep the value")
+        env.assert_fails(app("b"), moved, ErrorKind::TopologyChanged, "Remedy: keep the value")
             .await;
 
         let new = env.run(app("b"), counting(None)).await;
@@ -54,7 +55,7 @@ async fn cut_over_cannot_change_but_can_be_removed_in_a_rolling_deployment() {
 }
 
 #[test]
-fn manifests_give_each_change_its_verdict() {
+fn manifest_rejects_adding_or_changing_a_cut_over_but_allows_removing_it() {
     let manifest = |cut_over| Manifest::decode(counting(cut_over).manifest().as_bytes()).unwrap();
     let verdicts = |old, new| {
         let changes = compare(&manifest(old), &manifest(new));

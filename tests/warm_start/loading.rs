@@ -13,7 +13,7 @@ use super::{
 };
 
 /// More rows than fit into one transaction.
-const MANY: i64 = 12_500;
+const MANY_ROWS: i64 = 12_500;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn instances_that_start_together_load_each_row_once() {
@@ -23,16 +23,16 @@ async fn instances_that_start_together_load_each_row_once() {
         let app = env.app(instance).repartition_purge_interval(hours(1));
         let app = match instance {
             "without files" => app,
-            _ => app.history("payments", rows(env.payments(-MANY..0))),
+            _ => app.history("payments", rows(env.payments(-MANY_ROWS..0))),
         };
         env.run(app, counting(Some(env.cut_over)))
     };
     let apps = futures::future::join_all(["without files", "a", "b"].map(start)).await;
     assert_eq!(
         records_in(&env.cluster, HISTORY, Isolation::ReadCommitted),
-        MANY as usize
+        MANY_ROWS as usize
     );
-    env.assert_counted(-MANY..10);
+    env.assert_counted(-MANY_ROWS..10);
     assert_eq!(env.values("alerts"), Vec::from_iter(0..10));
     futures::future::join_all(apps.into_iter().map(close)).await;
 }
@@ -40,10 +40,10 @@ async fn instances_that_start_together_load_each_row_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn interrupted_load_continues_only_with_the_same_rows_and_cut_over() {
     let env = TestEnv::new();
-    let (all, topology) = (env.payments(-MANY..0), counting(Some(env.cut_over)));
+    let (all, topology) = (env.payments(-MANY_ROWS..0), counting(Some(env.cut_over)));
     let with = |instance, input| env.app(instance).history("payments", input);
-    let broken = with("a", failing_after(env.payments(-MANY..-100)));
-    env.fails(broken, topology.clone(), ErrorKind::Configuration, "the file is gone")
+    let broken = with("a", input_failing_after(env.payments(-MANY_ROWS..-100)));
+    env.assert_fails(broken, topology.clone(), ErrorKind::Configuration, "the file is gone")
         .await;
     let loaded = records_in(&env.cluster, HISTORY, Isolation::ReadCommitted);
     assert!(loaded > 0 && env.read("counts").is_empty(), "{loaded}");
@@ -52,27 +52,27 @@ async fn interrupted_load_continues_only_with_the_same_rows_and_cut_over() {
     changed[5].1 += 1;
     let (kind, differ) = (ErrorKind::Configuration, "differ from those that have been loaded");
     let moved = counting(Some(env.cut_over + 1));
-    let impatient = env.app("d").startup_timeout(seconds(1));
+    let short_timeout = env.app("d").startup_timeout(seconds(1));
     tokio::join!(
-        env.fails(with("a", rows(changed)), topology.clone(), kind, differ),
-        env.fails(with("b", rows(all[..50].to_vec())), topology.clone(), kind, differ),
-        env.fails(
+        env.assert_fails(with("a", rows(changed)), topology.clone(), kind, differ),
+        env.assert_fails(with("b", rows(all[..50].to_vec())), topology.clone(), kind, differ),
+        env.assert_fails(
             with("c", rows(all.clone())),
             moved,
             ErrorKind::TopologyChanged,
             "cut-over of the topic"
         ),
-        env.fails(impatient, topology.clone(), kind, "has no input for it"),
+        env.assert_fails(short_timeout, topology.clone(), kind, "has no input for it"),
     );
     close(env.run(with("a", rows(all)), topology).await).await;
-    env.assert_counted(-MANY..0);
+    env.assert_counted(-MANY_ROWS..0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsorted_history_is_sorted_and_ends_at_the_cut_over() {
     let env = TestEnv::new();
     env.write("payments", env.payments(-10..10));
-    let builder = ordered();
+    let builder = ordered_builder();
     let payments = builder.stream(source("payments", Some(env.cut_over)));
     payments.to(Produced::topic("alerts").with_history());
     let reversed = MemoryInput::new(env.payments(-300..5).into_iter().rev()).row_order(RowOrder::Sort);
@@ -93,7 +93,7 @@ async fn unreadable_rows_go_to_the_deserialization_handler() {
         };
         app.history("payments", Rows(Box::new(env.payments(-31..0).into_iter().map(read))))
     };
-    env.fails(
+    env.assert_fails(
         with_bad_row(env.app("a")),
         topology.clone(),
         kind,
@@ -110,10 +110,11 @@ async fn history_input_that_panics_fails_the_start() {
     let env = TestEnv::new();
     let input = Rows(Box::new(std::iter::from_fn(|| panic!("a bug of the input"))));
     let (app, topology) = (env.app("a").history("payments", input), counting(Some(env.cut_over)));
-    env.fails(app, topology, ErrorKind::Processing, "has panicked").await;
+    env.assert_fails(app, topology, ErrorKind::Processing, "has panicked")
+        .await;
 }
 
-fn delete_first(env: &TestEnv, records: i64) {
+fn delete_first_records(env: &TestEnv, records: i64) {
     let partition = TopicPartition::new("payments", partition_of(b"card-0", PARTITIONS));
     support::delete_records(&env.cluster, &[(partition, records)]);
 }
@@ -152,7 +153,7 @@ async fn deleted_records_are_an_error_unless_they_precede_the_cut_over() {
             close(env.run(app, topology).await).await;
             env.assert_counted(-600..50);
         } else {
-            env.fails(app, topology, ErrorKind::OffsetsLost, "may be from after the cut-over")
+            env.assert_fails(app, topology, ErrorKind::OffsetsLost, "may be from after the cut-over")
                 .await;
             assert!(!env.cluster.topics().contains(&HISTORY.to_owned()));
         }
@@ -160,7 +161,7 @@ async fn deleted_records_are_an_error_unless_they_precede_the_cut_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deletion_while_history_is_processed_is_checked_too() {
+async fn records_deleted_during_history_processing_are_detected() {
     for (live, is_covered) in [(-100..100, true), (0..100, false)] {
         let env = TestEnv::new();
         env.write("payments", env.payments(live));
@@ -174,7 +175,7 @@ async fn deletion_while_history_is_processed_is_checked_too() {
         let app = env.app("a").history("payments", rows(env.payments(-200..0)));
         let app = start_app(app, &env.cluster, topology).await;
         until("history is being processed", || has_arrived.try_recv().is_ok()).await;
-        delete_first(&env, 2);
+        delete_first_records(&env, 2);
         drop(open);
         match app.until_caught_up(TIMEOUT).await {
             // The consumer may have fetched the records before they were deleted.
@@ -188,7 +189,7 @@ async fn deletion_while_history_is_processed_is_checked_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_partitioner_is_an_error_unless_the_rows_follow_it() {
+async fn custom_partitioner_requires_matching_history_partitions() {
     let env = TestEnv::new();
     let shifted = |key: &str| (partition_of(key.as_bytes(), PARTITIONS) + 1) % PARTITIONS;
     let mut writer = RawWriter::new(&env.cluster, "payments");
@@ -199,7 +200,7 @@ async fn another_partitioner_is_an_error_unless_the_rows_follow_it() {
     writer.flush();
     let app = env.app("a").history("payments", rows(env.payments(-30..0)));
     let topology = counting(Some(env.cut_over));
-    env.fails(
+    env.assert_fails(
         app,
         topology.clone(),
         ErrorKind::IncorrectlyPartitioned,
@@ -220,18 +221,18 @@ async fn another_partitioner_is_an_error_unless_the_rows_follow_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_that_cannot_work_are_errors() {
+async fn invalid_warm_start_settings_fail_the_start() {
     let env = TestEnv::new();
     let (kind, cut_over) = (ErrorKind::Configuration, Some(env.cut_over));
     let app = || env.app("a").history("payments", rows(Vec::new()));
-    env.fails(app(), counting(None), kind, "no source of it has a cut-over")
+    env.assert_fails(app(), counting(None), kind, "no source of it has a cut-over")
         .await;
     let uncommitted = app().processing_guarantee(ProcessingGuarantee::AtLeastOnce);
-    env.fails(uncommitted, counting(cut_over), kind, "read_committed(true)")
+    env.assert_fails(uncommitted, counting(cut_over), kind, "read_committed(true)")
         .await;
     let (old, new) = (env.payments(-9..-8), env.payments(-5..-4));
     let unsorted = env.app("a").history("payments", rows([new, old].concat()));
-    env.fails(
+    env.assert_fails(
         unsorted,
         counting(cut_over),
         ErrorKind::Processing,
@@ -239,9 +240,9 @@ async fn settings_that_cannot_work_are_errors() {
     )
     .await;
     let twice = app().history("payments", rows(Vec::new()));
-    env.fails(twice, counting(cut_over), kind, "more than one history")
+    env.assert_fails(twice, counting(cut_over), kind, "more than one history")
         .await;
-    env.fails(app(), counting(Some(env.cut_over * 1_000)), kind, "in the future")
+    env.assert_fails(app(), counting(Some(env.cut_over * 1_000)), kind, "in the future")
         .await;
     // Nothing has been loaded, so the cut-over may still change.
     close(env.run(app(), counting(cut_over)).await).await;

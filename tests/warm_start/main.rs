@@ -51,7 +51,7 @@ fn rows(payments: Vec<Payment>) -> Rows {
 }
 
 /// An input that fails after these rows.
-fn failing_after(payments: Vec<Payment>) -> Rows {
+fn input_failing_after(payments: Vec<Payment>) -> Rows {
     let gone = InputError::Fatal(Error::new(ErrorKind::Configuration, "the file is gone"));
     Rows(Box::new(
         payments.into_iter().map(row).chain([gone].into_iter().map(Err)),
@@ -67,7 +67,7 @@ struct TestEnv {
 
 impl TestEnv {
     fn new() -> Self {
-        support::logging();
+        support::init_logging();
         Self {
             cluster: support::cluster_with(&["payments", "counts", "alerts"], PARTITIONS),
             cut_over: (UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 / 60 - 60) * 60_000,
@@ -114,13 +114,13 @@ impl TestEnv {
         caught_up_app(app, &self.cluster, topology).await
     }
 
-    async fn fails(&self, app: KafkaStreamsBuilder, topology: Topology, kind: ErrorKind, text: &str) {
+    async fn assert_fails(&self, app: KafkaStreamsBuilder, topology: Topology, kind: ErrorKind, text: &str) {
         let error = app.start_on(self.cluster.clone(), topology).await.unwrap_err();
         assert_error(&error, kind, text);
     }
 }
 
-fn ordered() -> StreamsBuilder {
+fn ordered_builder() -> StreamsBuilder {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered().max_delay(millis(50)));
     builder
@@ -139,7 +139,7 @@ fn counting(cut_over: Option<i64>) -> Topology {
 }
 
 fn counting_with(cut_over: Option<i64>, peek: impl Fn(i64) + Send + Sync + 'static) -> Topology {
-    let builder = ordered();
+    let builder = ordered_builder();
     let payments = builder.stream(source("payments", cut_over)).peek(move |_, n| peek(*n));
     let counts = payments.group_by_key().count_with("counts").to_stream();
     let counts = counts.map_values(|count| count.unwrap_or(0));

@@ -30,7 +30,7 @@ async fn topic_continues_the_history_without_gap_or_overlap() {
             close(first).await;
 
             env.write("payments", env.payments(60..70));
-            let second = app().history("payments", failing_after(Vec::new()));
+            let second = app().history("payments", input_failing_after(Vec::new()));
             let second = env.run(second, counting(Some(env.cut_over))).await;
             env.assert_counted(-500..70);
             assert_eq!(env.values("alerts"), Vec::from_iter(0..70));
@@ -82,7 +82,7 @@ async fn no_instance_is_ready_and_history_cannot_be_removed_until_it_is_processe
     assert_eq!(early.kind(), ErrorKind::Timeout);
 
     let text = "the warm start is not complete";
-    env.fails(env.app("b"), counting(None), ErrorKind::TopologyChanged, text)
+    env.assert_fails(env.app("b"), counting(None), ErrorKind::TopologyChanged, text)
         .await;
     is_open.store(true, SeqCst);
     until("it is ready", || app.handle().is_ready()).await;
@@ -93,7 +93,7 @@ async fn no_instance_is_ready_and_history_cannot_be_removed_until_it_is_processe
 #[tokio::test(flavor = "multi_thread")]
 async fn only_windows_that_close_at_or_after_the_cut_over_are_written() {
     let env = TestEnv::new();
-    let builder = ordered();
+    let builder = ordered_builder();
     let payments = builder.stream(source("payments", Some(env.cut_over)));
     let windows = payments.group_by(|_, _| "all".to_owned());
     let windows = windows.windowed_by(TimeWindows::of(millis(100)).grace(millis(150)));
@@ -148,7 +148,7 @@ async fn stream_sees_a_table_as_it_was_and_the_table_survives_a_lost_disk() {
     assert_eq!(env.read("counts")["eve"], [9]);
 
     // Without history_before, the optimization would restore the table from its topic.
-    env.fails(
+    env.assert_fails(
         env.app("b"),
         topology(None),
         ErrorKind::TopologyChanged,
@@ -161,7 +161,7 @@ async fn stream_sees_a_table_as_it_was_and_the_table_survives_a_lost_disk() {
 async fn calls_and_for_each_skip_history_unless_they_opt_in() {
     let env = TestEnv::new();
     let [skipping, taking, visited] = [(); 3].map(|()| Arc::new(Mutex::new(BTreeMap::new())));
-    let builder = ordered();
+    let builder = ordered_builder();
     let payments = builder.stream(source("payments", Some(env.cut_over)));
     let options = [Async::named("skips"), Async::named("takes").with_history()];
     for (calls, options) in [skipping.clone(), taking.clone()].into_iter().zip(options) {
@@ -218,7 +218,7 @@ fn contradicting_options_are_build_errors() {
         ),
     ];
     for (define, text) in cases {
-        let builder = ordered();
+        let builder = ordered_builder();
         builder.stream(source("in", Some(5))).to("out");
         define(&builder);
         let error = builder.build().unwrap_err().to_string();
@@ -229,7 +229,7 @@ fn contradicting_options_are_build_errors() {
 #[test]
 fn store_downstream_of_a_call_that_skips_history_causes_a_warning() {
     let warnings = |options: Async<String, i64, i64>| {
-        let builder = ordered();
+        let builder = ordered_builder();
         let call = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
         let scored = builder.stream(source("in", Some(5))).map_values_async(call, options);
         drop(scored.group_by_key().count_with("counts"));

@@ -10,8 +10,8 @@
 //! The table `risk` stores the highest-scoring alert of each card. With `--http 8080`, query it at
 //! `http://127.0.0.1:8080/tables/risk/CARD`.
 //!
-//! Three rules check every payment: against the customer's profile ([`rules::against_profile`]), for a high count or
-//! amount within a minute ([`rules::in_a_minute`]), and against the card's recent location ([`rules::elsewhere`]).
+//! Three rules check every payment: against the customer's profile ([`rules::score_profile`]), for a high count or
+//! amount within a minute ([`rules::score_velocity`]), and against the card's location ([`rules::score_location`]).
 mod generator;
 mod model;
 mod program;

@@ -14,7 +14,7 @@ fn format_cents(cents: u64) -> String {
 }
 
 /// Scores a payment against the customer's profile.
-pub fn against_profile(payment: &Payment, profile: Option<&Profile>) -> Alert {
+pub fn score_profile(payment: &Payment, profile: Option<&Profile>) -> Alert {
     let mut score = 0;
     let mut reasons = Vec::new();
     match profile {
@@ -46,7 +46,7 @@ pub fn against_profile(payment: &Payment, profile: Option<&Profile>) -> Alert {
 }
 
 /// Adds a payment to a card's totals for the minute.
-pub fn with_payment(minute: Minute, payment: &Payment) -> Minute {
+pub fn add_payment(minute: Minute, payment: &Payment) -> Minute {
     Minute {
         count: minute.count + 1,
         sum_cents: minute.sum_cents.saturating_add(payment.amount_cents),
@@ -54,7 +54,7 @@ pub fn with_payment(minute: Minute, payment: &Payment) -> Minute {
 }
 
 /// Scores a card's totals for one minute.
-pub fn in_a_minute(minute: &Minute) -> Alert {
+pub fn score_velocity(minute: &Minute) -> Alert {
     let mut reasons = Vec::new();
     if minute.count > USUAL_COUNT {
         reasons.push(format!("{} payments in one minute", minute.count));
@@ -76,7 +76,7 @@ pub fn in_a_minute(minute: &Minute) -> Alert {
 }
 
 /// Scores a payment that was joined with a card-present event. The payment is suspicious if the countries differ.
-pub fn elsewhere(payment: &Payment, present: &CardPresent) -> Alert {
+pub fn score_location(payment: &Payment, present: &CardPresent) -> Alert {
     if payment.country == present.country {
         return Alert {
             kind: Kind::Elsewhere,
@@ -103,7 +103,7 @@ pub fn is_suspicious(alert: &Alert) -> bool {
 }
 
 /// Returns the alert with the higher score, or the newer one on a tie.
-pub fn worse(old: Alert, new: &Alert) -> Alert {
+pub fn higher_scoring(old: Alert, new: &Alert) -> Alert {
     if new.score >= old.score { new.clone() } else { old }
 }
 
@@ -129,13 +129,10 @@ mod tests {
 
     #[test]
     fn one_anomaly_is_scored_and_two_raise_an_alert() {
-        assert_eq!(against_profile(&payment(50_000, "AT"), Some(&profile())).score, 0);
-        assert!(!is_suspicious(&against_profile(
-            &payment(50_001, "AT"),
-            Some(&profile())
-        )));
-        assert!(!is_suspicious(&against_profile(&payment(10, "JP"), Some(&profile()))));
-        let both = against_profile(&payment(60_000, "JP"), Some(&profile()));
+        assert_eq!(score_profile(&payment(50_000, "AT"), Some(&profile())).score, 0);
+        assert!(!is_suspicious(&score_profile(&payment(50_001, "AT"), Some(&profile()))));
+        assert!(!is_suspicious(&score_profile(&payment(10, "JP"), Some(&profile()))));
+        let both = score_profile(&payment(60_000, "JP"), Some(&profile()));
         assert!(is_suspicious(&both));
         assert_eq!(
             both.reasons,
@@ -145,9 +142,9 @@ mod tests {
 
     #[test]
     fn ninth_payment_in_a_minute_raises_an_alert() {
-        let eight = (0..8).fold(Minute::default(), |m, _| with_payment(m, &payment(100, "AT")));
-        assert!(!is_suspicious(&in_a_minute(&eight)));
-        assert!(is_suspicious(&in_a_minute(&with_payment(eight, &payment(100, "AT")))));
+        let eight = (0..8).fold(Minute::default(), |m, _| add_payment(m, &payment(100, "AT")));
+        assert!(!is_suspicious(&score_velocity(&eight)));
+        assert!(is_suspicious(&score_velocity(&add_payment(eight, &payment(100, "AT")))));
     }
 
     #[test]
@@ -156,7 +153,7 @@ mod tests {
             country: "AT".to_owned(),
             terminal: "t".to_owned(),
         };
-        assert!(is_suspicious(&elsewhere(&payment(1, "JP"), &present)));
-        assert!(!is_suspicious(&elsewhere(&payment(1, "AT"), &present)));
+        assert!(is_suspicious(&score_location(&payment(1, "JP"), &present)));
+        assert!(!is_suspicious(&score_location(&payment(1, "AT"), &present)));
     }
 }

@@ -18,26 +18,26 @@ pub fn topology() -> Result<Topology, BuildError> {
     let profiles = builder.table(Consumed::topic(PROFILES).with(StringSerde, json::<Profile>()));
     let presents = builder.stream(Consumed::topic(CARD_PRESENTS).with(StringSerde, json::<CardPresent>()));
 
-    let profile_alerts = payments.left_join(&profiles, rules::against_profile);
+    let profile_alerts = payments.left_join(&profiles, rules::score_profile);
 
     let burst_alerts = payments
         .group_by_key()
         .windowed_by(TimeWindows::of(MINUTE).grace(GRACE))
         .aggregate_with(
             Minute::default,
-            |_, payment, minute| rules::with_payment(minute, payment),
+            |_, payment, minute| rules::add_payment(minute, payment),
             Materialized::named("minutes").with(StringSerde, json::<Minute>()),
         )
         .to_stream()
         .map(|window, minute| {
             (
                 window.key.clone(),
-                rules::in_a_minute(minute.as_ref().unwrap_or(&Minute::default())),
+                rules::score_velocity(minute.as_ref().unwrap_or(&Minute::default())),
             )
         });
 
     let join_windows = JoinWindows::of(FIVE_MINUTES).grace(GRACE);
-    let elsewhere = payments.join_stream(&presents, rules::elsewhere, join_windows);
+    let elsewhere = payments.join_stream(&presents, rules::score_location, join_windows);
 
     profile_alerts
         .merge(&burst_alerts)
@@ -46,6 +46,6 @@ pub fn topology() -> Result<Topology, BuildError> {
         .to(Produced::topic(ALERTS).with(StringSerde, json()));
 
     let alerts = builder.stream(Consumed::topic(ALERTS).with(StringSerde, json::<Alert>()));
-    let _ = alerts.group_by_key().reduce_with(rules::worse, RISK);
+    let _ = alerts.group_by_key().reduce_with(rules::higher_scoring, RISK);
     builder.build()
 }

@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_gives_the_same_days() {
+    fn the_same_seed_generates_the_same_events() {
         let days = |seed| Generator::new(seed, 500, 5_000, 2_000_000_000_000).events().to_vec();
         assert_eq!(days(1), days(1));
         assert_ne!(days(1), days(2));

@@ -98,7 +98,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let mut writers = InputWriters::new(&*cluster)?;
     // A payment only joins with customer rows that are not newer than it, so date all rows before the first payment.
     let before_ms = generator.events().first().map_or(now_ms, |(at_ms, _)| at_ms - 1);
-    writers.customers(&generator, before_ms)?;
+    writers.write_customers(&generator, before_ms)?;
     app.until_caught_up(CATCH_UP_TIMEOUT).await?;
 
     // With ordered repartition topics, the verdicts do not depend on how far the input runs ahead, so it is written in
@@ -112,7 +112,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
         .events()
         .chunk_by(|(one, _), (next, _)| one / step_ms == next / step_ms)
     {
-        writers.events(step_events)?;
+        writers.write_events(step_events)?;
         app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         decisions.read_to_end(|decision| {
             let payment = decision.key.parse().unwrap_or(u64::MAX);
@@ -227,7 +227,7 @@ impl InputWriters {
     }
 
     /// Writes the customers as a Debezium snapshot.
-    fn customers(&mut self, generator: &Generator, at_ms: i64) -> Result<(), BoxError> {
+    fn write_customers(&mut self, generator: &Generator, at_ms: i64) -> Result<(), BoxError> {
         for (card, customer) in generator.customers() {
             let source = value!({"connector": "postgresql", "db": "bank", "table": "customers", "ts_ms": at_ms});
             let event = value!({"before": null, "after": customer, "op": "r", "source": source});
@@ -237,7 +237,7 @@ impl InputWriters {
         Ok(self.customers.flush()?)
     }
 
-    fn events(&mut self, events: &[(i64, Event)]) -> Result<(), BoxError> {
+    fn write_events(&mut self, events: &[(i64, Event)]) -> Result<(), BoxError> {
         for (at_ms, event) in events {
             match event {
                 Event::Payment(card, payment) => self.payments.send_at(card.clone(), payment.clone(), *at_ms)?,
@@ -333,14 +333,14 @@ mod tests {
         let mut writers = InputWriters::new(&*cluster)?;
         let now_ms = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
         let app = start(APPLICATION, legacy::topology()?, &cluster, &common, &state).await?;
-        writers.events(&[(now_ms, payment(1))])?;
+        writers.write_events(&[(now_ms, payment(1))])?;
         app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         app.close(CloseOptions::default()).await?;
 
         let (topology, _) = topology_for(&*cluster, Scorer::in_process(), false)?;
         let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
         for event in [Event::Chargeback(1, Chargeback { reason: String::new() }), payment(2)] {
-            writers.events(&[(now_ms + 1, event)])?;
+            writers.write_events(&[(now_ms + 1, event)])?;
             app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         }
         let decisions = cluster.read(DECISIONS, StringSerde, json::<Decision>())?;

@@ -6,7 +6,7 @@ use millstream::testing::{Simulator, TopologyTestDriver};
 use millstream_examples::decisions::{self, Chargeback, Decision, Event, Generator, Payment, Verdict};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn most_fraud_is_stopped_and_few_customers_are_disturbed() {
+async fn most_fraud_is_stopped_with_few_false_positives() {
     let arguments = [
         "card_decisions",
         "--payments",

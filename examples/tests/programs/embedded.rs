@@ -4,7 +4,7 @@ use clap::Parser;
 use millstream_examples::fraud::Kind;
 use millstream_examples::{fraud, word_count};
 
-async fn words(guarantee: &[&str]) {
+async fn run_word_count(guarantee: &[&str]) {
     let arguments = ["word_count", "--repeat", "50"].iter().chain(guarantee);
     let counts = word_count::run(&word_count::Arguments::parse_from(arguments))
         .await
@@ -25,15 +25,15 @@ async fn words(guarantee: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn words_are_counted_at_least_once() {
-    words(&[]).await;
+    run_word_count(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn words_are_counted_exactly_once() {
-    words(&["--exactly-once"]).await;
+    run_word_count(&["--exactly-once"]).await;
 }
 
-async fn fraud(guarantee: &[&str]) {
+async fn run_fraud_detection(guarantee: &[&str]) {
     let arguments = ["fraud_detection", "--payments", "20000", "--cards", "2000"]
         .iter()
         .chain(guarantee);
@@ -46,10 +46,10 @@ async fn fraud(guarantee: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn injected_fraud_is_found_at_least_once() {
-    fraud(&[]).await;
+    run_fraud_detection(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn injected_fraud_is_found_exactly_once() {
-    fraud(&["--exactly-once"]).await;
+    run_fraud_detection(&["--exactly-once"]).await;
 }

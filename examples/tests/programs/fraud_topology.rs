@@ -23,7 +23,7 @@ impl Fixture {
         }
     }
 
-    fn customer(&self) {
+    fn pipe_profile(&self) {
         let profile = Profile {
             home_country: "AT".to_owned(),
             limit_cents: 50_000,
@@ -31,7 +31,7 @@ impl Fixture {
         self.profiles.at_ms(0).pipe("card", profile).unwrap();
     }
 
-    fn pay(&self, id: u64, amount_cents: u64, country: &str, at_ms: i64) {
+    fn pipe_payment(&self, id: u64, amount_cents: u64, country: &str, at_ms: i64) {
         let payment = Payment {
             id,
             amount_cents,
@@ -41,7 +41,7 @@ impl Fixture {
         self.payments.at_ms(at_ms).pipe("card", payment).unwrap();
     }
 
-    fn present(&self, country: &str, at_ms: i64) {
+    fn pipe_card_present(&self, country: &str, at_ms: i64) {
         let present = CardPresent {
             country: country.to_owned(),
             terminal: "terminal".to_owned(),
@@ -49,7 +49,7 @@ impl Fixture {
         self.presents.at_ms(at_ms).pipe("card", present).unwrap();
     }
 
-    fn alerts(&self) -> Vec<(Kind, Option<u64>)> {
+    fn read_alerts(&self) -> Vec<(Kind, Option<u64>)> {
         let all = self.alerts.read_key_values().unwrap();
         all.into_iter().map(|(_, alert)| (alert.kind, alert.payment)).collect()
     }
@@ -58,41 +58,41 @@ impl Fixture {
 #[test]
 fn ordinary_payment_raises_no_alert() {
     let fixture = Fixture::open();
-    fixture.customer();
-    fixture.pay(1, 50_000, "AT", 1_000);
-    fixture.pay(2, 100, "JP", 2_000);
-    assert_eq!(fixture.alerts(), []);
+    fixture.pipe_profile();
+    fixture.pipe_payment(1, 50_000, "AT", 1_000);
+    fixture.pipe_payment(2, 100, "JP", 2_000);
+    assert_eq!(fixture.read_alerts(), []);
 }
 
 #[test]
-fn a_large_payment_abroad_does_not_fit_the_customer() {
+fn large_payment_abroad_raises_a_profile_alert() {
     let fixture = Fixture::open();
-    fixture.customer();
-    fixture.pay(1, 50_001, "JP", 1_000);
-    assert_eq!(fixture.alerts(), [(Kind::Profile, Some(1))]);
+    fixture.pipe_profile();
+    fixture.pipe_payment(1, 50_001, "JP", 1_000);
+    assert_eq!(fixture.read_alerts(), [(Kind::Profile, Some(1))]);
 }
 
 #[test]
 fn ninth_payment_in_a_minute_alerts_and_next_minute_resets() {
     let fixture = Fixture::open();
-    fixture.customer();
+    fixture.pipe_profile();
     for i in 0..8 {
-        fixture.pay(i, 100, "AT", 60_000 + i64::try_from(i).unwrap());
+        fixture.pipe_payment(i, 100, "AT", 60_000 + i64::try_from(i).unwrap());
     }
-    assert_eq!(fixture.alerts(), []);
-    fixture.pay(8, 100, "AT", 119_999);
-    assert_eq!(fixture.alerts(), [(Kind::Burst, None)]);
-    fixture.pay(9, 100, "AT", 120_000);
-    assert_eq!(fixture.alerts(), []);
+    assert_eq!(fixture.read_alerts(), []);
+    fixture.pipe_payment(8, 100, "AT", 119_999);
+    assert_eq!(fixture.read_alerts(), [(Kind::Burst, None)]);
+    fixture.pipe_payment(9, 100, "AT", 120_000);
+    assert_eq!(fixture.read_alerts(), []);
 }
 
 #[test]
-fn a_card_in_a_terminal_at_home_five_minutes_before_a_payment_abroad_is_an_alert() {
+fn payment_abroad_soon_after_card_present_at_home_raises_an_alert() {
     let fixture = Fixture::open();
-    fixture.customer();
-    fixture.present("AT", 1_000);
-    fixture.pay(1, 100, "AT", 2_000);
-    fixture.pay(2, 100, "JP", 301_000);
-    fixture.pay(3, 100, "JP", 301_001);
-    assert_eq!(fixture.alerts(), [(Kind::Elsewhere, Some(2))]);
+    fixture.pipe_profile();
+    fixture.pipe_card_present("AT", 1_000);
+    fixture.pipe_payment(1, 100, "AT", 2_000);
+    fixture.pipe_payment(2, 100, "JP", 301_000);
+    fixture.pipe_payment(3, 100, "JP", 301_001);
+    assert_eq!(fixture.read_alerts(), [(Kind::Elsewhere, Some(2))]);
 }

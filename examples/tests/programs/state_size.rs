@@ -11,7 +11,7 @@ type TestResult = Result<(), Box<dyn std::error::Error>>;
 const DAY: i64 = 86_400_000;
 
 /// Counts the rows of each store by compacting its changelog.
-fn rows(driver: &TopologyTestDriver) -> Result<BTreeMap<String, usize>, DriverError> {
+fn rows_per_store(driver: &TopologyTestDriver) -> Result<BTreeMap<String, usize>, DriverError> {
     let mut latest = BTreeMap::new();
     for record in driver
         .produced()
@@ -38,10 +38,10 @@ fn assert_bounded(
 ) -> TestResult {
     let driver = TopologyTestDriver::new(topology)?;
     (0..days).try_for_each(|day| feed(&driver, day))?;
-    let before = rows(&driver)?;
+    let before = rows_per_store(&driver)?;
     assert!(before.values().filter(|rows| **rows > 0).count() >= 4, "{before:?}");
     (days..2 * days).try_for_each(|day| feed(&driver, day))?;
-    assert_eq!(rows(&driver)?, before);
+    assert_eq!(rows_per_store(&driver)?, before);
     Ok(())
 }
 

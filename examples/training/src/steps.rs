@@ -23,7 +23,7 @@ fn chargebacks(dir: &Path) -> FileInput<Chargeback, i64> {
         .time(|c| c.known_at)
 }
 
-fn save<V: serde::Serialize + 'static>(path: &Path, values: Vec<V>) -> Result<(), BoxError> {
+fn write_file<V: serde::Serialize + 'static>(path: &Path, values: Vec<V>) -> Result<(), BoxError> {
     let mut file = FileOutput::<V>::create(path);
     for value in values {
         file.write(FileRow::new(None, Some(value), 0))?;
@@ -39,8 +39,8 @@ fn save<V: serde::Serialize + 'static>(path: &Path, values: Vec<V>) -> Result<()
 pub fn generate(dir: &Path, count: i64, end_ms: i64) -> Result<(), BoxError> {
     let (payments, chargebacks) = history::generate(count, end_ms);
     std::fs::create_dir_all(dir)?;
-    save(&dir.join("payments.parquet"), payments)?;
-    save(&dir.join("chargebacks.csv"), chargebacks)
+    write_file(&dir.join("payments.parquet"), payments)?;
+    write_file(&dir.join("chargebacks.csv"), chargebacks)
 }
 
 /// Replays the history into `train.parquet`.

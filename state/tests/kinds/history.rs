@@ -30,7 +30,7 @@ impl Default for Model {
 type Version = (Vec<u8>, i64, Option<i64>);
 
 impl Model {
-    fn oldest(&self) -> i64 {
+    fn history_start(&self) -> i64 {
         self.observed - HISTORY_MS
     }
 
@@ -46,7 +46,7 @@ impl Model {
             .collect()
     }
 
-    fn present(&self, key: &[u8]) -> Vec<Version> {
+    fn live_versions(&self, key: &[u8]) -> Vec<Version> {
         let all = self.all(key).into_iter();
         all.filter_map(|(value, from, to)| Some((value?, from, to))).collect()
     }
@@ -71,7 +71,7 @@ impl Kind for Versioned {
         let store = state.versioned("versions").unwrap();
         let valid_to = store.put(key, value, time, &context(time)).unwrap();
         model.observed = model.observed.max(time);
-        if time < model.oldest() {
+        if time < model.history_start() {
             assert_eq!(valid_to, i64::MIN, "too old");
             return;
         }
@@ -92,18 +92,18 @@ impl Kind for Versioned {
 
     fn read(&self, state: &TaskState, model: &mut Model, key: &[u8], time: i64, reverse: bool) {
         let store = state.versioned("versions").unwrap();
-        let present = model.present(key);
+        let present = model.live_versions(key);
         let newest = present.iter().find(|(.., to)| to.is_none());
         assert_eq!(store.get(key).unwrap().map(owned).as_ref(), newest);
         let valid_at = |(_, from, to): &&Version| *from <= time && to.is_none_or(|to| time < to);
-        let expected = if time < model.oldest() {
+        let expected = if time < model.history_start() {
             newest.filter(valid_at)
         } else {
             present.iter().find(valid_at)
         };
         assert_eq!(store.get_as_of(key, time).unwrap().map(owned).as_ref(), expected);
         // Query only times within the history retention, because the model never drops older versions.
-        let (from, to) = (time.max(model.oldest()), (time + 40).max(model.oldest()));
+        let (from, to) = (time.max(model.history_start()), (time + 40).max(model.history_start()));
         let mut expected = present;
         expected.retain(|(_, begin, end)| *begin <= to && end.is_none_or(|end| end > from));
         if reverse {

@@ -17,7 +17,7 @@ use proptest::prelude::*;
 use support::{Changelog, Logged, STORE};
 
 /// The number of random step sequences per kind of store. `cargo xtask test --quick` omits RocksDB and runs fewer.
-const HISTORIES: u32 = if cfg!(feature = "rocksdb") { 300 } else { 60 };
+const CASES: u32 = if cfg!(feature = "rocksdb") { 300 } else { 60 };
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -220,12 +220,12 @@ fn check<K: Kind>(kind: K, engine: StateEngine, on_disk: bool, steps: &[Step]) {
     steps.iter().chain(&end).for_each(|step| pair.apply(step));
 }
 
-fn in_memory<K: Kind>(kind: K, steps: &[Step]) {
+fn check_in_memory<K: Kind>(kind: K, steps: &[Step]) {
     check(kind, StateEngine::in_memory(), false, steps);
 }
 
 #[cfg(feature = "rocksdb")]
-fn on_disk<K: Kind>(kind: K, steps: &[Step]) {
+fn check_on_disk<K: Kind>(kind: K, steps: &[Step]) {
     let dir = tempfile::tempdir().unwrap();
     check(
         kind,
@@ -241,10 +241,10 @@ macro_rules! models {
             use super::*;
 
             proptest! {
-                #![proptest_config(ProptestConfig::with_cases(HISTORIES))]
+                #![proptest_config(ProptestConfig::with_cases(CASES))]
                 #[test]
                 fn in_memory_matches_model(steps in prop::collection::vec(step(), 1..120)) {
-                    in_memory($kind, &steps);
+                    check_in_memory($kind, &steps);
                 }
             }
 
@@ -253,7 +253,7 @@ macro_rules! models {
                 #![proptest_config(ProptestConfig::with_cases(20))]
                 #[test]
                 fn on_disk_matches_model(steps in prop::collection::vec(step(), 1..120)) {
-                    on_disk($kind, &steps);
+                    check_on_disk($kind, &steps);
                 }
             }
         })*
@@ -276,7 +276,7 @@ models! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2 * HISTORIES))]
+    #![proptest_config(ProptestConfig::with_cases(2 * CASES))]
     // An LRU store is always in memory and is restored after a restart, so there is no on-disk variant of this test.
     #[test]
     fn lru_matches_model(
@@ -284,6 +284,6 @@ proptest! {
         timestamped: bool,
         caching: bool,
     ) {
-        in_memory(recency::Lru { timestamped, caching }, &steps);
+        check_in_memory(recency::Lru { timestamped, caching }, &steps);
     }
 }

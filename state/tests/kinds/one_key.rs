@@ -7,7 +7,7 @@ use crate::support::{Changelog, context, random::Rng, windows};
 
 type Row = (i64, Vec<u8>);
 
-fn scanned(store: &Rc<WindowStore>, key: &[u8], from: i64, to: i64) -> Result<Vec<Row>, StateError> {
+fn scan_key(store: &Rc<WindowStore>, key: &[u8], from: i64, to: i64) -> Result<Vec<Row>, StateError> {
     let mut found = Vec::new();
     for row in store.all(false) {
         let row = row?;
@@ -30,10 +30,10 @@ fn key_read_matches_scan_across_commits_aborts_and_restarts() -> Result<(), Stat
         let (mut list, mut rng, mut rows, mut offset) = (WindowList::default(), Rng(7), 0, 0);
         for step in 0..12_000_i64 {
             let random = rng.bits();
-            let part = |shift: u32, below: u64| i64::try_from((random >> shift) % below).unwrap_or(0);
-            let key = [b'a' + u8::try_from(part(60, 4)).unwrap_or(0)];
-            let time = (step / 8 + part(40, 60) - 50).max(0);
-            match part(30, 64) {
+            let random_below = |shift: u32, below: u64| i64::try_from((random >> shift) % below).unwrap_or(0);
+            let key = [b'a' + u8::try_from(random_below(60, 4)).unwrap_or(0)];
+            let time = (step / 8 + random_below(40, 60) - 50).max(0);
+            match random_below(30, 64) {
                 0 => {
                     offset += 1;
                     state.commit(&[(StoreIndex(0), offset)])?;
@@ -45,14 +45,14 @@ fn key_read_matches_scan_across_commits_aborts_and_restarts() -> Result<(), Stat
                     store = state.window("windows").ok_or(StateError::Closed)?;
                 }
                 3..34 => {
-                    let value = (duplicates || part(20, 4) > 0).then(|| step.to_be_bytes());
+                    let value = (duplicates || random_below(20, 4) > 0).then(|| step.to_be_bytes());
                     store.put(&key, value.as_ref().map(|v| &v[..]), time, time, &context(time))?;
                 }
                 _ => {
-                    let to = time + part(10, 50);
+                    let to = time + random_below(10, 50);
                     store.fetch_into(&key, time, to, &mut list)?;
                     let found: Vec<Row> = list.iter().map(|(start, value)| (start, value.to_vec())).collect();
-                    assert_eq!(found, scanned(&store, &key, time, to)?, "step {step}");
+                    assert_eq!(found, scan_key(&store, &key, time, to)?, "step {step}");
                     rows += found.len();
                 }
             }

@@ -18,7 +18,7 @@ fn with_committed_row(engine: &StateEngine) -> TaskState {
 }
 
 /// Batch n writes n to every key and commits offset n. The process aborts halfway through batch `last + 1`.
-fn write_and_die(dir: &Path, last: i64) -> ! {
+fn write_and_abort(dir: &Path, last: i64) -> ! {
     let database = engine(dir).open_task("0_0", &[key_value()]).unwrap();
     let first = database.offset(STORE).unwrap_or(0) + 1;
     let state = TaskState::new(database, Changelog::new(), 0);
@@ -41,7 +41,7 @@ fn write_and_die(dir: &Path, last: i64) -> ! {
 fn only_committed_rows_survive_a_crash() {
     if let Ok(child_arguments) = std::env::var(CHILD) {
         let (last, dir) = child_arguments.split_once(' ').unwrap();
-        write_and_die(Path::new(dir), last.parse().unwrap());
+        write_and_abort(Path::new(dir), last.parse().unwrap());
     }
     let dir = tempfile::tempdir().unwrap();
     let this = std::env::current_exe().unwrap();

@@ -13,13 +13,13 @@ use millstream_state::{StateEngine, TaskState};
 
 const CHILD: &str = "MILLSTREAM_CRASH_INSIDE";
 const KEYS: i64 = 3_000;
-const OUTSIDE: u32 = 0;
+const BETWEEN_STEPS: u32 = 0;
 const COMMIT: u32 = 1;
 const FLUSH: u32 = 2;
 const WIPE: u32 = 3;
 
 /// The step that the writing thread is executing, or `OUTSIDE` between steps.
-static PHASE: AtomicU32 = AtomicU32::new(OUTSIDE);
+static PHASE: AtomicU32 = AtomicU32::new(BETWEEN_STEPS);
 
 fn engine(dir: &Path) -> StateEngine {
     // The memory budget is small, so that memtables are constantly flushed in the background.
@@ -29,7 +29,7 @@ fn engine(dir: &Path) -> StateEngine {
 fn run_step<R>(step: u32, f: impl FnOnce() -> R) -> R {
     PHASE.store(step, Ordering::SeqCst);
     let result = f();
-    PHASE.store(OUTSIDE, Ordering::SeqCst);
+    PHASE.store(BETWEEN_STEPS, Ordering::SeqCst);
     result
 }
 
@@ -84,7 +84,7 @@ fn write_forever(dir: &Path, wiping: bool) -> ! {
 }
 
 /// Runs one child process per delay, all on the same files, and calls `check` after each. Returns how many crashed.
-fn crashes(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) -> usize {
+fn run_crashing_children(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) -> usize {
     if let Ok(child_arguments) = std::env::var(CHILD) {
         let (micros, dir) = child_arguments.split_once(' ').unwrap();
         abort_during_step(step, Duration::from_micros(micros.parse().unwrap()));
@@ -92,7 +92,7 @@ fn crashes(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) 
     }
     let dir = tempfile::tempdir().unwrap();
     let this = std::env::current_exe().unwrap();
-    let mut died = 0;
+    let mut crashed = 0;
     for micros in delays_micros {
         let output = Command::new(&this)
             .args(["--exact", &format!("crash_inside::{test}"), "--nocapture"])
@@ -101,10 +101,10 @@ fn crashes(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) 
             .unwrap();
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(!text.contains("panicked"), "{text}");
-        died += usize::from(!output.status.success());
+        crashed += usize::from(!output.status.success());
         check(dir.path());
     }
-    died
+    crashed
 }
 
 /// Asserts that if the committed offset is n, every row was written in round n.
@@ -123,31 +123,31 @@ fn assert_consistent(dir: &Path) {
 }
 
 #[test]
-fn a_commit_is_whole_or_not_at_all() {
+fn commit_is_atomic_across_a_crash() {
     let delays = [0, 20, 100, 300, 500, 800, 1_200, 2_000];
-    let died = crashes("a_commit_is_whole_or_not_at_all", COMMIT, &delays, assert_consistent);
-    assert!(died >= 4, "only {died} died inside of a commit");
+    let crashed = run_crashing_children("commit_is_atomic_across_a_crash", COMMIT, &delays, assert_consistent);
+    assert!(crashed >= 4, "only {crashed} died inside of a commit");
 }
 
 #[test]
-fn a_flush_that_dies_loses_nothing() {
-    let died = crashes(
-        "a_flush_that_dies_loses_nothing",
+fn crash_during_flush_loses_no_rows() {
+    let crashed = run_crashing_children(
+        "crash_during_flush_loses_no_rows",
         FLUSH,
         &[0, 10, 50, 200],
         assert_consistent,
     );
-    assert!(died >= 2, "only {died} died inside of a flush");
+    assert!(crashed >= 2, "only {crashed} died inside of a flush");
 }
 
 #[test]
-fn a_wipe_that_dies_leaves_no_offset_for_rows_that_are_gone() {
+fn crash_during_wipe_leaves_no_offset_without_rows() {
     let delays = [0, 50, 200, 500, 1_000, 2_000];
-    let died = crashes(
-        "a_wipe_that_dies_leaves_no_offset_for_rows_that_are_gone",
+    let crashed = run_crashing_children(
+        "crash_during_wipe_leaves_no_offset_without_rows",
         WIPE,
         &delays,
         assert_consistent,
     );
-    assert!(died >= 3, "only {died} died inside of a wipe");
+    assert!(crashed >= 3, "only {crashed} died inside of a wipe");
 }

@@ -35,10 +35,10 @@ fn specs() -> Vec<StoreSpec> {
 }
 
 /// One changelog record: `(store index, key, value, timestamp)`.
-type Line = (u32, Vec<u8>, Option<Vec<u8>>, i64);
+type ChangelogLine = (u32, Vec<u8>, Option<Vec<u8>>, i64);
 
 /// Writes, overwrites and deletes in every kind of store, and returns the changelog.
-fn write(database: TaskDatabase) -> (TaskDatabase, Vec<Line>) {
+fn write(database: TaskDatabase) -> (TaskDatabase, Vec<ChangelogLine>) {
     let log = Rc::new(FullChangelog::default());
     let state = TaskState::new(database, log.clone(), 0);
     for name in ["plain", "timestamped"] {
@@ -65,7 +65,7 @@ fn write(database: TaskDatabase) -> (TaskDatabase, Vec<Line>) {
         versions.put(b"key", value, time, &context(time)).unwrap();
     }
     let line = |(store, (key, value, time, _)): (StoreIndex, _)| (store.0, key, value, time);
-    let lines: Vec<Line> = log.0.take().into_iter().map(line).collect();
+    let lines: Vec<ChangelogLine> = log.0.take().into_iter().map(line).collect();
     let ends: Vec<(StoreIndex, i64)> = (0..specs().len() as u32)
         .map(|store| (StoreIndex(store), lines.iter().filter(|l| l.0 == store).count() as i64))
         .collect();
@@ -88,15 +88,15 @@ fn unhex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-fn changelog_text(lines: &[Line]) -> String {
-    let line = |(store, key, value, time): &Line| {
+fn changelog_text(lines: &[ChangelogLine]) -> String {
+    let line = |(store, key, value, time): &ChangelogLine| {
         let value = value.as_deref().map_or("-".to_owned(), hex);
         format!("{store} {} {value} {time}\n", hex(key))
     };
     lines.iter().map(line).collect()
 }
 
-fn changelog(text: &str) -> Vec<Line> {
+fn parse_changelog(text: &str) -> Vec<ChangelogLine> {
     let line = |line: &str| {
         let fields: Vec<&str> = line.split(' ').collect();
         let value = Some(fields[2]).filter(|v| *v != "-").map(unhex);
@@ -122,15 +122,15 @@ fn rows_text(database: &TaskDatabase) -> String {
     text
 }
 
-fn directory(format: u32) -> PathBuf {
+fn fixture_dir(format: u32) -> PathBuf {
     // Read the variable at run time. If two clones share a build directory, `env!` may give the other clone's path.
     Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap())
         .join("tests/formats")
         .join(format.to_string())
 }
 
-fn text(format: u32, name: &str) -> String {
-    fs::read_to_string(directory(format).join(name)).unwrap()
+fn fixture(format: u32, name: &str) -> String {
+    fs::read_to_string(fixture_dir(format).join(name)).unwrap()
 }
 
 /// Copies a task's files, except RocksDB's info logs.
@@ -148,7 +148,7 @@ fn copy_task(from: &Path, to: &Path) {
 }
 
 /// Returns the changelog and the rows that this version writes. With `MILLSTREAM_WRITE_FORMAT`, also saves them.
-fn write_current_format() -> (Vec<Line>, String) {
+fn write_current_format() -> (Vec<ChangelogLine>, String) {
     let dir = tempfile::tempdir().unwrap();
     let engine = engine(dir.path());
     let (mut database, lines) = write(engine.open_task("0_0", &specs()).unwrap());
@@ -156,7 +156,7 @@ fn write_current_format() -> (Vec<Line>, String) {
     database.flush().unwrap();
     database.close().unwrap();
     if let Ok(format) = std::env::var("MILLSTREAM_WRITE_FORMAT") {
-        let to = directory(format.parse().unwrap());
+        let to = fixture_dir(format.parse().unwrap());
         copy_task(&engine.task_dir("0_0").unwrap(), &to.join("0_0"));
         fs::write(to.join("changelog.txt"), changelog_text(&lines)).unwrap();
         fs::write(to.join("rows.txt"), &rows).unwrap();
@@ -165,30 +165,30 @@ fn write_current_format() -> (Vec<Line>, String) {
 }
 
 #[test]
-fn this_version_writes_the_present_format() {
+fn written_files_match_the_current_format() {
     let (lines, rows) = write_current_format();
-    assert_eq!(changelog_text(&lines), text(CURRENT_FORMAT, "changelog.txt"));
-    assert_eq!(rows, text(CURRENT_FORMAT, "rows.txt"));
+    assert_eq!(changelog_text(&lines), fixture(CURRENT_FORMAT, "changelog.txt"));
+    assert_eq!(rows, fixture(CURRENT_FORMAT, "rows.txt"));
 }
 
 #[test]
 fn databases_of_every_format_are_read() {
     for format in 1..=CURRENT_FORMAT {
         let dir = tempfile::tempdir().unwrap();
-        copy_task(&directory(format).join("0_0"), &dir.path().join("app/0_0"));
+        copy_task(&fixture_dir(format).join("0_0"), &dir.path().join("app/0_0"));
         let engine = engine(dir.path());
         let database = engine.open_task("0_0", &specs()).unwrap();
-        assert_eq!(rows_text(&database), text(format, "rows.txt"), "format {format}");
+        assert_eq!(rows_text(&database), fixture(format, "rows.txt"), "format {format}");
     }
 }
 
 #[test]
-fn changelogs_of_every_format_are_restored_from() {
+fn stores_are_restored_from_changelogs_of_every_format() {
     for format in 1..=CURRENT_FORMAT {
-        let lines = changelog(&text(format, "changelog.txt"));
+        let lines = parse_changelog(&fixture(format, "changelog.txt"));
         let mut database = StateEngine::in_memory().open_task("0_0", &specs()).unwrap();
         for store in 0..specs().len() as u32 {
-            let of_store: Vec<&Line> = lines.iter().filter(|l| l.0 == store).collect();
+            let of_store: Vec<&ChangelogLine> = lines.iter().filter(|l| l.0 == store).collect();
             let records: Vec<ChangelogRecord<'_>> = (0..)
                 .zip(&of_store)
                 .map(|(offset, (_, key, value, timestamp))| changelog_record(key, value.as_deref(), *timestamp, offset))
@@ -196,6 +196,6 @@ fn changelogs_of_every_format_are_restored_from() {
             let end = records.len() as i64;
             database.restore(StoreIndex(store), &records, end).unwrap();
         }
-        assert_eq!(rows_text(&database), text(format, "rows.txt"), "format {format}");
+        assert_eq!(rows_text(&database), fixture(format, "rows.txt"), "format {format}");
     }
 }

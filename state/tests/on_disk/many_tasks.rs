@@ -42,7 +42,7 @@ fn write(tasks: &[TaskState], bytes: usize) {
 }
 
 /// Counts the memtable flushes that RocksDB has recorded in the `LOG` files of all tasks.
-fn flushes(application: &Path) -> usize {
+fn count_flushes(application: &Path) -> usize {
     let tasks = fs::read_dir(application).unwrap().map(|entry| entry.unwrap().path());
     let logs = tasks.filter_map(|task| fs::read_to_string(task.join("LOG")).ok());
     logs.map(|log| log.matches("\"flush_started\"").count()).sum()
@@ -55,7 +55,7 @@ fn writes_within_budget_are_not_flushed() {
         let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
         let states = open(&engine, tasks);
         write(&states, 4 << 20);
-        assert_eq!(flushes(&dir.path().join("app")), 0, "{tasks} tasks");
+        assert_eq!(count_flushes(&dir.path().join("app")), 0, "{tasks} tasks");
     }
 }
 
@@ -65,11 +65,11 @@ fn idle_tasks_release_write_buffers() {
     let engine = StateEngine::rocksdb(dir.path(), "app", MEMORY_BYTES).unwrap();
     let states = open(&engine, 100);
     write(&states, 8 << 20);
-    let before = flushes(&dir.path().join("app"));
+    let before = count_flushes(&dir.path().join("app"));
     // Only two tasks keep writing. The memtables of the 98 idle tasks must not force them to flush tiny files.
     let written = 16 << 20;
     write(&states[..2], written);
-    let files = flushes(&dir.path().join("app")) - before;
+    let files = count_flushes(&dir.path().join("app")) - before;
     assert!(written / files.max(1) >= 32 << 10, "{files} files");
 }
 
@@ -84,7 +84,7 @@ mod extended {
             let states = open(&engine, tasks);
             let written = 48 << 20;
             write(&states, written);
-            let files = flushes(&dir.path().join("app"));
+            let files = count_flushes(&dir.path().join("app"));
             assert!(files > 0, "{tasks} tasks: the memory has a limit");
             assert!(written / files >= least_kib << 10, "{tasks} tasks: {files} files");
         }

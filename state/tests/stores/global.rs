@@ -72,10 +72,10 @@ fn readers_see_exactly_the_committed_rows() {
             put(&written, b"k", None);
             globals.commit().unwrap();
             assert!(stores.iter().all(|store| get(store, b"k").is_none()));
-            let refused = stores[0].put(b"k", Some(b"v"), 1, &context(1));
+            let rejected = stores[0].put(b"k", Some(b"v"), 1, &context(1));
             assert!(
-                matches!(&refused, Err(StateError::ReadOnlyStore { store }) if store == "kv"),
-                "{refused:?}"
+                matches!(&rejected, Err(StateError::ReadOnlyStore { store }) if store == "kv"),
+                "{rejected:?}"
             );
             drop((written, stores));
             tasks.into_iter().for_each(|task| drop(task.into_database()));

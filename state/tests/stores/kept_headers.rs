@@ -16,7 +16,7 @@ fn specs() -> Vec<StoreSpec> {
     vec![kept(key_value()), kept(windows(false)), kept(sessions())]
 }
 
-fn named(name: &str) -> Headers {
+fn header(name: &str) -> Headers {
     let headers = Headers::new();
     headers.add(name, Some(b"x"));
     headers
@@ -33,24 +33,24 @@ fn read(state: &TaskState) -> [(Vec<u8>, i64, Headers); 3] {
     let mut value = Vec::new();
     let keys = state.key_value("kv").unwrap();
     let (time, headers) = keys.get_with_headers(b"k", &mut value).unwrap().unwrap();
-    let of_key = (value.clone(), time, headers);
+    let kv_row = (value.clone(), time, headers);
     let listed = keys.range(None, None, false).next().unwrap().unwrap();
     assert_eq!(
         (&*listed.value, listed.timestamp, listed.headers),
-        (&*of_key.0, time, of_key.2.clone())
+        (&*kv_row.0, time, kv_row.2.clone())
     );
     assert_eq!(keys.get(b"k", &mut value).unwrap(), Some(time));
-    assert_eq!(value, of_key.0, "a plain read returns no headers");
+    assert_eq!(value, kv_row.0, "a plain read returns no headers");
     let windows = state.window("windows").unwrap();
     let (time, headers) = windows.get_with_headers(b"k", 10, &mut value).unwrap().unwrap();
-    let of_window = (value.clone(), time, headers);
+    let window_row = (value.clone(), time, headers);
     let listed = windows.all(false).next().unwrap().unwrap();
-    assert_eq!((&*listed.value, listed.headers), (&*of_window.0, of_window.2.clone()));
+    assert_eq!((&*listed.value, listed.headers), (&*window_row.0, window_row.2.clone()));
     let sessions = state.session("sessions").unwrap();
     let headers = sessions.get_with_headers(b"k", 5, 9, &mut value).unwrap().unwrap();
     let listed = sessions.find(None, None, 0, i64::MAX, false).next().unwrap().unwrap();
     assert_eq!((&*listed.value, &listed.headers), (&*value, &headers));
-    [of_key, of_window, (value, -1, headers)]
+    [kv_row, window_row, (value, -1, headers)]
 }
 
 #[test]
@@ -59,17 +59,17 @@ fn headers_survive_reads_and_restoration() {
     let engine = StateEngine::in_memory();
     let state = TaskState::new(engine.open_task("0_0", &specs()).unwrap(), log.clone(), 0);
     let keys = state.key_value("kv").unwrap();
-    keys.put(b"k", Some(&row(b"1", &named("a"))), 7, &context(1)).unwrap();
-    keys.put(b"gone", Some(&row(b"2", &named("a"))), 8, &context(2))
+    keys.put(b"k", Some(&row(b"1", &header("a"))), 7, &context(1)).unwrap();
+    keys.put(b"gone", Some(&row(b"2", &header("a"))), 8, &context(2))
         .unwrap();
     let deleting = millstream_state::RecordContext {
-        headers: named("why"),
+        headers: header("why"),
         ..context(3)
     };
     keys.put(b"gone", None, 3, &deleting).unwrap();
     let windows = state.window("windows").unwrap();
     windows
-        .put(b"k", Some(&row(b"w", &named("b"))), 10, 17, &context(10))
+        .put(b"k", Some(&row(b"w", &header("b"))), 10, 17, &context(10))
         .unwrap();
     let sessions = state.session("sessions").unwrap();
     sessions
@@ -77,8 +77,8 @@ fn headers_survive_reads_and_restoration() {
         .unwrap();
 
     let expected = [
-        (b"1".to_vec(), 7, named("a")),
-        (b"w".to_vec(), 17, named("b")),
+        (b"1".to_vec(), 7, header("a")),
+        (b"w".to_vec(), 17, header("b")),
         (b"s".to_vec(), -1, Headers::new()),
     ];
     assert_eq!(read(&state), expected);
@@ -86,9 +86,9 @@ fn headers_survive_reads_and_restoration() {
     assert_eq!(
         lines[0],
         [
-            (b"k".to_vec(), Some(b"1".to_vec()), 7, named("a")),
-            (b"gone".to_vec(), Some(b"2".to_vec()), 8, named("a")),
-            (b"gone".to_vec(), None, 3, named("why")),
+            (b"k".to_vec(), Some(b"1".to_vec()), 7, header("a")),
+            (b"gone".to_vec(), Some(b"2".to_vec()), 8, header("a")),
+            (b"gone".to_vec(), None, 3, header("why")),
         ]
     );
     state.commit(&[]).unwrap();

@@ -45,7 +45,7 @@ fn flush(store: &KeyValueStore) -> String {
 }
 
 /// The logged changes: `+` for a put, `-` for a tombstone.
-fn logged(changelog: &Changelog) -> String {
+fn take_log(changelog: &Changelog) -> String {
     let records = changelog.records.take();
     let show = |(key, value, _): &(Vec<u8>, Option<Vec<u8>>, i64)| {
         let sign = if value.is_some() { '+' } else { '-' };
@@ -64,7 +64,7 @@ fn eviction_tombstone_precedes_new_row() {
     store.get(b"a", &mut Vec::new()).unwrap();
     put(&store, b"c", 3);
     assert_eq!(keys(&store), "ac", "a was used after b");
-    assert_eq!(logged(&changelog), "+a+b-b+c");
+    assert_eq!(take_log(&changelog), "+a+b-b+c");
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn cached_store_evicts_on_flush() {
         assert_eq!(flush(&store), "abc");
         assert_eq!(keys(&store), "abc", "and still does");
         // As in Kafka Streams, a timestamped store, which is what a table uses, logs no tombstone on eviction.
-        assert_eq!(logged(&changelog), if timestamped { "+a+b+c" } else { "+a+b-a+c" });
+        assert_eq!(take_log(&changelog), if timestamped { "+a+b+c" } else { "+a+b-a+c" });
         state.commit(&[(STORE, 4)]).unwrap();
         assert_eq!(keys(&store), "abc");
         let state = TaskState::new(state.into_database().unwrap(), Changelog::new(), 1 << 20);
@@ -97,8 +97,8 @@ fn rows_beyond_small_cache_are_evicted() {
         flush(&store);
         state.commit(&[(STORE, i64::from(n))]).unwrap();
     }
-    let left = store.range(None, None, false).count();
-    assert!((3..12).contains(&left), "{left} rows");
+    let remaining = store.range(None, None, false).count();
+    assert!((3..12).contains(&remaining), "{remaining} rows");
 }
 
 #[test]
@@ -109,17 +109,17 @@ fn unflushed_update_survives_the_eviction_of_its_row() {
     put(&store, b"a", 1);
     put(&store, b"b", 2);
     assert_eq!(flush(&store), "ab");
-    logged(&changelog);
+    take_log(&changelog);
     // During the flush, "c" and "d" evict "a" and "b". So the update of "a" is forwarded without an old value.
     put(&store, b"c", 3);
     put(&store, b"d", 4);
     put(&store, b"a", 5);
     assert_eq!(flush(&store), "cda");
     assert_eq!(keys(&store), "abcd", "the cache has them all");
-    assert_eq!(logged(&changelog), "-a+c-b+d-c+a");
+    assert_eq!(take_log(&changelog), "-a+c-b+d-c+a");
 }
 
-fn restored(spec: StoreSpec, log: &[&[u8]]) -> TaskDatabase {
+fn restore_database(spec: StoreSpec, log: &[&[u8]]) -> TaskDatabase {
     let changelog = Changelog::new();
     let rows = (0..)
         .zip(log)
@@ -132,7 +132,7 @@ fn restored(spec: StoreSpec, log: &[&[u8]]) -> TaskDatabase {
 
 #[test]
 fn restored_store_evicts_in_changelog_order() {
-    let database = restored(lru(false, false), &[b"b", b"a"]);
+    let database = restore_database(lru(false, false), &[b"b", b"a"]);
     let state = TaskState::new(database, Changelog::new(), 0);
     let store = state.key_value("lru").unwrap();
     put(&store, b"c", 3);
@@ -141,7 +141,7 @@ fn restored_store_evicts_in_changelog_order() {
 
 #[test]
 fn a_changelog_without_tombstones_restores_no_more_rows_than_fit() {
-    let database = restored(lru(true, false), &[b"a", b"b", b"c", b"a", b"d"]);
+    let database = restore_database(lru(true, false), &[b"a", b"b", b"c", b"a", b"d"]);
     let state = TaskState::new(database, Changelog::new(), 0);
     assert_eq!(keys(&state.key_value("lru").unwrap()), "ad");
 }

@@ -61,8 +61,8 @@ fn record_stays_buffered_if_forwarding_fails() -> Result<(), StateError> {
     let (_state, buffer) = open(&Changelog::new())?;
     put(&buffer, "k", "a", 1)?;
     put(&buffer, "k", "b", 11)?;
-    let refused = buffer.release(GRACE_MS, |_| Err(StateError::Closed));
-    assert!(matches!(refused, Err(StateError::Closed)));
+    let rejected = buffer.release(GRACE_MS, |_| Err(StateError::Closed));
+    assert!(matches!(rejected, Err(StateError::Closed)));
     assert_eq!(release(&buffer)?, released(&[("a", 1)]));
     Ok(())
 }

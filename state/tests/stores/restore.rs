@@ -11,7 +11,7 @@ fn open(spec: StoreSpec, changelog: &Rc<Changelog>, cache_bytes: usize) -> TaskS
     TaskState::new(empty(spec), Rc::clone(changelog) as Rc<_>, cache_bytes)
 }
 
-fn restored(spec: StoreSpec, changelog: &Changelog) -> TaskState {
+fn restore_task(spec: StoreSpec, changelog: &Changelog) -> TaskState {
     let mut database = empty(spec);
     changelog.with_records(|records| database.restore(STORE, records, 77).unwrap());
     assert_eq!(database.offset(STORE), Some(77));
@@ -34,7 +34,7 @@ fn key_value_rows_are_restored_with_timestamps() {
             .map(Result::unwrap)
             .collect()
     };
-    assert_eq!(rows(&restored(key_value(), &changelog)), rows(&state));
+    assert_eq!(rows(&restore_task(key_value(), &changelog)), rows(&state));
     assert_eq!(rows(&state).len(), 1);
 }
 
@@ -61,7 +61,7 @@ fn windows_are_restored_and_expired_ones_hidden() {
     };
     assert_eq!(starts(&state, false), [150, 170]);
     assert_eq!(starts(&state, true), [170, 150]);
-    assert_eq!(starts(&restored(windows(false), &changelog), false), [150, 170]);
+    assert_eq!(starts(&restore_task(windows(false), &changelog), false), [150, 170]);
 }
 
 /// A standby replica can restore for months without a commit, so restoration itself must delete expired segments.
@@ -121,7 +121,7 @@ fn keys_that_are_prefixes_of_others_do_not_mix() {
 }
 
 #[test]
-fn duplicates_are_numbered_and_a_null_is_only_logged() {
+fn duplicates_get_sequence_numbers_and_a_null_is_only_logged() {
     let changelog = Changelog::new();
     let state = open(windows(true), &changelog, 0);
     let store = state.window("windows").unwrap();
@@ -145,7 +145,7 @@ fn duplicates_are_numbered_and_a_null_is_only_logged() {
 /// A task is revoked and later assigned again. It must find both the rows that it wrote itself and the rows that it
 /// restored as a standby replica, although the two are stored in different formats.
 #[test]
-fn rows_of_a_join_are_complete_when_a_standby_takes_over() {
+fn join_rows_are_complete_after_standby_promotion() {
     let (first, second) = (Changelog::new(), Changelog::new());
     let disk = MemoryDisk::new("p");
     let engine = StateEngine::on_memory_disk(&disk);
@@ -164,8 +164,8 @@ fn rows_of_a_join_are_complete_when_a_standby_takes_over() {
     state.commit(&[(STORE, 20)]).unwrap();
     // Another instance takes over, and this one keeps a standby replica.
     let mut database = state.into_database().unwrap();
-    let elsewhere = restored(windows(true), &first);
-    let store = elsewhere.window("windows").unwrap();
+    let other_instance = restore_task(windows(true), &first);
+    let store = other_instance.window("windows").unwrap();
     assert_eq!(store.fetch(b"k", 0, 99, false).count(), 20);
     let other = open(windows(true), &second, 0);
     put(&other, 20..40);
@@ -198,7 +198,7 @@ fn sessions_are_restored_in_key_end_start_order() {
             .collect()
     };
     assert_eq!(found(&state), [(0, 5), (10, 20)]);
-    assert_eq!(found(&restored(sessions(), &changelog)), [(0, 5), (10, 20)]);
+    assert_eq!(found(&restore_task(sessions(), &changelog)), [(0, 5), (10, 20)]);
     let mut value = Vec::new();
     assert!(store.get(b"a", 0, 5, &mut value).unwrap() && value == b"x");
 }
@@ -226,7 +226,7 @@ fn versions_are_queried_by_time_and_restored() {
         i64::MIN,
         "older than the history"
     );
-    for state in [&state, &restored(versioned(), &changelog)] {
+    for state in [&state, &restore_task(versioned(), &changelog)] {
         let store = state.versioned("versions").unwrap();
         assert_eq!(store.get(b"k").unwrap().unwrap().value[..], b"3"[..]);
         assert_eq!(store.get_as_of(b"k", 25).unwrap(), None, "the history has gone");
@@ -292,7 +292,7 @@ fn window_at_time_zero_survives_reopening_an_unlogged_store() {
 }
 
 #[test]
-fn a_value_that_grows_in_the_cache_fills_it() {
+fn growing_a_cached_value_counts_towards_the_cache_limit() {
     let state = open(cached_key_value(), &Changelog::new(), 4_096);
     let store = state.key_value("kv").unwrap();
     store.put(b"k", Some(b"small"), 1, &context(1)).unwrap();

@@ -77,8 +77,8 @@ fn prior_value_is_readable_while_buffered() -> Result<(), StateError> {
 fn update_stays_buffered_if_forwarding_fails() -> Result<(), StateError> {
     let (_state, buffer) = open(&Changelog::new())?;
     buffer.put(b"a", 1, Some(b"v"), None, &context(1))?;
-    let refused = buffer.evict_while(|_, _| true, |_| Err(StateError::Closed));
-    assert!(matches!(refused, Err(StateError::Closed)));
+    let rejected = buffer.evict_while(|_, _| true, |_| Err(StateError::Closed));
+    assert!(matches!(rejected, Err(StateError::Closed)));
     assert_eq!(buffer.totals()?.records, 1);
     assert_eq!(evict(&buffer, 1)?.len(), 1);
     Ok(())

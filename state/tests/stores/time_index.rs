@@ -51,9 +51,9 @@ fn assert_drains(database: TaskDatabase, mut model: Model) {
     assert!(state.into_database().unwrap().rows(INDEX).unwrap().is_empty());
 }
 
-fn compare(engine: &StateEngine, spec: &StoreSpec, seed: u64) {
+fn assert_matches_model(engine: &StateEngine, spec: &StoreSpec, seed: u64) {
     let mut rng = Rng(seed);
-    let mut below = |end: i64| rng.below(end.cast_unsigned()).cast_signed();
+    let mut random_below = |end: i64| rng.below(end.cast_unsigned()).cast_signed();
     let (specs, log) = ([spec.clone(), spec.time_index()], Changelog::new());
     let mut standby = engine.open_task("0_1", &specs).unwrap();
     let (mut committed, mut logged) = (Model::new(), 0);
@@ -69,19 +69,19 @@ fn compare(engine: &StateEngine, spec: &StoreSpec, seed: u64) {
         let state = TaskState::with(engine.open_task("0_0", &specs[..stores]).unwrap(), log.clone(), options);
         let store = state.key_value("kv").unwrap();
         for _ in 0..3 {
-            let (mut model, span) = (committed.clone(), 1 << below(12));
-            for _ in 0..below(1_200) {
-                let key = below(1_500).to_string().into_bytes();
-                let time = below(span) | (below(timelines) << 63);
-                let time = (below(5) > 0).then_some(time);
+            let (mut model, span) = (committed.clone(), 1 << random_below(12));
+            for _ in 0..random_below(1_200) {
+                let key = random_below(1_500).to_string().into_bytes();
+                let time = random_below(span) | (random_below(timelines) << 63);
+                let time = (random_below(5) > 0).then_some(time);
                 put(&store, &key, time);
                 model.remove(&key);
                 model.extend(time.map(|time| (key, time)));
-                if stores == 2 && below(200) == 0 {
-                    remove_and_compare_earliest(&store, &mut model, below(timelines) == 1, 20);
+                if stores == 2 && random_below(200) == 0 {
+                    remove_and_compare_earliest(&store, &mut model, random_below(timelines) == 1, 20);
                 }
             }
-            if below(4) == 0 {
+            if random_below(4) == 0 {
                 state.discard();
                 log.records.borrow_mut().truncate(logged);
                 continue;
@@ -89,7 +89,7 @@ fn compare(engine: &StateEngine, spec: &StoreSpec, seed: u64) {
             store.log_cache().unwrap();
             let end = log.records.borrow().len();
             state.commit(&[(STORE, end as i64)]).unwrap();
-            let restore = if below(2) == 0 {
+            let restore = if random_below(2) == 0 {
                 TaskDatabase::restore
             } else {
                 TaskDatabase::restore_later
@@ -116,7 +116,7 @@ fn rows_are_returned_in_time_order() {
         cached_key_value(),
         spec("kv", StoreKind::KeyValue { timestamped: false }),
     ]) {
-        compare(&StateEngine::on_memory_disk(&MemoryDisk::new("p")), &spec, seed);
+        assert_matches_model(&StateEngine::on_memory_disk(&MemoryDisk::new("p")), &spec, seed);
     }
 }
 
@@ -124,7 +124,7 @@ fn rows_are_returned_in_time_order() {
 #[test]
 fn rows_are_returned_in_time_order_from_rocksdb() {
     let directory = tempfile::tempdir().unwrap();
-    compare(
+    assert_matches_model(
         &StateEngine::rocksdb(directory.path(), "app", 64 << 20).unwrap(),
         &key_value(),
         7,

@@ -121,11 +121,11 @@ impl Changelog {
     /// Passes the records to `f` in the form that restoration reads. Each record's offset is its index.
     pub fn with_records<R>(&self, f: impl FnOnce(&[ChangelogRecord<'_>]) -> R) -> R {
         let records = self.records.borrow();
-        let lent: Vec<ChangelogRecord<'_>> = (0..)
+        let borrowed: Vec<ChangelogRecord<'_>> = (0..)
             .zip(records.iter())
             .map(|(offset, (key, value, timestamp))| changelog_record(key, value.as_deref(), *timestamp, offset))
             .collect();
-        f(&lent)
+        f(&borrowed)
     }
 }
 

@@ -25,7 +25,7 @@ use crate::{
 const CHANGELOG: &str = "shop-sums-changelog";
 
 fn setup(partitions: i32) -> (MemoryCluster, TempDir) {
-    support::logging();
+    support::init_logging();
     let cluster = cluster_with_heartbeat(100, &["in", "prices", "out"], partitions);
     (cluster, tempdir().unwrap())
 }
@@ -50,7 +50,7 @@ async fn error_of(app: KafkaStreams) -> Error {
     error
 }
 
-async fn failure(dir: &TempDir, cluster: &MemoryCluster, topology: Topology) -> Error {
+async fn run_to_error(dir: &TempDir, cluster: &MemoryCluster, topology: Topology) -> Error {
     match app(dir).start_on(cluster.clone(), topology).await {
         Ok(app) => error_of(app).await,
         Err(error) => error,
@@ -58,7 +58,11 @@ async fn failure(dir: &TempDir, cluster: &MemoryCluster, topology: Topology) -> 
 }
 
 async fn assert_offsets_lost(dir: &TempDir, cluster: &MemoryCluster, topology: Topology, text: &str) {
-    assert_error(&failure(dir, cluster, topology).await, ErrorKind::OffsetsLost, text);
+    assert_error(
+        &run_to_error(dir, cluster, topology).await,
+        ErrorKind::OffsetsLost,
+        text,
+    );
 }
 
 fn write<K: Into<String>>(cluster: &MemoryCluster, topic: &str, records: impl IntoIterator<Item = (K, i64)>) {
@@ -78,7 +82,7 @@ fn end_offset(cluster: &MemoryCluster, partition: TopicPartition) -> i64 {
     support::bounds(cluster, &partition.topic, Isolation::ReadUncommitted)[partition.partition as usize].1
 }
 
-fn recreate(cluster: &MemoryCluster, topic: &str, partitions: i32) {
+fn recreate_topic(cluster: &MemoryCluster, topic: &str, partitions: i32) {
     delete_topic(cluster, topic);
     cluster.create_topic(topic, partitions, &[]).unwrap();
 }

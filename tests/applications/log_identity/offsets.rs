@@ -120,7 +120,7 @@ async fn a_crash_before_the_first_commit_loses_nothing() {
 }
 
 #[tokio::test]
-async fn offsets_copied_to_another_cluster_are_continued() {
+async fn application_resumes_from_offsets_copied_to_another_cluster() {
     let copying = || {
         let builder = StreamsBuilder::new();
         builder.stream::<String, i64>("in").to("out");
@@ -129,7 +129,7 @@ async fn offsets_copied_to_another_cluster_are_continued() {
     let ((old, dir), (new, _)) = (setup(1), setup(1));
     write_ones(&old, "in", 10);
     run(&dir, &old, copying()).await;
-    recreate(&new, "in", 1);
+    recreate_topic(&new, "in", 1);
     write_ones(&new, "in", 13);
     commit_offsets(&new, "shop", &old.committed_offsets("shop"));
     run(&dir, &new, copying()).await;

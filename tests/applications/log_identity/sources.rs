@@ -29,7 +29,7 @@ async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
         let (cluster, dir) = setup(1);
         write_ones(&cluster, "in", 10);
         run(&dir, &cluster, sums()).await;
-        recreate(&cluster, "in", 1);
+        recreate_topic(&cluster, "in", 1);
         if offsets_are_deleted {
             cluster.expire_offsets("shop", &[TopicPartition::new("in", 0)]);
         }
@@ -46,7 +46,7 @@ async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
 }
 
 #[tokio::test]
-async fn a_truncated_log_is_continued_where_it_diverges() {
+async fn truncated_log_resumes_at_the_divergence_offset() {
     for records in [5, 30] {
         let (cluster, dir) = setup(1);
         write_ones(&cluster, "in", 100);

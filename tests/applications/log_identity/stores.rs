@@ -38,7 +38,7 @@ async fn a_table_follows_a_topic_recreated_between_two_runs() {
         let (cluster, dir) = setup(1);
         write(&cluster, "prices", OLD_PRICES);
         run(&dir, &cluster, topology()).await;
-        recreate(&cluster, "prices", 1);
+        recreate_topic(&cluster, "prices", 1);
         write(&cluster, "prices", NEW_PRICES);
         assert_new_prices(&cluster, start(app(&dir), &cluster, topology()).await).await;
     }
@@ -49,7 +49,7 @@ async fn an_optimized_table_follows_a_topic_recreated_while_it_runs() {
     let (cluster, dir) = setup(1);
     write(&cluster, "prices", OLD_PRICES);
     let app = start(app(&dir), &cluster, optimized_prices()).await;
-    recreate(&cluster, "prices", 1);
+    recreate_topic(&cluster, "prices", 1);
     write(&cluster, "prices", NEW_PRICES);
     assert_new_prices(&cluster, app).await;
 }
@@ -62,7 +62,7 @@ async fn changed_global_topic_stops_the_instance_and_a_restart_reloads_the_table
         let first = start(app(&dir), &cluster, global_prices()).await;
         match is_truncated {
             true => cluster.truncate("prices", 0, 0).unwrap(),
-            false => recreate(&cluster, "prices", 1),
+            false => recreate_topic(&cluster, "prices", 1),
         }
         write(&cluster, "prices", NEW_PRICES);
         assert_eq!(error_of(first).await.context().topic.as_deref(), Some("prices"));
@@ -100,7 +100,7 @@ async fn state_from_before_a_reset_is_not_continued() {
 }
 
 #[tokio::test]
-async fn a_standby_from_before_a_reset_is_not_continued() {
+async fn standby_state_from_before_a_reset_is_discarded() {
     let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
     let active = reset_leaving_stale_state(&stale, app(&other).standby_replicas(1), &cluster, &cluster).await;
     let standby = start(app(&stale).standby_replicas(1), &cluster, sums()).await;
@@ -114,16 +114,16 @@ async fn shorter_changelog_copy_requires_confirmation() {
     let (cluster, dir) = setup(1);
     write(&cluster, "in", [("ann", 5)]);
     run(&dir, &cluster, sums()).await;
-    recreate(&cluster, CHANGELOG, 1);
+    recreate_topic(&cluster, CHANGELOG, 1);
     write(&cluster, CHANGELOG, [("ann", 5); 4]);
     let app = start(app(&dir), &cluster, sums()).await;
     assert_eq!(app.metrics().records_restored, 4);
     drain(app).await;
 
-    recreate(&cluster, CHANGELOG, 1);
+    recreate_topic(&cluster, CHANGELOG, 1);
     write(&cluster, CHANGELOG, [("ann", 5)]);
     assert_error(
-        &failure(&tempdir().unwrap(), &cluster, sums()).await,
+        &run_to_error(&tempdir().unwrap(), &cluster, sums()).await,
         ErrorKind::ChangelogLost,
         "recreated",
     );
@@ -142,7 +142,7 @@ async fn a_truncated_changelog_is_noticed_without_local_state() {
     }
     cluster.truncate(CHANGELOG, 0, 4).unwrap();
     assert_error(
-        &failure(&tempdir().unwrap(), &cluster, sums()).await,
+        &run_to_error(&tempdir().unwrap(), &cluster, sums()).await,
         ErrorKind::ChangelogLost,
         "ends at offset 4",
     );

@@ -103,7 +103,7 @@ impl Admin for WithoutTopicIds<Box<dyn Admin>> {
 }
 
 #[tokio::test]
-async fn ids_that_appear_and_disappear_are_adopted() {
+async fn topic_ids_may_appear_and_disappear_without_data_loss() {
     let (cluster, dir) = setup(4);
     let old = WithoutTopicIds::new(&cluster);
     let first = start(app(&dir), &old, sums()).await;
@@ -114,7 +114,7 @@ async fn ids_that_appear_and_disappear_are_adopted() {
     }
     drain(first).await;
     assert_eq!(total(&cluster), 100);
-    recreate(&cluster, "in", 4);
+    recreate_topic(&cluster, "in", 4);
     write_ones(&cluster, "in", 200);
     let second = start(app(&dir), &old, sums()).await;
     assert_eq!(second.metrics().records_restored == 0, cfg!(feature = "rocksdb"));

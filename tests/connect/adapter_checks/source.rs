@@ -262,7 +262,7 @@ mod extended {
     use super::*;
 
     #[tokio::test]
-    async fn faults_that_only_a_timeout_shows_are_reported() {
+    async fn faults_detectable_only_by_timeout_are_reported() {
         assert_all_break(&[
             (QUEUE, Fault::ConsumesAtStartUp, "delivery"),
             (LOG, Fault::FillsBatches, "waiting"),

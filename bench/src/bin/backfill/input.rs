@@ -30,12 +30,12 @@ pub(crate) fn write(cluster: &KafkaCluster, topic: &str, row: &Row) -> Result<Co
         let card = if row.hot && n % 5 == 0 { 0 } else { random % 10_000 };
         let (merchant, time) = (random / 10_000 % 100, first + n * 1_000 / row.rate);
         if let Some(speed) = row.live_speed {
-            let wait = u64::try_from(began + (time - first) / speed - now_ms()).unwrap_or(0);
+            let wait_ms = u64::try_from(began + (time - first) / speed - now_ms()).unwrap_or(0);
             // Flush often even when behind schedule. Large batches would let one partition get ahead of the others.
-            if wait > 0 || n % 10 == 0 {
+            if wait_ms > 0 || n % 10 == 0 {
                 writer.flush()?;
             }
-            std::thread::sleep(millis(wait));
+            std::thread::sleep(millis(wait_ms));
         }
         writer.send_at(card, merchant, time)?;
         *expected

@@ -81,8 +81,8 @@ fn run(bootstrap: &str, row: &Row) -> Result<bool, BoxError> {
             engine,
         };
         let costs = match engine {
-            Engine::KafkaStreams => on_kafka_streams(&settings, row)?,
-            _ => on_millstream(&cluster, &settings, row, &mut expected)?,
+            Engine::KafkaStreams => run_on_kafka_streams(&settings, row)?,
+            _ => run_on_millstream(&cluster, &settings, row, &mut expected)?,
         };
         let (lost, excess) = input::compare(&cluster, &output, &expected)?;
         let (name, records) = (row.name, row.records());
@@ -94,7 +94,7 @@ fn run(bootstrap: &str, row: &Row) -> Result<bool, BoxError> {
     Ok(is_correct)
 }
 
-fn on_kafka_streams(settings: &Settings, row: &Row) -> Result<String, BoxError> {
+fn run_on_kafka_streams(settings: &Settings, row: &Row) -> Result<String, BoxError> {
     let source = settings.state.join("Backfill.java");
     std::fs::write(&source, include_str!("../../../backfill/Backfill.java"))?;
     let status = Command::new("java")
@@ -116,7 +116,7 @@ fn call_all(instances: &mut [Instance], command: &str) -> Result<Vec<f64>, BoxEr
 }
 
 /// Runs the backfill on Millstream and returns the last four columns of the result table.
-fn on_millstream(
+fn run_on_millstream(
     cluster: &KafkaCluster,
     settings: &Settings,
     row: &Row,
@@ -143,7 +143,7 @@ fn on_millstream(
         instances.push(successor);
     }
     match row.live_speed {
-        Some(1) => (*expected, notes) = with_latency(cluster, settings, row)?,
+        Some(1) => (*expected, notes) = measure_latency(cluster, settings, row)?,
         Some(_) => *expected = input::write(cluster, &settings.input, row)?,
         None => {}
     }
@@ -156,7 +156,7 @@ fn on_millstream(
 }
 
 /// Writes in real time, and measures the time from a payment to its committed result.
-fn with_latency(cluster: &KafkaCluster, settings: &Settings, row: &Row) -> Result<(Counts, String), BoxError> {
+fn measure_latency(cluster: &KafkaCluster, settings: &Settings, row: &Row) -> Result<(Counts, String), BoxError> {
     let mut results = cluster.reader(
         &format!("{}-out", settings.id),
         I64Serde,

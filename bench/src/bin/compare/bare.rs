@@ -16,7 +16,7 @@ use millstream::{
 use crate::{
     broker::{TIMEOUT, ThreadWaker},
     engine::Job,
-    topologies::small::{passes, triple},
+    topologies::small::{passes_filter, triple},
 };
 
 /// The maximum number of records per `fetch` call. A Millstream task uses the same limit.
@@ -29,7 +29,7 @@ pub(crate) fn serve(job: &Job, commands: &Receiver<String>) -> Result<(), BoxErr
     let producer = (job.topology == "relay").then(|| cluster.producer(&config, Arc::new(ThreadWaker::current())));
     let mut producer = producer.transpose()?;
     if let Some(producer) = producer.as_mut().filter(|_| job.exactly_once) {
-        until_done(|| producer.poll_init_transactions())?;
+        poll_until_done(|| producer.poll_init_transactions())?;
     }
     println!("ok");
     for command in commands {
@@ -107,7 +107,7 @@ fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Resu
         }
         for record in (0..batch.len()).map(|index| batch.get(index)) {
             let value = std::str::from_utf8(record.value.unwrap_or_default())?;
-            if !passes(value) {
+            if !passes_filter(value) {
                 continue;
             }
             let value = triple(value);
@@ -132,18 +132,18 @@ fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Resu
     if job.exactly_once {
         commit(job, producer, &offsets)
     } else {
-        until_done(|| producer.poll_flush())
+        poll_until_done(|| producer.poll_flush())
     }
 }
 
 /// Commits without joining the group, which has no other members.
 fn commit(job: &Job, producer: &mut dyn Producer, offsets: &[OffsetToCommit]) -> Result<(), BoxError> {
     let group = GroupIdentity::non_member(&job.id);
-    until_done(|| producer.poll_commit(offsets, &group))
+    poll_until_done(|| producer.poll_commit(offsets, &group))
 }
 
 /// Calls `step` until it is no longer pending. There is no timeout here, because the parent process enforces one.
-fn until_done<E: Into<BoxError>>(mut step: impl FnMut() -> Result<Step<()>, E>) -> Result<(), BoxError> {
+fn poll_until_done<E: Into<BoxError>>(mut step: impl FnMut() -> Result<Step<()>, E>) -> Result<(), BoxError> {
     while let Step::Pending = step().map_err(Into::into)? {
         thread::park_timeout(millis(1));
     }

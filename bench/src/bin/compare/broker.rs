@@ -74,7 +74,7 @@ impl Broker {
             .property("group.streams.assignment.interval.ms", 0)
             .property("group.streams.min.heartbeat.interval.ms", 300)
             .property("group.streams.heartbeat.interval.ms", 300)
-            // Prevent compaction, because `bytes_of` uses the log size as the number of bytes written.
+            // Prevent compaction, because `topic_bytes_of` uses the log size as the number of bytes written.
             .property("log.cleaner.min.compaction.lag.ms", 240 * HOUR)
             .property("log.segment.delete.delay.ms", 100)
             .property("log.initial.task.delay.ms", 0);
@@ -108,7 +108,7 @@ impl Broker {
     }
 
     /// Returns a topic with this data, which is written on first use.
-    pub(crate) fn shared(&mut self, data: Data, records: u64, compression: &'static str) -> Result<Input, BoxError> {
+    pub(crate) fn input(&mut self, data: Data, records: u64, compression: &'static str) -> Result<Input, BoxError> {
         let key = (data, records, compression, self.partitions);
         if let Some(input) = self.shared.get(&key) {
             return Ok(input.clone());
@@ -173,7 +173,7 @@ impl Broker {
     }
 
     /// Sums the log sizes of the job's own topics.
-    pub(crate) fn bytes_of(&mut self, job: &Job) -> Result<u64, BoxError> {
+    pub(crate) fn topic_bytes_of(&mut self, job: &Job) -> Result<u64, BoxError> {
         let mut bytes = 0;
         for directory in self.server.log_dirs(0)? {
             for partition in fs::read_dir(directory)? {

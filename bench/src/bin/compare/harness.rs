@@ -111,10 +111,10 @@ impl<'a> Harness<'a> {
         self.broker.partitions = options.partitions.into();
         let inputs = workload
             .records_per_input(records)
-            .map(|(data, share)| self.broker.shared(data, share, workload.compression));
+            .map(|(data, share)| self.broker.input(data, share, workload.compression));
         let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
         let is_cold = self.restarted.contains(&engine);
-        let measure = |job: &mut Measurement<'_>| job.backlog(workload, &inputs);
+        let measure = |job: &mut Measurement<'_>| job.measure_backlog(workload, &inputs);
         let read = |broker: &Broker, job: &Job| Digest::read(&broker.cluster, &job.output, workload.output);
         let (samples, digest) = self.run_job(&options, workload, engine, &inputs, measure, read)?;
         Ok(Run {

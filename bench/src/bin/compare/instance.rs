@@ -74,7 +74,7 @@ fn run() -> Result<(), BoxError> {
     }
     println!("ok {}", app.metrics().records_restored);
     // A restarted instance receives its tasks immediately, so it may process records before the pause.
-    let (mut commits, mut processed) = (Commits::new(&app), if is_restart { u64::MAX } else { 0 });
+    let (mut commits, mut processed) = (CommitIntervals::new(&app), if is_restart { u64::MAX } else { 0 });
     loop {
         commits.observe(&app)?;
         let command = match commands.recv_timeout(POLL) {
@@ -86,7 +86,7 @@ fn run() -> Result<(), BoxError> {
                 return Err("records were processed before the measurement".into());
             }
             "resume" => {
-                commits = Commits::new(&app);
+                commits = CommitIntervals::new(&app);
                 handle.resume()?;
                 println!("ok");
             }
@@ -94,7 +94,7 @@ fn run() -> Result<(), BoxError> {
                 runtime.block_on(commits.until_caught_up(&app))?;
                 handle.pause()?;
                 processed = app.metrics().records_processed;
-                println!("ok {}{}", commits.note(&app), topologies::features::service_note());
+                println!("ok {}{}", commits.summary(&app), topologies::features::service_note());
             }
             _ => break,
         }
@@ -105,14 +105,14 @@ fn run() -> Result<(), BoxError> {
 }
 
 /// Records the intervals between the application's commits, to show whether commits are delayed.
-struct Commits {
+struct CommitIntervals {
     before: MetricsSnapshot,
     count: u64,
     last: Instant,
     gaps: Vec<Duration>,
 }
 
-impl Commits {
+impl CommitIntervals {
     fn new(app: &KafkaStreams) -> Self {
         let before = app.metrics();
         Self {
@@ -141,7 +141,7 @@ impl Commits {
         self.observe(app)
     }
 
-    fn note(&mut self, app: &KafkaStreams) -> String {
+    fn summary(&mut self, app: &KafkaStreams) -> String {
         self.gaps.sort_unstable();
         let ms = |gap: Option<&Duration>| gap.map_or(0, Duration::as_millis);
         let (median, longest) = (ms(self.gaps.get(self.gaps.len() / 2)), ms(self.gaps.last()));

@@ -28,13 +28,13 @@ pub(crate) struct Measurement<'a> {
 
 impl Measurement<'_> {
     /// Measures the processing of a backlog. Returns one sample, or two if the workload has a `second_stage`.
-    pub(crate) fn backlog(&mut self, workload: &Workload, inputs: &[Input]) -> Result<Vec<Sample>, BoxError> {
+    pub(crate) fn measure_backlog(&mut self, workload: &Workload, inputs: &[Input]) -> Result<Vec<Sample>, BoxError> {
         let (options, startup_s) = (self.options, self.start()?.startup_s);
         let records = inputs.iter().map(|input| input.records).sum();
         let restart = (workload.measure == Measure::Restart)
             .then(|| self.restart(records / 2))
             .transpose()?;
-        let first = self.stage(workload.name, records, inputs.iter().map(|input| input.bytes).sum())?;
+        let first = self.measure_stage(workload.name, records, inputs.iter().map(|input| input.bytes).sum())?;
         let mut samples = vec![restart.unwrap_or(Sample { startup_s, ..first })];
         if self.engine == Engine::Millstream && !self.job.bare {
             samples[0].note += &format!("; started in {startup_s:.1} s");
@@ -47,7 +47,7 @@ impl Measurement<'_> {
                 _ => (records, records),
             };
             let input = self.broker.write(topic.clone(), data, written, workload.compression)?;
-            samples.push(self.stage(name, counted, input.bytes)?);
+            samples.push(self.measure_stage(name, counted, input.bytes)?);
         }
         if workload.measure == Measure::Restoration {
             samples[0] = self.restore()?;
@@ -113,10 +113,10 @@ impl Measurement<'_> {
     }
 
     /// Resumes the paused engine, and measures until all results are committed.
-    fn stage(&mut self, name: &'static str, records: u64, input_bytes: u64) -> Result<Sample, BoxError> {
+    fn measure_stage(&mut self, name: &'static str, records: u64, input_bytes: u64) -> Result<Sample, BoxError> {
         let (pid, timeout) = (self.process.id(), self.timeout);
         let mut group = self.broker.group(self.job)?;
-        let bytes_before = self.broker.bytes_of(self.job)?;
+        let bytes_before = self.broker.topic_bytes_of(self.job)?;
         let (before, start, mut peak_mib) = (Usage::of(pid)?, Instant::now(), 0.0_f64);
         self.process.call("resume", timeout)?;
         let mut lag = None;
@@ -154,7 +154,7 @@ impl Measurement<'_> {
             cpu_s: after.cpu_s - before.cpu_s,
             jit_s: after.jit_s - before.jit_s,
             peak_mib,
-            broker_mb: (self.broker.bytes_of(self.job)? as f64 - bytes_before as f64) / 1e6,
+            broker_mb: (self.broker.topic_bytes_of(self.job)? as f64 - bytes_before as f64) / 1e6,
             disk_mb: (after.disk_bytes - before.disk_bytes) / 1e6,
             state_mb: allocated_bytes(&self.job.state_dir) as f64 / 1e6,
             note,

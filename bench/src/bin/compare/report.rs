@@ -163,7 +163,7 @@ impl Report {
         }
     }
 
-    fn millstream(&self, name: &str) -> Option<&Row> {
+    fn millstream_row(&self, name: &str) -> Option<&Row> {
         self.rows
             .iter()
             .find(|row| row.name == name && row.engine == Engine::Millstream)
@@ -186,7 +186,7 @@ impl Report {
 
     fn ratios(&self, peer: &Row) -> Option<String> {
         let ours = self
-            .millstream(peer.name)
+            .millstream_row(peer.name)
             .filter(|_| peer.engine != Engine::Millstream)?;
         let (Ok(verdict) | Err(verdict)) = self.verdict(peer.workload);
         let cells = [
@@ -209,9 +209,9 @@ impl Report {
             .workload
             .baseline
             .map(|name| row.name.replace(row.workload.name, name));
-        let relative = same_stage.and_then(|name| self.millstream(&name)).map(|of| {
-            let (cpu, rate) = (row.ratio(of, Sample::cpu_us), row.ratio(of, Sample::rate));
-            format!("{cpu:.2} times the CPU and {rate:.2} times the rate of {}; ", of.name)
+        let relative = same_stage.and_then(|name| self.millstream_row(&name)).map(|base| {
+            let (cpu, rate) = (row.ratio(base, Sample::cpu_us), row.ratio(base, Sample::rate));
+            format!("{cpu:.2} times the CPU and {rate:.2} times the rate of {}; ", base.name)
         });
         [
             row.name.to_owned(),

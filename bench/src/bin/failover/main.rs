@@ -105,7 +105,7 @@ fn run(bootstrap: &str, protocol: &str, arguments: &Arguments) -> Result<(), Box
     )?;
     let done = AtomicBool::new(false);
     let sent = std::thread::scope(|scope| {
-        let feeder = scope.spawn(|| feed(&cluster, protocol, &done));
+        let feeder = scope.spawn(|| produce_input(&cluster, protocol, &done));
         let measured = [(Signal::Kill, "kill -9"), (Signal::Pause, "SIGSTOP")]
             .into_iter()
             .try_for_each(|(signal, name)| {
@@ -127,7 +127,7 @@ fn run(bootstrap: &str, protocol: &str, arguments: &Arguments) -> Result<(), Box
 }
 
 /// Returns the number of records written for each key.
-fn feed(cluster: &KafkaCluster, topic: &str, done: &AtomicBool) -> Result<i64, BoxError> {
+fn produce_input(cluster: &KafkaCluster, topic: &str, done: &AtomicBool) -> Result<i64, BoxError> {
     let (mut writer, mut sent) = (cluster.writer(topic, I64Serde, I64Serde)?, 0);
     while !done.load(Relaxed) {
         keys().try_for_each(|key| writer.send(key, 1_i64))?;

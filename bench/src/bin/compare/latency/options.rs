@@ -76,11 +76,11 @@ pub(super) struct Options {
     #[arg(long, default_value_t = 5)]
     pub(super) backlog_runs: u16,
     /// A broker setting, such as `add.partitions.to.txn.retry.backoff.ms=2`. Can be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = property)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_property)]
     pub(super) broker_property: Vec<(String, String)>,
 }
 
-fn property(text: &str) -> Result<(String, String), &'static str> {
+fn parse_property(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }

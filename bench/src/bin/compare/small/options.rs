@@ -48,14 +48,14 @@ pub(super) struct Options {
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
     pub(super) runs: u32,
     /// Another build of `compare` to alternate with. Pass a copy, because each build replaces the last one.
-    #[arg(long, value_name = "NAME=BINARY", value_parser = build)]
+    #[arg(long, value_name = "NAME=BINARY", value_parser = parse_build)]
     pub(super) compare: Vec<(String, PathBuf)>,
     /// Minimum warm-up of the JVM.
     #[arg(long, default_value_t = 60)]
     pub(super) warm_up_seconds: u64,
 }
 
-fn build(text: &str) -> Result<(String, PathBuf), String> {
+fn parse_build(text: &str) -> Result<(String, PathBuf), String> {
     let (name, path) = text.split_once('=').ok_or("expected NAME=BINARY")?;
     let path = std::fs::canonicalize(path).map_err(|_| format!("no file {path}"))?;
     Ok((name.to_owned(), path))
