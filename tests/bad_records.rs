@@ -172,7 +172,7 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         close(repaired).await;
     }
     let log = log::captured();
-    assert!(log.contains("a stream thread has failed"), "the log is being kept");
+    assert!(log.contains("a stream thread has failed"), "the log was not captured");
     assert_no_payload("the log", &log);
 }
 
@@ -256,7 +256,7 @@ async fn abort_warning_names_the_operator_that_exceeded_the_transaction_timeout(
         .lines()
         .any(|line| line.contains("WARN") && line.contains(location))
     {
-        assert!(start.elapsed() < seconds(20), "no warning names the work");
+        assert!(start.elapsed() < seconds(20), "no warning names the operator");
         tokio::time::sleep(millis(100)).await;
     }
 }

@@ -102,7 +102,6 @@ fn copy_state_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Sends a group request and returns its response.
 fn group_request(cluster: &MemoryCluster, request: GroupRequest) -> GroupResponse {
     let mut group = cluster.group("recording", APP, Arc::new(NoopWaker)).unwrap();
     group.send(request);
@@ -124,7 +123,7 @@ fn export_cluster(cluster: &MemoryCluster) -> Value {
     for topic in cluster.topics() {
         let mut records = Vec::new();
         read(cluster, &topic, |r| {
-            assert_eq!(r.offset, records.len() as i64, "{topic} has more than records");
+            assert_eq!(r.offset, records.len() as i64, "{topic} has offset gaps");
             records.push(json!([bytes_to_json(r.key), bytes_to_json(r.value), r.timestamp]));
         });
         let request = GroupRequest::FetchOffsets {
@@ -201,6 +200,6 @@ async fn application_stopped_by_an_earlier_version_resumes() {
             &[("a", 4), ("b", 2), ("c", 1), ("d", 1)],
         )
         .await;
-        assert_eq!(restored, 0, "{version:?}: its state is there");
+        assert_eq!(restored, 0, "{version:?}: local state was not reused");
     }
 }

@@ -192,7 +192,7 @@ fn a_runtime_that_shuts_down_stops_the_application() {
         .block_on(app(dir.path()).start_on(cluster(1, 1, 1), topology))
         .unwrap();
     drop(first);
-    second.block_on(until("it fails", || app.error().is_some()));
+    second.block_on(until("the application fails", || app.error().is_some()));
     assert!(app.error().unwrap().to_string().contains("tokio runtime"));
 }
 

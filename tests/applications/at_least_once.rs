@@ -54,7 +54,6 @@ async fn deduplicate_does_not_drop_records_reprocessed_after_a_failure() {
     assert_no_loss(100, |input| input.deduplicate_with(|_, id| *id, hours(1), "once")).await;
 }
 
-/// Forwards each new maximum.
 struct RunningMaximum;
 
 impl FixedKeyProcessor<String, i64, i64> for RunningMaximum {

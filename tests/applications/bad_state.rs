@@ -59,7 +59,7 @@ impl LockHolderProcess {
             .unwrap();
         let start = Instant::now();
         while fs::File::open(file).is_ok_and(|f| f.try_lock().is_ok()) {
-            assert!(start.elapsed() < TIMEOUT, "the other process does not take the lock");
+            assert!(start.elapsed() < TIMEOUT, "timed out waiting for flock");
             std::thread::sleep(Duration::from_millis(5));
         }
         Self(child)
@@ -224,6 +224,6 @@ async fn corruption_during_processing_is_repaired_from_the_changelogs() {
     lines.assert_counted_once(&cluster).await;
     let metrics = app.metrics();
     assert!(metrics.records_restored > 0 && metrics.aborts > 0, "{metrics:?}");
-    assert_eq!(metrics.failed_threads, 0, "the thread keeps running");
+    assert_eq!(metrics.failed_threads, 0, "no thread may fail");
     close(app).await;
 }

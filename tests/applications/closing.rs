@@ -128,16 +128,16 @@ async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     let before = second.metrics().tasks_restored;
     first.close(CloseOptions::default().remain_in_group()).await.unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(second.metrics().tasks_restored, before, "its tasks did not move");
+    assert_eq!(second.metrics().tasks_restored, before, "tasks must not move");
     lines.send_many(30);
     tokio::time::sleep(Duration::from_millis(500)).await;
     let waiting = 60 - records_in(&cluster, "counts", Isolation::ReadCommitted);
-    assert!(waiting > 0, "they wait for it");
+    assert!(waiting > 0, "the stopped instance's tasks must stay paused");
     if cfg!(feature = "rocksdb") {
         // The state directory stores the instance's identity.
         let restarted = start_app(app(&dirs[0]), &cluster, copy_topology(|| ())).await;
         until_copied(&cluster, 60).await;
-        assert_eq!(second.metrics().tasks_restored, before, "nothing has moved");
+        assert_eq!(second.metrics().tasks_restored, before, "tasks must not move");
         close(restarted).await;
     }
     close(second).await;

@@ -152,7 +152,6 @@ fn results_survive_faults() {
 
 static SERDE_CALLS: AtomicUsize = AtomicUsize::new(0);
 
-/// Counts how often it is serialized or deserialized.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(from = "i64", into = "i64")]
 struct SerdeCallCounter(i64);

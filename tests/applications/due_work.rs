@@ -58,7 +58,7 @@ fn output(cluster: &MemoryCluster) -> Vec<(String, i64)> {
 async fn until(what: &str, condition: impl Fn() -> bool) {
     let start = std::time::Instant::now();
     while !condition() {
-        assert!(start.elapsed() < TIMEOUT, "{what} did not happen");
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting for {what}");
         tokio::time::sleep(millis(20)).await;
     }
 }
@@ -95,7 +95,6 @@ fn count_all(stream: &KStream<String, i64>, windows: TimeWindows) {
         .to("out");
 }
 
-/// The last count of each window.
 fn last_counts(output: &[(String, i64)]) -> BTreeMap<i64, i64> {
     output
         .iter()

@@ -40,7 +40,7 @@ async fn processing_error_stops_the_instance_and_names_the_record() {
         .into_iter()
         .find(is_first_input_partition)
         .map_or(0, |o| o.offset);
-    assert!(committed <= 3, "nothing is committed beyond the record: {committed}");
+    assert!(committed <= 3, "committed past the failing record: {committed}");
 }
 
 #[tokio::test]

@@ -41,7 +41,6 @@ fn name_store() -> Materialized<String, String> {
     Materialized::named("names")
 }
 
-/// A topology that fails on every visit.
 fn failing_topology() -> Topology {
     let builder = StreamsBuilder::new();
     let cities = builder.global_table::<String, String>("cities");
@@ -116,7 +115,6 @@ impl Fixture {
         out
     }
 
-    /// Waits until the visitor has `count` results and returns them.
     async fn wait_for_results(&self, visitor: &str, count: usize) -> Vec<String> {
         let start = Instant::now();
         loop {
@@ -124,7 +122,7 @@ impl Fixture {
             if seen.len() >= count {
                 return seen;
             }
-            assert!(start.elapsed() < TIMEOUT, "{visitor} has seen {seen:?}");
+            assert!(start.elapsed() < TIMEOUT, "too few results for {visitor}: {seen:?}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -139,7 +137,7 @@ impl Fixture {
             if seen.last().is_some_and(|last| last == name) {
                 return;
             }
-            assert!(start.elapsed() < TIMEOUT, "{visitor} sees {seen:?}, and not {name}");
+            assert!(start.elapsed() < TIMEOUT, "{visitor}: expected {name}, got {seen:?}");
         }
     }
 }
@@ -173,7 +171,7 @@ async fn global_table_is_restored_before_processing_and_updated_on_every_thread(
             assert_eq!(
                 app.metrics().records_restored,
                 3_000,
-                "up to the end the topic had at the start"
+                "restoration must stop at the initial end offset"
             );
             close(app).await;
         }

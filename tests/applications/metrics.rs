@@ -12,7 +12,6 @@ use millstream::{
     prelude::*,
 };
 
-/// Returns the first report that satisfies the condition.
 async fn wait_for_report(app: &MetricsHandle, what: &str, condition: impl Fn(&MetricsReport) -> bool) -> MetricsReport {
     let start = Instant::now();
     loop {
@@ -20,7 +19,7 @@ async fn wait_for_report(app: &MetricsHandle, what: &str, condition: impl Fn(&Me
         if condition(&report) {
             return report;
         }
-        assert!(start.elapsed() < TIMEOUT, "not {what}: {report:#?}");
+        assert!(start.elapsed() < TIMEOUT, "timed out waiting for {what}: {report:#?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -53,25 +52,25 @@ async fn lag_counts_unprocessed_records() {
 
     let records = |n: i32| (0..n).map(|n| (n.to_string(), "record"));
     cluster.write("left", StringSerde, StringSerde, records(100)).unwrap();
-    let waiting = wait_for_report(&metrics, "waiting", |r| lag(r, "left") == 100 && lag(r, "right") == 0).await;
+    let waiting = wait_for_report(&metrics, "lag", |r| lag(r, "left") == 100 && lag(r, "right") == 0).await;
     assert_eq!(waiting.lag_records(), 100);
     assert!(
         waiting.lag_seconds() > 0.0 && waiting.lag_seconds() < 60.0,
         "{waiting:#?}"
     );
     assert_eq!(waiting.counters.records_processed, 0);
-    let later = wait_for_report(&metrics, "older", |r| r.lag_seconds() > waiting.lag_seconds()).await;
+    let later = wait_for_report(&metrics, "growing lag", |r| r.lag_seconds() > waiting.lag_seconds()).await;
     assert!(later.at_ms > waiting.at_ms);
 
     // Now the older records of `left` are processed. The records of `right` wait, because `left` is empty again.
     cluster.write("right", StringSerde, StringSerde, records(100)).unwrap();
-    let processed = wait_for_report(&metrics, "processed", |r| lag(r, "left") == 0 && lag(r, "right") == 100).await;
+    let processed = wait_for_report(&metrics, "progress", |r| lag(r, "left") == 0 && lag(r, "right") == 100).await;
     assert_eq!(processed.counters.records_processed, 100);
     let ends: i64 = partitions(&processed, "left").map(|p| p.end.unwrap()).sum();
     assert_eq!(ends, 100);
 
     let committed = |r: &MetricsReport| partitions(r, "left").all(|p| p.committed == p.end);
-    let done = wait_for_report(&metrics, "committed", committed).await;
+    let done = wait_for_report(&metrics, "a commit", committed).await;
     assert!(partitions(&done, "left").all(|p| p.end_to_end_latency.count >= 1 && p.lag_seconds == Some(0.0)));
     assert!(
         partitions(&done, "right").all(|p| p.end_to_end_latency.count == 0),
@@ -130,7 +129,7 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
     let has_active_and_standby_stores =
         |r: &MetricsReport| r.stores.len() == PARTITIONS as usize && (1..3).contains(&standbys(r));
     for app in &apps {
-        wait_for_report(&app.metrics_handle(), "shared", has_active_and_standby_stores).await;
+        wait_for_report(&app.metrics_handle(), "the assignment", has_active_and_standby_stores).await;
     }
     let mut lines = Lines::new(&cluster);
     lines.send_many(200);
@@ -142,7 +141,7 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
             let mut standbys = r.stores.iter().filter(|store| store.is_copy);
             has_active_and_standby_stores(r) && standbys.all(|standby| standby.remaining_records == Some(0))
         };
-        let report = wait_for_report(&app.metrics_handle(), "whole", is_caught_up).await;
+        let report = wait_for_report(&app.metrics_handle(), "standbys", is_caught_up).await;
         let standbys = report.stores.iter().filter(|store| store.is_copy);
         replicated += standbys.map(|standby| standby.restored_records).sum::<u64>();
         assert!(report.openmetrics().contains(r#"role="standby"} "#));
@@ -176,11 +175,11 @@ async fn dropped_records_have_a_reason() {
         .write("in", OptionSerde::new(StringSerde), StringSerde, values)
         .unwrap();
     let metrics = app.metrics_handle();
-    let report = wait_for_report(&metrics, "dropped", |r| r.dropped.total() == 4).await;
+    let report = wait_for_report(&metrics, "dropped records", |r| r.dropped.total() == 4).await;
     assert_eq!(report.dropped.of(DropReason::Null), 3);
     assert_eq!(report.dropped.of(DropReason::Processing), 1);
     assert_eq!(report.counters.records_dropped, 4);
     assert_eq!(report.tasks[0].dropped, report.dropped);
     close(app).await;
-    assert_eq!(metrics.report().dropped.total(), 4, "what is counted stays");
+    assert_eq!(metrics.report().dropped.total(), 4, "counters must survive close");
 }

@@ -114,7 +114,7 @@ impl Shop {
 
 async fn wait_for_task_or_failure(app: &KafkaStreams) {
     let is_settled = || app.metrics().tasks_restored > 0 || app.error().is_some();
-    until("it has a task or an error", is_settled).await;
+    until("the instance has a task or an error", is_settled).await;
 }
 
 async fn assert_rejected(started: millstream::Result<KafkaStreams>, version: Version) {

@@ -12,7 +12,6 @@ use millstream::{
     dsl::prelude::*,
 };
 
-/// Returns the number of records in each partition.
 fn record_counts(cluster: &MemoryCluster, topic: &str) -> Vec<i64> {
     let offsets = bounds(cluster, topic, Isolation::ReadCommitted);
     offsets.into_iter().map(|(_, end)| end).collect()

@@ -29,7 +29,7 @@ async fn a_replacement_without_a_disk_takes_over_and_aborts_the_open_transaction
         lines.send_many(60);
         let other = start("pod-10", "a", millis(30)).await.unwrap();
         let first = start("pod-1", "b", minutes(4)).await.unwrap();
-        until("it has an open transaction", || {
+        until("pod-1 has an open transaction", || {
             lines.send_many(1);
             cluster.open_transactions().iter().any(|id| id.contains("@pod-1-"))
         })
@@ -60,7 +60,7 @@ async fn older_of_two_instances_with_the_same_name_stops_and_results_stay_exact(
         // The second round simulates a process supervisor that restarts the stopped instance.
         for dir in ["b", "a"] {
             let newer = start(dir).await.unwrap();
-            until("the older one stops", || {
+            until("the older instance stops", || {
                 lines.send_many(1);
                 older.error().is_some()
             })
@@ -80,7 +80,7 @@ async fn two_instances_that_start_together_under_one_name_do_not_both_run() {
     let (cluster, root) = (support::cluster(), tempfile::tempdir().unwrap());
     let start = |dir: &str| named_instance("pod", &root.path().join(dir)).start_on(cluster.clone(), word_count());
     let apps: [_; 2] = tokio::join!(start("a"), start("b")).into();
-    until("one is rejected", || {
+    until("one instance is rejected", || {
         let mut errors = apps
             .iter()
             .filter_map(|app| app.as_ref().map_or_else(|e| Some(e.clone()), KafkaStreams::error));

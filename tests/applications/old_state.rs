@@ -22,7 +22,6 @@ fn name_of(name: Option<&String>) -> String {
     name.cloned().unwrap_or_else(|| "nobody".to_owned())
 }
 
-/// Stores customers in a partitioned table.
 fn table() -> Topology {
     let builder = StreamsBuilder::new();
     // Shorten tombstone retention from a day to a millisecond.
@@ -33,7 +32,6 @@ fn table() -> Topology {
     builder.build().unwrap()
 }
 
-/// Stores customers in a global table.
 fn global_table() -> Topology {
     let builder = StreamsBuilder::new();
     let customers = builder.global_table::<String, String>("customers");
@@ -107,7 +105,7 @@ async fn delete_row_while_an_instance_is_stopped(topology: fn() -> Topology, tas
         cluster.clean_logs();
     }
     let result = look_up(&cluster, topology(), tasks_read_rows, first.path(), &[]).await;
-    assert_eq!(result, "nobody", "she was deleted");
+    assert_eq!(result, "nobody", "the deleted row has reappeared");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,7 +24,6 @@ fn app(name: &str, dir: &std::path::Path) -> KafkaStreamsBuilder {
     exactly_once_app(name, dir, millis(30))
 }
 
-/// Runs the topology until it has processed all input.
 async fn start_and_catch_up(dir: &std::path::Path, cluster: MemoryCluster, builder: &StreamsBuilder) -> KafkaStreams {
     caught_up_app(app("kinds", dir), &cluster, builder.build().unwrap()).await
 }

@@ -144,7 +144,7 @@ async fn staleness_stays_low_while_idle_and_covers_every_missed_update() {
 
     standby.network.drops_fetches.store(false, SeqCst);
     owner.network.is_partitioned.store(true, SeqCst);
-    until("the owner doubts itself", || {
+    until("the partitioned owner rejects reads", || {
         owner.read(seconds(1)) == Err(ErrorKind::Retry)
     })
     .await;
@@ -205,7 +205,7 @@ async fn forwarded_queries_keep_their_status_and_an_instance_serves_while_it_res
     }
     other.network.drops_fetches.store(true, SeqCst);
     close(owner.app).await;
-    until("it restores", || {
+    until("the other instance is restoring", || {
         !other.app.handle().is_ready() && !other.app.handle().restoring().is_empty()
     })
     .await;

@@ -59,7 +59,7 @@ async fn backlog_of_slow_records_is_committed_incrementally() {
     }
     let metrics = app.metrics();
     app.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
-    assert_eq!(done, 3_000, "results, for 6 s of work: {metrics:?}");
+    assert_eq!(done, 3_000, "results are missing: {metrics:?}");
     assert_eq!(metrics.aborts, 0, "{metrics:?}");
 }
 
@@ -74,14 +74,14 @@ async fn close_finishes_the_current_record_and_commits() {
     let closed = app.close(CloseOptions::default().timeout(Duration::from_secs(5))).await;
     let (took, committed) = (start.elapsed(), committed(&cluster));
     let what =
-        format!("after 2 s of work closing took {took:.1?} and said {closed:?}; committed offsets: {committed:?}");
+        format!("after 2 s of work closing took {took:.1?} and returned {closed:?}; committed offsets: {committed:?}");
     assert!(closed.is_ok() && took < Duration::from_secs(5), "{what}");
     assert!(committed.iter().any(|offset| *offset >= 30), "{what}");
     let written = records_in(&cluster, "out", Isolation::ReadCommitted);
     assert_eq!(
         committed,
         [i64::try_from(written).unwrap()],
-        "everything that was done, and nothing else"
+        "the committed offset must equal the number of results"
     );
 }
 

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use crate::support::{self, TIMEOUT, close, cluster_with, drain};
 use millstream::{ErrorKind, cluster::memory::MemoryCluster, prelude::*};
 
-/// Copies all topics that match `log-.*` to `gathered`.
 fn pattern_topology() -> Topology {
     let builder = StreamsBuilder::new();
     builder

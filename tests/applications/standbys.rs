@@ -66,7 +66,7 @@ async fn assert_standby_promotion(protocol: GroupProtocol) {
     // A zombie also processes records. Only a record in a standby replica proves that the other instance has committed.
     let has_work = |app: &KafkaStreams| app.metrics().records_processed > 0 && app.metrics().standby_records > 0;
     while !has_work(&first) || !has_work(&second) {
-        assert!(start.elapsed() < TIMEOUT, "both have work");
+        assert!(start.elapsed() < TIMEOUT, "an instance has no work");
         send(&mut lines, 30);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -75,7 +75,7 @@ async fn assert_standby_promotion(protocol: GroupProtocol) {
     // Each change was processed by one instance and either replicated or restored by the other.
     let changes = records_in(&cluster, CHANGELOG, Isolation::ReadCommitted) as u64;
     assert!(changes >= 20_000);
-    until("the copies are complete", || {
+    until("the standbys have caught up", || {
         let read = [&first, &second].map(|app| app.metrics().standby_records + app.metrics().records_restored);
         read.iter().sum::<u64>() >= changes
     })

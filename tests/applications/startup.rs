@@ -94,7 +94,7 @@ async fn missing_source_topic_fails_start() {
         .start_on(MemoryCluster::new(), word_count())
         .await
         .unwrap_err();
-    assert!(start.elapsed() < START_TIMEOUT, "also with the default timeout");
+    assert!(start.elapsed() < START_TIMEOUT, "start failed too slowly");
     assert_error_mentions(
         &error,
         ErrorKind::MissingSourceTopic,

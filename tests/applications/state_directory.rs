@@ -37,7 +37,7 @@ async fn stateless_application_runs_without_a_writable_directory() {
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
     if let Err(error) = start_stateless(&cluster_with_words(), &file.join("state")).await {
-        panic!("it has no store: {error}");
+        panic!("a stateless start failed: {error}");
     }
 }
 
@@ -47,7 +47,7 @@ async fn two_stateless_instances_run_side_by_side() {
     let first = start_stateless(&cluster, dir.path()).await.unwrap();
     let second = match start_stateless(&cluster, dir.path()).await {
         Ok(second) => second,
-        Err(error) => panic!("it has no store: {error}"),
+        Err(error) => panic!("a stateless start failed: {error}"),
     };
     assert_ne!(first.process_id(), second.process_id());
 }
@@ -72,11 +72,10 @@ fn visits(dir: &Path) -> (KafkaStreamsBuilder, Topology) {
 async fn start(cluster: &MemoryCluster, dir: &Path) -> KafkaStreams {
     let (app, topology) = visits(dir);
     let app = start_app(app, cluster, topology).await;
-    until("no task", || app.metrics().tasks_restored > 0).await;
+    until("a task is restored", || app.metrics().tasks_restored > 0).await;
     app
 }
 
-/// Returns a cluster whose topic `visits` has one record for each page.
 fn cluster_with_visits() -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topic("visits", TASKS, &[]).unwrap();
@@ -112,14 +111,11 @@ async fn state_of_unassigned_tasks_is_deleted() {
     let cluster = cluster_with_visits();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let first = start(&cluster, dirs[0].path()).await;
-    until("still counting", || first.metrics().records_processed >= PAGES as u64).await;
+    until("pages are read", || first.metrics().records_processed >= PAGES as u64).await;
     let second = start(&cluster, dirs[1].path()).await;
     let both = || task_directory_count(dirs[0].path()) + task_directory_count(dirs[1].path());
     if cfg!(feature = "rocksdb") {
-        until("the state of tasks that have left is still there", || {
-            both() == TASKS as usize
-        })
-        .await;
+        until("the state of revoked tasks is deleted", || both() == TASKS as usize).await;
     }
     // Only the state of assigned tasks remains, and none of it needs to be restored.
     let restored = first.metrics().tasks_restored;
@@ -135,7 +131,7 @@ async fn a_new_cluster_gets_fresh_state() {
     for run in 1..=2 {
         let cluster = cluster_with_visits();
         let app = start(&cluster, dir.path()).await;
-        until("not all are counted", || counts(&cluster).len() == PAGES as usize).await;
+        until("all pages are counted", || counts(&cluster).len() == PAGES as usize).await;
         close(app).await;
         assert!(counts(&cluster).values().all(|count| *count == 1), "run {run}");
     }
@@ -145,7 +141,7 @@ async fn a_new_cluster_gets_fresh_state() {
 async fn state_is_restored_after_clean_up() {
     let (cluster, dir) = (cluster_with_visits(), tempfile::tempdir().unwrap());
     let app = start(&cluster, dir.path()).await;
-    until("not all are counted", || counts(&cluster).len() == PAGES as usize).await;
+    until("all pages are counted", || counts(&cluster).len() == PAGES as usize).await;
     if cfg!(feature = "rocksdb") {
         let rejected = visits(dir.path()).0.clean_up().unwrap_err();
         assert_eq!(rejected.kind(), millstream::ErrorKind::StateLocked);
@@ -155,7 +151,7 @@ async fn state_is_restored_after_clean_up() {
     assert_eq!(task_directory_count(dir.path()), 0);
     let app = start(&cluster, dir.path()).await;
     visit_each_page(&cluster);
-    until("not all are counted", || {
+    until("all pages are counted", || {
         counts(&cluster).values().all(|count| *count == 2)
     })
     .await;

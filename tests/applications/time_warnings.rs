@@ -6,7 +6,6 @@ use crate::support::{error_of, site::unwindowed, skip_unreadable, start_app};
 
 const NOW: i64 = 1_800_000_000_000;
 
-/// Returns the warnings that `run` logs on this thread.
 pub(crate) fn capture_warnings(run: impl FnOnce()) -> Vec<String> {
     crate::support::init_logging();
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -130,7 +130,7 @@ async fn counts_stay_exact_after_a_kill_during_a_transaction() {
     let records_without_retries = u64::try_from(lines.words.values().sum::<i64>() / 3 * 4).unwrap();
     assert!(
         processed > records_without_retries,
-        "some records were processed again: {processed} for {records_without_retries}"
+        "no record was reprocessed: {processed} for {records_without_retries}"
     );
     close(last).await;
 }

@@ -90,7 +90,7 @@ mod extended {
         let env = TestEnv::new();
         let (app, _queue, target) = start(&env).await;
         tokio::time::sleep(seconds(25)).await;
-        until("it stalls", || app.stall().is_some()).await;
+        until("a stall is reported", || app.stall().is_some()).await;
         let stall = app.stall().unwrap().to_string();
         let start = "partition 0 of the sink single (a test target) has made no progress for";
         assert!(
@@ -117,7 +117,7 @@ mod extended {
         let stalls = || apps.iter().filter_map(|app| Some(app.stall()?.to_string()));
         let count = |text: &str| stalls().filter(|stall| stall.contains(text)).count();
         let held = "split 0 of the source payments has held back event time";
-        until("both report it", || {
+        until("both instances report the stall", || {
             count(held) == 1 && count("connection refused") == 1
         })
         .await;

@@ -35,7 +35,7 @@ async fn ids_are_deleted_after_the_window() {
     let app = env.start(env.app("a").source("in", broker.clone())).await;
     for (count, n) in (1..).zip((0..9).chain([8, 0])) {
         broker.publish([message(n)]);
-        until("it is acknowledged", || broker.lock().acknowledged == count).await;
+        until("the ack is sent", || broker.lock().acknowledged == count).await;
     }
     close(app).await;
     assert_eq!(env.numbers("in"), sorted((0..9).chain([0])));

@@ -119,7 +119,7 @@ async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
         .into_values()
         .filter(|count| *count != 2)
         .count();
-    assert_eq!(incorrect_keys, 0, "of 40 keys, so many have lost their count");
+    assert_eq!(incorrect_keys, 0, "keys have lost their count");
 }
 
 /// Writers of an ordered repartition topic report their progress in marker records. Whether some markers are still

@@ -119,7 +119,6 @@ async fn an_operator_with_timers_can_be_removed_once_they_have_fired_or_are_canc
     }
 }
 
-/// Adds the async operator `echo`, whose calls never return.
 fn hanging_echo(input: &KStream<String, i64>) {
     let call = |_: Call<String, i64>| std::future::pending::<Result<i64, BoxError>>();
     input

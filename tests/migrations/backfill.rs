@@ -55,7 +55,7 @@ fn assert_rejected(env: &TestEnv, result: millstream::Result<()>, parts: &[&str]
     let error = result.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged, "{error}");
     assert!(parts.iter().all(|part| error.to_string().contains(part)), "{error}");
-    assert!(error.context().task.is_none(), "tasks have run before: {error}");
+    assert!(error.context().task.is_none(), "rejected only after tasks ran: {error}");
     assert_eq!(env.read("out"), []);
 }
 
@@ -127,7 +127,7 @@ async fn a_back_fill_resumes_after_a_failure() {
         .await
         .unwrap();
     assert_table(&env, &[("food", 100)]);
-    assert!(CALLS.load(SeqCst) < 171, "it started again from the first row");
+    assert!(CALLS.load(SeqCst) < 171, "the back-fill restarted from the first row");
 }
 
 fn both_tables(builder: &StreamsBuilder) -> (Table, Table) {

@@ -70,7 +70,7 @@ async fn a_held_record_keeps_its_call_id() {
     };
     write(&env, 1..=1);
     let app = env.start(env.app(), version(true)).await;
-    env.until("the record is called", || !calls.lock().unwrap().is_empty())
+    env.until("the async call starts", || !calls.lock().unwrap().is_empty())
         .await;
     env.close(app).await.unwrap();
     recreate_input_topic(&env);

@@ -51,7 +51,6 @@ impl TestEnv {
         self.successor("grown", "shop")
     }
 
-    /// Writes one record for each of `keys` keys.
     fn write_keys(&self, keys: i64) {
         self.write("in", (0..keys).map(|n| (format!("k{n}"), n, *ORIGIN + n)));
     }

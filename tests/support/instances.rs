@@ -5,7 +5,6 @@ use millstream::{cluster::Cluster, prelude::*};
 
 use super::TIMEOUT;
 
-/// Returns a builder for an exactly-once application.
 pub fn exactly_once_app(id: &str, dir: &Path, commit_interval: Duration) -> KafkaStreamsBuilder {
     KafkaStreams::builder(id)
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)

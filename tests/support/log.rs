@@ -45,7 +45,6 @@ pub fn start_capture() {
     });
 }
 
-/// Returns the captured output.
 pub fn captured() -> String {
     String::from_utf8_lossy(&log()).into_owned()
 }

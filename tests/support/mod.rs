@@ -102,7 +102,6 @@ impl Processor<String, i64, String, i64> for Count {
     }
 }
 
-/// Returns a builder with all topology optimizations.
 pub fn optimized_builder() -> StreamsBuilder {
     StreamsBuilder::with_config(TopologyConfig {
         optimizations: Optimizations::ALL,
@@ -119,7 +118,6 @@ pub fn skip_unreadable(dead_letter_topic: Option<&str>) -> Handlers {
     }
 }
 
-/// Returns handlers that skip records whose processing fails.
 pub fn skip_failed() -> Handlers {
     Handlers {
         processing: Arc::new(LogAndContinue),
@@ -157,7 +155,7 @@ pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
 pub async fn wait_until_stopped(app: &KafkaStreams) {
     let start = Instant::now();
     while !app.state().is_final() {
-        assert!(start.elapsed() < TIMEOUT, "still {}", app.state());
+        assert!(start.elapsed() < TIMEOUT, "not stopped: {}", app.state());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -292,7 +290,6 @@ pub fn visit_partition(
     }
 }
 
-/// Returns the number of visible records.
 pub fn records_in(cluster: &dyn Cluster, topic: &str, isolation: Isolation) -> usize {
     let mut n = 0;
     visit(cluster, topic, isolation, |_, _| n += 1);
@@ -324,7 +321,7 @@ pub async fn wait_for_counts(cluster: &dyn Cluster, words: &BTreeMap<String, i64
             return now;
         }
         let reached: Vec<_> = now.iter().map(|(w, v)| (w, v.len(), v.last())).collect();
-        assert!(start.elapsed() < TIMEOUT, "wanted {words:?}, got {reached:?}");
+        assert!(start.elapsed() < TIMEOUT, "expected {words:?}, got {reached:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

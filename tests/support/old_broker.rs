@@ -52,7 +52,7 @@ fn handle_request(stream: &mut TcpStream, early_access: bool, port: u16) -> io::
     stream.read_exact(&mut request)?;
     let mut request = Bytes::from(request);
     let (key, version) = ((&request[..2]).get_i16(), (&request[2..4]).get_i16());
-    let api = ApiKey::try_from(key).map_err(|()| io::Error::other("an API of another age"))?;
+    let api = ApiKey::try_from(key).map_err(|()| io::Error::other("unknown API key"))?;
     let header = RequestHeader::decode(&mut request, api.request_header_version(version)).map_err(io::Error::other)?;
     let mut response = BytesMut::new();
     ResponseHeader::default()
@@ -76,7 +76,7 @@ fn handle_request(stream: &mut TcpStream, early_access: bool, port: u16) -> io::
                 .with_coordinators(coordinators.collect())
                 .encode(&mut response, version)
         }
-        _ => return Err(io::Error::other("not here")),
+        _ => return Err(io::Error::other("unsupported API")),
     }
     .map_err(io::Error::other)?;
     stream.write_all(&u32::try_from(response.len()).unwrap().to_be_bytes())?;

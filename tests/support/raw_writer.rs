@@ -28,7 +28,6 @@ impl RawWriter {
         Self { producer, topic }
     }
 
-    /// Begins a transaction with this timeout.
     pub fn in_transaction(cluster: &dyn Cluster, topic: &str, timeout: Duration) -> Self {
         let mut producer = transactional_producer(cluster, "test", timeout);
         producer.begin_transaction().unwrap();

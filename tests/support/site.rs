@@ -87,7 +87,7 @@ impl TestEnv {
 
     pub async fn until(&self, what: &str, mut done: impl FnMut() -> bool) {
         while !done() {
-            assert!(Instant::now() < self.deadline, "timed out until {what}");
+            assert!(Instant::now() < self.deadline, "timed out waiting until {what}");
             tokio::time::sleep(millis(20)).await;
         }
     }

@@ -50,7 +50,6 @@ fn rows(payments: Vec<Payment>) -> Rows {
     Rows(Box::new(payments.into_iter().map(row)))
 }
 
-/// An input that fails after these rows.
 fn input_failing_after(payments: Vec<Payment>) -> Rows {
     let gone = InputError::Fatal(Error::new(ErrorKind::Configuration, "the file is gone"));
     Rows(Box::new(

@@ -74,7 +74,7 @@ async fn no_instance_is_ready_and_history_cannot_be_removed_until_it_is_processe
     let app = env.app("a").history("payments", rows(env.payments(-1_000..0)));
     let app = start_app(app, &env.cluster, topology).await;
     until("history is being processed", || has_arrived.load(SeqCst)).await;
-    until("some of it is committed", || !env.values("counts").is_empty()).await;
+    until("some history is committed", || !env.values("counts").is_empty()).await;
     app.until_running(TIMEOUT).await.unwrap();
     assert!(app.handle().is_live() && !app.handle().is_ready() && !app.handle().is_serving());
     assert!(app.lag().await.unwrap() > 100);
@@ -85,7 +85,7 @@ async fn no_instance_is_ready_and_history_cannot_be_removed_until_it_is_processe
     env.assert_fails(env.app("b"), counting(None), ErrorKind::TopologyChanged, text)
         .await;
     is_open.store(true, SeqCst);
-    until("it is ready", || app.handle().is_ready()).await;
+    until("the instance is ready", || app.handle().is_ready()).await;
     env.assert_counted(-1_000..0);
     close(app).await;
 }

@@ -57,7 +57,7 @@ fn key_read_matches_scan_across_commits_aborts_and_restarts() -> Result<(), Stat
                 }
             }
         }
-        assert!(rows > 5_000, "{rows} rows tell something");
+        assert!(rows > 5_000, "only {rows} rows were compared");
     }
     Ok(())
 }

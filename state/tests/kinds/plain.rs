@@ -90,7 +90,7 @@ impl Kind for KeyValue {
             })
             .unwrap();
         if self.caching {
-            assert_eq!(model.forwarded, model.rows, "everything was handed out");
+            assert_eq!(model.forwarded, model.rows, "not all updates were forwarded");
         }
     }
 }

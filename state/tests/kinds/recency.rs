@@ -138,6 +138,6 @@ impl Kind for Lru {
                 Ok(())
             })
             .unwrap();
-        assert_eq!(forwarded, expected, "what was handed out");
+        assert_eq!(forwarded, expected, "wrong forwarded updates");
     }
 }

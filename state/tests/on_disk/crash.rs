@@ -80,7 +80,7 @@ fn corrupt_files_are_reported_and_wiping_recovers() {
             }
         }
         let Err(error) = engine.open_task("0_0", &[key_value()]) else {
-            panic!("{corrupt_file} was overlooked")
+            panic!("corrupt {corrupt_file} was not detected")
         };
         assert!(
             matches!(&error, StateError::Damaged { path, .. } if path.ends_with("0_0")),
@@ -106,7 +106,7 @@ fn missing_file_is_corruption_even_if_path_mentions_locks() {
             }
         }
         let Err(error) = engine.open_task("0_0", &[key_value()]) else {
-            panic!("{name}: the missing file was overlooked")
+            panic!("{name}: the missing file was not detected")
         };
         assert!(error.is_corruption(), "{name}: {error}");
     }
@@ -136,7 +136,7 @@ fn directory_creation_error_names_the_path() {
     let file = dir.path().join("file");
     std::fs::write(&file, "").unwrap();
     let Err(error) = StateEngine::rocksdb(&file, "app", 8 << 20) else {
-        panic!("a file is no directory")
+        panic!("a file was accepted as the state directory")
     };
     assert!(
         matches!(&error, StateError::ReadOnly { .. }) && error.to_string().contains("file"),

@@ -126,7 +126,7 @@ fn assert_consistent(dir: &Path) {
 fn commit_is_atomic_across_a_crash() {
     let delays = [0, 20, 100, 300, 500, 800, 1_200, 2_000];
     let crashed = run_crashing_children("commit_is_atomic_across_a_crash", COMMIT, &delays, assert_consistent);
-    assert!(crashed >= 4, "only {crashed} died inside of a commit");
+    assert!(crashed >= 4, "only {crashed} children crashed during a commit");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn crash_during_flush_loses_no_rows() {
         &[0, 10, 50, 200],
         assert_consistent,
     );
-    assert!(crashed >= 2, "only {crashed} died inside of a flush");
+    assert!(crashed >= 2, "only {crashed} children crashed during a flush");
 }
 
 #[test]
@@ -149,5 +149,5 @@ fn crash_during_wipe_leaves_no_offset_without_rows() {
         &delays,
         assert_consistent,
     );
-    assert!(crashed >= 3, "only {crashed} died inside of a wipe");
+    assert!(crashed >= 3, "only {crashed} children crashed during a wipe");
 }

@@ -39,7 +39,7 @@ fn changed_store_kind_is_rejected_with_details() {
     let engine = engine(dir.path());
     fill(&engine, key_value(true, true));
     let Err(error) = engine.open_task("0_0", &[window(500)]) else {
-        panic!("the rows are no windows")
+        panic!("a key-value store was opened as a window store")
     };
     assert!(
         matches!(&error, StateError::Incompatible { .. }) && !error.is_corruption(),

@@ -85,7 +85,7 @@ mod extended {
             let written = 48 << 20;
             write(&states, written);
             let files = count_flushes(&dir.path().join("app"));
-            assert!(files > 0, "{tasks} tasks: the memory has a limit");
+            assert!(files > 0, "{tasks} tasks: the memory limit caused no flush");
             assert!(written / files >= least_kib << 10, "{tasks} tasks: {files} files");
         }
     }

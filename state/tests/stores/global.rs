@@ -104,7 +104,7 @@ fn a_reader_in_another_thread_never_sees_half_a_batch() {
                         assert_eq!(rows.len(), 4);
                         assert!(rows.iter().all(|row| row.value == first.value), "{rows:?}");
                         let number = u16::from_be_bytes((*first.value).try_into().unwrap());
-                        assert!(number >= highest, "time does not go back");
+                        assert!(number >= highest, "a read returned an older commit");
                         highest = number;
                     }
                 }
@@ -166,7 +166,7 @@ fn positions_are_persisted_and_reset_with_the_rows() {
         assert_eq!(
             globals.position(StoreIndex(1), "volatile", 0).unwrap(),
             None,
-            "it has no rows either"
+            "an in-memory store must lose its position"
         );
         if survives {
             assert_eq!(globals.position(STORE, "topic", 0).unwrap(), Some(7));
@@ -181,7 +181,7 @@ fn positions_are_persisted_and_reset_with_the_rows() {
         assert_eq!(
             globals.position(STORE, "topic2", 0).unwrap(),
             None,
-            "nothing of it was to be used again"
+            "a wipe must delete the positions"
         );
     }
 }

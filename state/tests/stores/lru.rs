@@ -78,13 +78,13 @@ fn cached_store_evicts_on_flush() {
         }
         assert_eq!(keys(&store), "abc", "the cache holds them all");
         assert_eq!(flush(&store), "abc");
-        assert_eq!(keys(&store), "abc", "and still does");
+        assert_eq!(keys(&store), "abc", "flushed rows stay cached");
         // As in Kafka Streams, a timestamped store, which is what a table uses, logs no tombstone on eviction.
         assert_eq!(take_log(&changelog), if timestamped { "+a+b+c" } else { "+a+b-a+c" });
         state.commit(&[(STORE, 4)]).unwrap();
         assert_eq!(keys(&store), "abc");
         let state = TaskState::new(state.into_database().unwrap(), Changelog::new(), 1 << 20);
-        assert_eq!(keys(&state.key_value("lru").unwrap()), "bc", "the cache has gone");
+        assert_eq!(keys(&state.key_value("lru").unwrap()), "bc", "cache is empty");
     }
 }
 
@@ -162,7 +162,7 @@ fn discard_restores_rows_and_eviction_order() {
     state.discard();
     assert_eq!(keys(&store), "ab");
     put(&store, b"e", 5);
-    assert_eq!(keys(&store), "be", "a is the eldest again");
+    assert_eq!(keys(&store), "be", "a must be the least recently used");
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn abort_restores_committed_records_and_time() -> Result<(), StateError> {
     put(&buffer, "k", "b", 100)?;
     assert_eq!(release(&buffer)?, released(&[("a", 1)]));
     state.discard();
-    assert!(put(&buffer, "k", "c", 5)?, "100 has not been seen");
+    assert!(put(&buffer, "k", "c", 5)?, "the abort must reset stream time");
     put(&buffer, "k", "d", 15)?;
     assert_eq!(release(&buffer)?, released(&[("a", 1), ("c", 5)]));
     Ok(())
@@ -95,7 +95,7 @@ fn restored_buffer_continues_sequence_numbers() -> Result<(), StateError> {
     changelog.with_records(|records| database.restore(StoreIndex(0), records, 4))?;
     let state = TaskState::new(database, changelog.clone(), 0);
     let restored = state.record_buffer("buffer").ok_or(StateError::Closed)?;
-    assert!(!put(&restored, "k", "late", 0)?, "the time is known from the rows");
+    assert!(!put(&restored, "k", "late", 0)?, "stream time must be restored");
     put(&restored, "k", "d", 11)?;
     put(&restored, "k", "e", 21)?;
     assert_eq!(release(&restored)?, released(&[("b", 11), ("c", 11), ("d", 11)]));

@@ -49,7 +49,7 @@ fn windows_are_restored_and_expired_ones_hidden() {
     // At time 150, the segment of window 0 has expired, so a put into that window is dropped.
     assert!(
         !store.put(b"k", Some(&[1]), 0, 0, &context(0)).unwrap(),
-        "a window in a segment that has left"
+        "a put into an expired segment must be dropped"
     );
     assert!(store.put(b"k", Some(&[1]), 170, 170, &context(170)).unwrap());
     let starts = |state: &TaskState, reverse| -> Vec<i64> {
@@ -229,7 +229,7 @@ fn versions_are_queried_by_time_and_restored() {
     for state in [&state, &restore_task(versioned(), &changelog)] {
         let store = state.versioned("versions").unwrap();
         assert_eq!(store.get(b"k").unwrap().unwrap().value[..], b"3"[..]);
-        assert_eq!(store.get_as_of(b"k", 25).unwrap(), None, "the history has gone");
+        assert_eq!(store.get_as_of(b"k", 25).unwrap(), None, "the version has expired");
         assert_eq!(store.get_as_of(b"x", 300).unwrap().unwrap().valid_from, 200);
     }
 }
@@ -270,7 +270,7 @@ fn cache_forwards_last_update_with_first_old_value() {
         (b"b".to_vec(), one(b"1", 2), None, 2),
         (b"a".to_vec(), one(b"2", 3), None, 3),
     ];
-    assert_eq!(flushed(), expected, "a key that came and went is not mentioned");
+    assert_eq!(flushed(), expected, "a short-lived key must not be forwarded");
     assert_eq!(changelog.records.borrow().len(), 2);
     put(b"a", None, 6);
     assert_eq!(flushed(), [(b"a".to_vec(), None, one(b"2", 3), 6)]);

@@ -98,7 +98,7 @@ fn abort_restores_committed_updates() -> Result<(), StateError> {
     state.discard();
     assert_eq!(buffer.totals()?, committed);
     buffer.log_changes()?;
-    assert_eq!(changelog.records.borrow().len(), 2, "what was dropped is not logged");
+    assert_eq!(changelog.records.borrow().len(), 2, "aborted updates were logged");
     let keys: Vec<_> = evict(&buffer, i64::MAX - 1)?.into_iter().map(|row| row.0).collect();
     assert_eq!(keys, ["a", "b"]);
     Ok(())

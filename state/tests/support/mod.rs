@@ -17,7 +17,6 @@ use millstream_state::{
     StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState,
 };
 
-/// The first store of a task.
 pub const STORE: StoreIndex = StoreIndex(0);
 
 /// Returns the spec of a persistent store with a changelog and without a record cache.

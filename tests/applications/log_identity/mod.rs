@@ -69,7 +69,6 @@ fn write<K: Into<String>>(cluster: &MemoryCluster, topic: &str, records: impl In
     cluster.write(topic, StringSerde, I64Serde, records).unwrap();
 }
 
-/// Writes one record with the value 1 for each of `count` keys.
 fn write_ones(cluster: &MemoryCluster, topic: &str, count: usize) {
     write(cluster, topic, (0..count).map(|n| (format!("key {n}"), 1)));
 }
