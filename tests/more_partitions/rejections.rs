@@ -20,7 +20,7 @@ async fn assert_rejected(env: &TestEnv, app: KafkaStreamsBuilder, topology: Topo
     assert_eq!(env.topics_and_offsets_of("grown"), [""; 0]);
 }
 
-/// Runs `topology` on `old` partitions, calls `before_move`, and asserts that a move to 6 partitions fails with `cause`.
+/// Runs `topology` on `old` partitions, calls `before_move`, and asserts that a move to 6 fails with `cause`.
 async fn assert_no_move(old: i32, topology: Topology, before_move: impl FnOnce(&TestEnv), cause: &str) -> TestEnv {
     let env = test_env(old);
     env.write_keys(30);
