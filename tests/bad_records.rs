@@ -134,23 +134,15 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         assert!(start.elapsed() < Duration::from_secs(30));
         let error = broken.error().unwrap();
         assert_eq!(error.kind(), ErrorKind::Processing, "{}: {error}", bad.name);
-        let context = error.context();
+        let ctx = error.context();
         assert_eq!(
-            (
-                context.topic.as_deref(),
-                context.partition,
-                context.offset,
-                context.task.as_deref()
-            ),
+            (ctx.topic.as_deref(), ctx.partition, ctx.offset, ctx.task.as_deref()),
             (Some("lines"), Some(2), Some(1), Some("0_2")),
             "{}",
             bad.name
         );
         let text = error.to_string();
-        assert!(
-            context.operator.as_deref() == Some("KSTREAM-SOURCE-0000000000"),
-            "{text}"
-        );
+        assert!(ctx.operator.as_deref() == Some("KSTREAM-SOURCE-0000000000"), "{text}");
         assert!(text.contains(bad.message), "{}: {text}", bad.name);
         assert!(
             text.contains("what to do: correct the topology or the record"),

@@ -51,7 +51,7 @@ fn result_count(stage: &Stage<'_>) -> usize {
 }
 
 /// Writes a few records one at a time, and returns their highest latency in milliseconds.
-fn latency_ms(stage: &mut Stage<'_>) -> u64 {
+fn latency(stage: &mut Stage<'_>) -> u64 {
     let measure_one = |n: i64| {
         write(stage, n..n + 1);
         let mut waited = 0;
@@ -72,12 +72,8 @@ fn commit_count(stage: &Stage<'_>) -> u64 {
 #[test]
 fn results_do_not_wait_for_the_interval() {
     for guarantee in [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce] {
-        let with = run(config(guarantee), EventTime::default(), latency_ms);
-        let without = run(
-            config(guarantee).commit_when_idle(false),
-            EventTime::default(),
-            latency_ms,
-        );
+        let with = run(config(guarantee), EventTime::default(), latency);
+        let without = run(config(guarantee).commit_when_idle(false), EventTime::default(), latency);
         assert!(with < 200 && without > 2_000, "{guarantee:?}: {with} and {without} ms");
     }
 }

@@ -17,21 +17,17 @@ async fn processed_repartition_records_are_purged() {
     lines.send_many(3_000);
     wait_for_counts(&cluster, &lines.words).await;
 
-    let ranges = |topic: &str| bounds(&cluster, topic, Isolation::ReadCommitted);
+    let range = |topic: &str| bounds(&cluster, topic, Isolation::ReadCommitted);
     let start = Instant::now();
-    while ranges("word-count-words-repartition")
+    while range("word-count-words-repartition")
         .iter()
         .any(|(first, end)| first < end)
     {
-        assert!(
-            start.elapsed() < TIMEOUT,
-            "{:?}",
-            ranges("word-count-words-repartition")
-        );
+        assert!(start.elapsed() < TIMEOUT, "{:?}", range("word-count-words-repartition"));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     // User topics are never purged.
-    assert!(ranges("lines").iter().all(|(first, end)| *first == 0 && *end > 0));
+    assert!(range("lines").iter().all(|(first, end)| *first == 0 && *end > 0));
     lines.send_many(300);
     lines.assert_counted_once(&cluster).await;
     close(app).await;

@@ -64,9 +64,9 @@ async fn lag_counts_unprocessed_records() {
 
     // Now the older records of `left` are processed. The records of `right` wait, because `left` is empty again.
     cluster.write("right", StringSerde, StringSerde, records(100)).unwrap();
-    let processed = wait_for_report(&metrics, "progress", |r| lag(r, "left") == 0 && lag(r, "right") == 100).await;
-    assert_eq!(processed.counters.records_processed, 100);
-    let ends: i64 = partitions(&processed, "left").map(|p| p.end.unwrap()).sum();
+    let after = wait_for_report(&metrics, "progress", |r| lag(r, "left") == 0 && lag(r, "right") == 100).await;
+    assert_eq!(after.counters.records_processed, 100);
+    let ends: i64 = partitions(&after, "left").map(|p| p.end.unwrap()).sum();
     assert_eq!(ends, 100);
 
     let committed = |r: &MetricsReport| partitions(r, "left").all(|p| p.committed == p.end);

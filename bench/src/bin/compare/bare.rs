@@ -16,7 +16,7 @@ use millstream::{
 use crate::{
     broker::{TIMEOUT, ThreadWaker},
     engine::Job,
-    topologies::small::{passes_filter, triple},
+    topologies::small::{is_kept, triple},
 };
 
 /// The maximum number of records per `fetch` call. A Millstream task uses the same limit.
@@ -107,7 +107,7 @@ fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Resu
         }
         for record in (0..batch.len()).map(|index| batch.get(index)) {
             let value = std::str::from_utf8(record.value.unwrap_or_default())?;
-            if !passes_filter(value) {
+            if !is_kept(value) {
                 continue;
             }
             let value = triple(value);

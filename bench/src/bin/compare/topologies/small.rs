@@ -10,10 +10,7 @@ pub(super) fn build(app: &App<'_>) -> Result<(), String> {
     let (stream, output) = (|index| app.builder.stream::<i64, String>(input(index)), app.output());
     let pair = |left: &String, right: &String| [left, "|", right].concat();
     match app.job.topology.as_str() {
-        "relay" => stream(0)
-            .filter(|_, v| passes_filter(v))
-            .map_values(|v| triple(v))
-            .to(output),
+        "relay" => stream(0).filter(|_, v| is_kept(v)).map_values(|v| triple(v)).to(output),
         "echo" => app.builder.stream::<i64, i64>(input(0)).to(output),
         "text-count" => stream(0).group_by_key().count().to_stream().to(output),
         "windowed-count" => {
@@ -46,7 +43,7 @@ fn split_at_amount(value: &str) -> Option<(&str, i32, &str)> {
 }
 
 /// Returns whether the record passes the filter.
-pub(crate) fn passes_filter(value: &str) -> bool {
+pub(crate) fn is_kept(value: &str) -> bool {
     split_at_amount(value).is_some_and(|(_, amount, _)| amount % 10 != 0)
 }
 
@@ -70,8 +67,8 @@ mod tests {
 
     #[test]
     fn filter_drops_a_tenth_and_map_triples_the_amount() {
-        assert!(passes_filter("17,1234,pad,ding"));
-        assert!(!passes_filter("17,1230,padding"));
+        assert!(is_kept("17,1234,pad,ding"));
+        assert!(!is_kept("17,1230,padding"));
         assert_eq!(triple("17,1234,pad,ding"), "17,3702,pad,ding");
         assert_eq!(triple("17,9999,"), "17,29997,");
         assert_eq!(triple("no numbers"), "");
