@@ -55,7 +55,7 @@ impl ClusterAdmin {
     }
 
     /// Returns the start and end offsets of each partition, as a `read_committed` consumer sees them.
-    pub(crate) fn bounds(&mut self, partitions: &[TopicPartition]) -> Result<Vec<(i64, i64)>> {
+    pub(crate) fn offset_bounds(&mut self, partitions: &[TopicPartition]) -> Result<Vec<(i64, i64)>> {
         let bounds = self
             .topics
             .offsets(partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT);
@@ -104,10 +104,10 @@ impl ClusterAdmin {
     }
 
     /// Returns the application's position in each input partition.
-    pub(crate) fn positions(&mut self, application: &Application) -> Result<Vec<PartitionLag>> {
+    pub(crate) fn partition_lags(&mut self, application: &Application) -> Result<Vec<PartitionLag>> {
         let topics: Vec<String> = application.inputs().into_iter().collect();
         let partitions = self.topics.partitions(&topics, REQUEST_TIMEOUT)?;
-        let bounds = self.bounds(&partitions)?;
+        let bounds = self.offset_bounds(&partitions)?;
         let position = |(partition, (first, end)): (TopicPartition, (i64, i64))| {
             let committed = application.committed.get(&partition).copied();
             PartitionLag {

@@ -5,7 +5,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::{
     connection::Connection,
-    moment::{Begin, begin, moment},
+    moment::{Begin, parse_begin, parse_time_ms},
 };
 
 const EXIT_CODES: &str = "Exit codes: 0 success; 1 a deployment would lose state; 2 invalid arguments, settings or \
@@ -62,7 +62,7 @@ pub struct Reset {
     #[arg(value_name = "APP")]
     pub application: String,
     /// Where to restart: earliest, latest, a time (2026-01-31T12:00:00Z) or a duration before now (2h).
-    #[arg(long, value_name = "WHERE", default_value = "earliest", value_parser = begin)]
+    #[arg(long, value_name = "WHERE", default_value = "earliest", value_parser = parse_begin)]
     pub from: Begin,
     /// Also delete the application's local state in this directory; other applications are not affected.
     #[arg(long, value_name = "DIR")]
@@ -116,10 +116,10 @@ pub struct Filter {
     #[arg(long)]
     pub key: Option<String>,
     /// Only records at or after this time: 2026-01-31T12:00:00Z, or 2h for the last two hours.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     pub since: Option<i64>,
     /// Only records before this time.
-    #[arg(long, value_name = "TIME", value_parser = moment)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
     pub until: Option<i64>,
 }
 

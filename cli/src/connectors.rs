@@ -30,9 +30,9 @@ pub(crate) struct StoredPositions {
 impl StoredPositions {
     /// Reads the positions topic, if it is among `topics`, which lists all topics of the cluster.
     pub(crate) fn read(cluster: &dyn Cluster, application: &str, topics: &[String]) -> Result<Self> {
-        let (topic, mut found) = (HistoryPlan::positions_topic(application), Self::default());
+        let (topic, mut positions) = (HistoryPlan::positions_topic(application), Self::default());
         if !topics.contains(&topic) {
-            return Ok(found);
+            return Ok(positions);
         }
         let mut reader = cluster
             .reader(&topic, BytesSerde, OptionSerde::new(BytesSerde), StartOffset::Earliest)
@@ -41,12 +41,12 @@ impl StoredPositions {
         // The position of a history has a topic name as its key, so its key never contains a slash.
         reader
             .read_to_end(|record| match String::from_utf8_lossy(&record.key).split_once('/') {
-                Some((source, _)) => _ = found.sources.insert(source.to_owned(), record.timestamp_ms),
-                None if record.value.is_some() => _ = found.histories.insert(record.key.clone()),
-                None => _ = found.histories.remove(&record.key),
+                Some((source, _)) => _ = positions.sources.insert(source.to_owned(), record.timestamp_ms),
+                None if record.value.is_some() => _ = positions.histories.insert(record.key.clone()),
+                None => _ = positions.histories.remove(&record.key),
             })
             .map_err(positions_topic_failure)?;
-        Ok(found)
+        Ok(positions)
     }
 
     /// Makes the next warm start load its history again. The positions of the sources are kept.
@@ -81,8 +81,8 @@ pub(crate) fn sinks(admin: &mut ClusterAdmin, application: &str, groups: &[Strin
         let offsets = admin.committed(group).ok();
         // The ID of another application can have the same prefix, so check that a sink committed the offsets. An offset
         // that was set manually has no metadata, and is accepted too.
-        let is_of_sink = |metadata: &str| metadata.is_empty() || metadata.starts_with("millstream-sink:");
-        if !offsets.iter().flatten().all(|offset| is_of_sink(&offset.metadata)) {
+        let is_from_sink = |metadata: &str| metadata.is_empty() || metadata.starts_with("millstream-sink:");
+        if !offsets.iter().flatten().all(|offset| is_from_sink(&offset.metadata)) {
             return None;
         }
         let reader = offsets.map(|offsets| Application {
@@ -90,11 +90,11 @@ pub(crate) fn sinks(admin: &mut ClusterAdmin, application: &str, groups: &[Strin
             topology: None,
             committed: offsets.into_iter().map(|o| (o.partition, o.offset)).collect(),
         });
-        let positions = reader.and_then(|reader| admin.positions(&reader).ok());
+        let lags = reader.and_then(|reader| admin.partition_lags(&reader).ok());
         Some(SinkGroup {
             name,
             group: group.clone(),
-            lag: positions.map(|positions| positions.iter().map(|p| p.lag).sum()),
+            lag: lags.map(|lags| lags.iter().map(|p| p.lag).sum()),
         })
     };
     groups.iter().filter_map(sink).collect()

@@ -16,15 +16,15 @@ use crate::{
 struct Description {
     name: String,
     application: Application,
-    positions: Vec<PartitionLag>,
+    lags: Vec<PartitionLag>,
     /// The role and partition count of each topic. The count is `None` if the topic does not exist.
     topics: BTreeMap<String, (&'static str, Option<i32>)>,
 }
 
 pub(crate) fn run(cluster: &dyn Cluster, application: &str, terminal: &mut Terminal<'_>) -> Result {
     let mut admin = ClusterAdmin::open(cluster)?;
-    let found = fetch(&mut admin, application)?;
-    terminal.print(|| found.text(), || found.json())
+    let description = fetch(&mut admin, application)?;
+    terminal.print(|| description.text(), || description.json())
 }
 
 fn fetch(admin: &mut ClusterAdmin, name: &str) -> Result<Description> {
@@ -50,7 +50,7 @@ fn fetch(admin: &mut ClusterAdmin, name: &str) -> Result<Description> {
     });
     Ok(Description {
         name: name.to_owned(),
-        positions: admin.positions(&application)?,
+        lags: admin.partition_lags(&application)?,
         topics: topics.collect(),
         application,
     })
@@ -113,7 +113,7 @@ impl Description {
             text += &table(&rows);
         }
         text += "\ntopics\n";
-        let sums = lag_by_topic(&self.positions);
+        let sums = lag_by_topic(&self.lags);
         let mut rows = vec![row(["TOPIC", "WHAT", "PARTITIONS", "COMMITTED", "LAG"])];
         rows.extend(self.topics.iter().map(|(topic, (role, count))| {
             [
@@ -129,9 +129,9 @@ impl Description {
 
     /// Formats the committed offsets of a topic in partition order. A partition without an offset is shown as `-`.
     fn committed(&self, topic: &str) -> String {
-        let positions = self.positions.iter().filter(|p| &*p.partition.topic == topic);
+        let lags = self.lags.iter().filter(|p| &*p.partition.topic == topic);
         let offset = |p: &PartitionLag| p.committed.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
-        let offsets: Vec<String> = positions.map(offset).collect();
+        let offsets: Vec<String> = lags.map(offset).collect();
         list(&offsets)
     }
 
@@ -146,7 +146,7 @@ impl Description {
             "group": self.kind(),
             "members": self.members().iter().map(member).collect::<Value>(),
             "topics": self.topics.iter().map(topic).collect::<Value>(),
-            "partitions": json_of_partitions(&self.positions),
+            "partitions": json_of_partitions(&self.lags),
         })
     }
 }

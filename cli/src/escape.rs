@@ -3,14 +3,14 @@ use std::fmt::Write as _;
 
 /// Escapes invisible characters, such as control codes and bidirectional overrides.
 pub(crate) fn escape(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
+    let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
-            '\'' | '"' => shown.push(c),
-            _ => shown.extend(c.escape_debug()),
+            '\'' | '"' => escaped.push(c),
+            _ => escaped.extend(c.escape_debug()),
         }
     }
-    shown
+    escaped
 }
 
 /// Formats bytes as text if possible, otherwise as hexadecimal.
@@ -31,17 +31,17 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 /// Formats JSON with invisible characters as `\u` escapes. They occur only in strings, so the JSON value is unchanged.
 pub(crate) fn json(value: &serde_json::Value) -> String {
-    let mut shown = String::new();
+    let mut escaped = String::new();
     for c in value.to_string().chars() {
         if c.is_ascii_graphic() || c == ' ' || !matches!(c.escape_debug().next(), Some('\\')) {
-            shown.push(c);
+            escaped.push(c);
             continue;
         }
         for unit in c.encode_utf16(&mut [0; 2]) {
-            let _ = write!(shown, "\\u{unit:04x}");
+            let _ = write!(escaped, "\\u{unit:04x}");
         }
     }
-    shown
+    escaped
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::{
     connection::{self, Connection},
     failure::{Exit, Failure},
     list,
-    moment::{Begin, begin},
+    moment::{Begin, parse_begin},
     read,
     terminal::Terminal,
     write,
@@ -60,7 +60,7 @@ pub(crate) struct Options {
 #[derive(Args, Default)]
 pub(crate) struct ResetOptions {
     /// Override --from for one input topic, for example prices=earliest for a table; may be repeated.
-    #[arg(long, value_name = "TOPIC=WHERE", value_parser = topic_begin)]
+    #[arg(long, value_name = "TOPIC=WHERE", value_parser = parse_topic_begin)]
     pub(crate) topic_from: Vec<(String, Begin)>,
 }
 
@@ -74,11 +74,11 @@ pub(crate) struct ReplayOptions {
     pub(crate) force: bool,
 }
 
-fn topic_begin(text: &str) -> Result<(String, Begin), String> {
+fn parse_topic_begin(text: &str) -> Result<(String, Begin), String> {
     let (topic, position) = text
         .split_once('=')
         .ok_or("expected TOPIC=WHERE, such as prices=earliest")?;
-    Ok((topic.to_owned(), begin(position)?))
+    Ok((topic.to_owned(), parse_begin(position)?))
 }
 
 impl Invocation {

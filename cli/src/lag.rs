@@ -17,12 +17,9 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, termina
     let mut admin = ClusterAdmin::open(cluster)?;
     loop {
         match fetch(&mut admin, application) {
-            Ok(positions) => {
+            Ok(lags) => {
                 let clear = if watch && terminal.is_watched { CLEAR_SCREEN } else { "" };
-                terminal.print(
-                    || clear.to_owned() + &text(&positions),
-                    || json_of(application, &positions),
-                )?;
+                terminal.print(|| clear.to_owned() + &text(&lags), || json_of(application, &lags))?;
             }
             // In watch mode, keep running until the outage ends.
             Err(failure) if watch && failure.exit == Exit::Unreachable => terminal.line(&failure.message)?,
@@ -37,23 +34,23 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, termina
 
 fn fetch(admin: &mut ClusterAdmin, application: &str) -> Result<Vec<PartitionLag>> {
     let application = admin.existing_application(application)?;
-    admin.positions(&application)
+    admin.partition_lags(&application)
 }
 
 /// Sums the lag by topic.
-pub(crate) fn lag_by_topic(positions: &[PartitionLag]) -> BTreeMap<&str, i64> {
+pub(crate) fn lag_by_topic(lags: &[PartitionLag]) -> BTreeMap<&str, i64> {
     let mut sums = BTreeMap::new();
-    for position in positions {
+    for position in lags {
         *sums.entry(&*position.partition.topic).or_default() += position.lag;
     }
     sums
 }
 
-fn text(positions: &[PartitionLag]) -> String {
+fn text(lags: &[PartitionLag]) -> String {
     let mut rows = vec![row(["TOPIC", "PARTITION", "COMMITTED", "END", "LAG"])];
-    for (topic, sum) in lag_by_topic(positions) {
-        let of_topic = positions.iter().filter(|p| &*p.partition.topic == topic);
-        rows.extend(of_topic.map(|p| {
+    for (topic, sum) in lag_by_topic(lags) {
+        let topic_lags = lags.iter().filter(|p| &*p.partition.topic == topic);
+        rows.extend(topic_lags.map(|p| {
             [
                 topic.to_owned(),
                 p.partition.partition.to_string(),
@@ -64,12 +61,12 @@ fn text(positions: &[PartitionLag]) -> String {
         }));
         rows.push([topic, "total", "-", "-", &sum.to_string()].map(str::to_owned));
     }
-    let all: i64 = positions.iter().map(|p| p.lag).sum();
+    let all: i64 = lags.iter().map(|p| p.lag).sum();
     format!("{}lag of all topics: {all}\n", table(&rows))
 }
 
-pub(crate) fn json_of_partitions(positions: &[PartitionLag]) -> Value {
-    let of = |p: &PartitionLag| {
+pub(crate) fn json_of_partitions(lags: &[PartitionLag]) -> Value {
+    let to_json = |p: &PartitionLag| {
         json!({
             "topic": &*p.partition.topic,
             "partition": p.partition.partition,
@@ -78,14 +75,14 @@ pub(crate) fn json_of_partitions(positions: &[PartitionLag]) -> Value {
             "lag": p.lag,
         })
     };
-    positions.iter().map(of).collect()
+    lags.iter().map(to_json).collect()
 }
 
-fn json_of(application: &str, positions: &[PartitionLag]) -> Value {
+fn json_of(application: &str, lags: &[PartitionLag]) -> Value {
     json!({
         "application": application,
-        "lag": positions.iter().map(|p| p.lag).sum::<i64>(),
-        "topics": lag_by_topic(positions),
-        "partitions": json_of_partitions(positions),
+        "lag": lags.iter().map(|p| p.lag).sum::<i64>(),
+        "topics": lag_by_topic(lags),
+        "partitions": json_of_partitions(lags),
     })
 }

@@ -44,7 +44,7 @@ impl List {
             let protocol = admin.groups.protocol(&name, REQUEST_TIMEOUT)?;
             let is_known = protocol == Some(GroupKind::Streams) || topics.contains(&manifest::topic(&name));
             if self.all || is_known || has_task_offsets(&mut admin, &name)? {
-                let mut entry = Entry::of(&mut admin, name, protocol)?;
+                let mut entry = Entry::fetch(&mut admin, name, protocol)?;
                 entry.sources = StoredPositions::read(cluster, &entry.name, &topics)
                     .ok()
                     .map(|p| p.sources);
@@ -75,18 +75,18 @@ impl List {
 /// Returns whether a group's offset metadata contains a stream time. Both Millstream and Kafka Streams write one.
 fn has_task_offsets(admin: &mut ClusterAdmin, group: &str) -> Result<bool> {
     // The metadata starts with a small version byte and an eight-byte time. In Base64 that is `A` and 11 characters.
-    let is_of_task = |offset: &OffsetToCommit| offset.metadata.starts_with('A') && offset.metadata.len() >= 12;
+    let has_stream_time = |offset: &OffsetToCommit| offset.metadata.starts_with('A') && offset.metadata.len() >= 12;
     match admin.groups.committed(group, REQUEST_TIMEOUT) {
         // The group commits its offsets in transactions, so assume that it is a streams application.
         Err(error) if error.code == UNSTABLE_OFFSET_COMMIT => Ok(true),
-        offsets => Ok(offsets?.iter().any(is_of_task)),
+        offsets => Ok(offsets?.iter().any(has_stream_time)),
     }
 }
 
 impl Entry {
-    fn of(admin: &mut ClusterAdmin, name: String, protocol: Option<GroupKind>) -> Result<Self> {
+    fn fetch(admin: &mut ClusterAdmin, name: String, protocol: Option<GroupKind>) -> Result<Self> {
         let members = admin.groups.members(&name, REQUEST_TIMEOUT)?;
-        let positions = admin.application(&name).and_then(|found| admin.positions(&found));
+        let lags = admin.application(&name).and_then(|found| admin.partition_lags(&found));
         Ok(Self {
             protocol: protocol.map(|kind| {
                 if kind == GroupKind::Streams {
@@ -96,7 +96,7 @@ impl Entry {
                 }
             }),
             members: members.map_or(0, |group| group.members.len()),
-            lag: positions.ok().map(|positions| positions.iter().map(|p| p.lag).sum()),
+            lag: lags.ok().map(|lags| lags.iter().map(|p| p.lag).sum()),
             name,
             sources: None,
             sinks: Vec::new(),

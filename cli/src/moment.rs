@@ -2,12 +2,12 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Parses `2026-01-31T12:00:00Z`, `2026-01-31 12:00:00` (also UTC) or `2h 30m` (ago) into milliseconds since the epoch.
-pub(crate) fn moment(text: &str) -> Result<i64, String> {
+pub(crate) fn parse_time_ms(text: &str) -> Result<i64, String> {
     let time = match humantime::parse_rfc3339_weak(text) {
         Ok(time) => Some(time),
         Err(_) => humantime::parse_duration(text)
             .ok()
-            .and_then(|back| SystemTime::now().checked_sub(back)),
+            .and_then(|ago| SystemTime::now().checked_sub(ago)),
     };
     let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     let since = since.and_then(|since| i64::try_from(since.as_millis()).ok());
@@ -36,11 +36,11 @@ pub enum Begin {
     Since(i64),
 }
 
-pub(crate) fn begin(text: &str) -> Result<Begin, String> {
+pub(crate) fn parse_begin(text: &str) -> Result<Begin, String> {
     match text {
         "earliest" => Ok(Begin::Earliest),
         "latest" => Ok(Begin::Latest),
-        _ => moment(text)
+        _ => parse_time_ms(text)
             .map(Begin::Since)
             .map_err(|why| format!("neither `earliest` nor `latest`, {why}")),
     }
@@ -52,15 +52,15 @@ mod tests {
 
     #[test]
     fn timestamps_and_durations_are_parsed() {
-        assert_eq!(moment("1970-01-01T00:00:01Z"), Ok(1000));
-        assert_eq!(moment("1970-01-02 00:00:00"), Ok(86_400_000));
-        let now = moment("0s").unwrap();
-        let ago = now - moment("2h 30m").unwrap();
+        assert_eq!(parse_time_ms("1970-01-01T00:00:01Z"), Ok(1000));
+        assert_eq!(parse_time_ms("1970-01-02 00:00:00"), Ok(86_400_000));
+        let now = parse_time_ms("0s").unwrap();
+        let ago = now - parse_time_ms("2h 30m").unwrap();
         assert!((8_999_000..=9_000_000).contains(&ago), "{ago}");
         for wrong in ["", "yesterday", "1960-01-01T00:00:00Z", "99999999999y"] {
-            assert!(moment(wrong).is_err(), "{wrong}");
+            assert!(parse_time_ms(wrong).is_err(), "{wrong}");
         }
-        assert_eq!(begin("latest"), Ok(Begin::Latest));
+        assert_eq!(parse_begin("latest"), Ok(Begin::Latest));
     }
 
     #[test]

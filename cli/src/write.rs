@@ -73,7 +73,7 @@ impl Write {
         // Read the whole file before sending anything. If a row is bad, the corrected file can then be sent without
         // duplicates.
         let (mut rows, mut expired) = (0_u64, 0_u64);
-        self.each_row(now, |_, _, time| {
+        self.for_each_row(now, |_, _, time| {
             rows += 1;
             expired += u64::from(time < retention_cutoff);
             Ok(())
@@ -100,7 +100,7 @@ impl Write {
         let writer = cluster.writer(&self.topic, OptionSerde::new(StringSerde), StringSerde);
         let mut writer = writer.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
         let bar = terminal.progress("writing", rows);
-        self.each_row(now, |key, value, time| {
+        self.for_each_row(now, |key, value, time| {
             bar.inc(1);
             writer.send_at(key, value.to_string(), time).map_err(failed)
         })?;
@@ -108,7 +108,7 @@ impl Write {
         writer.flush().map_err(failed)
     }
 
-    fn each_row(&self, now: i64, mut take: impl FnMut(Option<String>, Value, i64) -> Outcome) -> Outcome {
+    fn for_each_row(&self, now: i64, mut on_row: impl FnMut(Option<String>, Value, i64) -> Outcome) -> Outcome {
         let mut input = FileInput::<Value>::open(&self.file).arrival_order().time(move |_| now);
         input = self.key.iter().fold(input, FileInput::key_column);
         input = self.time.iter().fold(input, FileInput::time_column);
@@ -127,7 +127,7 @@ impl Write {
                         input.position()
                     )));
                 }
-                Ok(Some(row)) => take(row.key, row.value.unwrap_or_default(), row.timestamp)?,
+                Ok(Some(row)) => on_row(row.key, row.value.unwrap_or_default(), row.timestamp)?,
                 Ok(None) => return Ok(()),
                 Err(InputError::BadRow(error)) => return Err(invalid(format!("{}; correct the row", error.message()))),
                 Err(InputError::Fatal(error)) => return Err(invalid(error.to_string())),

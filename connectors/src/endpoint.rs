@@ -49,8 +49,8 @@ impl Endpoint {
     }
 
     fn parse_with(url: &str, format: &UrlFormat, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
-        const ENCODE: &str = "percent-encode special characters in the user and the password";
-        let url = Url::parse(url).map_err(|error| format!("{error}; {ENCODE}"))?;
+        const ENCODING_HINT: &str = "percent-encode special characters in the user and the password";
+        let url = Url::parse(url).map_err(|error| format!("{error}; {ENCODING_HINT}"))?;
         let Some(&(scheme, port, is_tls)) = format.schemes.iter().find(|(name, ..)| *name == url.scheme()) else {
             let names: Vec<_> = format.schemes.iter().map(|(name, ..)| format!("{name}://")).collect();
             return Err(format!("it must start with {}", names.join(" or ")));
@@ -58,7 +58,7 @@ impl Endpoint {
         // `user:123/abc@host` parses as the host `user` with a path, and `Display` would show the password.
         if url.fragment().is_some() || url.path().contains('@') || url.query().is_some_and(|query| query.contains('@'))
         {
-            return Err(format!("it has a `#`, or an `@` after the host; {ENCODE}"));
+            return Err(format!("it has a `#`, or an `@` after the host; {ENCODING_HINT}"));
         }
         let host = match url.host().ok_or("it has no host")? {
             Host::Ipv6(address) => address.to_string(),

@@ -48,7 +48,7 @@ impl TlsFiles {
     }
 
     /// Returns the CA certificates, for a client that does not accept a whole configuration.
-    pub(crate) fn trusted(&self) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
+    pub(crate) fn ca_certificates(&self) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
         match &self.ca {
             Some(path) => certificates(path),
             None => Ok(rustls_native_certs::load_native_certs().certs),
@@ -57,7 +57,7 @@ impl TlsFiles {
 
     fn roots(&self) -> Result<RootCertStore, ConnectError> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(self.trusted()?);
+        roots.add_parsable_certificates(self.ca_certificates()?);
         if roots.is_empty() {
             return Err(ConnectError::fatal(
                 "found no usable CA certificate; name a PEM file with the URL's parameter `ca_file`",

@@ -13,7 +13,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    pub(crate) fn of(path: &Path) -> Result<Self, Problem> {
+    pub(crate) fn from_extension(path: &Path) -> Result<Self, Problem> {
         match extension(path).as_str() {
             "csv" | "tsv" | "txt" => Ok(Self::Csv),
             "jsonl" | "ndjson" | "json" => Ok(Self::JsonLines),

@@ -5,10 +5,10 @@ use millstream::{Error, ErrorKind, replay::InputError};
 use serde::{de, ser};
 
 pub(crate) const EXPORT_AGAIN: &str = "export or copy the file again";
-const CORRECT_ROW: &str =
+const BAD_ROW_ADVICE: &str =
     "correct the row or the field's type, or install a deserialization handler that skips the row";
 
-/// An error without a location. `at` and `in_input` add the file and the line. The details are boxed to keep the type
+/// An error without a location. `into_error` and `into_input_error` add the file and the line. The details are boxed to keep the type
 /// small, because reading each cell returns a `Result` with this error type.
 #[derive(Debug)]
 pub(crate) struct Problem(Box<Details>);
@@ -37,7 +37,7 @@ impl Problem {
 
     /// Creates the error for one unreadable row.
     pub(crate) fn row(cause: impl Into<String>) -> Self {
-        Self::new(ErrorKind::Processing, cause.into(), CORRECT_ROW)
+        Self::new(ErrorKind::Processing, cause.into(), BAD_ROW_ADVICE)
     }
 
     /// Creates an error that the user must fix by changing an option. The error is fatal. Most rows would fail in the
@@ -57,7 +57,7 @@ impl Problem {
         problem
     }
 
-    pub(crate) fn reading(error: io::Error) -> Self {
+    pub(crate) fn read_error(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::UnexpectedEof => Self::file("the file is truncated", EXPORT_AGAIN),
             io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
@@ -67,7 +67,7 @@ impl Problem {
         }
     }
 
-    pub(crate) fn writing(error: impl fmt::Display) -> Self {
+    pub(crate) fn write_error(error: impl fmt::Display) -> Self {
         Self::file(
             format!("cannot write: {error}"),
             "check that the directory exists, is writable and has free space",
@@ -106,16 +106,16 @@ impl Problem {
         self.0.kind == ErrorKind::Processing
     }
 
-    pub(crate) fn at(self, place: impl fmt::Display) -> Error {
+    pub(crate) fn into_error(self, location: impl fmt::Display) -> Error {
         let column = self.0.column.as_ref().map(|name| format!(", column `{name}`"));
-        let message = format!("{place}{}: {}", column.unwrap_or_default(), self.0.cause);
+        let message = format!("{location}{}: {}", column.unwrap_or_default(), self.0.cause);
         Error::new(self.0.kind, message).advised(self.0.advice)
     }
 
-    pub(crate) fn in_input(self, place: impl fmt::Display) -> InputError {
+    pub(crate) fn into_input_error(self, location: impl fmt::Display) -> InputError {
         match self.is_row_error() {
-            true => InputError::BadRow(self.at(place)),
-            false => InputError::Fatal(self.at(place)),
+            true => InputError::BadRow(self.into_error(location)),
+            false => InputError::Fatal(self.into_error(location)),
         }
     }
 }

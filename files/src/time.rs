@@ -110,7 +110,7 @@ impl TimeUnit {
     }
 
     /// Returns the unit in which `number` is a time between 1980 and 2286, or `None` if there is no such unit.
-    pub(crate) fn of(number: i128) -> Option<Self> {
+    pub(crate) fn detect(number: i128) -> Option<Self> {
         let units = [Self::Seconds, Self::Milliseconds, Self::Microseconds, Self::Nanoseconds];
         let fits = |unit: &Self| PLAUSIBLE_SECONDS.contains(&(number / unit.per_second()));
         units.into_iter().find(fits)
@@ -140,21 +140,21 @@ pub(crate) struct TimeParser {
 }
 
 impl TimeParser {
-    pub(crate) fn number(&self, number: i128) -> Result<i64, Problem> {
+    pub(crate) fn parse_number(&self, number: i128) -> Result<i64, Problem> {
         match self.format {
-            Some(_) => self.text(&number.to_string()),
-            None => self.epoch(number, 0),
+            Some(_) => self.parse_text(&number.to_string()),
+            None => self.epoch_to_ms(number, 0),
         }
     }
 
-    pub(crate) fn text(&self, text: &str) -> Result<i64, Problem> {
+    pub(crate) fn parse_text(&self, text: &str) -> Result<i64, Problem> {
         let text = text.trim();
         if let Some(format) = &self.format {
             return parse_with_format(format, text)
                 .ok_or_else(|| Problem::row(format!("the time does not match `{format}`")));
         }
         if let Some((whole, billionths)) = split_decimal(text) {
-            return self.epoch(whole, billionths);
+            return self.epoch_to_ms(whole, billionths);
         }
         parse_calendar_time(text).ok_or_else(|| match has_ambiguous_date(text) {
             true => Problem::setting(
@@ -165,7 +165,7 @@ impl TimeParser {
         })
     }
 
-    fn epoch(&self, whole: i128, billionths: i128) -> Result<i64, Problem> {
+    fn epoch_to_ms(&self, whole: i128, billionths: i128) -> Result<i64, Problem> {
         if whole == 0 && billionths == 0 {
             return Ok(0);
         }
@@ -178,7 +178,7 @@ impl TimeParser {
                 "set the time unit (`time_unit`), or the time format (`time_format`) \"%Y%m%d%H\"",
             ));
         }
-        let unit = self.unit.or_else(|| TimeUnit::of(whole)).ok_or_else(|| {
+        let unit = self.unit.or_else(|| TimeUnit::detect(whole)).ok_or_else(|| {
             Problem::setting(
                 "the unit of the time is ambiguous, because no unit puts it between 1980 and 2286",
                 "set the time unit (`time_unit`), or a time format (`time_format`) such as \"%Y%m%d\"; save a \

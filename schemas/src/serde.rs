@@ -104,7 +104,7 @@ pub trait Format: Send + Sync + 'static {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IdSource {
     Registered,
-    Found,
+    LookedUp,
     Latest,
 }
 
@@ -178,7 +178,7 @@ impl<F: Format> SchemaSerde<F> {
     /// Requires the schema to be registered already. Confluent: `auto.register.schemas=false`.
     #[must_use]
     pub fn never_register(mut self) -> Self {
-        self.source = Some(IdSource::Found);
+        self.source = Some(IdSource::LookedUp);
         self
     }
 
@@ -198,14 +198,14 @@ impl<F: Format> SchemaSerde<F> {
         self
     }
 
-    fn target(&self, at: &SerdeContext<'_>) -> Result<Arc<Target<F::Writer>>, SerdeError> {
+    fn target(&self, context: &SerdeContext<'_>) -> Result<Arc<Target<F::Writer>>, SerdeError> {
         let [values, keys] = &self.topics;
-        let topics = if at.is_key { keys } else { values };
-        if let Some(known) = get(topics, at.topic) {
+        let topics = if context.is_key { keys } else { values };
+        if let Some(known) = get(topics, context.topic) {
             return Ok(known);
         }
-        let (settings, subject) = (self.registry.settings(), self.subject_at(at));
-        let found = if is_internal(at) {
+        let (settings, subject) = (self.registry.settings(), self.subject_at(context));
+        let found = if is_internal(context) {
             self.resolve(&subject, self.state_source(), false)?
         } else {
             // As in Confluent's serializers, `auto.register.schemas=true` takes precedence over `use.latest.version`.
@@ -215,21 +215,24 @@ impl<F: Format> SchemaSerde<F> {
                 self.source.or(latest).unwrap_or(self.state_source()),
                 settings.normalize,
             )?;
-            found.in_header |= settings.id_in_header[usize::from(at.is_key)];
+            found.in_header |= settings.id_in_header[usize::from(context.is_key)];
             found
         };
-        Ok(put(topics, at.topic.to_owned(), Arc::new(found)))
+        Ok(put(topics, context.topic.to_owned(), Arc::new(found)))
     }
 
-    fn subject_at(&self, at: &SerdeContext<'_>) -> String {
+    fn subject_at(&self, context: &SerdeContext<'_>) -> String {
         // Internal topics ignore the registry-wide strategy. A different subject could give a different schema ID. That
         // ID is part of each stored key, so the stores would no longer find their rows.
-        let default = if is_internal(at) {
+        let default = if is_internal(context) {
             &SubjectName::Topic
         } else {
-            &self.registry.settings().subject[usize::from(at.is_key)]
+            &self.registry.settings().subject[usize::from(context.is_key)]
         };
-        self.subject.as_ref().unwrap_or(default).of(at, self.format.name())
+        self.subject
+            .as_ref()
+            .unwrap_or(default)
+            .subject_for(context, self.format.name())
     }
 
     /// Returns the schema source for bytes that end up in state. The registry-wide `use.latest.version` does not apply:
@@ -240,7 +243,7 @@ impl<F: Format> SchemaSerde<F> {
         self.source.unwrap_or(if registers {
             IdSource::Registered
         } else {
-            IdSource::Found
+            IdSource::LookedUp
         })
     }
 
@@ -284,7 +287,7 @@ impl<F: Format> SchemaSerde<F> {
         }
         // Earlier releases used the type's name as the subject. Try it first, so that stored keys keep their schema ID.
         for subject in [name, &default_subject].into_iter().chain(input.map(String::as_str)) {
-            if let Some(registered) = none_if_not_found(self.register_or_find(subject, IdSource::Found, false))? {
+            if let Some(registered) = none_if_not_found(self.register_or_find(subject, IdSource::LookedUp, false))? {
                 return Ok(self.target_of(&registered, writer));
             }
         }
@@ -313,7 +316,7 @@ impl<F: Format> SchemaSerde<F> {
 
     fn target_of(&self, registered: &Registered, writer: F::Writer) -> Target<F::Writer> {
         Target {
-            schema_id: SchemaId::Number(registered.number),
+            schema_id: SchemaId::Number(registered.id),
             guid: registered.guid.map(SchemaId::Guid),
             in_header: self.in_header,
             writer,
@@ -331,8 +334,8 @@ impl<F: Format> SchemaSerde<F> {
             schema
         };
         let resolve = |subject: &str, schema: &Schema| match source {
-            IdSource::Registered => self.registry.registered(subject, schema, normalize),
-            _ => self.registry.found(subject, schema, normalize),
+            IdSource::Registered => self.registry.register_schema(subject, schema, normalize),
+            _ => self.registry.find_schema(subject, schema, normalize),
         };
         for (name, schema) in self.format.needed() {
             let schema = with_versions(schema, &references_so_far);
@@ -344,7 +347,7 @@ impl<F: Format> SchemaSerde<F> {
             // The response to a registration has no version, so look the schema up.
             let version = self
                 .registry
-                .found(&qualified, &schema, normalize)?
+                .find_schema(&qualified, &schema, normalize)?
                 .version
                 .unwrap_or(1);
             references_so_far.push(Reference {
@@ -359,14 +362,14 @@ impl<F: Format> SchemaSerde<F> {
     fn read_with(
         &self,
         id: SchemaId,
-        at: Option<&SerdeContext<'_>>,
+        context: Option<&SerdeContext<'_>>,
         choice: &[u8],
         payload: &[u8],
     ) -> Result<F::Value, SerdeError> {
-        let reader = match get(&self.readers, &(id, at.is_some())) {
+        let reader = match get(&self.readers, &(id, context.is_some())) {
             Some(known) => known,
             None => {
-                let input = at.map(|at| self.subject_at(at));
+                let input = context.map(|context| self.subject_at(context));
                 if let Some(input) = &input {
                     self.input_subject.get_or_init(|| input.clone());
                 } else {
@@ -380,10 +383,10 @@ impl<F: Format> SchemaSerde<F> {
                     let name = self.format.name();
                     SerdeError::new(format!("records with schema {id} cannot be read as `{name}`: {error}"))
                 })?;
-                put(&self.readers, (id, at.is_some()), Arc::new(reader))
+                put(&self.readers, (id, context.is_some()), Arc::new(reader))
             }
         };
-        if at.is_none_or(is_internal) {
+        if context.is_none_or(is_internal) {
             return self.format.read_state(&reader, choice, payload);
         }
         self.format.read(&reader, choice, payload)
@@ -391,13 +394,13 @@ impl<F: Format> SchemaSerde<F> {
 }
 
 /// Returns whether this is a repartition or foreign-key join topic. The key bytes of such topics are used in stores.
-pub(crate) fn is_internal(at: &SerdeContext<'_>) -> bool {
+pub(crate) fn is_internal(context: &SerdeContext<'_>) -> bool {
     let endings = [
         "-repartition",
         "-subscription-registration-topic",
         "-subscription-response-topic",
     ];
-    endings.iter().any(|ending| at.topic.ends_with(ending)) || at.topic.contains("-KTABLE-FK-JOIN-")
+    endings.iter().any(|ending| context.topic.ends_with(ending)) || context.topic.contains("-KTABLE-FK-JOIN-")
 }
 
 fn unavailable(error: impl std::error::Error) -> SerdeError {
@@ -439,10 +442,10 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         self.read_with(id, None, choice, payload)
     }
 
-    fn serialize_at(&self, value: &F::Value, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        let target = self.target(at)?;
+    fn serialize_at(&self, value: &F::Value, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        let target = self.target(context)?;
         // Remove any schema ID header inherited from the input record. Readers would prefer it to the payload's prefix.
-        at.headers.remove(header(at.is_key));
+        context.headers.remove(header(context.is_key));
         if target.in_header {
             let id = target.guid.ok_or_else(|| {
                 SerdeError::unavailable(
@@ -452,17 +455,17 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
             let mut bytes = Vec::with_capacity(20);
             id.put(&mut bytes);
             bytes.extend_from_slice(self.format.choice());
-            at.headers.add(header(at.is_key), Some(&bytes));
+            context.headers.add(header(context.is_key), Some(&bytes));
         } else {
             target.schema_id.put(out);
             out.extend_from_slice(self.format.choice());
         }
-        if at.is_key
+        if context.is_key
             && let Some(written) = self.format.write_key(value, out)
         {
             return written;
         }
-        if is_internal(at) {
+        if is_internal(context) {
             return self.format.write_state(&target.writer, value, out);
         }
         self.format.write(&target.writer, value, out)
@@ -471,20 +474,23 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
     fn deserialize_at(
         &self,
         bytes: &[u8],
-        at: &SerdeContext<'_>,
+        context: &SerdeContext<'_>,
         value: &mut Option<F::Value>,
     ) -> Result<(), SerdeError> {
-        let header_value = if at.headers.is_empty() {
+        let header_value = if context.headers.is_empty() {
             None
         } else {
-            at.headers.last(header(at.is_key)).and_then(|header| header.value)
+            context
+                .headers
+                .last(header(context.is_key))
+                .and_then(|header| header.value)
         };
         let (id, rest) = SchemaId::split(header_value.as_deref().unwrap_or(bytes))?;
         let (choice, payload) = match &header_value {
             Some(_) => (self.format.split_header(rest)?, bytes),
             None => self.format.split_choice(rest)?,
         };
-        *value = Some(self.read_with(id, Some(at), choice, payload)?);
+        *value = Some(self.read_with(id, Some(context), choice, payload)?);
         Ok(())
     }
 

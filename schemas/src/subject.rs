@@ -18,11 +18,11 @@ pub enum SubjectName {
 
 impl SubjectName {
     /// Returns the subject for a record of a topic.
-    pub(crate) fn of(&self, at: &SerdeContext<'_>, record: &str) -> String {
+    pub(crate) fn subject_for(&self, context: &SerdeContext<'_>, record: &str) -> String {
         match self {
-            Self::Topic => format!("{}-{}", at.topic, if at.is_key { "key" } else { "value" }),
+            Self::Topic => format!("{}-{}", context.topic, if context.is_key { "key" } else { "value" }),
             Self::Record => record.to_owned(),
-            Self::TopicRecord => format!("{}-{record}", at.topic),
+            Self::TopicRecord => format!("{}-{record}", context.topic),
             Self::Named(name) => name.clone(),
         }
     }

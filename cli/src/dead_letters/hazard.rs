@@ -21,7 +21,7 @@ pub(super) enum Hazard {
 
 impl Hazard {
     /// Returns `None` if the letter is safe to replay. `is_empty` means that it has neither key nor value.
-    pub(super) fn of(headers: &Headers, is_empty: bool) -> Option<Self> {
+    pub(super) fn from_headers(headers: &Headers, is_empty: bool) -> Option<Self> {
         if headers.last(OMITTED_HEADER).is_some() {
             return Some(Self::PayloadOmitted);
         }

@@ -19,7 +19,7 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// Parses a committed offset and its metadata. Returns `None` if another program committed it.
-    pub(super) fn read(next: i64, metadata: &str) -> Option<Self> {
+    pub(super) fn parse(next: i64, metadata: &str) -> Option<Self> {
         let mut ledger = Self {
             next,
             replayed_ranges: Vec::new(),
@@ -27,24 +27,24 @@ impl Ledger {
         if metadata.is_empty() {
             return Some(ledger);
         }
-        let mut at = next;
+        let mut previous_end = next;
         for range in metadata.strip_prefix(FORMAT_PREFIX)?.split(',') {
             let (gap, length) = range.split_once('+')?;
             let (gap, length): (i64, i64) = (gap.parse().ok()?, length.parse().ok()?);
-            let first = at.checked_add(gap).filter(|_| gap > 0)?;
-            at = first.checked_add(length).filter(|_| length > 0)?;
-            ledger.replayed_ranges.push((first, at));
+            let first = previous_end.checked_add(gap).filter(|_| gap > 0)?;
+            previous_end = first.checked_add(length).filter(|_| length > 0)?;
+            ledger.replayed_ranges.push((first, previous_end));
         }
         Some(ledger)
     }
 
     pub(super) fn metadata(&self) -> String {
         let mut text = String::new();
-        let mut at = self.next;
+        let mut previous_end = self.next;
         for (first, end) in &self.replayed_ranges {
-            let mark = if text.is_empty() { FORMAT_PREFIX } else { "," };
-            let _ = write!(text, "{mark}{}+{}", first - at, end - first);
-            at = *end;
+            let separator = if text.is_empty() { FORMAT_PREFIX } else { "," };
+            let _ = write!(text, "{separator}{}+{}", first - previous_end, end - first);
+            previous_end = *end;
         }
         text
     }
@@ -64,9 +64,9 @@ impl Ledger {
 
     /// Returns a copy with this range added, or `None` if the metadata would be too large.
     pub(super) fn with_range(&self, first: i64, end: i64) -> Option<Self> {
-        let mut more = self.clone();
-        more.add(first, end);
-        (more.metadata().len() <= MAX_METADATA_BYTES).then_some(more)
+        let mut extended = self.clone();
+        extended.add(first, end);
+        (extended.metadata().len() <= MAX_METADATA_BYTES).then_some(extended)
     }
 
     fn add(&mut self, first: i64, end: i64) {
@@ -101,9 +101,9 @@ mod tests {
             ledger = ledger.with_range(offset, offset + 1).unwrap();
         }
         assert_eq!((ledger.next, &*ledger.metadata()), (0, "r1:4+2,3+1,2+1"));
-        assert_eq!(Ledger::read(0, &ledger.metadata()).as_ref(), Some(&ledger));
-        let has: Vec<i64> = (0..14).filter(|offset| ledger.is_replayed(*offset)).collect();
-        assert_eq!(has, [4, 5, 9, 12]);
+        assert_eq!(Ledger::parse(0, &ledger.metadata()).as_ref(), Some(&ledger));
+        let replayed: Vec<i64> = (0..14).filter(|offset| ledger.is_replayed(*offset)).collect();
+        assert_eq!(replayed, [4, 5, 9, 12]);
         let all = ledger.with_range(0, 4).unwrap().with_range(6, 12).unwrap();
         assert_eq!((all.next, &*all.metadata()), (13, ""));
         ledger.mark_replayed_below(5);
@@ -114,8 +114,8 @@ mod tests {
     fn oversized_metadata_is_rejected() {
         let mut ledger = Ledger::default();
         let mut offset = 1;
-        while let Some(more) = ledger.with_range(offset, offset + 1) {
-            (ledger, offset) = (more, offset + 2);
+        while let Some(extended) = ledger.with_range(offset, offset + 1) {
+            (ledger, offset) = (extended, offset + 2);
         }
         assert!(ledger.metadata().len() <= 4096 && offset > 1000, "{offset}");
         assert!(ledger.with_range(0, 1).is_some(), "a gap that closes makes room");
@@ -132,7 +132,7 @@ mod tests {
             "r1:-1+2",
             "r1:9223372036854775807+1",
         ] {
-            assert_eq!(Ledger::read(5, text), None, "{text}");
+            assert_eq!(Ledger::parse(5, text), None, "{text}");
         }
     }
 }

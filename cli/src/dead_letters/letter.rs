@@ -44,7 +44,7 @@ pub(super) struct RecordId {
 }
 
 impl Letter {
-    pub(super) fn read(partition: &TopicPartition, record: &RawRecord<'_>) -> Self {
+    pub(super) fn from_record(partition: &TopicPartition, record: &RawRecord<'_>) -> Self {
         let all = Headers::new();
         record.headers.read_into(&all);
         let text = |name: &str| {
@@ -66,7 +66,7 @@ impl Letter {
         });
         let source = source();
         let hazard = match source {
-            Some(_) => Hazard::of(&all, record.key.is_none() && record.value.is_none()),
+            Some(_) => Hazard::from_headers(&all, record.key.is_none() && record.value.is_none()),
             None => Some(Hazard::NoSourceRecord),
         };
         Self {

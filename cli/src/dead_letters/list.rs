@@ -13,7 +13,7 @@ use crate::{
 };
 
 pub(super) fn run(cluster: &dyn Cluster, filter: &Filter, values: bool, terminal: &mut Terminal<'_>) -> Result {
-    let ranges = OffsetRanges::of(&mut ClusterAdmin::open(cluster)?, &filter.topic)?;
+    let ranges = OffsetRanges::fetch(&mut ClusterAdmin::open(cluster)?, &filter.topic)?;
     let mut count = 0_u64;
     // The progress bar is hidden, because it would be interleaved with the output.
     ranges.read(cluster, &indicatif::ProgressBar::hidden(), &mut |_, letter| {
@@ -56,7 +56,7 @@ fn text(letter: &Letter, values: bool) -> String {
 
 /// Adds a key or value to a JSON object. Binary data gets a different field name, so that its hex digits are not
 /// mistaken for text.
-fn put(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
+fn insert_bytes(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
         None => object[name] = Value::Null,
         Some((Ok(text), _)) => object[name] = text.into(),
@@ -75,9 +75,9 @@ fn json_of(letter: &Letter, values: bool) -> Value {
         "error": letter.error,
         "message": letter.message,
     });
-    put(&mut object, "key", letter.key.as_deref());
+    insert_bytes(&mut object, "key", letter.key.as_deref());
     if values {
-        put(&mut object, "value", letter.value.as_deref());
+        insert_bytes(&mut object, "value", letter.value.as_deref());
     }
     object
 }

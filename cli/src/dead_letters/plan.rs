@@ -32,7 +32,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    pub(super) fn of(partition: &TopicPartition, letter: &Letter, filter: &Filter) -> Self {
+    pub(super) fn new(partition: &TopicPartition, letter: &Letter, filter: &Filter) -> Self {
         Self {
             partition: partition.clone(),
             offset: letter.offset,
@@ -87,8 +87,8 @@ impl SourceRecords {
         if self.sent.contains(record) {
             return Decision::Duplicate;
         }
-        let of_record = self.with_effects.contains(record).then_some(Hazard::HadEffects);
-        let hazards = entry.hazard.into_iter().chain(of_record);
+        let record_hazard = self.with_effects.contains(record).then_some(Hazard::HadEffects);
+        let hazards = entry.hazard.into_iter().chain(record_hazard);
         let worst = hazards.filter(|hazard| !hazard.is_accepted(self.options)).min();
         worst.map_or(Decision::Send(record), Decision::Skip)
     }
@@ -111,7 +111,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn make(
+    pub(super) fn build(
         admin: &mut ClusterAdmin,
         entries: &[Entry],
         ledgers: &Ledgers,

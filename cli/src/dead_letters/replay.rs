@@ -36,15 +36,15 @@ pub(super) fn run(
 ) -> Result {
     let mut admin = ClusterAdmin::open(cluster)?;
     let id = format!("millstream-replay-{}", filter.topic);
-    let ranges = OffsetRanges::of(&mut admin, &filter.topic)?;
-    let ledgers = ledgers(&mut admin, &id, &ranges)?;
+    let ranges = OffsetRanges::fetch(&mut admin, &filter.topic)?;
+    let ledgers = fetch_ledgers(&mut admin, &id, &ranges)?;
     let bar = terminal.progress("looking", ranges.offset_count());
     let mut entries = Vec::new();
     ranges.read(cluster, &bar, &mut |partition, letter| {
-        entries.push(Entry::of(partition, &letter, filter));
+        entries.push(Entry::new(partition, &letter, filter));
         Ok(())
     })?;
-    let plan = Plan::make(&mut admin, &entries, &ledgers, options)?;
+    let plan = Plan::build(&mut admin, &entries, &ledgers, options)?;
     terminal.print(|| plan.text(filter), || plan.json(filter))?;
     if dry_run {
         return terminal.line("nothing was written (--dry-run)");
@@ -55,7 +55,7 @@ pub(super) fn run(
     terminal.confirm(yes)?;
     let writer = Writer::open(cluster, &id)?;
     // Read the ledgers again, because another replay may have been running until the writer fenced it.
-    let ledgers = self::ledgers(&mut admin, &id, &ranges)?;
+    let ledgers = fetch_ledgers(&mut admin, &id, &ranges)?;
     let mut replay = Replay {
         records: SourceRecords::new(&entries, &ledgers, options),
         ledgers,
@@ -90,10 +90,10 @@ pub(super) fn run(
     )
 }
 
-fn ledgers(admin: &mut ClusterAdmin, group: &str, ranges: &OffsetRanges) -> Result<Ledgers> {
+fn fetch_ledgers(admin: &mut ClusterAdmin, group: &str, ranges: &OffsetRanges) -> Result<Ledgers> {
     let mut ledgers = Ledgers::new();
     for offset in admin.committed(group)? {
-        let ledger = Ledger::read(offset.offset, &offset.metadata).ok_or_else(|| {
+        let ledger = Ledger::parse(offset.offset, &offset.metadata).ok_or_else(|| {
             let message = format!(
                 "the offsets of group {} are not those of a replay: delete the group",
                 escape(group)
@@ -143,7 +143,7 @@ impl Replay<'_> {
         else {
             return Ok(());
         };
-        let entry = Entry::of(partition, letter, self.filter);
+        let entry = Entry::new(partition, letter, self.filter);
         let record = match self.records.decide(&entry) {
             Decision::Send(record) if letter.matches(self.filter) => record,
             Decision::Duplicate => {

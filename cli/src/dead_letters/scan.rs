@@ -25,7 +25,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) struct ThreadWaker(Thread);
 
 impl ThreadWaker {
-    pub(super) fn of_this_thread() -> Arc<Self> {
+    pub(super) fn for_current_thread() -> Arc<Self> {
         Arc::new(Self(thread::current()))
     }
 }
@@ -42,13 +42,13 @@ type Visitor<'a> = dyn FnMut(&TopicPartition, &RawRecord<'_>) -> Result + 'a;
 pub(crate) struct OffsetRanges(pub(crate) Vec<(TopicPartition, (i64, i64))>);
 
 impl OffsetRanges {
-    pub(crate) fn of(admin: &mut ClusterAdmin, topic: &str) -> Result<Self> {
+    pub(crate) fn fetch(admin: &mut ClusterAdmin, topic: &str) -> Result<Self> {
         let partitions = admin.topics.partitions(&[topic.to_owned()], REQUEST_TIMEOUT)?;
         if partitions.is_empty() {
             let message = format!("there is no topic {}: check its name and --bootstrap", escape(topic));
             return Err(Failure::new(Exit::Missing, message));
         }
-        let bounds = admin.bounds(&partitions)?;
+        let bounds = admin.offset_bounds(&partitions)?;
         Ok(Self(partitions.into_iter().zip(bounds).collect()))
     }
 
@@ -65,20 +65,20 @@ impl OffsetRanges {
         &self,
         cluster: &dyn Cluster,
         bar: &ProgressBar,
-        each: &mut dyn FnMut(&TopicPartition, Letter) -> Result,
+        visit: &mut dyn FnMut(&TopicPartition, Letter) -> Result,
     ) -> Result {
         self.read_raw(cluster, bar, &mut |partition, record| {
-            each(partition, Letter::read(partition, record))
+            visit(partition, Letter::from_record(partition, record))
         })
     }
 
     /// Visits every committed record, one partition at a time.
-    pub(crate) fn read_raw(&self, cluster: &dyn Cluster, bar: &ProgressBar, each: &mut Visitor<'_>) -> Result {
+    pub(crate) fn read_raw(&self, cluster: &dyn Cluster, bar: &ProgressBar, visit: &mut Visitor<'_>) -> Result {
         let config = ConsumerConfig::new(CLIENT_ID, Isolation::ReadCommitted);
-        let mut consumer = cluster.consumer(&config, ThreadWaker::of_this_thread())?;
+        let mut consumer = cluster.consumer(&config, ThreadWaker::for_current_thread())?;
         for (partition, (first, end)) in self.0.iter().filter(|(_, (first, end))| first < end) {
             consumer.assign(partition, StartOffset::At(*first))?;
-            read_partition(consumer.as_mut(), partition, (*first, *end), bar, each)?;
+            read_partition(consumer.as_mut(), partition, (*first, *end), bar, visit)?;
             consumer.unassign(partition);
         }
         bar.finish_and_clear();
@@ -91,7 +91,7 @@ fn read_partition(
     partition: &TopicPartition,
     (first, end): (i64, i64),
     bar: &ProgressBar,
-    each: &mut Visitor<'_>,
+    visit: &mut Visitor<'_>,
 ) -> Result {
     let (mut next, mut last_progress) = (first, Instant::now());
     while next < end {
@@ -105,7 +105,7 @@ fn read_partition(
                         return Ok(());
                     }
                     next = record.offset + 1;
-                    each(partition, &record)?;
+                    visit(partition, &record)?;
                 }
             }
             // Transaction markers may follow the last record.

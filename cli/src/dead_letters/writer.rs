@@ -38,7 +38,7 @@ impl<'a> Writer<'a> {
         Ok(Self {
             cluster,
             id,
-            producer: producer(cluster, id)?,
+            producer: init_producer(cluster, id)?,
             in_transaction: false,
         })
     }
@@ -83,7 +83,7 @@ impl<'a> Writer<'a> {
         }
         let group = GroupIdentity::non_member(self.id);
         let producer = &mut self.producer;
-        wait(|| producer.poll_commit(progress, &group))?;
+        poll_until_ready(|| producer.poll_commit(progress, &group))?;
         self.in_transaction = false;
         if !self.producer.is_settled() {
             self.replace_producer()?;
@@ -101,19 +101,19 @@ impl<'a> Writer<'a> {
 
     /// Creates a new producer. Its `InitProducerId` request completes or aborts the old producer's transaction.
     fn replace_producer(&mut self) -> Result {
-        self.producer = producer(self.cluster, self.id)?;
+        self.producer = init_producer(self.cluster, self.id)?;
         Ok(())
     }
 }
 
-fn producer(cluster: &dyn Cluster, id: &str) -> Result<Box<dyn Producer>> {
+fn init_producer(cluster: &dyn Cluster, id: &str) -> Result<Box<dyn Producer>> {
     let config = ProducerConfig::new(CLIENT_ID, Some(id), Duration::from_secs(60));
-    let mut producer = cluster.producer(&config, ThreadWaker::of_this_thread())?;
-    wait(|| producer.poll_init_transactions())?;
+    let mut producer = cluster.producer(&config, ThreadWaker::for_current_thread())?;
+    poll_until_ready(|| producer.poll_init_transactions())?;
     Ok(producer)
 }
 
-fn wait(mut step: impl FnMut() -> millstream::cluster::Result<Step<()>>) -> Result {
+fn poll_until_ready(mut step: impl FnMut() -> millstream::cluster::Result<Step<()>>) -> Result {
     let start = Instant::now();
     while let Step::Pending = step()? {
         if start.elapsed() > TIMEOUT {

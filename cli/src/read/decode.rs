@@ -51,14 +51,14 @@ impl<'a> Decoder<'a> {
         self.decode(bytes, format, &SerdeContext::value(self.topic, headers))
     }
 
-    fn decode(&self, bytes: &[u8], format: Format, at: &SerdeContext<'_>) -> Result<Value> {
+    fn decode(&self, bytes: &[u8], format: Format, context: &SerdeContext<'_>) -> Result<Value> {
         let decoded = match format {
-            Format::Auto if !has_schema_id(bytes, at) => Some(guess_value(bytes)),
-            Format::Auto => match self.with_registry(bytes, at) {
-                Err(failure) if failure.exit == Exit::Usage => Some(self.without_schema(bytes, &failure)),
+            Format::Auto if !has_schema_id(bytes, context) => Some(guess_value(bytes)),
+            Format::Auto => match self.decode_with_registry(bytes, context) {
+                Err(failure) if failure.exit == Exit::Usage => Some(self.warn_and_guess(bytes, &failure)),
                 decoded => Some(decoded?),
             },
-            Format::Registry => Some(self.with_registry(bytes, at)?),
+            Format::Registry => Some(self.decode_with_registry(bytes, context)?),
             Format::Text => std::str::from_utf8(bytes).ok().map(Value::from),
             Format::Json => serde_json::from_slice(bytes).ok(),
             Format::I32 => bytes.try_into().ok().map(|bytes| i32::from_be_bytes(bytes).into()),
@@ -68,20 +68,20 @@ impl<'a> Decoder<'a> {
             Format::Hex => Some(hex(bytes).into()),
         };
         decoded.ok_or_else(|| {
-            let part = if at.is_key { "key" } else { "value" };
+            let part = if context.is_key { "key" } else { "value" };
             let message = format!("the {part} is not valid {format:?}; choose another --{part}-format");
             Failure::new(Exit::Usage, message)
         })
     }
 
-    fn with_registry(&self, bytes: &[u8], at: &SerdeContext<'_>) -> Result<Value> {
+    fn decode_with_registry(&self, bytes: &[u8], context: &SerdeContext<'_>) -> Result<Value> {
         let missing = || Failure::new(Exit::Usage, "no schema registry is set; add --registry URL");
         let mut value = None;
         match self
             .registry
             .as_ref()
             .ok_or_else(missing)?
-            .deserialize_at(bytes, at, &mut value)
+            .deserialize_at(bytes, context, &mut value)
         {
             Ok(()) => Ok(value.unwrap_or_default()),
             Err(error) if error.is_unavailable() => Err(Failure::new(Exit::Unreachable, error.to_string())),
@@ -89,7 +89,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn without_schema(&self, bytes: &[u8], failure: &Failure) -> Value {
+    fn warn_and_guess(&self, bytes: &[u8], failure: &Failure) -> Value {
         // Do not warn about an eight-byte value. It is usually an `i64` whose first byte resembles the magic byte.
         if bytes.len() != 8 && !self.has_warned.replace(true) {
             tracing::warn!("records that seem to have a schema ID are not decoded: {failure}");
@@ -98,15 +98,15 @@ impl<'a> Decoder<'a> {
     }
 }
 
-fn has_schema_id(bytes: &[u8], at: &SerdeContext<'_>) -> bool {
-    let header = if at.is_key {
+fn has_schema_id(bytes: &[u8], context: &SerdeContext<'_>) -> bool {
+    let header = if context.is_key {
         "__key_schema_id"
     } else {
         "__value_schema_id"
     };
     // The registry's wire format starts with the magic byte 0 and a four-byte schema ID. The ID is never 0, so a small
     // big-endian integer does not match, and causes no registry request.
-    matches!(bytes, [0, a, b, c, d, _, ..] if a | b | c | d != 0) || at.headers.last(header).is_some()
+    matches!(bytes, [0, a, b, c, d, _, ..] if a | b | c | d != 0) || context.headers.last(header).is_some()
 }
 
 pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {

@@ -73,7 +73,7 @@ fn table_change(bytes: &[u8], decode: Decode<'_>) -> Option<Value> {
 }
 
 /// Skips the 16-byte hash in a foreign-key join message. If the top bit of `version` is set, the message has no hash.
-fn after_hash(version: u8, rest: &[u8]) -> Option<&[u8]> {
+fn skip_hash(version: u8, rest: &[u8]) -> Option<&[u8]> {
     rest.get(if version < 0x80 { 16 } else { 0 }..)
 }
 
@@ -81,7 +81,7 @@ fn after_hash(version: u8, rest: &[u8]) -> Option<&[u8]> {
 /// version 1.
 fn subscription(bytes: &[u8]) -> Option<Value> {
     let ([version, instruction], rest) = bytes.split_first_chunk()?;
-    let rest = after_hash(*version, rest)?;
+    let rest = skip_hash(*version, rest)?;
     let key = if version & 0x7f == 0 {
         rest
     } else {
@@ -93,7 +93,7 @@ fn subscription(bytes: &[u8]) -> Option<Value> {
 /// Decodes a subscription response: `version ++ hash ++ foreign value`.
 fn response(bytes: &[u8], decode: Decode<'_>) -> Option<Value> {
     let (version, rest) = bytes.split_first()?;
-    match after_hash(*version, rest)? {
+    match skip_hash(*version, rest)? {
         [] => Some(json!({ "foreign_value": null })),
         value => Some(json!({ "foreign_value": decode(value).ok()? })),
     }

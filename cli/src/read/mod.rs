@@ -20,7 +20,7 @@ use crate::{
     dead_letters::scan::OffsetRanges,
     escape::{self, escape},
     failure::{Exit, Failure, Result},
-    moment::{Begin, begin, format_time},
+    moment::{Begin, format_time, parse_begin},
     terminal::Terminal,
 };
 
@@ -32,7 +32,7 @@ pub(crate) struct Read {
     /// The topic.
     topic: String,
     /// Where to start: earliest, latest, a time (2026-01-31T12:00:00Z) or a duration before now (2h).
-    #[arg(long, value_name = "WHERE", default_value = "earliest", value_parser = begin)]
+    #[arg(long, value_name = "WHERE", default_value = "earliest", value_parser = parse_begin)]
     from: Begin,
     /// Wait for further records until interrupted.
     #[arg(long)]
@@ -82,7 +82,7 @@ impl Read {
             if !self.follow {
                 return Ok(());
             }
-            ranges = self.next_ranges(&mut admin, &ranges)?;
+            ranges = self.wait_for_new_ranges(&mut admin, &ranges)?;
         }
     }
 
@@ -92,13 +92,13 @@ impl Read {
             settings.retain(|(name, _)| *name != REGISTRY_URL);
             settings.push((REGISTRY_URL, url));
         }
-        let is_named = settings.iter().any(|(name, _)| *name == REGISTRY_URL);
-        let registry = is_named.then(|| SchemaRegistry::from_properties(settings)).transpose();
+        let has_url = settings.iter().any(|(name, _)| *name == REGISTRY_URL);
+        let registry = has_url.then(|| SchemaRegistry::from_properties(settings)).transpose();
         registry.map_err(|error| Failure::new(Exit::Usage, error.to_string()))
     }
 
     fn first_ranges(&self, admin: &mut ClusterAdmin) -> Result<OffsetRanges> {
-        let mut ranges = OffsetRanges::of(admin, &self.topic)?;
+        let mut ranges = OffsetRanges::fetch(admin, &self.topic)?;
         let partitions: Vec<_> = ranges.0.iter().map(|(partition, _)| partition.clone()).collect();
         let starts = match self.from {
             Begin::Earliest => return Ok(ranges),
@@ -112,10 +112,10 @@ impl Read {
     }
 
     /// Waits until the topic has records beyond the ranges in `before`, and returns their ranges, in any partition.
-    fn next_ranges(&self, admin: &mut ClusterAdmin, before: &OffsetRanges) -> Result<OffsetRanges> {
+    fn wait_for_new_ranges(&self, admin: &mut ClusterAdmin, before: &OffsetRanges) -> Result<OffsetRanges> {
         loop {
             thread::sleep(FOLLOW_INTERVAL);
-            let mut ranges = OffsetRanges::of(admin, &self.topic)?;
+            let mut ranges = OffsetRanges::fetch(admin, &self.topic)?;
             for (partition, (first, end)) in &mut ranges.0 {
                 if let Some((_, (from, to))) = before.0.iter().find(|(known, _)| known == partition) {
                     *first = (*first).max(*from).max(*to);
@@ -136,7 +136,7 @@ impl Read {
         }
         let headers = Headers::new();
         record.headers.read_into(&headers);
-        let place = |failure: Failure| failure.during(&format!("partition {partition}, offset {}", record.offset));
+        let locate = |failure: Failure| failure.during(&format!("partition {partition}, offset {}", record.offset));
         let (key, window) = match record
             .key
             .and_then(|key| self.window.split(&self.topic, key, self.key_format))
@@ -144,12 +144,12 @@ impl Read {
             Some((key, window)) => (Some(key), window),
             None => (record.key, Value::Null),
         };
-        let key = decoder.key(key, self.key_format, &headers).map_err(place)?;
-        if self.key.as_ref().is_some_and(|wanted| *wanted != plain(&key)) {
+        let key = decoder.key(key, self.key_format, &headers).map_err(locate)?;
+        if self.key.as_ref().is_some_and(|wanted| *wanted != format_unquoted(&key)) {
             return Ok(None);
         }
         let decode = |bytes: &[u8]| decoder.value(bytes, self.value_format, &headers);
-        let value = internal::value(&self.topic, record.value, &decode).map_err(place)?;
+        let value = internal::value(&self.topic, record.value, &decode).map_err(locate)?;
         let mut pairs = Vec::new();
         headers.for_each(|name, value| pairs.push(json!([name, value.map(decode::guess_value)])));
         Ok(Some(json!({
@@ -165,7 +165,7 @@ impl Read {
 }
 
 /// Formats a value without the quotes of a string.
-fn plain(value: &Value) -> String {
+fn format_unquoted(value: &Value) -> String {
     value.as_str().map_or_else(|| escape::json(value), escape)
 }
 
@@ -176,13 +176,13 @@ fn text(line: &Value) -> String {
         (Some(start), None) => format!("@{start}"),
         _ => String::new(),
     };
-    let (at, key, value) = (
+    let (timestamp, key, value) = (
         time(&line["timestamp"]).unwrap_or_default(),
-        plain(&line["key"]),
-        plain(&line["value"]),
+        format_unquoted(&line["key"]),
+        format_unquoted(&line["value"]),
     );
     format!(
-        "{}:{}  {at}  {key}{window}  {value}\n",
+        "{}:{}  {timestamp}  {key}{window}  {value}\n",
         line["partition"], line["offset"]
     )
 }

@@ -43,8 +43,8 @@ fn split_time(bytes: &[u8]) -> Option<(&[u8], i64)> {
 /// Splits a time-windowed key: the inner key and an eight-byte start time. In a changelog topic, the key also ends with
 /// a four-byte sequence number.
 fn time_window<'k>(topic: &str, key: &'k [u8]) -> Option<(&'k [u8], Value)> {
-    let in_store = key.split_last_chunk::<4>().filter(|_| is_changelog(topic));
-    let (key, start) = in_store
+    let changelog_key = key.split_last_chunk::<4>().filter(|_| is_changelog(topic));
+    let (key, start) = changelog_key
         .and_then(|(key, _)| split_time(key))
         .or_else(|| split_time(key))?;
     Some((key, json!({ "start": start })))

@@ -51,7 +51,7 @@ pub(super) fn offsets(
     let (mut offsets, mut warnings) = (Vec::new(), Vec::new());
     for (topic, &begin) in positions {
         let partitions = admin.topics.partitions(std::slice::from_ref(topic), REQUEST_TIMEOUT)?;
-        let bounds = admin.bounds(&partitions)?;
+        let bounds = admin.offset_bounds(&partitions)?;
         let starts = match begin {
             Begin::Earliest => bounds.iter().map(|(first, _)| Some(*first)).collect(),
             Begin::Since(since_ms) => admin.topics.offsets_since(&partitions, since_ms, REQUEST_TIMEOUT)?,

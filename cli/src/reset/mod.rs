@@ -24,7 +24,7 @@ pub(crate) fn run(
     terminal: &mut Terminal<'_>,
 ) -> Result {
     let mut admin = ClusterAdmin::open(cluster)?;
-    let plan = Plan::make(cluster, &mut admin, reset_args, options)?;
+    let plan = Plan::build(cluster, &mut admin, reset_args, options)?;
     terminal.print(|| plan.text(), || plan.json())?;
     if reset_args.dry_run {
         return terminal.line("nothing was changed (--dry-run)");

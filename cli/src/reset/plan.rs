@@ -54,7 +54,7 @@ pub(super) fn backup_group(application: &str) -> String {
 }
 
 impl<'a> Plan<'a> {
-    pub(super) fn make(
+    pub(super) fn build(
         cluster: &'a dyn Cluster,
         admin: &mut ClusterAdmin,
         reset_args: &Reset,
@@ -127,8 +127,8 @@ impl<'a> Plan<'a> {
             rows.push(["delete".into(), "internal topic".into(), topic.clone()]);
         }
         for o in &self.begin {
-            let place = format!("{}-{}", o.partition.topic, o.partition.partition);
-            rows.push(["begin".into(), format!("at offset {}", o.offset), place]);
+            let partition = format!("{}-{}", o.partition.topic, o.partition.partition);
+            rows.push(["begin".into(), format!("at offset {}", o.offset), partition]);
         }
         for (topic, other) in &self.foreign_topics {
             rows.push(["leave".into(), format!("may belong to {other}"), topic.clone()]);
@@ -201,15 +201,15 @@ fn known_topics(
 
 pub(super) fn require_no_members(name: &str, application: &Application) -> Result {
     let members = application.members.iter().flat_map(|group| &group.members);
-    let places: Vec<String> = members.map(|m| escape(&format!("{} {}", m.id, m.host))).collect();
-    if places.is_empty() {
+    let member_names: Vec<String> = members.map(|m| escape(&format!("{} {}", m.id, m.host))).collect();
+    if member_names.is_empty() {
         return Ok(());
     }
     let message = format!(
         "nothing was changed: {name} is running, with {} members ({}). Stop all of its instances first; a killed \
          instance leaves the group after its session timeout",
-        places.len(),
-        places.join(", ")
+        member_names.len(),
+        member_names.join(", ")
     );
     Err(Failure::new(Exit::Refused, message))
 }

@@ -116,7 +116,9 @@ fn changes(old: &Shapes, new: &Shapes) -> Changes {
     let (mut old, mut new, mut renamed) = (old.clone(), new.clone(), Vec::new());
     let mut pair = |is_same: &dyn Fn(Resource<'_>, Resource<'_>) -> bool| {
         old.retain(|name, shape| {
-            let found = new.iter().find(|(other, its)| is_same((name, shape), (other, its)));
+            let found = new
+                .iter()
+                .find(|(other, theirs)| is_same((name, shape), (other, theirs)));
             let Some(found) = found.map(|(found, _)| found.clone()) else {
                 return true;
             };

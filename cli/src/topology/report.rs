@@ -41,14 +41,14 @@ pub(super) fn verdicts(diff: &Diff, changes: &[Change]) -> String {
     {
         text += "\nStart-up accepts a rejected change only if it finds no data that would be affected.\n";
     }
-    let names = renamed(diff) + &misread(diff);
+    let names = describe_renamed_stores(diff) + &describe_misread_stores(diff);
     if !names.is_empty() {
         text += &format!("\nstores whose names have changed\n{names}");
     }
     text
 }
 
-fn renamed(diff: &Diff) -> String {
+fn describe_renamed_stores(diff: &Diff) -> String {
     let mut text = String::new();
     for (old, new) in &diff.stores.renamed {
         let (old, new) = (escape(old), escape(new));
@@ -59,7 +59,7 @@ fn renamed(diff: &Diff) -> String {
     text
 }
 
-fn misread(diff: &Diff) -> String {
+fn describe_misread_stores(diff: &Diff) -> String {
     let mut text = String::new();
     for store in &diff.misread {
         let store = escape(store);
@@ -75,7 +75,7 @@ fn advice(diff: &Diff) -> String {
     if diff.loses_state() {
         text += "\nstate that would be lost\n";
     }
-    text += &renamed(diff);
+    text += &describe_renamed_stores(diff);
     for store in &diff.stores.lost {
         let store = escape(store);
         text += &format!("  {store}\n    is not in the new version; if the store was renamed, give it this name\n");
@@ -86,7 +86,7 @@ fn advice(diff: &Diff) -> String {
             );
         }
     }
-    text += &misread(diff);
+    text += &describe_misread_stores(diff);
     if diff.loses_state() {
         text += "Then compare again: adding a name may change the numbers in later generated names.\n";
     }
@@ -105,12 +105,12 @@ fn advice(diff: &Diff) -> String {
         );
     }
     let topics = &diff.repartition_topics;
-    let left = topics.lost.iter().chain(topics.renamed.iter().map(|(old, _)| old));
-    let left: Vec<String> = left.map(|topic| format!("  {}\n", escape(topic))).collect();
-    if !left.is_empty() {
+    let abandoned = topics.lost.iter().chain(topics.renamed.iter().map(|(old, _)| old));
+    let abandoned: Vec<String> = abandoned.map(|topic| format!("  {}\n", escape(topic))).collect();
+    if !abandoned.is_empty() {
         text += "\nin-flight records that would never be read; let the old version process them first (millstream lag \
              APP)\n";
-        text += &left.concat();
+        text += &abandoned.concat();
     }
     text
 }

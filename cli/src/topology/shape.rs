@@ -29,12 +29,12 @@ pub(super) fn strip_generated_numbers(name: &str) -> Option<String> {
     while let Some(at) = rest.find(|c: char| c.is_ascii_digit()) {
         let (text, digits) = rest.split_at(at);
         let length = digits.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, behind) = digits.split_at(length);
+        let (number, after_number) = digits.split_at(length);
         kind += text;
         if length != GENERATED_NUMBER_DIGITS {
             kind += number;
         }
-        rest = behind;
+        rest = after_number;
     }
     kind += rest;
     (kind.len() < name.len()).then_some(kind)
@@ -110,8 +110,8 @@ fn origin<'a>(
     upstream: &BTreeMap<&'a str, Vec<&'a str>>,
     name: &'a str,
 ) -> BTreeSet<&'a str> {
-    let (mut topics, mut seen, mut open) = (BTreeSet::new(), BTreeSet::new(), vec![name]);
-    while let Some(name) = open.pop().filter(|_| seen.len() <= operators.len()) {
+    let (mut topics, mut seen, mut pending) = (BTreeSet::new(), BTreeSet::new(), vec![name]);
+    while let Some(name) = pending.pop().filter(|_| seen.len() <= operators.len()) {
         if !seen.insert(name) {
             continue;
         }
@@ -124,7 +124,7 @@ fn origin<'a>(
                     .map(String::as_str),
             );
         }
-        open.extend(upstream.get(name).into_iter().flatten());
+        pending.extend(upstream.get(name).into_iter().flatten());
     }
     topics
 }

@@ -13,7 +13,7 @@ use self::fakes::{Broker, Target, message, now_ms};
 use crate::support::{APP, TIMEOUT, cluster, counts, succeed, topology};
 
 /// Returns a source with the line `a b`, and an empty sink target.
-fn systems() -> (Broker, Target) {
+fn source_and_sink() -> (Broker, Target) {
     let (log, mut line) = (Broker::new(Recovery::Position, 1), message(0));
     line.value = Some("a b".into());
     log.publish([line]);
@@ -32,8 +32,8 @@ async fn run(cluster: &MemoryCluster, dir: &Path, system: &(Broker, Target)) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_reset_no_message_is_stored_again_and_no_old_result_is_repeated() {
-    let (cluster, dir, system) = (cluster(), tempfile::tempdir().unwrap(), systems());
+async fn reset_keeps_source_positions_and_sink_offsets() {
+    let (cluster, dir, system) = (cluster(), tempfile::tempdir().unwrap(), source_and_sink());
     run(&cluster, dir.path(), &system).await;
     let positions = HistoryPlan::positions_topic(APP);
     let history = [("lines", "loaded")];
@@ -63,7 +63,7 @@ fn positions_without_a_source_are_deleted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn list_shows_the_last_commit_of_a_source_and_the_lag_of_a_sink() {
-    let (cluster, dir, system) = (cluster(), tempfile::tempdir().unwrap(), systems());
+    let (cluster, dir, system) = (cluster(), tempfile::tempdir().unwrap(), source_and_sink());
     let start_ms = now_ms();
     run(&cluster, dir.path(), &system).await;
     let unpublished = [("c", 1), ("d", 1), ("e", 1)];

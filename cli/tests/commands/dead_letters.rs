@@ -10,18 +10,18 @@ use millstream::{
 };
 use millstream_cli::Exit;
 
-const ESCAPE: &str = "evil\u{1b}[2J\u{9b}31m";
+const ANSI: &str = "evil\u{1b}[2J\u{9b}31m";
 
 type Text = Option<String>;
 
 /// Runs an application that accepts only numbers, so that other records become dead letters.
-async fn letters() -> MemoryCluster {
+async fn cluster_with_dead_letters() -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["text", "numbers", "failed"], 2).unwrap();
     let mut text = cluster.writer("text", StringSerde, StringSerde).unwrap();
     let headers = Headers::new();
     headers.add("trace", Some(b"7"));
-    for (at, (key, value)) in [("a", "1"), ("a", "one"), (ESCAPE, "two"), ("b", "three"), ("b", "2")]
+    for (at, (key, value)) in [("a", "1"), ("a", "one"), (ANSI, "two"), ("b", "three"), ("b", "2")]
         .iter()
         .enumerate()
     {
@@ -41,7 +41,7 @@ async fn letters() -> MemoryCluster {
 }
 
 /// Returns the records in the source topic after the five original ones.
-fn written_back(cluster: &MemoryCluster) -> Vec<ReceivedRecord<Text, Text>> {
+fn replayed_records(cluster: &MemoryCluster) -> Vec<ReceivedRecord<Text, Text>> {
     let serde = || OptionSerde::new(StringSerde);
     let mut reader = cluster.reader("text", serde(), serde(), StartOffset::Earliest).unwrap();
     let mut records = Vec::new();
@@ -54,7 +54,7 @@ fn written_back(cluster: &MemoryCluster) -> Vec<ReceivedRecord<Text, Text>> {
 }
 
 fn values(cluster: &MemoryCluster) -> Vec<String> {
-    written_back(cluster)
+    replayed_records(cluster)
         .into_iter()
         .filter_map(|record| record.value)
         .collect()
@@ -62,7 +62,7 @@ fn values(cluster: &MemoryCluster) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn listed_letters_are_escaped() {
-    let cluster = letters().await;
+    let cluster = cluster_with_dead_letters().await;
     let text = succeed(&cluster, &["dead-letters", "list", "failed"]);
     assert!(text.contains(r"key evil\u{1b}[2J\u{9b}31m"), "{text}");
     assert!(
@@ -73,18 +73,18 @@ async fn listed_letters_are_escaped() {
     assert!(!text.contains("three"), "values only when asked for: {text}");
     assert!(succeed(&cluster, &["dead-letters", "list", "failed", "--values"]).contains("value three"));
 
-    let json = succeed(&cluster, &["--json", "dead-letters", "list", "failed", "--key", ESCAPE]);
+    let json = succeed(&cluster, &["--json", "dead-letters", "list", "failed", "--key", ANSI]);
     assert!(!json.chars().any(|c| c.is_control() && c != '\n'), "{json}");
     let value: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!(
         (&value["key"], &value["source"]["topic"]),
-        (&ESCAPE.into(), &"text".into())
+        (&ANSI.into(), &"text".into())
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn filters_select_matching_letters() {
-    let cluster = letters().await;
+    let cluster = cluster_with_dead_letters().await;
     for (filter, count) in [
         (&["--key", "b"][..], 1),
         (&["--error", "INVALID digit"], 3),
@@ -102,7 +102,7 @@ async fn filters_select_matching_letters() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_letter_is_replayed_once_across_runs_and_filters() {
-    let cluster = letters().await;
+    let cluster = cluster_with_dead_letters().await;
     succeed(&cluster, &["dead-letters", "replay", "failed", "--dry-run"]);
     let failure = fail(&cluster, &["dead-letters", "replay", "failed"]);
     assert_eq!(failure.exit, Exit::Refused, "not confirmed");
@@ -116,15 +116,15 @@ async fn each_letter_is_replayed_once_across_runs_and_filters() {
         succeed(&cluster, &["dead-letters", "replay", "failed", "--yes"]);
         assert_eq!(values(&cluster), ["one", "two", "three"]);
     }
-    let back = written_back(&cluster);
-    assert_eq!(back[1].key.as_deref(), Some(ESCAPE));
-    assert_eq!(back[1].timestamp_ms, 3_000);
-    assert_eq!(back[1].headers, [("trace".to_owned(), Some(b"7".to_vec()))]);
+    let replayed = replayed_records(&cluster);
+    assert_eq!(replayed[1].key.as_deref(), Some(ANSI));
+    assert_eq!(replayed[1].timestamp_ms, 3_000);
+    assert_eq!(replayed[1].headers, [("trace".to_owned(), Some(b"7".to_vec()))]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn letters_of_deleted_topic_are_not_replayed() {
-    let cluster = letters().await;
+    let cluster = cluster_with_dead_letters().await;
     let mut admin = cluster.admin("test").unwrap();
     admin.delete_topics(&["text".to_owned()], TIMEOUT).unwrap();
     let text = succeed(&cluster, &["dead-letters", "replay", "failed", "--yes"]);

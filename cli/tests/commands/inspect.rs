@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, APP, cluster, count, counted, fail, start, succeed, write};
+use crate::support::{self, APP, cluster, count, fail, run_word_count, start, succeed, write};
 use clap::Parser;
 use millstream::prelude::*;
 use millstream_cli::{Arguments, Command, Exit, Terminal, run, run_arguments};
@@ -59,7 +59,7 @@ async fn describe_lists_members_of_classic_group() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_counts_records_after_committed_offset() {
-    let (cluster, _dir) = counted(&["a b"]).await;
+    let (cluster, _dir) = run_word_count(&["a b"]).await;
     assert_eq!(json(&cluster, &["lag", APP])["lag"], 0);
     write(&cluster, &["a", "b", "c"]);
     let found = json(&cluster, &["lag", APP]);
@@ -111,7 +111,7 @@ impl Write for ClosingOutput {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_repeats_until_output_is_closed() {
-    let (cluster, _dir) = counted(&["a b"]).await;
+    let (cluster, _dir) = run_word_count(&["a b"]).await;
     let mut out = ClosingOutput(2);
     let mut terminal = Terminal::unattended(&mut out, false);
     let watch = Command::Lag {
@@ -138,8 +138,8 @@ fn unresponsive_broker_times_out() {
     let arguments = Arguments::try_parse_from(["millstream", "--bootstrap", &address, "lag", APP]).unwrap();
     let mut out = Vec::new();
     let mut terminal = Terminal::unattended(&mut out, false);
-    let began = Instant::now();
+    let start = Instant::now();
     let failure = run_arguments(&arguments, &mut terminal).unwrap_err();
     assert_eq!(failure.exit, Exit::Unreachable, "{failure}");
-    assert!(began.elapsed() < Duration::from_secs(15), "{:?}", began.elapsed());
+    assert!(start.elapsed() < Duration::from_secs(15), "{:?}", start.elapsed());
 }

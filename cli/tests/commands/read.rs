@@ -14,7 +14,7 @@ use crate::support::{fail, run_to_end, succeed};
 const NOON: i64 = 1_800_014_400_000;
 
 /// Returns a cluster whose topic `t` has these values, one a second, with keys `k0`, `k1` and so on.
-fn with_values(values: &[&[u8]]) -> MemoryCluster {
+fn cluster_with(values: &[&[u8]]) -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["t"], 1).unwrap();
     let mut writer = cluster.writer("t", StringSerde, BytesSerde).unwrap();
@@ -35,7 +35,7 @@ fn read(cluster: &MemoryCluster, arguments: &[&str], field: &str) -> Value {
 #[test]
 fn common_encodings_are_recognized() {
     let (long, double, int) = ((-7_i64).to_be_bytes(), 0.1_f64.to_be_bytes(), 9_i32.to_be_bytes());
-    let cluster = with_values(&[br#"{"a": 1}"#, b"1.50", b"12", &long, &double, &int, b"\xff\x1b"]);
+    let cluster = cluster_with(&[br#"{"a": 1}"#, b"1.50", b"12", &long, &double, &int, b"\xff\x1b"]);
     let expected = json!([{"a": 1}, "1.50", 12, -7, 0.1, 9, "0xff1b"]);
     assert_eq!(read(&cluster, &["t"], "value"), expected);
     let first = succeed(&cluster, &["read", "t", "--limit", "1"]);
@@ -44,7 +44,7 @@ fn common_encodings_are_recognized() {
 
 #[test]
 fn options_select_records_and_formats() {
-    let cluster = with_values(&[b"a", b"b", b"\x1b[2J"]);
+    let cluster = cluster_with(&[b"a", b"b", b"\x1b[2J"]);
     assert_eq!(read(&cluster, &["t", "--key", "k1"], "value"), json!(["b"]));
     assert_eq!(
         read(&cluster, &["t", "--from", "1970-01-01T00:00:01Z"], "offset"),
@@ -62,7 +62,7 @@ fn options_select_records_and_formats() {
 
 #[test]
 fn follow_prints_later_records_once() {
-    let cluster = with_values(&[b"a"]);
+    let cluster = cluster_with(&[b"a"]);
     std::thread::scope(|scope| {
         let reader = scope.spawn(|| read(&cluster, &["t", "--follow", "--limit", "3"], "value"));
         for value in ["b", "c"] {
@@ -74,7 +74,7 @@ fn follow_prints_later_records_once() {
 }
 
 /// Serves the schemas, whose IDs start at 1, and returns the URL.
-fn registry(schemas: Vec<Value>) -> String {
+fn start_registry(schemas: Vec<Value>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -96,12 +96,12 @@ fn registry_formats_are_decoded_with_the_writers_schema() {
     let avro = r#"{"type":"record","name":"A","fields":[{"name":"cents","type":"long"}]}"#;
     let proto = r#"syntax = "proto3"; import "google/protobuf/timestamp.proto";
         message A { message B { int64 cents = 1; google.protobuf.Timestamp at = 2; } B inner = 1; }"#;
-    let url = registry(vec![
+    let url = start_registry(vec![
         json!({ "schema": avro }),
         json!({ "schema": proto, "schemaType": "PROTOBUF" }),
         json!({ "schema": "{}", "schemaType": "JSON" }),
     ]);
-    let cluster = with_values(&[
+    let cluster = cluster_with(&[
         b"\0\0\0\0\x01\x0e",
         b"\0\0\0\0\x02\0\x0a\x02\x08\x07",
         b"\0\0\0\0\x02\x04\0\0\x08\x07\x12\x02\x08\x01",
@@ -118,7 +118,7 @@ fn registry_formats_are_decoded_with_the_writers_schema() {
 }
 
 /// Runs a topology on two payments of one card, and returns the cluster.
-async fn after_running(builder: StreamsBuilder) -> MemoryCluster {
+async fn run_on_payments(builder: StreamsBuilder) -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["payments", "shops", "out"], 1).unwrap();
     cluster
@@ -140,7 +140,7 @@ fn topic(cluster: &MemoryCluster, part: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn windows_and_ordered_topics_show_only_the_applications_data() {
+async fn windowed_keys_and_ordered_repartition_values_are_unwrapped() {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
     let cards = builder
@@ -149,7 +149,7 @@ async fn windows_and_ordered_topics_show_only_the_applications_data() {
     let minutely = cards.windowed_by(TimeWindows::of(minutes(1))).count_with("minutely");
     minutely.to_stream().to("out");
     let _ = cards.windowed_by(SessionWindows::of(minutes(1))).count_with("visits");
-    let cluster = after_running(builder).await;
+    let cluster = run_on_payments(builder).await;
     assert_eq!(
         read(&cluster, &[&topic(&cluster, "-repartition")], "value"),
         json!([5, 7])
@@ -177,7 +177,7 @@ async fn table_changes_and_foreign_key_messages_are_unwrapped() {
     let _ = payments.group_by(|_, cents| ("all".to_owned(), *cents)).count();
     let shops = builder.table::<String, String>("shops");
     let _ = payments.join_on(&shops, |_| "shop".to_owned(), |_, city| city.clone());
-    let cluster = after_running(builder).await;
+    let cluster = run_on_payments(builder).await;
     let values = |part| read(&cluster, &[&topic(&cluster, part)], "value");
     assert_eq!(values("-repartition"), json!([{"new": 5}, {"new": 7, "old": 5}]));
     assert_eq!(

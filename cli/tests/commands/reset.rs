@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::support::{
-    self, APP, cluster, command, count, counted, counts, fail, faulty::Faulty, start, succeed, write,
+    self, APP, cluster, command, count, counts, fail, faulty::Faulty, run_word_count, start, succeed, write,
 };
 use millstream::cluster::{Cluster, OffsetToCommit, TopicPartition};
 use millstream::prelude::*;
@@ -23,7 +23,7 @@ fn internal_topics(cluster: &MemoryCluster) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_reset_everything_is_counted_again_exactly_once() {
-    let (cluster, dir) = counted(&["a b", "b c"]).await;
+    let (cluster, dir) = run_word_count(&["a b", "b c"]).await;
     let state = dir.path().to_str().unwrap();
     let all = expected(&[("a", 1), ("b", 2), ("c", 1)]);
     assert_eq!(counts(&cluster), all);
@@ -80,11 +80,11 @@ async fn a_reset_rebuilds_the_state_for_a_rejected_change() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reset_that_was_interrupted_anywhere_is_finished_by_the_next() {
+async fn rerun_completes_a_reset_interrupted_at_any_step() {
     for takes_effect in [false, true] {
         let mut interruptions = 0;
         for changes in 0.. {
-            let (cluster, dir) = counted(&["a b", "b c"]).await;
+            let (cluster, dir) = run_word_count(&["a b", "b c"]).await;
             let state = dir.path().to_str().unwrap();
             let faulty = Faulty {
                 cluster: cluster.clone(),
@@ -205,7 +205,7 @@ async fn subscription_topics_of_foreign_key_joins_are_deleted() {
 }
 
 #[tokio::test]
-async fn a_table_keeps_its_rows_with_a_start_position_of_its_own() {
+async fn topic_from_earliest_keeps_the_rows_of_a_table() {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["orders", "out"], 2).unwrap();
     cluster
@@ -271,7 +271,7 @@ async fn reset_recovers_from_lost_offsets_and_changelogs() {
             .unwrap();
     }];
     for lose in losses {
-        let (cluster, dir) = counted(&["a a"]).await;
+        let (cluster, dir) = run_word_count(&["a a"]).await;
         lose(&cluster);
         // Without `--state-dir` the stale local state remains, as it would on the application's other machines.
         succeed(&cluster, &["reset", APP, "--yes"]);
@@ -283,7 +283,7 @@ async fn reset_recovers_from_lost_offsets_and_changelogs() {
 
 #[tokio::test]
 async fn reset_recovers_from_offset_out_of_range() {
-    let (cluster, dir) = counted(&["a a"]).await;
+    let (cluster, dir) = run_word_count(&["a a"]).await;
     write(&cluster, &["a"]);
     let first = TopicPartition::new("lines", 0);
     cluster

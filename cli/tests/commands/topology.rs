@@ -6,7 +6,7 @@ use crate::support::{cluster, command};
 use millstream::prelude::*;
 use millstream_cli::{Exit, Failure};
 
-fn described(build: impl FnOnce(&StreamsBuilder)) -> String {
+fn describe(build: impl FnOnce(&StreamsBuilder)) -> String {
     let builder = StreamsBuilder::new();
     build(&builder);
     builder.build().unwrap().describe()
@@ -48,7 +48,7 @@ fn manifests_give_each_change_a_verdict() {
 }
 
 #[test]
-fn changes_of_features_rankings_and_tables_are_migrated() {
+fn feature_and_ranking_changes_get_the_verdict_migrated() {
     let version = |horizon: u64, n: Option<usize>| {
         let builder = StreamsBuilder::new();
         let mut features = Rolling::<i64>::named("recent");
@@ -85,9 +85,9 @@ fn changes_of_features_rankings_and_tables_are_migrated() {
 #[test]
 fn a_manifest_is_compared_with_a_description_by_names_only() {
     let builder = StreamsBuilder::new();
-    counting(&builder);
+    count_words(&builder);
     let manifest = builder.build().unwrap().manifest();
-    let (outcome, text) = diff(&described(counting), &manifest);
+    let (outcome, text) = diff(&describe(count_words), &manifest);
     assert!(outcome == Ok(Exit::Done) && text.contains("not compared"), "{text}");
     let (outcome, text) = diff(&manifest, &clicks(1, 1, 1));
     assert!(outcome == Ok(Exit::StateLost) && text.contains(OLD_NAME), "{text}");
@@ -106,7 +106,7 @@ fn an_unreadable_manifest_is_a_usage_error() {
     }
 }
 
-fn counting(builder: &StreamsBuilder) {
+fn count_words(builder: &StreamsBuilder) {
     let words = builder.stream::<String, String>("words");
     words.group_by_key().count().to_stream().to("counts");
 }
@@ -114,15 +114,15 @@ fn counting(builder: &StreamsBuilder) {
 const OLD_NAME: &str = "KSTREAM-AGGREGATE-STATE-STORE-0000000001";
 
 #[test]
-fn the_same_topology_loses_nothing() {
-    let (outcome, text) = diff(&described(counting), &described(counting));
+fn identical_topologies_have_no_differences() {
+    let (outcome, text) = diff(&describe(count_words), &describe(count_words));
     assert_eq!((outcome, text.as_str()), (Ok(Exit::Done), "both are the same\n"));
 }
 
 #[test]
 fn a_changed_ttl_and_lost_timers_are_reported() {
     let keyed = |has_ttl: bool| {
-        described(move |builder| {
+        describe(move |builder| {
             let keyed = if has_ttl {
                 Keyed::named("seen").ttl(days(1))
             } else {
@@ -141,7 +141,7 @@ fn a_changed_ttl_and_lost_timers_are_reported() {
     );
     let (outcome, text) = diff(&keyed(true), &keyed(false));
     assert!(outcome == Ok(Exit::Done) && text.contains("TTL"), "{text}");
-    let (outcome, text) = diff(&keyed(true), &described(counting));
+    let (outcome, text) = diff(&keyed(true), &describe(count_words));
     assert!(
         outcome == Ok(Exit::StateLost) && text.contains("pending timers in seen-timers"),
         "{text}"
@@ -156,7 +156,7 @@ fn upstream_operator_renames_store_unless_it_is_named() {
             .filter(|_, word| !word.is_empty());
         words.group_by_key().count().to_stream().to("counts");
     };
-    let (outcome, text) = diff(&described(counting), &described(filtered));
+    let (outcome, text) = diff(&describe(count_words), &describe(filtered));
     assert_eq!(outcome, Ok(Exit::StateLost), "{text}");
     let advice = format!("Materialized::named(\"{OLD_NAME}\")");
     assert!(text.contains(&advice) && text.contains("KSTREAM-FILTER-"), "{text}");
@@ -171,14 +171,14 @@ fn upstream_operator_renames_store_unless_it_is_named() {
             .to_stream()
             .to("counts");
     };
-    let (outcome, text) = diff(&described(counting), &described(with_old_store_name));
+    let (outcome, text) = diff(&describe(count_words), &describe(with_old_store_name));
     assert_eq!(outcome, Ok(Exit::Done), "{text}");
 }
 
 #[test]
 fn swapped_generated_store_names_are_reported_as_state_loss() {
     let two = |first: &'static str, second: &'static str| {
-        described(move |builder| {
+        describe(move |builder| {
             for topic in [first, second] {
                 let words = builder.stream::<String, String>(topic);
                 words.group_by_key().count().to_stream().to("counts");
@@ -192,7 +192,7 @@ fn swapped_generated_store_names_are_reported_as_state_loss() {
 
 #[test]
 fn invalid_file_is_a_usage_error() {
-    let (outcome, _) = diff(&described(counting), "[package]\nname = \"x\"\n");
+    let (outcome, _) = diff(&describe(count_words), "[package]\nname = \"x\"\n");
     let failure = outcome.unwrap_err();
     assert_eq!(failure.exit, Exit::Usage);
     assert!(failure.message.contains("Topology::describe()"), "{failure}");
@@ -201,7 +201,7 @@ fn invalid_file_is_a_usage_error() {
 #[test]
 fn enabling_ordering_keeps_the_state_and_asks_to_drain_the_repartition_topics() {
     let [old, new] = [EventTime::default(), EventTime::ordered()].map(|event_time| {
-        described(|builder| {
+        describe(|builder| {
             builder.event_time(event_time);
             let _ = builder
                 .stream::<String, String>("lines")
@@ -219,7 +219,7 @@ fn enabling_ordering_keeps_the_state_and_asks_to_drain_the_repartition_topics() 
 
 #[test]
 fn log_prefixes_and_utf16_are_read() {
-    let text = described(counting);
+    let text = describe(count_words);
     let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
     let logged = format!("starting\n12:00:01 INFO shop: {text}").into_bytes();
@@ -234,9 +234,9 @@ fn log_prefixes_and_utf16_are_read() {
 }
 
 #[test]
-fn rolling_features_and_top_n_rename_nothing_and_have_state_to_lose() {
+fn rolling_and_top_n_are_safe_to_add_but_lose_state_when_removed() {
     let version = |with_features: bool| {
-        described(|builder| {
+        describe(|builder| {
             let input = builder.stream::<i64, i64>("in");
             let (groups, scores) = (input.group_by(|_, n| *n), builder.table::<i64, i64>("scores"));
             if with_features {
@@ -256,8 +256,8 @@ fn rolling_features_and_top_n_rename_nothing_and_have_state_to_lose() {
 }
 
 #[test]
-fn a_description_that_is_cut_off_is_rejected() {
-    let text = described(counting);
+fn truncated_description_is_rejected() {
+    let text = describe(count_words);
     for length in 0..text.trim_end().len() {
         assert!(diff(&text[..length], &text).0.is_err(), "{}", &text[..length]);
     }
@@ -265,14 +265,14 @@ fn a_description_that_is_cut_off_is_rejected() {
 
 #[test]
 fn removing_an_async_operator_drops_its_held_records() {
-    let old = described(|builder| {
+    let old = describe(|builder| {
         let call = |call: Call<i64, i64>| async move { Ok::<_, BoxError>(call.value) };
         builder
             .stream::<i64, i64>("in")
             .map_values_async(call, Async::named("score"))
             .to("out");
     });
-    let (outcome, text) = diff(&old, &described(|builder| builder.stream::<i64, i64>("in").to("out")));
+    let (outcome, text) = diff(&old, &describe(|builder| builder.stream::<i64, i64>("in").to("out")));
     assert_eq!(outcome, Ok(Exit::StateLost), "{text}");
     assert!(
         text.contains("the async operator score holds would be dropped"),

@@ -5,7 +5,7 @@ use millstream_cli::Exit;
 
 use crate::support::{cluster, fail, succeed};
 
-fn file(folder: &tempfile::TempDir, name: &str, content: &str) -> String {
+fn write_file(folder: &tempfile::TempDir, name: &str, content: &str) -> String {
     let path = folder.path().join(name);
     std::fs::write(&path, content).unwrap();
     path.to_str().unwrap().to_owned()
@@ -22,12 +22,16 @@ fn records(cluster: &MemoryCluster) -> Vec<(Option<String>, String)> {
 #[test]
 fn write_sends_rows_as_json() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
-    let csv = file(&folder, "a.csv", "amount;card\n1,5;41\n");
-    let said = succeed(&cluster, &["write", "lines", &csv, "--key", "card", "--text", "card"]);
-    assert_eq!(said, "wrote 1 records to lines\n");
+    let csv = write_file(&folder, "a.csv", "amount;card\n1,5;41\n");
+    let output = succeed(&cluster, &["write", "lines", &csv, "--key", "card", "--text", "card"]);
+    assert_eq!(output, "wrote 1 records to lines\n");
     succeed(
         &cluster,
-        &["write", "lines", &file(&folder, "a.jsonl", "{\"a\": [1, null]}\n")],
+        &[
+            "write",
+            "lines",
+            &write_file(&folder, "a.jsonl", "{\"a\": [1, null]}\n"),
+        ],
     );
     let expected = [
         (None, r#"{"a":[1,null]}"#),
@@ -42,7 +46,7 @@ fn write_sends_rows_as_json() {
 #[test]
 fn write_sends_nothing_if_a_row_is_bad() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
-    let csv = file(&folder, "a.csv", "at,n\n2100-01-01,1\nnever,2\n");
+    let csv = write_file(&folder, "a.csv", "at,n\n2100-01-01,1\nnever,2\n");
     let failure = fail(&cluster, &["write", "lines", &csv, "--time", "at"]);
     assert!(
         failure.exit == Exit::Usage && failure.message.contains("line 3, column `at`"),
@@ -55,10 +59,10 @@ fn write_sends_nothing_if_a_row_is_bad() {
 #[test]
 fn write_warns_about_retention() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
-    let csv = file(&folder, "a.csv", "at,n\n2020-01-01,1\n2100-01-01,2\n");
+    let csv = write_file(&folder, "a.csv", "at,n\n2020-01-01,1\n2100-01-01,2\n");
     for (name, retention, warns) in [("day", "86400000", true), ("forever", "-1", false)] {
         cluster.create_topic(name, 1, &[("retention.ms", retention)]).unwrap();
-        let said = succeed(&cluster, &["write", name, &csv, "--time", "at"]);
-        assert_eq!(said.contains("warning: 1 of 2 records"), warns, "{said}");
+        let output = succeed(&cluster, &["write", name, &csv, "--time", "at"]);
+        assert_eq!(output.contains("warning: 1 of 2 records"), warns, "{output}");
     }
 }

@@ -60,7 +60,7 @@ pub async fn count(cluster: &MemoryCluster, dir: &Path) {
 }
 
 /// Returns a cluster on which the application has counted these lines and stopped, and its state directory.
-pub async fn counted(lines: &[&str]) -> (MemoryCluster, tempfile::TempDir) {
+pub async fn run_word_count(lines: &[&str]) -> (MemoryCluster, tempfile::TempDir) {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     write(&cluster, lines);
     count(&cluster, dir.path()).await;

@@ -9,9 +9,9 @@ pub(super) type AmqpMessage = messaging::Message<Body<Value>>;
 
 /// The message property for a record key that is not UTF-8. Other keys are sent only as the `group_id`, which must be
 /// text. The property is Base64, because the broker's conversion to JMS turns a binary property into escaped text.
-const KEY: &str = "millstream_key";
+const KEY_NAME: &str = "millstream_key";
 
-pub(super) fn incoming(amqp: AmqpMessage) -> Message {
+pub(super) fn from_amqp(amqp: AmqpMessage) -> Message {
     let mut message = Message::default();
     let properties = amqp.properties.unwrap_or_default();
     message.id = properties.message_id.map(|id| match id {
@@ -32,9 +32,9 @@ pub(super) fn incoming(amqp: AmqpMessage) -> Message {
         .flat_map(|all| all.0.into_inner())
     {
         match property(value) {
-            Ok(Some(key)) if name == KEY => match BASE64_STANDARD.decode(key) {
+            Ok(Some(key)) if name == KEY_NAME => match BASE64_STANDARD.decode(key) {
                 Ok(key) => message.key = Some(key),
-                Err(_) => message.error = Some(format!("its property {KEY} is not Base64")),
+                Err(_) => message.error = Some(format!("its property {KEY_NAME} is not Base64")),
             },
             Ok(value) => message.headers.push((name, value)),
             Err(()) => message.error = Some("it has a property of a decimal or described type".into()),
@@ -94,18 +94,18 @@ fn uuid_text(bytes: [u8; 16]) -> Vec<u8> {
 }
 
 /// Converts a record to a message. Returns `None` if `text` is set and the value is not UTF-8.
-pub(super) fn outgoing(record: &SinkRecord, partition: &SinkPartition, text: bool) -> Option<AmqpMessage> {
+pub(super) fn to_amqp(record: &SinkRecord, partition: &SinkPartition, text: bool) -> Option<AmqpMessage> {
     let body = match record.value.clone() {
         None => Body::Value(AmqpValue(Value::Null)),
         Some(value) if text => Body::Value(AmqpValue(Value::String(String::from_utf8(value).ok()?))),
         Some(value) => Body::Data(vec![Data(Binary::from(value))].into()),
     };
     let mut headers = OrderedMap::new();
-    for (name, value) in record.headers.iter().filter(|(name, _)| name != KEY) {
+    for (name, value) in record.headers.iter().filter(|(name, _)| name != KEY_NAME) {
         headers.insert(name.clone(), value.clone().map_or(SimpleValue::Null, text_or_binary));
     }
     if let Some(key) = record.key.as_ref().filter(|key| str::from_utf8(key).is_err()) {
-        headers.insert(KEY.to_owned(), SimpleValue::String(BASE64_STANDARD.encode(key)));
+        headers.insert(KEY_NAME.to_owned(), SimpleValue::String(BASE64_STANDARD.encode(key)));
     }
     Some(AmqpMessage {
         header: Some(Header {

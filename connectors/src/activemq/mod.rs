@@ -53,7 +53,7 @@ impl ActiveMq {
         self
     }
 
-    fn valid(&self) -> Result<&Queue, ConnectError> {
+    fn validated_queue(&self) -> Result<&Queue, ConnectError> {
         self.queue.as_ref().map_err(Clone::clone)
     }
 }
@@ -75,14 +75,14 @@ impl Source for ActiveMq {
     }
 
     async fn splits(&self) -> Result<Vec<String>, ConnectError> {
-        let queue = self.valid()?;
+        let queue = self.validated_queue()?;
         // This consumes nothing: the broker sends messages only after a read has granted it credit.
         source::Reader::open(queue).await?;
         Ok(vec![queue.name.clone()])
     }
 
     async fn open(&self, _: &str, _: Option<&[u8]>) -> Result<Box<dyn SourceReader>, ConnectError> {
-        Ok(Box::new(source::Reader::open(self.valid()?).await?))
+        Ok(Box::new(source::Reader::open(self.validated_queue()?).await?))
     }
 }
 
@@ -97,7 +97,7 @@ impl Sink for ActiveMq {
     }
 
     async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
-        let writer = sink::Writer::open(self.valid()?, partition.clone(), self.text).await?;
+        let writer = sink::Writer::open(self.validated_queue()?, partition.clone(), self.text).await?;
         Ok(Box::new(writer))
     }
 }

@@ -8,12 +8,12 @@ use millstream::connect::{ConnectError, ConnectErrorKind, SinkPartition, SinkRec
 use millstream::prelude::async_trait;
 
 use super::connection::{Channel, Queue};
-use super::message::{AmqpMessage, outgoing};
+use super::message::{AmqpMessage, to_amqp};
 
 /// Records up to this size are assumed to fit every broker's size limit.
 const SMALL_BYTES: u64 = 4 << 10;
 /// How often a record must close the connection to count as oversized. A single time could be a coincidence.
-const PROBES: usize = 3;
+const OVERSIZE_PROBES: usize = 3;
 
 pub(super) struct Writer {
     sender: Sender,
@@ -64,7 +64,7 @@ impl Writer {
                 &format!("its {bytes} bytes exceed the limit, which is at most {limit}"),
             ));
         }
-        outgoing(record, &self.partition, self.text).ok_or_else(|| rejected(&self.queue, "its value is not UTF-8"))
+        to_amqp(record, &self.partition, self.text).ok_or_else(|| rejected(&self.queue, "its value is not UTF-8"))
     }
 
     async fn publish(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
@@ -75,7 +75,7 @@ impl Writer {
         tokio::select! {
             biased;
             sent = send(&self.queue, &mut self.sender, messages) => sent,
-            _ = self.channel.connection.on_close() => Err(closed(&self.queue)),
+            _ = self.channel.connection.on_close() => Err(closed_error(&self.queue)),
         }
     }
 
@@ -84,7 +84,7 @@ impl Writer {
     /// and then the record to a temporary queue. The record is oversized if each time only the second send closes the
     /// connection.
     async fn is_oversized(&mut self, record: &SinkRecord) -> Result<bool, ConnectError> {
-        for _ in 0..PROBES {
+        for _ in 0..OVERSIZE_PROBES {
             let temporary = Target::builder().dynamic(true).build();
             let mut probe = Self::attach(&self.queue, temporary, self.partition.clone(), self.text).await?;
             probe.publish(&[SinkRecord::default()]).await?;
@@ -104,14 +104,14 @@ fn size(record: &SinkRecord) -> u64 {
 }
 
 fn is_closed(queue: &Queue, error: &ConnectError) -> bool {
-    error.kind() == ConnectErrorKind::Unavailable && error.to_string() == closed(queue).to_string()
+    error.kind() == ConnectErrorKind::Unavailable && error.to_string() == closed_error(queue).to_string()
 }
 
 fn rejected(queue: &Queue, reason: &str) -> ConnectError {
     ConnectError::rejected(format!("{queue} cannot take the record: {reason}"))
 }
 
-fn closed(queue: &Queue) -> ConnectError {
+fn closed_error(queue: &Queue) -> ConnectError {
     queue.connection_error(
         "it was closed during a write; if that repeats, set the URL's parameter `max_message_bytes` below the broker's \
          `wireFormat.maxFrameSize`",
@@ -123,7 +123,7 @@ fn classify_send_error(queue: &Queue, error: SendError) -> ConnectError {
         SendError::MessageSizeExceeded(_) | SendError::MessageEncodeError => rejected(queue, &error.to_string()),
         SendError::LinkStateError(LinkStateError::RemoteClosedWithError(error))
         | SendError::Detached(DetachError::RemoteClosedWithError(error)) => queue.classify_broker_error(&error),
-        _ => closed(queue),
+        _ => closed_error(queue),
     }
 }
 

@@ -17,11 +17,11 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::{Channel, Queue, TIMEOUT};
-use super::message::incoming;
+use super::message::from_amqp;
 use crate::batch_builder::BatchBuilder;
 
 /// The queue counts as empty once a responsive broker has sent nothing for this long. AMQP does not report its length.
-const QUIET: Duration = Duration::from_millis(500);
+const IDLE_THRESHOLD: Duration = Duration::from_millis(500);
 /// The credit before the size of messages is known.
 const FIRST_CREDIT: usize = 16;
 /// The credit limit. The client's buffer for a link holds 65,535 frames, and the whole session blocks when it is full.
@@ -34,7 +34,7 @@ pub(super) struct Reader {
     unacknowledged: VecDeque<Vec<DeliveryInfo>>,
     /// The mean size of the values of the last batch.
     value_bytes: Option<usize>,
-    quiet_since: Option<Instant>,
+    idle_since: Option<Instant>,
 }
 
 struct Link {
@@ -62,7 +62,7 @@ impl Reader {
             link: Some(Link { receiver, channel }),
             unacknowledged: VecDeque::new(),
             value_bytes: None,
-            quiet_since: None,
+            idle_since: None,
         })
     }
 }
@@ -96,7 +96,7 @@ impl Link {
         match self.receiver.recv::<Body<Value>>().await {
             Ok(delivery) => {
                 let (info, message) = delivery.into_parts();
-                Ok((info, incoming(message)))
+                Ok((info, from_amqp(message)))
             }
             Err(RecvError::MessageDecode(error)) => {
                 let mut message = Message::default();
@@ -120,8 +120,8 @@ impl SourceReader for Reader {
             .as_mut()
             .ok_or_else(|| queue.connection_error("it is closed"))?;
         link.grant(queue, limit, self.value_bytes).await?;
-        let is_quiet = self.quiet_since.is_some_and(|since| since.elapsed() >= QUIET);
-        if self.quiet_since.is_some() {
+        let is_idle = self.idle_since.is_some_and(|since| since.elapsed() >= IDLE_THRESHOLD);
+        if self.idle_since.is_some() {
             link.ping(queue).await?;
         }
         let (mut batch_builder, mut deliveries) = (BatchBuilder::new(limit), Vec::new());
@@ -138,14 +138,14 @@ impl SourceReader for Reader {
             // The broker may withhold messages until earlier messages are acknowledged. So an empty read suggests an
             // empty queue only if all batches are acknowledged.
             if self.unacknowledged.is_empty() {
-                self.quiet_since.get_or_insert_with(Instant::now);
+                self.idle_since.get_or_insert_with(Instant::now);
             }
-            batch.caught_up = is_quiet;
+            batch.caught_up = is_idle;
             return Ok(batch);
         }
         let bytes: usize = batch.messages.iter().flat_map(|m| &m.value).map(Vec::len).sum();
         self.value_bytes = Some(bytes / deliveries.len());
-        self.quiet_since = None;
+        self.idle_since = None;
         self.unacknowledged.push_back(deliveries);
         link.grant(queue, limit, self.value_bytes).await?;
         Ok(batch)

@@ -34,7 +34,7 @@ pub(super) struct Changes {
 
 impl Changes {
     /// Reduces a batch to its changes. The error says why a record does not fit the table.
-    pub(super) fn of(records: &[SinkRecord], table: &Table, sink: &Postgres) -> Result<Self, String> {
+    pub(super) fn from_records(records: &[SinkRecord], table: &Table, sink: &Postgres) -> Result<Self, String> {
         let by_name: HashMap<_, _> = table
             .columns
             .iter()

@@ -9,11 +9,11 @@ use tokio_postgres::Row;
 
 use super::connection::Connection;
 
-const TABLE: &str = "SELECT format('%I.%I', nspname, relname), format('%I.millstream_offsets', nspname)
+const TABLE_QUERY: &str = "SELECT format('%I.%I', nspname, relname), format('%I.millstream_offsets', nspname)
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
 /// Lists the key columns and the other writable columns. The key is read from the constraint, because `indkey` also
 /// lists the `INCLUDE` columns of the index.
-const COLUMNS: &str = "SELECT attname::text, quote_ident(attname), format_type(atttypid, atttypmod), k.is_key,
+const COLUMNS_QUERY: &str = "SELECT attname::text, quote_ident(attname), format_type(atttypid, atttypmod), k.is_key,
         coalesce(nullif(typbasetype, 0), atttypid)::regtype::text
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid, LATERAL (SELECT EXISTS (
         SELECT FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p' AND attnum = ANY (conkey)) AS is_key) k
@@ -67,14 +67,14 @@ pub(super) struct Table {
 impl Table {
     pub(super) async fn describe(connection: &Connection, name: &str) -> Result<Self, ConnectError> {
         let failed = |error| connection.classify(&error);
-        let found = connection.query(TABLE, &[Some(name)]).await?;
+        let found = connection.query(TABLE_QUERY, &[Some(name)]).await?;
         let missing = || {
             connection.fatal(&format!(
                 "the table {name} does not exist; create it with a primary key"
             ))
         };
         let table = found.first().ok_or_else(missing)?;
-        let rows = connection.query(COLUMNS, &[Some(name)]).await?;
+        let rows = connection.query(COLUMNS_QUERY, &[Some(name)]).await?;
         let columns: Vec<_> = rows
             .iter()
             .map(Column::from_row)
@@ -96,12 +96,12 @@ impl Table {
 
     /// Returns a `FROM` item that expands the JSON parameter into rows `r` with these columns. Unlike a cast, it never
     /// truncates a string.
-    pub(super) fn rows(&self, columns: &[usize]) -> String {
+    pub(super) fn rows_sql(&self, columns: &[usize]) -> String {
         let types = self.list(columns, ", ", |index, column| format!("c{index} {}", column.sql_type));
         format!("json_to_recordset($1::json) AS r({types})")
     }
 
-    pub(super) fn delete(&self) -> String {
+    pub(super) fn delete_sql(&self) -> String {
         let key: Vec<_> = (0..self.key_length).collect();
         let condition = self.list(&key, " AND ", |index, column| {
             format!("t.{} = r.c{index}", column.quoted)
@@ -109,12 +109,12 @@ impl Table {
         format!(
             "DELETE FROM {} t USING {} WHERE {condition}",
             self.quoted,
-            self.rows(&key)
+            self.rows_sql(&key)
         )
     }
 
     /// Returns an upsert that writes only if `condition` holds. `columns` must start with the key columns.
-    pub(super) fn upsert(&self, columns: &[usize], condition: &str) -> String {
+    pub(super) fn upsert_sql(&self, columns: &[usize], condition: &str) -> String {
         let names = |columns: &[usize]| self.list(columns, ", ", |_, column| column.quoted.clone());
         let (key, others) = columns.split_at(self.key_length);
         let assignments = self.list(others, ", ", |_, column| format!("{0} = excluded.{0}", column.quoted));
@@ -127,7 +127,7 @@ impl Table {
             ON CONFLICT ({}) DO {action}",
             self.quoted,
             names(columns),
-            self.rows(columns),
+            self.rows_sql(columns),
             names(key)
         )
     }

@@ -29,7 +29,7 @@ impl Writer {
             let reason = format!("`integer_key` needs a primary key of one column in {}", table.quoted);
             return Err(connection.fatal(&reason));
         }
-        create_offsets(&connection, &table.offsets).await?;
+        create_offsets_table(&connection, &table.offsets).await?;
         let sql = format!("SELECT topic_id, next_offset FROM {} WHERE name = $1", table.offsets);
         let rows = connection.query(&sql, &[Some(&partition.name)]).await?;
         let stored: Option<Result<_, tokio_postgres::Error>> =
@@ -46,7 +46,7 @@ impl Writer {
     /// Lets the server plan each statement, which checks the user's permissions and the primary key.
     pub(super) async fn check(&self) -> Result<(), ConnectError> {
         let columns: Vec<_> = (0..self.table.columns.len()).collect();
-        for sql in [self.table.upsert(&columns, "true"), self.table.delete()] {
+        for sql in [self.table.upsert_sql(&columns, "true"), self.table.delete_sql()] {
             self.connection.query(&format!("EXPLAIN {sql}"), &[Some("[]")]).await?;
         }
         let sql = format!("EXPLAIN {}", self.offset_statement());
@@ -66,7 +66,7 @@ impl Writer {
 
     /// Runs a statement that contains the [offset statement](Self::offset_statement), and fails if this writer is
     /// fenced. A writer is fenced if the stored offset is no longer the one that it last saw.
-    async fn advance(&self, sql: &str, rows: Option<&str>, next_offset: i64) -> Result<(), ConnectError> {
+    async fn advance_offset(&self, sql: &str, rows: Option<&str>, next_offset: i64) -> Result<(), ConnectError> {
         let SinkPartition { name, topic_id, .. } = &self.partition;
         let (next, expected) = (next_offset.to_string(), self.stored.as_ref().map(|s| s.1.to_string()));
         let expected_id = self.stored.as_ref().map(|stored| stored.0.as_str());
@@ -94,25 +94,25 @@ impl Writer {
             && changes.upserts.len() == 1
             && changes.deletions.is_none()
         {
-            let upsert = self.table.upsert(columns, "EXISTS (TABLE advanced)");
+            let upsert = self.table.upsert_sql(columns, "EXISTS (TABLE advanced)");
             let sql = format!("WITH advanced AS ({offset}), written AS ({upsert}) TABLE advanced");
-            return self.advance(&sql, Some(rows), next_offset).await;
+            return self.advance_offset(&sql, Some(rows), next_offset).await;
         }
         connection.run(BEGIN).await?;
-        self.advance(&offset, None, next_offset).await?;
+        self.advance_offset(&offset, None, next_offset).await?;
         if let Some(keys) = &changes.deletions {
-            connection.query(&self.table.delete(), &[Some(keys)]).await?;
+            connection.query(&self.table.delete_sql(), &[Some(keys)]).await?;
         }
         for (columns, rows) in &changes.upserts {
             connection
-                .query(&self.table.upsert(columns, "true"), &[Some(rows)])
+                .query(&self.table.upsert_sql(columns, "true"), &[Some(rows)])
                 .await?;
         }
         connection.run("COMMIT").await
     }
 
     async fn try_write(&self, records: &[SinkRecord], next_offset: i64) -> Result<(), ConnectError> {
-        let changes = Changes::of(records, &self.table, &self.sink)
+        let changes = Changes::from_records(records, &self.table, &self.sink)
             .map_err(|reason| ConnectError::rejected(format!("PostgreSQL cannot store the record: {reason}")))?;
         let Err(error) = self.commit(&changes, next_offset).await else {
             return Ok(());
@@ -123,16 +123,16 @@ impl Writer {
         }
         rolled_back?;
         Err(match records {
-            [_] => self.name_column(&changes, error).await,
+            [_] => self.add_column_to_error(&changes, error).await,
             _ => error,
         })
     }
 
     /// Adds the offending column to an error. The server does not name it, so this converts one column at a time.
-    async fn name_column(&self, changes: &Changes, error: ConnectError) -> ConnectError {
+    async fn add_column_to_error(&self, changes: &Changes, error: ConnectError) -> ConnectError {
         for (columns, rows) in &changes.upserts {
             for &index in columns {
-                let sql = format!("SELECT count(*) FROM {}", self.table.rows(&[index]));
+                let sql = format!("SELECT count(*) FROM {}", self.table.rows_sql(&[index]));
                 if self
                     .connection
                     .query(&sql, &[Some(rows)])
@@ -180,7 +180,7 @@ impl SinkWriter for Writer {
     }
 }
 
-async fn create_offsets(connection: &Connection, name: &str) -> Result<(), ConnectError> {
+async fn create_offsets_table(connection: &Connection, name: &str) -> Result<(), ConnectError> {
     // Check first: `IF NOT EXISTS` needs the privilege to create tables even if the table exists.
     let find = "SELECT 1 WHERE to_regclass($1) IS NOT NULL";
     if !connection.query(find, &[Some(name)]).await?.is_empty() {

@@ -67,7 +67,7 @@ impl Topic {
     }
 
     pub(super) async fn connect(&self) -> Result<Client, ConnectError> {
-        let login = Login::of(&self.endpoint);
+        let login = Login::from_endpoint(&self.endpoint);
         if login.is_some() {
             require_disabled("pulsar::connection", log::Level::Trace)?;
         }
@@ -208,7 +208,7 @@ fn prepare_tls(files: &TlsFiles) -> Result<Vec<u8>, ConnectError> {
     // The client uses the process-wide crypto provider of rustls. It panics if none is installed and several are
     // compiled in.
     let _ = CryptoProvider::clone(files.client_config()?.crypto_provider()).install_default();
-    let mut trusted = files.trusted()?;
+    let mut trusted = files.ca_certificates()?;
     // One unusable certificate of the system would fail every connection.
     trusted.retain(|der| RootCertStore::empty().add(der.clone()).is_ok());
     let blocks = trusted.iter().map(|der| BASE64_STANDARD.encode(der));
@@ -224,7 +224,7 @@ enum Login {
 }
 
 impl Login {
-    fn of(endpoint: &Endpoint) -> Option<Self> {
+    fn from_endpoint(endpoint: &Endpoint) -> Option<Self> {
         if let (Some(user), Some(password)) = (&endpoint.user, &endpoint.password) {
             return Some(Self::Basic(format!("{user}:{password}")));
         }

@@ -9,9 +9,9 @@ use millstream::connect::{Message, SinkPartition, SinkRecord};
 use pulsar::{Payload, producer};
 
 /// The property by which a consumer recognizes a repeated record.
-const ID: &str = "millstream_id";
+const ID_PROPERTY: &str = "millstream_id";
 
-pub(super) fn incoming(id: String, Payload { metadata, data }: Payload) -> Message {
+pub(super) fn from_pulsar(id: String, Payload { metadata, data }: Payload) -> Message {
     let mut message = Message::default();
     message.id = Some(id.into_bytes());
     if metadata.num_chunks_from_msg() > 1 {
@@ -37,12 +37,12 @@ pub(super) fn incoming(id: String, Payload { metadata, data }: Payload) -> Messa
 }
 
 /// Returns `None` if a header is not text.
-pub(super) fn outgoing(record: &SinkRecord, partition: &SinkPartition) -> Option<producer::Message> {
+pub(super) fn to_pulsar(record: &SinkRecord, partition: &SinkPartition) -> Option<producer::Message> {
     let mut properties = HashMap::with_capacity(record.headers.len() + 1);
     for (name, value) in &record.headers {
         properties.insert(name.clone(), String::from_utf8(value.clone().unwrap_or_default()).ok()?);
     }
-    properties.insert(ID.to_owned(), partition.message_id(record));
+    properties.insert(ID_PROPERTY.to_owned(), partition.message_id(record));
     let key = record.key.as_deref().map(|key| match str::from_utf8(key) {
         Ok(text) => (text.to_owned(), false),
         Err(_) => (BASE64_STANDARD.encode(key), true),

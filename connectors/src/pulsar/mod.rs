@@ -63,7 +63,7 @@ impl Pulsar {
         }
     }
 
-    fn valid(&self) -> Result<&Topic, ConnectError> {
+    fn validated_topic(&self) -> Result<&Topic, ConnectError> {
         self.topic.as_ref().map_err(Clone::clone)
     }
 }
@@ -83,13 +83,13 @@ impl Source for PulsarSubscription {
             return Err(ConnectError::fatal("a Pulsar subscription needs a name"));
         }
         require_disabled("pulsar::consumer::engine", log::Level::Debug)?;
-        let client = self.pulsar.valid()?.connect().await?;
+        let client = self.pulsar.validated_topic()?.connect().await?;
         client.require_topic().await?;
         client.partitions().await
     }
 
     async fn open(&self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn SourceReader>, ConnectError> {
-        let client = self.pulsar.valid()?.connect().await?;
+        let client = self.pulsar.validated_topic()?.connect().await?;
         let reader = source::Reader::open(client, split, &self.name, position).await?;
         Ok(Box::new(reader))
     }
@@ -109,7 +109,7 @@ impl Sink for Pulsar {
     }
 
     async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
-        let client = self.valid()?.connect().await?;
+        let client = self.validated_topic()?.connect().await?;
         Ok(Box::new(sink::Writer::open(client, partition.clone()).await?))
     }
 }

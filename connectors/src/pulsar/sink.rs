@@ -7,7 +7,7 @@ use pulsar::proto::ServerError;
 use pulsar::{Error, Producer, ProducerOptions, TokioExecutor, producer::Message};
 
 use super::client::{Client, server_error};
-use super::message::{hash, outgoing, size};
+use super::message::{hash, size, to_pulsar};
 
 const BATCH_MESSAGES: usize = 1000;
 const BATCH_BYTES: usize = 512 << 10;
@@ -42,7 +42,7 @@ impl Writer {
     }
 
     fn convert(&self, record: &SinkRecord) -> Result<Message, ConnectError> {
-        let message = outgoing(record, &self.partition);
+        let message = to_pulsar(record, &self.partition);
         let message = message.ok_or_else(|| self.rejected("it has a header that is not UTF-8"))?;
         match (size(&message), self.client.max_message_bytes) {
             (bytes, limit) if bytes > limit => {

@@ -16,7 +16,7 @@ use pulsar::{Consumer, ConsumerOptions, Error, SubType, TokioExecutor};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::client::Client;
-use super::message::incoming;
+use super::message::from_pulsar;
 use super::position::Position;
 use crate::batch_builder::BatchBuilder;
 
@@ -28,7 +28,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a batch of at least `BURST.0` messages, non-empty reads skip the backlog query for the duration `BURST.1`. In
 /// such a burst, the receiver queue would probably fill during the query, and the query would time out.
 const BURST: (usize, Duration) = (200, Duration::from_secs(5));
-const PARTITIONS_INTERVAL: Duration = Duration::from_secs(60);
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Reader {
     client: Client,
@@ -41,9 +41,9 @@ pub(super) struct Reader {
     /// The last entry whose messages have all been returned. The broker acknowledges only whole entries.
     last_complete_entry: Option<MessageIdData>,
     unacknowledged: VecDeque<Option<MessageIdData>>,
-    burst_began: Option<Instant>,
+    burst_start: Option<Instant>,
     partitions: usize,
-    count_partitions_at: Instant,
+    next_partition_check: Instant,
 }
 
 impl Reader {
@@ -73,26 +73,26 @@ impl Reader {
             is_skipping: false,
             last_complete_entry: None,
             unacknowledged: VecDeque::new(),
-            burst_began: None,
+            burst_start: None,
             partitions,
-            count_partitions_at: Instant::now() + PARTITIONS_INTERVAL,
+            next_partition_check: Instant::now() + PARTITION_CHECK_INTERVAL,
         })
     }
 
     /// Returns whether the message is new. The broker repeats unacknowledged ones, also when the client reconnects.
     fn advance(&mut self, id: &MessageIdData, payload: &pulsar::Payload) -> Result<bool, ConnectError> {
-        let found = Position::new(id, payload.metadata.publish_time);
-        let is_new = self.position.is_none_or(|position| found.id() > position.id());
+        let received = Position::new(id, payload.metadata.publish_time);
+        let is_new = self.position.is_none_or(|position| received.id() > position.id());
         if is_new && self.is_skipping {
             return Err(self.unknown_position_error());
         }
-        self.is_skipping = !is_new && self.position != Some(found);
+        self.is_skipping = !is_new && self.position != Some(received);
         if is_new {
-            self.position = Some(found);
+            self.position = Some(received);
         }
         // Skipped messages are acknowledged only after the message at the stored position has arrived. Until then, they
         // could be other messages with lower IDs, from another cluster.
-        if found.index + 1 >= payload.metadata.num_messages_in_batch() as u32 && !self.is_skipping {
+        if received.index + 1 >= payload.metadata.num_messages_in_batch() as u32 && !self.is_skipping {
             self.last_complete_entry = Some(MessageIdData {
                 batch_index: None,
                 ..id.clone()
@@ -140,7 +140,7 @@ impl Reader {
 
     /// Fails if the partition count has changed. Splits are fixed at start-up, so a new partition would remain unread.
     async fn check_partitions(&mut self) -> Result<(), ConnectError> {
-        self.count_partitions_at = Instant::now() + PARTITIONS_INTERVAL;
+        self.next_partition_check = Instant::now() + PARTITION_CHECK_INTERVAL;
         match self.client.partitions().await?.len() {
             count if count == self.partitions => Ok(()),
             count => Err(ConnectError::fatal(format!(
@@ -174,7 +174,7 @@ impl Reader {
 #[async_trait]
 impl SourceReader for Reader {
     async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
-        if Instant::now() >= self.count_partitions_at {
+        if Instant::now() >= self.next_partition_check {
             self.check_partitions().await?;
         }
         let mut builder = BatchBuilder::new(limit);
@@ -187,7 +187,7 @@ impl SourceReader for Reader {
             if self.advance(message.message_id(), &message.payload)? {
                 let id = message.message_id();
                 let id = format!("{}:{}:{}", id.ledger_id, id.entry_id, id.batch_index());
-                builder.push(incoming(id, message.payload));
+                builder.push(from_pulsar(id, message.payload));
             }
         }
         let has_room = builder.has_room();
@@ -203,11 +203,11 @@ impl SourceReader for Reader {
         // would still include the batch that is being committed.
         let is_waiting = batch.messages.is_empty() && !self.unacknowledged.is_empty();
         if batch.messages.len() >= BURST.0 {
-            self.burst_began.get_or_insert_with(Instant::now);
+            self.burst_start.get_or_insert_with(Instant::now);
         }
-        let in_burst = !batch.messages.is_empty() && self.burst_began.is_some_and(|at| at.elapsed() < BURST.1);
+        let in_burst = !batch.messages.is_empty() && self.burst_start.is_some_and(|at| at.elapsed() < BURST.1);
         if has_room && !is_waiting && !in_burst {
-            (batch.caught_up, self.burst_began) = (self.is_at_end().await?, None);
+            (batch.caught_up, self.burst_start) = (self.is_at_end().await?, None);
         }
         Ok(batch)
     }

@@ -180,8 +180,8 @@ fn classify(endpoint: &Endpoint, error: &lapin::Error) -> ConnectError {
     };
     let text = response.get_message().as_str();
     // After "access to topic", the server quotes the routing key. Omit that part, because it may be a record's key.
-    let shown = text.split_inclusive("access to topic").next().unwrap_or_default();
-    let message = format!("{endpoint} returned {shown}");
+    let redacted = text.split_inclusive("access to topic").next().unwrap_or_default();
+    let message = format!("{endpoint} returned {redacted}");
     match response.get_id() {
         PRECONDITION_FAILED if text.contains("message size") => ConnectError::rejected(message),
         // RabbitMQ also uses this code while the node of a queue is down.

@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use super::{RabbitMqQueue, connection::Connection, message};
 
-/// While the queue has a backlog, a read waits up to `COLLECT.0` for each delivery, and collects for up to `COLLECT.1`.
-const COLLECT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+/// While the queue has a backlog, a read waits up to `LINGER.0` for each delivery, and collects for up to `LINGER.1`.
+const LINGER: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Reader {
@@ -27,7 +27,7 @@ pub(super) struct Reader {
     /// The last delivery tag of each unacknowledged batch.
     unacknowledged: VecDeque<u64>,
     /// The target batch size. It leaves most of the prefetch free, so the server keeps delivering during a commit.
-    target: usize,
+    target_batch_size: usize,
     /// The estimated number of messages in the queue: the server's last count, minus the deliveries received since.
     ready_messages: u32,
     counted_at: Instant,
@@ -57,7 +57,7 @@ impl Reader {
             queue,
             received: VecDeque::new(),
             unacknowledged: VecDeque::new(),
-            target: usize::from(source.prefetch / 4),
+            target_batch_size: usize::from(source.prefetch / 4),
             ready_messages: counts.message_count(),
             counted_at: Instant::now(),
         })
@@ -93,9 +93,9 @@ impl Reader {
         }
         let start = Instant::now();
         while self.ready_messages > 0
-            && (1..self.target.min(limit.messages)).contains(&self.received.len())
-            && start.elapsed() < COLLECT.1
-            && let Ok(next) = timeout(COLLECT.0, self.consumer.next()).await
+            && (1..self.target_batch_size.min(limit.messages)).contains(&self.received.len())
+            && start.elapsed() < LINGER.1
+            && let Ok(next) = timeout(LINGER.0, self.consumer.next()).await
         {
             self.receive(next)?;
         }

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_byte_in_the_properties_leaves_a_frame_that_the_client_parses() {
+    fn corrupt_properties_are_rewritten_into_a_parsable_frame() {
         let valid = [&[0; 12][..], b"\x24\0\0\0\0\x08\x01kS\0\0\0\x01v\x02id"].concat();
         assert_eq!(Rewriter::default().content_header(&valid), None);
         for (position, byte) in (12..valid.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {

@@ -18,7 +18,7 @@ pub(super) const URL_FORMAT: UrlFormat = UrlFormat {
 };
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The errors of a server that is starting, full, busy or failing over.
-const TEMPORARY: [&str; 8] = [
+const TRANSIENT_ERROR_CODES: [&str; 8] = [
     "BUSY",
     "LOADING",
     "MASTERDOWN",
@@ -58,13 +58,13 @@ impl Connection {
         result.map_err(|error| classify(&self.endpoint, &error))
     }
 
-    pub(super) async fn query_all<T: FromRedisValue>(&mut self, commands: &Pipeline) -> Result<T, ConnectError> {
+    pub(super) async fn query_pipeline<T: FromRedisValue>(&mut self, commands: &Pipeline) -> Result<T, ConnectError> {
         let result = commands.query_async(&mut self.client).await;
         result.map_err(|error| classify(&self.endpoint, &error))
     }
 
     /// Sends the commands in a background task, which returns `None` on an error and ends with the connection.
-    pub(super) fn query_ahead<T: FromRedisValue + Send + 'static>(&self, commands: Pipeline) -> JoinHandle<Option<T>> {
+    pub(super) fn spawn_query<T: FromRedisValue + Send + 'static>(&self, commands: Pipeline) -> JoinHandle<Option<T>> {
         let mut client = self.client.clone();
         tokio::spawn(async move { commands.query_async(&mut client).await.ok() })
     }
@@ -130,7 +130,7 @@ fn classify(endpoint: &Endpoint, error: &RedisError) -> ConnectError {
         &detail[..quote.unwrap_or(detail.len())]
     );
     match code {
-        _ if TEMPORARY.contains(&code) || detail.starts_with("max number of clients") => {
+        _ if TRANSIENT_ERROR_CODES.contains(&code) || detail.starts_with("max number of clients") => {
             ConnectError::unavailable(message)
         }
         "NOAUTH" | "WRONGPASS" => {

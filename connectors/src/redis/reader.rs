@@ -34,7 +34,7 @@ pub(super) struct Reader {
     /// The mean size of the latest entries. Redis limits a response only by count.
     entry_bytes: Option<usize>,
     /// The in-flight read-ahead request, and the ID after which it starts.
-    ahead: Option<(EntryId, JoinHandle<Option<Response>>)>,
+    read_ahead: Option<(EntryId, JoinHandle<Option<Response>>)>,
 }
 
 impl Reader {
@@ -46,7 +46,7 @@ impl Reader {
             name: stream.name.clone(),
             layout: stream.layout.clone(),
             entry_bytes: None,
-            ahead: None,
+            read_ahead: None,
         })
     }
 
@@ -73,8 +73,8 @@ impl Reader {
 
     /// Returns the read-ahead response if it has `count` entries and more entries follow. A response that reached the
     /// end of the stream is discarded, because the stream may have grown since.
-    async fn take_ahead(&mut self, count: usize) -> Option<Response> {
-        let (_, request) = self.ahead.take().filter(|(after, _)| *after == self.position.id)?;
+    async fn take_read_ahead(&mut self, count: usize) -> Option<Response> {
+        let (_, request) = self.read_ahead.take().filter(|(after, _)| *after == self.position.id)?;
         let ((info, entries),) = request.await.ok()??;
         let last = last_id(&entries, count)?;
         (last < extent(&info)?.last_generated).then_some(((info, entries),))
@@ -82,20 +82,20 @@ impl Reader {
 
     async fn fetch(&mut self, count: usize) -> Result<(Extent, Vec<(EntryId, Fields)>), ConnectError> {
         let commands = self.request(self.position.id, count);
-        let mut result = match self.take_ahead(count).await {
+        let mut result = match self.take_read_ahead(count).await {
             Some(response) => Ok(response),
-            None => self.connection.query_all(&commands).await,
+            None => self.connection.query_pipeline(&commands).await,
         };
         if matches!(&result, Err(error) if error.kind() == ConnectErrorKind::Fatal) {
             if !self.connection.has_stream(&self.name).await? {
                 return Ok(Default::default());
             }
             // The stream may have been created since the failure.
-            result = self.connection.query_all(&commands).await;
+            result = self.connection.query_pipeline(&commands).await;
         }
         let ((info, entries),) = result?;
         if let Some(last) = last_id(&entries, count).filter(|_| count >= READ_AHEAD_COUNT) {
-            self.ahead = Some((last, self.connection.query_ahead(self.request(last, count))));
+            self.read_ahead = Some((last, self.connection.spawn_query(self.request(last, count))));
             // Yield, because Tokio may not run the spawned task until this one does so.
             tokio::task::yield_now().await;
         }
@@ -140,8 +140,8 @@ impl Reader {
             if let Some(mean) = bytes.checked_div(batch.messages.len()) {
                 self.entry_bytes = Some(mean.max(1));
             }
-            let is_all = rest.is_some() && batch.messages.len() == fetched;
-            batch.caught_up = is_all || self.position.id == extent.last_generated;
+            let reached_end = rest.is_some() && batch.messages.len() == fetched;
+            batch.caught_up = reached_end || self.position.id == extent.last_generated;
         }
         batch.backlog = self.position.backlog(extent);
         batch.position = Some(self.position.encode());

@@ -14,7 +14,7 @@ use super::{KEY, Layout, TOMBSTONE};
 use crate::{endpoint::Server, json};
 
 /// The prefix of the keys that hold `TOPIC_ID:NEXT_OFFSET`.
-const OFFSETS: &str = "millstream:offsets:";
+const OFFSET_KEY_PREFIX: &str = "millstream:offsets:";
 /// Lua can pass about 8,000 arguments to one command.
 const MAX_FIELDS: usize = 3_000;
 /// The settings that limit a request, and the lowest value that they can have.
@@ -98,7 +98,7 @@ fn replace_keys(
     for record in records.iter().rev() {
         let own_key = record.key.as_deref().ok_or("it has no key")?;
         let key = [prefix.as_bytes(), own_key].concat();
-        if key.starts_with(OFFSETS.as_bytes()) {
+        if key.starts_with(OFFSET_KEY_PREFIX.as_bytes()) {
             return Err("its key is among those of the stored offsets; use a prefix");
         }
         let fields = record
@@ -196,7 +196,7 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) async fn open(server: &Server, target: Target, partition: &SinkPartition) -> Result<Self, ConnectError> {
         let mut connection = Connection::open(server).await?;
-        let offset_key = format!("{OFFSETS}{}", partition.name);
+        let offset_key = format!("{OFFSET_KEY_PREFIX}{}", partition.name);
         let stored: Option<String> = connection.query(redis::cmd("GET").arg(&offset_key)).await?;
         Ok(Self {
             connection,
@@ -213,11 +213,11 @@ impl Writer {
         // Send `MULTI` in a separate request. If the server rejected it, pipelined commands would run one by one.
         begin.cmd("WATCH").arg(&self.offset_key).ignore();
         begin.get(&self.offset_key).cmd("MULTI").ignore();
-        let (stored,): (Option<String>,) = self.connection.query_all(&begin).await?;
+        let (stored,): (Option<String>,) = self.connection.query_pipeline(&begin).await?;
         if stored.unwrap_or_default() != self.stored {
             return self.connection.query(&redis::cmd("DISCARD")).await.map(|()| false);
         }
-        let replies: Vec<Value> = self.connection.query_all(commands).await?;
+        let replies: Vec<Value> = self.connection.query_pipeline(commands).await?;
         Ok(matches!(replies.last(), Some(Value::Array(_))))
     }
 

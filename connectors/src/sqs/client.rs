@@ -101,7 +101,7 @@ impl Client {
 
     /// Missing credentials are fatal only at start-up. Later, their provider is probably just unreachable.
     pub(super) async fn require_credentials(&self) -> Result<(), ConnectError> {
-        let found = self.blocking(|inner, runtime| {
+        let found = self.run_blocking(|inner, runtime| {
             let credential = runtime.block_on(inner.signer.credential_for(None));
             credential.map(drop).map_err(|_| ConnectError::fatal(NO_CREDENTIALS))
         });
@@ -113,12 +113,12 @@ impl Client {
             .await
     }
 
-    /// Sends a batch request. An entry may fail only with one of the `harmless` codes.
+    /// Sends a batch request. An entry may fail only with one of the `ignored_codes`.
     pub(super) async fn batch(
         &self,
         action: &'static str,
         entries: &[impl Serialize + Sync],
-        harmless: &[&str],
+        ignored_codes: &[&str],
     ) -> Result<(), ConnectError> {
         #[derive(Serialize)]
         #[serde(rename_all = "PascalCase")]
@@ -127,7 +127,7 @@ impl Client {
         }
         let response: BatchResponse = self.call(action, Entries { entries }).await?;
         let mut codes = response.failed.iter().map(|entry| short_error_code(&entry.code));
-        if let Some(code) = codes.find(|code| !harmless.contains(code)) {
+        if let Some(code) = codes.find(|code| !ignored_codes.contains(code)) {
             return Err(self.error(action, code));
         }
         match response.successful.len() + response.failed.len() == entries.len() {
@@ -154,7 +154,7 @@ impl Client {
         let mut backoffs = BACKOFFS_MS.into_iter();
         loop {
             let body = body.clone();
-            let sent = self.blocking(move |inner, runtime| inner.send(runtime, action, &body));
+            let sent = self.run_blocking(move |inner, runtime| inner.send(runtime, action, &body));
             let (status, response) = sent.await?;
             if status == 200 {
                 // The parser's error can quote a message.
@@ -172,7 +172,7 @@ impl Client {
         }
     }
 
-    async fn blocking<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Inner, &Handle) -> Result<T, ConnectError> + Send + 'static,
     ) -> Result<T, ConnectError> {
@@ -269,7 +269,7 @@ fn agent(endpoint: &Endpoint) -> Result<Agent, ConnectError> {
                 "SQS takes no client certificate; remove `cert_file` and `key_file` from the URL",
             ));
         }
-        let trusted = files.trusted()?;
+        let trusted = files.ca_certificates()?;
         let trusted = trusted.iter().map(|der| Certificate::from_der(der).to_owned());
         let tls = TlsConfig::builder()
             .unversioned_rustls_crypto_provider(files.client_config()?.crypto_provider().clone())

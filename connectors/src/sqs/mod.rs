@@ -23,7 +23,7 @@ const URL: UrlFormat = UrlFormat {
 };
 
 /// The maximum number of messages per request.
-const REQUEST_MESSAGES: usize = 10;
+const MESSAGES_PER_REQUEST: usize = 10;
 /// The maximum number of requests of one kind that a reader or writer has in flight.
 const CONCURRENCY: usize = 16;
 

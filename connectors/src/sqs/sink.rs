@@ -11,7 +11,7 @@ use millstream::prelude::async_trait;
 
 use super::client::Client;
 use super::message::Outgoing;
-use super::{CONCURRENCY, REQUEST_MESSAGES};
+use super::{CONCURRENCY, MESSAGES_PER_REQUEST};
 
 /// The limit of a message, and of all messages of a request.
 const MAX_BYTES: usize = 1 << 20;
@@ -51,7 +51,7 @@ impl Writer {
     async fn send(&self, mut messages: &[Outgoing]) -> Result<(), ConnectError> {
         while !messages.is_empty() {
             let mut bytes = 0;
-            let fitting = messages.iter().take(REQUEST_MESSAGES).take_while(|message| {
+            let fitting = messages.iter().take(MESSAGES_PER_REQUEST).take_while(|message| {
                 bytes += message.bytes;
                 bytes <= MAX_BATCH_BYTES
             });
@@ -66,7 +66,7 @@ impl Writer {
 #[async_trait]
 impl SinkWriter for Writer {
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
-        let count = records.len().div_ceil(REQUEST_MESSAGES).clamp(1, CONCURRENCY);
+        let count = records.len().div_ceil(MESSAGES_PER_REQUEST).clamp(1, CONCURRENCY);
         let mut lanes: Vec<Vec<Outgoing>> = (0..count).map(|_| Vec::new()).collect();
         let hasher = RandomState::new();
         // Nothing is sent before all records are converted, so a rejection causes no duplicates.
@@ -77,7 +77,7 @@ impl SinkWriter for Writer {
             })?;
             let lane = match &message.message_group_id {
                 Some(group) => hasher.hash_one(group) as usize,
-                None => index / REQUEST_MESSAGES,
+                None => index / MESSAGES_PER_REQUEST,
             };
             lanes[lane % count].push(message);
         }

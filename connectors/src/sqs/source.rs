@@ -16,21 +16,21 @@ use tokio::time::{Instant, timeout_at};
 
 use super::client::Client;
 use super::message::Incoming;
-use super::{CONCURRENCY, REQUEST_MESSAGES};
+use super::{CONCURRENCY, MESSAGES_PER_REQUEST};
 use crate::batch_builder::BatchBuilder;
 
 /// After a full response, a read waits this long for the next one.
 const RESPONSE_GAP: Duration = Duration::from_millis(30);
 /// How long a read keeps collecting full responses.
-const COLLECT: Duration = Duration::from_millis(200);
+const MAX_COLLECT_TIME: Duration = Duration::from_millis(200);
 /// The maximum number of concurrent polls of a FIFO queue. SQS delivers no further messages of a group while this
 /// reader has undeleted ones of it. With more polls or larger batches, the reader would mostly wait for groups that it
 /// blocks itself.
 const FIFO_POLLS: usize = 4;
-const FIFO_BATCH: usize = 2 * FIFO_POLLS * REQUEST_MESSAGES;
+const FIFO_BATCH: usize = 2 * FIFO_POLLS * MESSAGES_PER_REQUEST;
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The error codes that mean that the visibility timeout has passed, so there is nothing left to extend or release.
-const EXPIRED: [&str; 3] = ["ReceiptHandleIsInvalid", "MessageNotInflight", "InvalidParameterValue"];
+const EXPIRED_RECEIPT_CODES: [&str; 3] = ["ReceiptHandleIsInvalid", "MessageNotInflight", "InvalidParameterValue"];
 
 /// The receipt handle of a received message, and when its visibility timeout was last renewed.
 struct Lease {
@@ -52,7 +52,7 @@ pub(super) struct Reader {
     /// Messages that were received but are not in a batch yet.
     buffered: VecDeque<(Message, Lease)>,
     unacknowledged: VecDeque<Vec<Lease>>,
-    count_at: Instant,
+    next_backlog_check: Instant,
 }
 
 impl Reader {
@@ -65,12 +65,12 @@ impl Reader {
             concurrency: 1,
             buffered: VecDeque::new(),
             unacknowledged: VecDeque::new(),
-            count_at: Instant::now(),
+            next_backlog_check: Instant::now(),
         }
     }
 
     fn start_polls(&mut self, limit: Limit) {
-        while self.polls.len() < self.concurrency.min(limit.messages.div_ceil(REQUEST_MESSAGES)) {
+        while self.polls.len() < self.concurrency.min(limit.messages.div_ceil(MESSAGES_PER_REQUEST)) {
             let poll = receive(self.client.clone(), self.visibility_timeout, self.base64);
             self.polls.spawn(poll);
         }
@@ -79,7 +79,7 @@ impl Reader {
     /// Returns whether the response was full.
     fn accept(&mut self, poll: Result<Result<Received, ConnectError>, JoinError>) -> Result<bool, ConnectError> {
         let received = poll.map_err(|_| ConnectError::unavailable("a request to SQS was aborted"))??;
-        let is_full = received.len() == REQUEST_MESSAGES;
+        let is_full = received.len() == MESSAGES_PER_REQUEST;
         // A full response raises `concurrency` to twice the number of polls in flight. A small `Limit` can keep that
         // number below `concurrency`. Doubling `concurrency` itself would then add no polls, but delay its decrease.
         let doubled = self.concurrency.max(2 * (self.polls.len() + 1));
@@ -91,13 +91,13 @@ impl Reader {
 
     /// Returns the next messages. Their leases go to the last unacknowledged batch, where `drop` finds them.
     async fn fill(&mut self, mut limit: Limit) -> Result<Batch, ConnectError> {
-        let mut collect = COLLECT;
+        let mut collect = MAX_COLLECT_TIME;
         if self.client.is_fifo() {
             (limit.messages, collect) = (limit.messages.min(FIFO_BATCH), Duration::ZERO);
         }
         let mut builder = BatchBuilder::new(limit);
         let mut collect_until = None;
-        let mut was_full = self.buffered.len() >= REQUEST_MESSAGES;
+        let mut was_full = self.buffered.len() >= MESSAGES_PER_REQUEST;
         loop {
             while builder.has_room()
                 && let Some((message, lease)) = self.buffered.pop_front()
@@ -126,7 +126,7 @@ impl Reader {
     /// hides the messages that a crashed reader received, and all later messages of their FIFO groups.
     async fn count_backlog(&mut self, batch: &mut Batch) -> Result<(), ConnectError> {
         let attributes = self.client.attributes().await?;
-        self.count_at = Instant::now() + COUNT_INTERVAL;
+        self.next_backlog_check = Instant::now() + COUNT_INTERVAL;
         let counts = ["", "NotVisible", "Delayed"].map(|kind| format!("ApproximateNumberOfMessages{kind}"));
         let stored: u64 = counts.iter().filter_map(|name| attributes.number(name)).sum();
         let read: usize = self.unacknowledged.iter().map(Vec::len).sum();
@@ -146,7 +146,7 @@ impl SourceReader for Reader {
         self.unacknowledged.push_back(Vec::new());
         let mut batch = self.fill(limit).await?;
         self.unacknowledged.retain(|leases| !leases.is_empty());
-        if Instant::now() >= self.count_at {
+        if Instant::now() >= self.next_backlog_check {
             self.count_backlog(&mut batch).await?;
         }
         Ok(batch)
@@ -202,7 +202,7 @@ async fn receive(client: Client, visibility_timeout: Duration, base64: bool) -> 
         messages: Vec<Incoming>,
     }
     let parameters = json!({
-        "MaxNumberOfMessages": REQUEST_MESSAGES,
+        "MaxNumberOfMessages": MESSAGES_PER_REQUEST,
         "WaitTimeSeconds": 1,
         "VisibilityTimeout": visibility_timeout.as_secs(),
         "MessageSystemAttributeNames": ["SentTimestamp", "MessageGroupId"],
@@ -221,8 +221,8 @@ async fn change_visibility_or_delete(
     receipts: &[&str],
     visibility_timeout: Option<Duration>,
 ) -> Result<(), ConnectError> {
-    let (action, harmless) = match visibility_timeout {
-        Some(_) => ("ChangeMessageVisibilityBatch", &EXPIRED[..]),
+    let (action, ignored_codes) = match visibility_timeout {
+        Some(_) => ("ChangeMessageVisibilityBatch", &EXPIRED_RECEIPT_CODES[..]),
         // No failure of a deletion is harmless. The message may be redelivered only after the whole backlog, and the
         // runtime needs the error in order to keep the message's ID and recognize the duplicate.
         None => ("DeleteMessageBatch", &[][..]),
@@ -235,12 +235,12 @@ async fn change_visibility_or_delete(
         }
         entries.push(entry);
     }
-    let lane_size = entries.len().div_ceil(CONCURRENCY * REQUEST_MESSAGES).max(1) * REQUEST_MESSAGES;
+    let lane_size = entries.len().div_ceil(CONCURRENCY * MESSAGES_PER_REQUEST).max(1) * MESSAGES_PER_REQUEST;
     let mut lanes = Vec::new();
     for lane in entries.chunks(lane_size) {
         lanes.push(async move {
-            for request in lane.chunks(REQUEST_MESSAGES) {
-                client.batch(action, request, harmless).await?;
+            for request in lane.chunks(MESSAGES_PER_REQUEST) {
+                client.batch(action, request, ignored_codes).await?;
             }
             Ok::<_, ConnectError>(())
         });

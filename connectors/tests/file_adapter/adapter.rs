@@ -61,7 +61,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn available(&mut self, limit: Limit) -> io::Result<Batch> {
+    fn read_available(&mut self, limit: Limit) -> io::Result<Batch> {
         let mut file = BufReader::new(File::open(&self.path)?);
         file.seek(SeekFrom::Start(self.next))?;
         let (mut batch, mut bytes) = (Batch::default(), 0);
@@ -87,7 +87,7 @@ impl SourceReader for Reader {
     async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
         let start = Instant::now();
         loop {
-            let batch = self.available(limit).map_err(unavailable)?;
+            let batch = self.read_available(limit).map_err(unavailable)?;
             if !batch.messages.is_empty() || start.elapsed() >= limit.wait {
                 return Ok(batch);
             }
@@ -112,7 +112,7 @@ impl Sink for Files {
 
     async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
         let path = self.dir.join(&partition.name);
-        let _lock = locked(&path).map_err(unavailable)?;
+        let _lock = open_locked(&path).map_err(unavailable)?;
         let text = fs::read_to_string(&path).map_err(unavailable)?;
         let last = text.lines().last().filter(|_| self.stores_offsets);
         let last = last.and_then(|line| line.strip_prefix(&format!("{} ", partition.topic_id)));
@@ -125,7 +125,7 @@ impl Sink for Files {
     }
 }
 
-fn locked(path: &Path) -> io::Result<File> {
+fn open_locked(path: &Path) -> io::Result<File> {
     let file = File::options().create(true).append(true).open(path)?;
     file.lock().map(|()| file)
 }
@@ -152,7 +152,7 @@ impl SinkWriter for Writer {
             let value = value.map_err(|_| ConnectError::rejected("the value is not text"))?;
             text += &format!("{} {} {value}\n", self.topic_id, record.offset);
         }
-        let mut file = locked(&self.path).map_err(unavailable)?;
+        let mut file = open_locked(&self.path).map_err(unavailable)?;
         if file.metadata().map_err(unavailable)?.len() != self.length {
             return Err(ConnectError::unavailable("another writer has written"));
         }

@@ -25,7 +25,7 @@ impl<const STORES_OFFSETS: bool> Directory<STORES_OFFSETS> {
         self.0.path().join(if is_up { "up" } else { "down" })
     }
 
-    fn set_up(&self, is_up: bool) {
+    fn set_available(&self, is_up: bool) {
         fs::rename(self.path(!is_up), self.path(is_up)).unwrap();
     }
 }
@@ -43,9 +43,9 @@ impl<const STORES_OFFSETS: bool> harness::Server for Directory<STORES_OFFSETS> {
     }
 
     async fn restart(&mut self) {
-        self.set_up(false);
+        self.set_available(false);
         sleep(millis(500)).await;
-        self.set_up(true);
+        self.set_available(true);
     }
 }
 
@@ -64,7 +64,7 @@ impl harness::SourceSystem for Directory {
 }
 
 impl<const STORES_OFFSETS: bool> harness::SinkSystem for Directory<STORES_OFFSETS> {
-    const IS_ONCE: bool = true;
+    const IS_EXACTLY_ONCE: bool = true;
 
     fn sink(url: String) -> impl Sink {
         Files::new(url, STORES_OFFSETS)
@@ -121,7 +121,7 @@ mod extended {
             let records = records.map(|(key, value)| (format!("{key:8000}"), value));
             kafka.client.write(OUTPUT, StringSerde, StringSerde, records).unwrap();
         };
-        let until_published = async |target: &mut Directory, rounds: u64| {
+        let wait_until_published = async |target: &mut Directory, rounds: u64| {
             let start = Instant::now();
             while !target.read_back().await.into_iter().eq(0..rounds * RECORDS_PER_ROUND) {
                 assert!(start.elapsed() < TIMEOUT, "the records are not published once each");
@@ -129,8 +129,8 @@ mod extended {
             }
         };
         write(0);
-        until_published(&mut target, 1).await;
-        target.set_up(false);
+        wait_until_published(&mut target, 1).await;
+        target.set_available(false);
         let mut sizes = Vec::new();
         for round in 1..=ROUNDS {
             write(round);
@@ -140,8 +140,8 @@ mod extended {
         }
         eprintln!("resident MiB: {sizes:?}");
         assert!(sizes.iter().all(|size| *size < sizes[1] + 8), "resident MiB: {sizes:?}");
-        target.set_up(true);
-        until_published(&mut target, ROUNDS + 1).await;
+        target.set_available(true);
+        wait_until_published(&mut target, ROUNDS + 1).await;
         instance.close().await;
     }
 }

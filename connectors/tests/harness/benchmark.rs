@@ -16,14 +16,14 @@ use millstream_test_broker::ServerConfig;
 
 use super::{
     Server, SinkSystem, SourceSystem,
-    instances::{INPUT, Kafka, OUTPUT, TICK, TIMEOUT},
+    instances::{INPUT, Kafka, OUTPUT, POLL_INTERVAL, TIMEOUT},
     record, source_options,
 };
 
 /// The first round warms up the servers, and the result is the median of the others.
 const ROUNDS: usize = 4;
 /// How long the server needs to notice that a reader has closed.
-const READER_GONE: Duration = Duration::from_millis(1500);
+const DISCONNECT_DELAY: Duration = Duration::from_millis(1500);
 
 fn median<T: Ord>(mut times: Vec<T>) -> T {
     times.sort();
@@ -56,16 +56,16 @@ pub(crate) async fn source<S: SourceSystem>(name: &str) {
     let (mut runtime, mut bare) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let gate = meter.gate.write().await;
-        tokio::time::sleep(READER_GONE).await;
+        tokio::time::sleep(DISCONNECT_DELAY).await;
         system.publish(values(round)).await;
         drop(gate);
-        runtime.push(meter.round::<S>(&app).await);
+        runtime.push(meter.wait_for_round::<S>(&app).await);
     }
     app.close(CloseOptions::default()).await.unwrap();
     drop(kafka);
 
     for round in ROUNDS + 1..2 * ROUNDS {
-        tokio::time::sleep(READER_GONE).await;
+        tokio::time::sleep(DISCONNECT_DELAY).await;
         system.publish(values(round)).await;
         bare.push(system.bare_read(messages::<S>()).await);
     }
@@ -88,7 +88,7 @@ pub(crate) async fn sink<S: SinkSystem>(name: &str) {
             .write(OUTPUT, StringSerde, StringSerde, records::<S>(2 * round));
         written.unwrap();
         drop(gate);
-        runtime.push(meter.round::<S>(&app).await);
+        runtime.push(meter.wait_for_round::<S>(&app).await);
         bare.push(system.bare_write(&records::<S>(2 * round + 1)).await);
     }
     app.close(CloseOptions::default()).await.unwrap();
@@ -124,7 +124,7 @@ fn report<S: Server>(name: &str, runtime: Duration, client: Option<Duration>) {
 struct Meter {
     gate: tokio::sync::RwLock<()>,
     /// When the round's first reader connected. Connection time is excluded, as it is for the bare loop.
-    opened: Mutex<Option<Instant>>,
+    connected_at: Mutex<Option<Instant>>,
     /// The number of messages that were acknowledged or written in this round, and the time of the last one.
     done: Mutex<(usize, Option<Instant>)>,
 }
@@ -135,7 +135,7 @@ impl Meter {
         *done = (done.0 + messages, Some(Instant::now()));
     }
 
-    async fn round<S: Server>(&self, app: &KafkaStreams) -> Duration {
+    async fn wait_for_round<S: Server>(&self, app: &KafkaStreams) -> Duration {
         let start = Instant::now();
         while self.done.lock().unwrap().0 < messages::<S>() {
             assert!(
@@ -143,14 +143,14 @@ impl Meter {
                 "{:?}",
                 app.error()
             );
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let start = self
-            .opened
+            .connected_at
             .lock()
             .unwrap()
             .take()
-            .map_or(start, |opened| opened.max(start));
+            .map_or(start, |connected_at| connected_at.max(start));
         std::mem::take(&mut *self.done.lock().unwrap()).1.unwrap() - start
     }
 }
@@ -202,7 +202,7 @@ impl SourceReader for MeteredReader {
         if self.reader.is_none() {
             drop(self.meter.gate.read().await);
             self.reader = Some(self.source.open(&self.split, self.position.as_deref()).await?);
-            self.meter.opened.lock().unwrap().get_or_insert_with(Instant::now);
+            self.meter.connected_at.lock().unwrap().get_or_insert_with(Instant::now);
         }
         let batch = self.reader.as_mut().unwrap().read(limit).await?;
         self.unacknowledged

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::{
     Server, SinkSystem, SourceSystem,
-    instances::{INPUT, Instance, Kafka, OUTPUT, TICK, TIMEOUT, serve_if_child},
+    instances::{INPUT, Instance, Kafka, OUTPUT, POLL_INTERVAL, TIMEOUT, serve_if_child},
     number_of, record, source_options,
 };
 
@@ -83,7 +83,7 @@ pub(crate) async fn source<S: SourceSystem>(test: &str) {
         arrived: Vec::new(),
     };
     Run::new(&kafka, test, pipeline)
-        .all(SOURCE_FAILPOINTS, S::IS_ONCE)
+        .run_failure_scenarios(SOURCE_FAILPOINTS, S::IS_EXACTLY_ONCE)
         .await;
 }
 
@@ -94,7 +94,9 @@ pub(crate) async fn sink<S: SinkSystem>(test: &str) {
         system: S::start().await,
         input: kafka.client.writer(INPUT, StringSerde, StringSerde).unwrap(),
     };
-    Run::new(&kafka, test, pipeline).all(SINK_FAILPOINTS, S::IS_ONCE).await;
+    Run::new(&kafka, test, pipeline)
+        .run_failure_scenarios(SINK_FAILPOINTS, S::IS_EXACTLY_ONCE)
+        .await;
 }
 
 struct Run<'a, E> {
@@ -116,21 +118,21 @@ impl<'a, E: Pipeline> Run<'a, E> {
         }
     }
 
-    async fn all(mut self, failpoints: &[&str], is_once: bool) {
+    async fn run_failure_scenarios(mut self, failpoints: &[&str], exactly_once: bool) {
         let messages_per_step = MESSAGES / (failpoints.len() as u64 + 3);
         for failpoint in failpoints {
             self.send(messages_per_step).await;
             self.kill_both_at(failpoint).await;
         }
         let mut instances = self.spawn(None);
-        self.until_all_arrived(&mut instances).await;
+        self.wait_for_all_messages(&mut instances).await;
         // Restart without waiting, so that the server dies with messages in flight.
         self.send(messages_per_step).await;
         self.pipeline.server().restart().await;
         self.log_event("restarted the server");
         self.send(MESSAGES.saturating_sub(self.sent).max(messages_per_step))
             .await;
-        self.until_all_arrived(&mut instances).await;
+        self.wait_for_all_messages(&mut instances).await;
         // Wait for duplicates, which would arrive last.
         sleep(seconds(1)).await;
         for instance in instances {
@@ -141,7 +143,7 @@ impl<'a, E: Pipeline> Run<'a, E> {
         assert!(distinct.into_iter().eq(0..self.sent), "other messages have arrived");
         let duplicates = arrived.len() as u64 - self.sent;
         self.log_event(&format!("{duplicates} duplicates"));
-        assert!(!is_once || duplicates == 0, "{duplicates} messages are duplicated");
+        assert!(!exactly_once || duplicates == 0, "{duplicates} messages are duplicated");
     }
 
     /// Starts two instances that abort at `failpoint`, and sends messages until both have aborted.
@@ -158,11 +160,11 @@ impl<'a, E: Pipeline> Run<'a, E> {
             }
             assert!(start.elapsed() < TIMEOUT, "an instance never reaches {failpoint}");
             self.send(5).await;
-            sleep(TICK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn until_all_arrived(&mut self, instances: &mut [Instance]) {
+    async fn wait_for_all_messages(&mut self, instances: &mut [Instance]) {
         let (mut count, mut progress_at) = (0, Instant::now());
         loop {
             instances.iter_mut().for_each(Instance::assert_running);
@@ -173,9 +175,9 @@ impl<'a, E: Pipeline> Run<'a, E> {
             if arrived.len() > count {
                 (count, progress_at) = (arrived.len(), Instant::now());
             }
-            let is_moving = progress_at.elapsed() < TIMEOUT / 2;
-            assert!(is_moving, "{count} of {} messages arrived; {first} is lost", self.sent);
-            sleep(TICK * 4).await;
+            let is_active = progress_at.elapsed() < TIMEOUT / 2;
+            assert!(is_active, "{count} of {} messages arrived; {first} is lost", self.sent);
+            sleep(POLL_INTERVAL * 4).await;
         }
     }
 

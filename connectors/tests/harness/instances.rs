@@ -15,7 +15,7 @@ pub(crate) const INPUT: &str = "input";
 pub(crate) const OUTPUT: &str = "output";
 /// The timeout is generous, because a loaded machine starts processes slowly and SQS redelivers late.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
-pub(crate) const TICK: Duration = Duration::from_millis(50);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 const BOOTSTRAP: &str = "MILLSTREAM_TEST_BOOTSTRAP";
 const URL: &str = "MILLSTREAM_TEST_URL";
@@ -70,7 +70,7 @@ pub(crate) async fn serve_if_child(attach: impl FnOnce(KafkaStreamsBuilder, Stri
     let app = attach(builder, url).start(topology.build().unwrap()).await.unwrap();
     let parent = std::thread::spawn(|| std::io::stdin().lines().count());
     while !parent.is_finished() && app.error().is_none() {
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     app.close(CloseOptions::default()).await.unwrap();
     std::process::exit(0);
@@ -101,7 +101,7 @@ impl Instance {
         let start = Instant::now();
         while self.exit_status().is_none() {
             assert!(start.elapsed() < TIMEOUT, "an instance does not close");
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         assert!(self.exit_status().unwrap().success(), "an instance failed");
     }

@@ -45,7 +45,7 @@ pub(crate) trait Server {
 
 pub(crate) trait SourceSystem: Server {
     /// Whether the adapter promises that no message is stored twice.
-    const IS_ONCE: bool = true;
+    const IS_EXACTLY_ONCE: bool = true;
 
     fn source(url: String) -> impl Source;
 
@@ -61,7 +61,7 @@ pub(crate) trait SourceSystem: Server {
 
 pub(crate) trait SinkSystem: Server {
     /// Whether the adapter promises that no record is applied twice.
-    const IS_ONCE: bool;
+    const IS_EXACTLY_ONCE: bool;
 
     /// Keys are decimal text, and values are JSON such as `{"n":7}`.
     fn sink(url: String) -> impl Sink;

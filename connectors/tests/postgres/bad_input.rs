@@ -14,12 +14,12 @@ async fn rejected_records_stop_the_sink_or_become_dead_letters() {
     super::security::restart_with_rule(&mut server, "host all app 127.0.0.1/32 scram-sha-256");
     let (app, url) = (Application::new(), admin.replace("postgres@", "app:s3cret@"));
     let strict = |url: &str, table| app.builder().sink(TOPIC, Postgres::table(url, table));
-    app.fails_to_start(
+    app.assert_start_fails(
         strict(&url.replace(SECRET, "s3cret2"), "t"),
         "password authentication failed",
     )
     .await;
-    app.fails_to_start(strict(&url, "missing"), "does not exist").await;
+    app.assert_start_fails(strict(&url, "missing"), "does not exist").await;
 
     app.write(&[
         ("a", r#"{"n":1}"#),
@@ -28,10 +28,11 @@ async fn rejected_records_stop_the_sink_or_become_dead_letters() {
         ("d", SECRET),
         ("e", r#"{"n":5}"#),
     ]);
-    app.stops(strict(&url, "t"), "column n of type integer").await;
+    app.assert_stops(strict(&url, "t"), "column n of type integer").await;
     assert_eq!(server.sql("TABLE t").unwrap(), "a|1|");
     for _ in 0..2 {
-        app.run(app.lenient().sink(TOPIC, Postgres::table(&url, "t"))).await;
+        app.run(app.lenient_builder().sink(TOPIC, Postgres::table(&url, "t")))
+            .await;
     }
     assert_eq!(server.sql("TABLE t ORDER BY id").unwrap(), "a|1|\ne|5|");
     app.assert_dead_letters(&["column n of type integer", "too long", "not a JSON object"]);

@@ -50,7 +50,7 @@ impl Server for Table {
 }
 
 impl SinkSystem for Table {
-    const IS_ONCE: bool = true;
+    const IS_EXACTLY_ONCE: bool = true;
 
     fn sink(url: String) -> impl Sink {
         Postgres::table(url, "t")

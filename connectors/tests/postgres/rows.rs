@@ -7,7 +7,7 @@ use super::start;
 use crate::support::{Output, assert_fails};
 
 #[tokio::test]
-async fn json_values_fit_the_usual_types() {
+async fn json_values_convert_to_common_column_types() {
     let columns = [
         ("smallint", "-7", "-7"),
         ("bigint", "9223372036854775807", "9223372036854775807"),

@@ -5,14 +5,14 @@ use millstream_connectors::Postgres;
 use millstream_test_broker::PostgresServer;
 
 use super::start;
-use crate::support::{Certificates, Output, SECRET, assert_fails, is_child_with};
+use crate::support::{Certificates, Output, SECRET, assert_fails, rerun_in_child};
 
 const SCHEMA: &str = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE USER app PASSWORD 's3cret';";
 
 async fn check(url: &str, table: &str) -> Result<(), ConnectError> {
     let sink = Postgres::table(url, table);
-    let shown = format!("{sink:?} {}", sink.describe());
-    assert!(!shown.contains(SECRET), "{shown}");
+    let output = format!("{sink:?} {}", sink.describe());
+    assert!(!output.contains(SECRET), "{output}");
     sink.check().await
 }
 
@@ -61,7 +61,7 @@ async fn wrong_settings_fail_at_start_up() {
 
 #[tokio::test]
 async fn credentials_and_the_tls_mode_come_from_the_environment() {
-    if is_child_with(&[("PGUSER", "app"), ("PGPASSWORD", SECRET), ("PGSSLMODE", "require")]) {
+    if rerun_in_child(&[("PGUSER", "app"), ("PGPASSWORD", SECRET), ("PGSSLMODE", "require")]) {
         let (mut server, admin) = start(&format!("{SCHEMA} ALTER USER app SUPERUSER"));
         restart_with_rule(&mut server, "host all app 127.0.0.1/32 scram-sha-256");
         let url = admin.replace("postgres@", "");

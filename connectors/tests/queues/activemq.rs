@@ -17,8 +17,8 @@ use millstream_test_broker::{QueueMessage, QueueSystem};
 use crate::application;
 use crate::harness::{Server, SinkSystem, SourceSystem};
 use crate::support::application::MAX_BYTES;
-use crate::support::{SECRET, assert_fails, is_child_with};
-use crate::system::{CHILD_URL, System, bytes, consume, limit, now, open, read_all, record, trust, write};
+use crate::support::{SECRET, assert_fails, rerun_in_child};
+use crate::system::{CHILD_URL, System, bytes, ca_param, consume, limit, now, open, read_all, record, write};
 
 const QUEUE: &str = "payments";
 
@@ -90,7 +90,7 @@ impl SourceSystem for Classic {
 }
 
 impl SinkSystem for Classic {
-    const IS_ONCE: bool = false;
+    const IS_EXACTLY_ONCE: bool = false;
 
     fn sink(url: String) -> impl Sink {
         ActiveMq::queue(url, QUEUE)
@@ -136,7 +136,7 @@ async fn converts_messages_and_reports_bad_input() {
     }
     let mut broker = Classic::start().await;
     let url = broker.url().replace("app:s3cret@", "");
-    is_child_with(&[
+    rerun_in_child(&[
         (CHILD_URL, &url),
         ("ACTIVEMQ_USER", "app"),
         ("ACTIVEMQ_PASSWORD", SECRET),
@@ -160,7 +160,7 @@ async fn a_record_that_closes_the_connection_is_rejected() {
     assert_fails(writer.write(&[large(6)]).await, Rejected, "exceed");
     assert_fails(writer.write(&[large(5)]).await, Rejected, "maxFrameSize");
     writer.write(&[large(1)]).await.unwrap();
-    assert_eq!(broker.0.bodies("large").len(), 1);
+    assert_eq!(broker.0.consume_bodies("large").len(), 1);
     broker.0.server.kill();
     assert_fails(writer.write(&[large(1)]).await, Unavailable, "large");
 }
@@ -188,7 +188,7 @@ async fn wrong_settings_are_fatal_at_start_up(broker: &Classic) {
 async fn tls_needs_a_trusted_certificate(broker: &Classic) {
     let port = broker.0.server.tls_port();
     let queue = |host: &str, ca| {
-        let trust = trust(&broker.0.certificates, ca);
+        let trust = ca_param(&broker.0.certificates, ca);
         ActiveMq::queue(format!("amqps://app:s3cret@{host}:{port}?{trust}"), "tls")
     };
     let trusted = queue("127.0.0.1", "ca.crt");
@@ -220,7 +220,7 @@ async fn jms_messages_keep_their_fields(broker: &mut Classic) {
 }
 
 async fn an_application_handles_bad_input(broker: &mut Classic) {
-    application::fails_to_start(
+    application::assert_start_fails(
         ActiveMq::queue(broker.url().replace(SECRET, "s3cret2"), "app"),
         "password",
     )
@@ -243,9 +243,9 @@ async fn an_application_handles_bad_input(broker: &mut Classic) {
         "no ID",
         "no timestamp",
     ];
-    application::invalid_messages_stop_it_or_become_dead_letters(broker.queue("app"), &reasons).await;
-    application::publishes(broker.queue("app"), &["1", SECRET], &[]).await;
-    assert_eq!(broker.0.bodies("app"), ["1", SECRET]);
+    application::assert_invalid_messages_are_handled(broker.queue("app"), &reasons).await;
+    application::assert_publishes(broker.queue("app"), &["1", SECRET], &[]).await;
+    assert_eq!(broker.0.consume_bodies("app"), ["1", SECRET]);
 }
 
 async fn records_keep_their_fields(broker: &mut Classic) {
@@ -262,14 +262,14 @@ async fn records_keep_their_fields(broker: &mut Classic) {
         assert!(message.properties["id"].ends_with("id-0-5"), "{message:?}");
     }
     let mut binary = record(6, Some(vec![0xff, 1]), Some(vec![0xfe; 600_000]));
-    assert_return_unchanged(&broker.queue("out"), binary.clone()).await;
+    assert_round_trip(&broker.queue("out"), binary.clone()).await;
     // The conversion to JMS does not keep a binary header.
     binary.headers = vec![("raw".into(), Some(vec![0xfd]))];
     let url = format!("amqp://app:s3cret@127.0.0.1:{}", broker.0.server.unconverted_port());
-    assert_return_unchanged(&ActiveMq::queue(url, "unconverted"), binary).await;
+    assert_round_trip(&ActiveMq::queue(url, "unconverted"), binary).await;
 }
 
-async fn assert_return_unchanged(queue: &ActiveMq, first: SinkRecord) {
+async fn assert_round_trip(queue: &ActiveMq, first: SinkRecord) {
     let records = [first, record(7, bytes("card"), None), record(8, None, bytes(""))];
     write(queue, &records).await.unwrap();
     let messages = consume(queue).await;

@@ -2,12 +2,12 @@
 
 use millstream::connect::{Sink, Source, SourceOptions};
 
-use crate::support::application::{Application, DEAD, TOPIC};
+use crate::support::application::{Application, DLQ, TOPIC};
 
 /// Forwards the `log` records of the client crates to the check for leaked secrets.
-struct Bridge;
+struct LogBridge;
 
-impl log::Log for Bridge {
+impl log::Log for LogBridge {
     fn enabled(&self, metadata: &log::Metadata) -> bool {
         // The Pulsar source fails at start-up if this target logs at `debug`, so filter those records out. If the
         // maximum level is `trace`, nothing is filtered, so that a test can check that failure.
@@ -26,7 +26,7 @@ impl log::Log for Bridge {
 }
 
 pub(crate) fn log_clients_at(level: log::LevelFilter) {
-    let _ = log::set_logger(&Bridge);
+    let _ = log::set_logger(&LogBridge);
     log::set_max_level(level);
 }
 
@@ -35,19 +35,20 @@ fn application() -> Application {
     Application::new()
 }
 
-pub(crate) async fn fails_to_start(source: impl Source, text: &str) {
+pub(crate) async fn assert_start_fails(source: impl Source, text: &str) {
     let app = application();
-    app.fails_to_start(app.builder().source(TOPIC, source), text).await;
+    app.assert_start_fails(app.builder().source(TOPIC, source), text).await;
 }
 
 /// Expects the source to have an invalid message for each reason, in order, and then the valid message `good`.
-pub(crate) async fn invalid_messages_stop_it_or_become_dead_letters(source: impl Source + Clone, reasons: &[&str]) {
+pub(crate) async fn assert_invalid_messages_are_handled(source: impl Source + Clone, reasons: &[&str]) {
     let app = application();
-    app.stops(app.builder().source(TOPIC, source.clone()), reasons[0]).await;
+    app.assert_stops(app.builder().source(TOPIC, source.clone()), reasons[0])
+        .await;
     assert!(app.values().is_empty());
     // Run twice, to detect a message that the system keeps redelivering.
     for _ in 0..2 {
-        let lenient = SourceOptions::new(source.clone()).dead_letter_topic(DEAD);
+        let lenient = SourceOptions::new(source.clone()).dead_letter_topic(DLQ);
         app.run(app.builder().source(TOPIC, lenient)).await;
     }
     assert_eq!(app.values(), ["good"]);
@@ -55,11 +56,11 @@ pub(crate) async fn invalid_messages_stop_it_or_become_dead_letters(source: impl
 }
 
 /// Publishes `values` through the sink, and asserts that there is one dead letter for each of `reasons`.
-pub(crate) async fn publishes(sink: impl Sink + Clone, values: &[&str], reasons: &[&str]) {
+pub(crate) async fn assert_publishes(sink: impl Sink + Clone, values: &[&str], reasons: &[&str]) {
     let app = application();
     app.write(&values.iter().map(|value| ("card", *value)).collect::<Vec<_>>());
     for _ in 0..2 {
-        app.run(app.lenient().sink(TOPIC, sink.clone())).await;
+        app.run(app.lenient_builder().sink(TOPIC, sink.clone())).await;
     }
     app.assert_dead_letters(reasons);
 }

@@ -14,8 +14,8 @@ use pulsar::{Authentication, ConsumerOptions, ProducerOptions, SubType, TokioExe
 use crate::application;
 use crate::harness::{Server, SinkSystem, SourceSystem};
 use crate::support::application::MAX_BYTES;
-use crate::support::{SECRET, assert_fails, is_child_with};
-use crate::system::{CHILD_URL, System, bytes, consume, limit, now, open, read_all, record, trust, write};
+use crate::support::{SECRET, assert_fails, rerun_in_child};
+use crate::system::{CHILD_URL, System, bytes, ca_param, consume, limit, now, open, read_all, record, write};
 
 const TOPIC: &str = "payments";
 
@@ -92,7 +92,7 @@ impl<const PARTITIONS: u32> SourceSystem for Standalone<PARTITIONS> {
 }
 
 impl SinkSystem for Single {
-    const IS_ONCE: bool = false;
+    const IS_EXACTLY_ONCE: bool = false;
 
     fn sink(url: String) -> impl Sink {
         Pulsar::topic(url, TOPIC)
@@ -143,8 +143,8 @@ async fn converts_messages_and_reports_bad_input() {
     }
     let mut broker = Single::start().await;
     let url = format!("pulsar://127.0.0.1:{}", broker.0.server.port());
-    is_child_with(&[(CHILD_URL, &url), ("PULSAR_TOKEN", PULSAR_TOKEN)]);
-    is_child_with(&[(CHILD_URL, &url), ("PULSAR_USER", "app"), ("PULSAR_PASSWORD", SECRET)]);
+    rerun_in_child(&[(CHILD_URL, &url), ("PULSAR_TOKEN", PULSAR_TOKEN)]);
+    rerun_in_child(&[(CHILD_URL, &url), ("PULSAR_USER", "app"), ("PULSAR_PASSWORD", SECRET)]);
     wrong_settings_are_fatal_at_start_up(&broker).await;
     each_login_works_over_tls(&mut broker).await;
     java_messages_keep_their_fields(&mut broker).await;
@@ -176,8 +176,8 @@ async fn wrong_settings_are_fatal_at_start_up(broker: &Single) {
         assert_fails(topic.check().await, Fatal, text);
         let source = topic.subscription("app");
         assert_fails(source.splits().await, Fatal, text);
-        let shown = format!("{source:?} {}", source.describe());
-        assert!(!shown.contains("s3cret") && !shown.contains(PULSAR_TOKEN));
+        let output = format!("{source:?} {}", source.describe());
+        assert!(!output.contains("s3cret") && !output.contains(PULSAR_TOKEN));
     }
     for missing in ["missing", "public/missing/payments"] {
         let source = broker.topic(missing).subscription("app");
@@ -189,7 +189,7 @@ async fn wrong_settings_are_fatal_at_start_up(broker: &Single) {
 async fn each_login_works_over_tls(broker: &mut Single) {
     broker.create("tls");
     let address = format!("127.0.0.1:{}", broker.0.server.tls_port());
-    let [trust, other] = ["ca.crt", "other.crt"].map(|ca| trust(&broker.0.certificates, ca));
+    let [trust, other] = ["ca.crt", "other.crt"].map(|ca| ca_param(&broker.0.certificates, ca));
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, format!("{PULSAR_TOKEN}\n")).unwrap();
     for url in [
@@ -243,7 +243,7 @@ async fn undecodable_entries_are_never_skipped(broker: &mut Single) {
 async fn an_application_handles_bad_input(broker: &mut Single) {
     let url = format!("pulsar://app:s3cret@127.0.0.1:{}", broker.0.server.port());
     let wrong = Pulsar::topic(url.replace(SECRET, "s3cret2"), TOPIC).subscription("app");
-    application::fails_to_start(wrong, "password").await;
+    application::assert_start_fails(wrong, "password").await;
     broker.create("app");
     broker.0.send("app", "", None, SECRET);
     broker.0.send("app", "chunked", Some("card"), &SECRET.repeat(250));
@@ -251,9 +251,9 @@ async fn an_application_handles_bad_input(broker: &mut Single) {
     broker.0.send("app", "", Some("card"), "good");
     let source = Pulsar::topic(&url, "app").subscription("app");
     let reasons = ["no key", "chunk", "chunk", "MESSAGE_TOO_LARGE"];
-    application::invalid_messages_stop_it_or_become_dead_letters(source, &reasons).await;
-    application::publishes(Pulsar::topic(&url, "published"), &["1", SECRET], &[]).await;
-    assert_eq!(broker.0.bodies("published"), ["1", SECRET]);
+    application::assert_invalid_messages_are_handled(source, &reasons).await;
+    application::assert_publishes(Pulsar::topic(&url, "published"), &["1", SECRET], &[]).await;
+    assert_eq!(broker.0.consume_bodies("published"), ["1", SECRET]);
 }
 
 async fn a_reader_resumes_inside_a_batch(broker: &mut Single) {

@@ -17,7 +17,7 @@ use crate::application;
 use crate::harness::{Server, SinkSystem, SourceSystem};
 use crate::support::application::MAX_BYTES;
 use crate::support::{SECRET, assert_fails};
-use crate::system::{System, TIMEOUT, bytes, consume, limit, now, open, read_all, record, trust, write};
+use crate::system::{System, TIMEOUT, bytes, ca_param, consume, limit, now, open, read_all, record, write};
 
 /// The number of threads of the bare loop, which equals the adapter's concurrency.
 const THREADS: usize = 16;
@@ -126,7 +126,7 @@ impl<const FIFO: bool> SourceSystem for ElasticMq<FIFO> {
 
 impl<const FIFO: bool> SinkSystem for ElasticMq<FIFO> {
     /// ElasticMQ forgets the deduplication IDs of a FIFO queue when it restarts.
-    const IS_ONCE: bool = false;
+    const IS_EXACTLY_ONCE: bool = false;
 
     fn sink(url: String) -> impl Sink {
         queue(url)
@@ -175,9 +175,9 @@ async fn converts_messages_and_reports_bad_input() {
     wrong_settings_are_fatal_at_start_up(&server).await;
     tls_works(&mut server).await;
     sdk_messages_keep_their_fields(&mut server).await;
-    binary_records_return_unchanged(&mut server).await;
+    binary_records_round_trip(&mut server).await;
     bad_records_are_rejected_before_anything_is_sent(&mut server).await;
-    a_fifo_sink_keeps_the_order_of_a_key_and_drops_a_repeat(&mut server).await;
+    fifo_sink_keeps_key_order_and_deduplicates(&mut server).await;
     held_messages_stay_hidden_and_prevent_catching_up(&mut server).await;
     an_application_handles_bad_input(&mut server).await;
     server.0.server.kill();
@@ -200,7 +200,7 @@ async fn wrong_settings_are_fatal_at_start_up(server: &Standard) {
 
 async fn tls_works(server: &mut Standard) {
     server.create("tls");
-    let (port, trust) = (server.0.server.tls_port(), trust(&server.0.certificates, "ca.crt"));
+    let (port, trust) = (server.0.server.tls_port(), ca_param(&server.0.certificates, "ca.crt"));
     let queue = queue(format!(
         "https://dummy:s3cret@127.0.0.1:{port}/000000000000/tls?region=elasticmq&{trust}"
     ));
@@ -224,7 +224,7 @@ async fn sdk_messages_keep_their_fields(server: &mut Standard) {
     assert_eq!(message.value, sent[0].body);
 }
 
-async fn binary_records_return_unchanged(server: &mut Standard) {
+async fn binary_records_round_trip(server: &mut Standard) {
     for name in ["binary", "binary.fifo"] {
         let queue = server.create(name).base64();
         let mut sent = record(0, Some(vec![0xff, 0]), Some(vec![0xfe; 150_000]));
@@ -271,7 +271,7 @@ async fn bad_records_are_rejected_before_anything_is_sent(server: &mut Standard)
     assert_eq!(found, ["v", "id-0-1", "card", "1700000000000"]);
 }
 
-async fn a_fifo_sink_keeps_the_order_of_a_key_and_drops_a_repeat(server: &mut Standard) {
+async fn fifo_sink_keeps_key_order_and_deduplicates(server: &mut Standard) {
     let queue = server.create("out.fifo");
     let key = |n: i64| Some(format!("key {}", n % 5).into_bytes()).filter(|_| n % 5 > 0);
     let records: Vec<_> = (0..300).map(|n| record(n, key(n), bytes(&n.to_string()))).collect();
@@ -309,13 +309,13 @@ async fn held_messages_stay_hidden_and_prevent_catching_up(server: &mut Standard
 
 /// There are no cases for a missing ID or timestamp, because SQS gives every message both.
 async fn an_application_handles_bad_input(server: &mut Standard) {
-    application::fails_to_start(queue(server.url_of("missing")), "create the queue").await;
+    application::assert_start_fails(queue(server.url_of("missing")), "create the queue").await;
     let queue = server.create("app.fifo");
     for body in ["s3cret!", &SECRET.repeat(MAX_BYTES), "Z29vZA=="] {
         server.0.send("app.fifo", "", Some("card"), body);
     }
     let reasons = ["not Base64", "MESSAGE_TOO_LARGE"];
-    application::invalid_messages_stop_it_or_become_dead_letters(queue.clone().base64(), &reasons).await;
-    application::publishes(queue, &["1", "s3cret\0", SECRET], &["not text"]).await;
-    assert_eq!(server.0.bodies("app.fifo"), ["1", SECRET]);
+    application::assert_invalid_messages_are_handled(queue.clone().base64(), &reasons).await;
+    application::assert_publishes(queue, &["1", "s3cret\0", SECRET], &["not text"]).await;
+    assert_eq!(server.0.consume_bodies("app.fifo"), ["1", SECRET]);
 }

@@ -16,8 +16,8 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use sha2::{Digest, Sha256};
 
 use crate::application::log_clients_at;
-use crate::support::{Certificates, assert_fails, is_child_with};
-use crate::system::{CHILD_URL, bytes, record, trust, write};
+use crate::support::{Certificates, assert_fails, rerun_in_child};
+use crate::system::{CHILD_URL, bytes, ca_param, record, write};
 
 const ATTRIBUTES: (u16, &str) = (200, r#"{"Attributes": {"MaximumMessageSize": "1024"}}"#);
 const SENT: (u16, &str) = (200, r#"{"Successful": [{"Id": "0"}]}"#);
@@ -27,13 +27,13 @@ struct Request {
     body: Vec<u8>,
 }
 
-struct Script {
+struct MockSqs {
     certificates: Certificates,
     port: u16,
     requests: mpsc::Receiver<Request>,
 }
 
-impl Script {
+impl MockSqs {
     /// Sends each response on a connection of its own.
     fn serve(responses: Vec<(u16, &'static str)>) -> Self {
         let (certificates, listener) = (Certificates::create(), TcpListener::bind("127.0.0.1:0").unwrap());
@@ -71,7 +71,7 @@ impl Script {
         format!(
             "https://{credentials}127.0.0.1:{}/1/q?{}",
             self.port,
-            trust(&self.certificates, "ca.crt")
+            ca_param(&self.certificates, "ca.crt")
         )
     }
 
@@ -119,9 +119,9 @@ fn assert_signed(request: &Request) {
 }
 
 #[tokio::test]
-async fn requests_are_signed_and_repeated_while_throttled() {
+async fn requests_are_signed_and_retried_while_throttled() {
     let throttled = (400, r#"{"__type": "com.amazonaws.sqs#RequestThrottled"}"#);
-    let script = Script::serve(vec![ATTRIBUTES, throttled, (503, ""), SENT]);
+    let script = MockSqs::serve(vec![ATTRIBUTES, throttled, (503, ""), SENT]);
     write(&script.queue(), &[record(0, None, bytes("a"))]).await.unwrap();
     assert_eq!(script.requests.try_iter().inspect(assert_signed).count(), 4);
 }
@@ -131,7 +131,7 @@ async fn credentials_and_region_come_from_the_environment() {
     if let Ok(url) = std::env::var(CHILD_URL) {
         return Sqs::queue(url).check().await.unwrap();
     }
-    let script = Script::serve(vec![ATTRIBUTES]);
+    let script = MockSqs::serve(vec![ATTRIBUTES]);
     let mut child = Command::new(std::env::current_exe().unwrap());
     child.args([
         "--exact",
@@ -155,14 +155,14 @@ async fn credentials_and_region_come_from_the_environment() {
 
 #[tokio::test]
 async fn an_untrusted_certificate_is_fatal() {
-    let script = Script::serve(vec![ATTRIBUTES]);
+    let script = MockSqs::serve(vec![ATTRIBUTES]);
     let url = script.url("dummy:s3cret@").replace("ca.crt", "other.crt");
     assert_fails(Sqs::queue(url + "&region=a").check().await, Fatal, "ca_file");
     assert!(script.requests.try_recv().is_err());
 }
 
 #[tokio::test]
-async fn each_failure_is_classified_without_the_text_of_the_server() {
+async fn errors_are_classified_without_quoting_the_server() {
     for (response, kind, text) in [
         (
             (403, r#"{"__type": "a#InvalidSignatureException", "message": "s3cret"}"#),
@@ -195,22 +195,25 @@ async fn each_failure_is_classified_without_the_text_of_the_server() {
         ((200, "{}"), Unavailable, "incomplete"),
         ((200, r#"{"Failed": "s3cret"}"#), Unavailable, "invalid response"),
     ] {
-        let script = Script::serve(vec![ATTRIBUTES, response]);
+        let script = MockSqs::serve(vec![ATTRIBUTES, response]);
         assert_fails(write(&script.queue(), &[record(0, None, bytes("a"))]).await, kind, text);
     }
 }
 
 #[tokio::test]
 async fn the_size_limit_of_the_queue_applies() {
-    let (script, large) = (Script::serve(vec![ATTRIBUTES]), record(0, None, Some(vec![b'a'; 1000])));
+    let (script, large) = (
+        MockSqs::serve(vec![ATTRIBUTES]),
+        record(0, None, Some(vec![b'a'; 1000])),
+    );
     assert_fails(write(&script.queue(), &[large]).await, Rejected, "limit of 1024");
 }
 
 #[tokio::test]
 async fn start_up_fails_if_the_client_would_log_the_session_token() {
-    if is_child_with(&[]) {
+    if rerun_in_child(&[]) {
         log_clients_at(log::LevelFilter::Trace);
-        let script = Script::serve(vec![ATTRIBUTES]);
+        let script = MockSqs::serve(vec![ATTRIBUTES]);
         assert_fails(script.queue().check().await, Fatal, "`ureq_proto::util=debug`");
         assert!(script.requests.try_recv().is_err());
     }

@@ -16,7 +16,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const CHILD_URL: &str = "MILLSTREAM_TEST_CHILD_URL";
 
 /// Returns the parameter of a URL that trusts `ca.crt` or `other.crt`.
-pub(crate) fn trust(certificates: &Certificates, ca: &str) -> String {
+pub(crate) fn ca_param(certificates: &Certificates, ca: &str) -> String {
     format!("ca_file={}", certificates.path(ca))
 }
 
@@ -61,7 +61,7 @@ impl System {
     }
 
     /// Consumes the queue.
-    pub(crate) fn bodies(&mut self, queue: &str) -> Vec<String> {
+    pub(crate) fn consume_bodies(&mut self, queue: &str) -> Vec<String> {
         let bodies = self.client.receive(queue).unwrap().into_iter().flat_map(|m| m.body);
         bodies.map(|body| String::from_utf8(body).unwrap()).collect()
     }

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::client::Client;
 use crate::support::SECRET;
-use crate::support::application::{Application, DEAD, MAX_BYTES, TOPIC};
+use crate::support::application::{Application, DLQ, MAX_BYTES, TOPIC};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_messages_stop_the_application_or_become_dead_letters() {
@@ -22,7 +22,7 @@ async fn invalid_messages_stop_the_application_or_become_dead_letters() {
     client.declare("q", "quorum").await;
     source(&client, &url).await;
     sink(&client, &url).await;
-    unreadable(&client, server.port(), &url).await;
+    non_utf8_deliveries_are_invalid_messages(&client, server.port(), &url).await;
 }
 
 /// Returns the port of a proxy that replaces `~~~~` with bytes that are not UTF-8, which no Rust client would send.
@@ -46,7 +46,7 @@ async fn corrupting_proxy(port: u16) -> u16 {
     own_port
 }
 
-async fn unreadable(client: &Client, port: u16, url: &str) {
+async fn non_utf8_deliveries_are_invalid_messages(client: &Client, port: u16, url: &str) {
     let publisher = Client::connect(corrupting_proxy(port).await, "app", SECRET).await;
     let binding = QueueBindArguments::new("q", "amq.fanout", "");
     publisher.channel.queue_bind(binding).await.unwrap();
@@ -65,8 +65,9 @@ async fn unreadable(client: &Client, port: u16, url: &str) {
     publisher.channel.tx_commit().await.unwrap();
     let app = Application::new();
     let source = || SourceOptions::new(RabbitMq::queue(url, "q")).arrival_time();
-    app.stops(app.builder().source(TOPIC, source()), "not UTF-8").await;
-    app.run(app.builder().source(TOPIC, source().dead_letter_topic(DEAD)))
+    app.assert_stops(app.builder().source(TOPIC, source()), "not UTF-8")
+        .await;
+    app.run(app.builder().source(TOPIC, source().dead_letter_topic(DLQ)))
         .await;
     assert_eq!(app.values(), ["before", "after"]);
     app.assert_dead_letters(&["not UTF-8"; 2]);
@@ -76,9 +77,10 @@ async fn unreadable(client: &Client, port: u16, url: &str) {
 async fn source(client: &Client, url: &str) {
     let app = Application::new();
     let strict = |url: &str, queue| app.builder().source(TOPIC, RabbitMq::queue(url, queue));
-    app.fails_to_start(strict(&url.replace(SECRET, "s3cret2"), "q"), "ACCESS_REFUSED")
+    app.assert_start_fails(strict(&url.replace(SECRET, "s3cret2"), "q"), "ACCESS_REFUSED")
         .await;
-    app.fails_to_start(strict(url, "missing"), "no queue 'missing'").await;
+    app.assert_start_fails(strict(url, "missing"), "no queue 'missing'")
+        .await;
 
     let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
     let valid = |id| {
@@ -100,9 +102,9 @@ async fn source(client: &Client, url: &str) {
     for (done, (properties, size, reason)) in cases.iter().enumerate() {
         let invalid = (properties.clone(), SECRET.repeat(*size));
         client.publish("q", [invalid, (valid(reason), "good".into())]).await;
-        app.stops(strict(url, "q"), reason).await;
+        app.assert_stops(strict(url, "q"), reason).await;
         assert_eq!(app.values().len(), done);
-        let source = SourceOptions::new(RabbitMq::queue(url, "q")).dead_letter_topic(DEAD);
+        let source = SourceOptions::new(RabbitMq::queue(url, "q")).dead_letter_topic(DLQ);
         app.run(app.builder().source(TOPIC, source)).await;
     }
     assert_eq!(app.values(), ["good"; 4]);
@@ -114,11 +116,11 @@ async fn sink(client: &Client, url: &str) {
     let (app, sink) = (Application::new(), || RabbitMq::exchange(url, "q"));
     app.write(&[("a", "1"), (SECRET, SECRET), ("b", "3")]);
     for _ in 0..2 {
-        app.run(app.lenient().sink(TOPIC, sink())).await;
+        app.run(app.lenient_builder().sink(TOPIC, sink())).await;
     }
     let bodies = client.take("q").await.into_iter().map(|(.., body)| body);
     assert_eq!(Vec::from_iter(bodies), ["1", "3"]);
     app.assert_dead_letters(&["to no queue"]);
     app.write(&[(SECRET, SECRET)]);
-    app.stops(app.builder().sink(TOPIC, sink()), "to no queue").await;
+    app.assert_stops(app.builder().sink(TOPIC, sink()), "to no queue").await;
 }

@@ -10,7 +10,7 @@ use millstream_test_broker::{RabbitServer, free_ports};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use super::client::{Client, identified};
+use super::client::{Client, message_with_id};
 use crate::support::{Certificates, Output, SECRET, assert_fails, limit};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,7 +32,7 @@ async fn adapters_work_with_a_secured_server() {
     records_become_messages(&client, &url).await;
     a_rejected_record_leaves_the_writer_usable(&client, &url).await;
     a_full_queue_is_retried(&client, &url).await;
-    a_queue_has_one_reader(&client, &plain).await;
+    second_consumer_is_rejected_and_prefetch_is_respected(&client, &plain).await;
     a_stream_is_rejected(&client, &plain).await;
 
     assert_fails(
@@ -51,7 +51,7 @@ async fn adapters_work_with_a_secured_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_writer_that_the_server_blocks_closes_its_socket_when_dropped() {
+async fn dropping_a_blocked_writer_closes_its_socket() {
     let server = RabbitServer::start_with("vm_memory_high_watermark.absolute = 1MB").unwrap();
     let (proxy, port) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), server.port());
     let sink = RabbitMq::exchange(format!("amqp://{}", proxy.local_addr().unwrap()), "amq.fanout");
@@ -74,8 +74,8 @@ async fn a_writer_that_the_server_blocks_closes_its_socket_when_dropped() {
 
 async fn splits(url: &str, queue: &str) -> Result<Vec<String>, ConnectError> {
     let source = RabbitMq::queue(url, queue);
-    let shown = format!("{source:?} {}", source.describe());
-    assert!(!shown.contains(SECRET), "{shown}");
+    let output = format!("{source:?} {}", source.describe());
+    assert!(!output.contains(SECRET), "{output}");
     source.splits().await
 }
 
@@ -225,8 +225,10 @@ async fn a_full_queue_is_retried(client: &Client, url: &str) {
     assert_fails(output.write(&[("a", Some("1")); 3]).await, Unavailable, "may be full");
 }
 
-async fn a_queue_has_one_reader(client: &Client, url: &str) {
-    client.publish("q", (0..5).map(|n| identified(n.to_string()))).await;
+async fn second_consumer_is_rejected_and_prefetch_is_respected(client: &Client, url: &str) {
+    client
+        .publish("q", (0..5).map(|n| message_with_id(n.to_string())))
+        .await;
     let source = RabbitMq::queue(url, "q").prefetch(2);
     let mut reader = source.open("q", None).await.unwrap();
     assert_fails(source.open("q", None).await, Unavailable, "another consumer");

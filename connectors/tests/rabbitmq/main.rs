@@ -18,7 +18,7 @@ use millstream::connect::{Sink, Source};
 use millstream_connectors::RabbitMq;
 use millstream_test_broker::RabbitServer;
 
-use self::client::{Client, identified};
+use self::client::{Client, message_with_id};
 use self::harness::{Server, SinkSystem, SourceSystem, number_of};
 
 const BARE_BATCH: usize = 1000;
@@ -69,7 +69,7 @@ impl<const IS_QUORUM: bool> SourceSystem for Queue<IS_QUORUM> {
     async fn publish(&mut self, values: Vec<String>) {
         self.client()
             .await
-            .publish("q", values.into_iter().map(identified))
+            .publish("q", values.into_iter().map(message_with_id))
             .await;
     }
 
@@ -94,7 +94,7 @@ impl<const IS_QUORUM: bool> SourceSystem for Queue<IS_QUORUM> {
 }
 
 impl SinkSystem for Queue<false> {
-    const IS_ONCE: bool = false;
+    const IS_EXACTLY_ONCE: bool = false;
 
     fn sink(url: String) -> impl Sink {
         RabbitMq::exchange(url, "q").routing_key("a")

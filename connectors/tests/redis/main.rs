@@ -108,7 +108,7 @@ impl Sink for AnySink {
 }
 
 impl<const KIND: u8> SinkSystem for System<KIND> {
-    const IS_ONCE: bool = true;
+    const IS_EXACTLY_ONCE: bool = true;
 
     fn sink(url: String) -> impl Sink {
         AnySink(match KIND {

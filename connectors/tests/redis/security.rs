@@ -5,12 +5,12 @@ use millstream_connectors::Redis;
 use millstream_test_broker::{RedisServer, free_ports};
 
 use super::start;
-use crate::support::{Certificates, Output, SECRET, assert_fails, is_child_with};
+use crate::support::{Certificates, Output, SECRET, assert_fails, rerun_in_child};
 
 async fn check(url: &str) -> Result<(), millstream::connect::ConnectError> {
     let sink = Redis::keys(url, "k:");
-    let shown = format!("{sink:?} {}", sink.describe());
-    assert!(!shown.contains(SECRET), "{shown}");
+    let output = format!("{sink:?} {}", sink.describe());
+    assert!(!output.contains(SECRET), "{output}");
     sink.check().await
 }
 
@@ -61,7 +61,7 @@ async fn credentials_and_the_database_come_from_the_url() {
 
 #[tokio::test]
 async fn credentials_come_from_the_environment() {
-    if is_child_with(&[("REDIS_USERNAME", "app"), ("REDIS_PASSWORD", SECRET)]) {
+    if rerun_in_child(&[("REDIS_USERNAME", "app"), ("REDIS_PASSWORD", SECRET)]) {
         let (server, url) = start();
         server
             .cli("ACL SETUSER app on >s3cret +@all ~*\nACL SETUSER default off")

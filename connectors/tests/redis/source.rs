@@ -56,7 +56,7 @@ async fn entries_become_messages() {
 }
 
 #[tokio::test]
-async fn removing_entries_that_were_read_is_no_loss() {
+async fn removing_consumed_entries_is_not_reported_as_loss() {
     let (server, url) = start();
     add(&server, 1..=9);
     server.cli("XTRIM s MINID 3\nXDEL s 5-0").unwrap();

@@ -13,11 +13,11 @@ use tracing_subscriber::filter::LevelFilter;
 use super::SECRET;
 
 pub(crate) const TOPIC: &str = "in";
-pub(crate) const DEAD: &str = "dead";
+pub(crate) const DLQ: &str = "dead";
 /// The `max.message.bytes` of [`TOPIC`].
 pub(crate) const MAX_BYTES: usize = 20_000;
 
-static LOGGED: AtomicUsize = AtomicUsize::new(0);
+static LOG_LINES: AtomicUsize = AtomicUsize::new(0);
 static LEAKS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 struct SecretDetector;
@@ -28,7 +28,7 @@ impl std::io::Write for SecretDetector {
         if text.contains(SECRET) || text.contains(as_numbers.trim_matches(['[', ']'])) {
             LEAKS.lock().unwrap().push(text.into_owned());
         }
-        LOGGED.fetch_add(1, Relaxed);
+        LOG_LINES.fetch_add(1, Relaxed);
         Ok(line.len())
     }
 
@@ -56,7 +56,7 @@ impl Application {
             ("retention.ms", "3600000"),
         ];
         cluster.create_topic(TOPIC, 1, &limits).unwrap();
-        cluster.create_topics(&[DEAD], 1).unwrap();
+        cluster.create_topics(&[DLQ], 1).unwrap();
         let dir = TempDir::new().unwrap();
         Self { cluster, dir }
     }
@@ -67,11 +67,11 @@ impl Application {
             .commit_interval(millis(20))
     }
 
-    /// Skips the records that a sink rejects, and writes them to [`DEAD`].
-    pub(crate) fn lenient(&self) -> KafkaStreamsBuilder {
+    /// Skips the records that a sink rejects, and writes them to [`DLQ`].
+    pub(crate) fn lenient_builder(&self) -> KafkaStreamsBuilder {
         self.builder().handlers(Handlers {
             production: Arc::new(LogAndContinue),
-            dead_letter_topic: Some(DEAD.into()),
+            dead_letter_topic: Some(DLQ.into()),
             ..Handlers::default()
         })
     }
@@ -87,18 +87,18 @@ impl Application {
         let app = self.start(builder).await.unwrap();
         app.until_caught_up(seconds(60)).await.unwrap();
         app.close(CloseOptions::default()).await.unwrap();
-        assert!(LOGGED.load(Relaxed) > 0, "the log is not searched");
+        assert!(LOG_LINES.load(Relaxed) > 0, "the log is not searched");
         assert_no_secret("");
     }
 
-    pub(crate) async fn fails_to_start(&self, builder: KafkaStreamsBuilder, text: &str) {
+    pub(crate) async fn assert_start_fails(&self, builder: KafkaStreamsBuilder, text: &str) {
         let Err(error) = self.start(builder).await else {
             panic!("it started; expected `{text}`");
         };
         assert_error(&error, text);
     }
 
-    pub(crate) async fn stops(&self, builder: KafkaStreamsBuilder, text: &str) {
+    pub(crate) async fn assert_stops(&self, builder: KafkaStreamsBuilder, text: &str) {
         let (app, start) = (self.start(builder).await.unwrap(), Instant::now());
         while app.error().is_none() {
             assert!(start.elapsed() < seconds(60), "it keeps running; expected `{text}`");
@@ -128,7 +128,7 @@ impl Application {
                 .filter(|(name, _)| name == "__streams.errors.message");
             found.extend(reasons.map(|(_, reason)| String::from_utf8(reason.unwrap()).unwrap()));
         };
-        let reader = self.cluster.reader(DEAD, bytes(), bytes(), StartOffset::Earliest);
+        let reader = self.cluster.reader(DLQ, bytes(), bytes(), StartOffset::Earliest);
         reader.unwrap().read_to_end(each).unwrap();
         let has = |reason: &&str| found.iter().any(|message| message.contains(reason));
         assert!(found.len() == reasons.len() && reasons.iter().all(has), "{found:#?}");
@@ -137,9 +137,9 @@ impl Application {
 }
 
 fn assert_error(error: &millstream::Error, text: &str) {
-    let shown = format!("{error} {error:?}");
-    assert!(shown.contains(text), "{error} lacks `{text}`");
-    assert_no_secret(&shown);
+    let output = format!("{error} {error:?}");
+    assert!(output.contains(text), "{error} lacks `{text}`");
+    assert_no_secret(&output);
 }
 
 fn assert_no_secret(text: &str) {

@@ -100,7 +100,7 @@ impl Certificates {
 
 /// Runs the current test again in a child process with these environment variables, because a test cannot set its own.
 /// In the child, returns `true`. In the parent, asserts that the child's test passed, and returns `false`.
-pub(crate) fn is_child_with(variables: &[(&str, &str)]) -> bool {
+pub(crate) fn rerun_in_child(variables: &[(&str, &str)]) -> bool {
     if std::env::var_os("MILLSTREAM_TEST_CHILD").is_some() {
         return true;
     }

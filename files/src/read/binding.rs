@@ -15,7 +15,7 @@ pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option
 /// Returns whether `names` is certainly a header. No name may look like a number, a time or an ID. A data row can also
 /// be all text, so `is_known` must accept at least one of the names.
 pub(super) fn is_header(names: &[String], is_known: impl Fn(&str) -> bool) -> bool {
-    names.iter().any(|name| is_known(name)) && names.iter().all(|name| FieldKind::of(name) == FieldKind::Text)
+    names.iter().any(|name| is_known(name)) && names.iter().all(|name| FieldKind::classify(name) == FieldKind::Text)
 }
 
 pub(super) fn join_columns(names: &[String]) -> String {

@@ -115,7 +115,7 @@ impl<'a> Cell<'a> {
         self.to_integer().or_else(|problem| {
             let has_date = |text: &&str| text.trim().split(['-', '/', '.', ':']).count() > 2;
             match self.as_str().filter(has_date) {
-                Some(text) => times.text(text).map(i128::from),
+                Some(text) => times.parse_text(text).map(i128::from),
                 None => Err(problem),
             }
         })
@@ -133,9 +133,9 @@ impl<'a> Cell<'a> {
     pub(super) fn to_time(&self, times: &TimeParser) -> Result<i64, Problem> {
         match self {
             Self::Time(ms) => Ok(*ms),
-            Self::Int(number) => times.number(*number),
+            Self::Int(number) => times.parse_number(*number),
             _ => match self.to_text().filter(|_| !self.is_null()) {
-                Some(text) => times.text(&text),
+                Some(text) => times.parse_text(&text),
                 None => Err(self.unexpected("a time")),
             },
         }

@@ -113,10 +113,10 @@ fn sample_rows(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>
     let mut read = || -> Result<(), Problem> {
         records.skip_lines(first_line.saturating_sub(1))?;
         while rows.len() < SAMPLE_ROWS && records.advance()? {
-            let is_cut = records.is_unterminated && sample.len() == SAMPLE_BYTES && !rows.is_empty();
+            let is_truncated = records.is_unterminated && sample.len() == SAMPLE_BYTES && !rows.is_empty();
             let text = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
             let fields: Vec<_> = (0..records.used_width()).map(text).collect();
-            if !fields.is_empty() && !is_cut {
+            if !fields.is_empty() && !is_truncated {
                 let (line, width) = (records.line, records.width());
                 rows.push(SampleRow { line, width, fields });
             }
@@ -139,13 +139,13 @@ fn is_plausible_header(header: &SampleRow, above: &[SampleRow]) -> bool {
 fn is_unsplit_data(row: &SampleRow) -> bool {
     let [field] = &row.fields[..] else { return false };
     let mut parts = field.split(DELIMITERS.map(char::from));
-    parts.any(|part| FieldKind::of(part) == FieldKind::NumberOrTime)
+    parts.any(|part| FieldKind::classify(part) == FieldKind::NumberOrTime)
 }
 
 /// Returns the columns in which a row has a number or a time.
 fn numeric_columns(row: &SampleRow) -> Vec<usize> {
     (0..row.fields.len())
-        .filter(|column| FieldKind::of(&row.fields[*column]) == FieldKind::NumberOrTime)
+        .filter(|column| FieldKind::classify(&row.fields[*column]) == FieldKind::NumberOrTime)
         .collect()
 }
 
@@ -200,5 +200,5 @@ fn decimal_mark_of_column(rows: &[SampleRow], column: usize, delimiter: u8, sett
     } else {
         DecimalMark::LikelyPoint
     };
-    DecimalMark::of(values.map(String::as_str), default)
+    DecimalMark::detect(values.map(String::as_str), default)
 }

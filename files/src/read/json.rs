@@ -58,7 +58,7 @@ impl JsonSource {
         bytes.clear();
         self.line_number += 1;
         let mut limited = (&mut self.text.reader).take(MAX_ROW_BYTES as u64 + 1);
-        if limited.read_until(b'\n', &mut bytes).map_err(Problem::reading)? > MAX_ROW_BYTES {
+        if limited.read_until(b'\n', &mut bytes).map_err(Problem::read_error)? > MAX_ROW_BYTES {
             return Err(too_long(ONE_PER_LINE));
         }
         self.line = String::from_utf8(bytes).map_err(|error| match error.utf8_error().error_len() {

@@ -12,7 +12,7 @@ use super::source::{Decoder, Reader};
 use crate::problem::Problem;
 
 /// The maximum number of open files. Files whose time ranges overlap are open together, each with its own buffer.
-const MAX_OPEN: usize = 256;
+const MAX_OPEN_FILES: usize = 256;
 
 /// A row's timestamp and the index of its file in `Merge::files`. On equal timestamps, the lower index comes first.
 type TimeAndIndex = (i64, usize);
@@ -43,7 +43,7 @@ impl<V: DeserializeOwned, K> Merge<V, K> {
         let (mut files, mut unopened) = (Vec::new(), Vec::new());
         for (path, size) in paths {
             let start = match is_by_time {
-                true => first_time(Reader::open(&path, &decoder.settings)?, decoder)?,
+                true => first_timestamp(Reader::open(&path, &decoder.settings)?, decoder)?,
                 false => 0,
             };
             unopened.push((start, files.len()));
@@ -95,10 +95,10 @@ impl<V: DeserializeOwned, K> Merge<V, K> {
                     Row::new(key, value, time)
                 }));
             };
-            if self.heads.len() >= MAX_OPEN {
-                let cause = format!("more than {MAX_OPEN} files overlap in time");
+            if self.heads.len() >= MAX_OPEN_FILES {
+                let cause = format!("more than {MAX_OPEN_FILES} files overlap in time");
                 let problem = Problem::setting(cause, "call `sort` on the input");
-                return Err(problem.in_input(self.files[index].path.display()));
+                return Err(problem.into_input_error(self.files[index].path.display()));
             }
             self.current = Some(index);
         }
@@ -118,7 +118,7 @@ impl<V: DeserializeOwned, K> Merge<V, K> {
 
 /// Returns the timestamp of a file's first readable row. Bad rows are skipped here. They are reported later, when
 /// `Merge::next` reads the file from the start.
-fn first_time<V: DeserializeOwned, K>(mut reader: Reader, decoder: &Decoder<V, K>) -> Result<i64, InputError> {
+fn first_timestamp<V: DeserializeOwned, K>(mut reader: Reader, decoder: &Decoder<V, K>) -> Result<i64, InputError> {
     loop {
         match reader.next(decoder) {
             Ok(row) => return Ok(row.map_or(i64::MIN, |row| row.timestamp)),

@@ -69,7 +69,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
             decoder: Decoder {
                 settings: Settings {
                     format,
-                    shape: Shape::of::<V>(),
+                    shape: Shape::of_type::<V>(),
                     ..Settings::default()
                 },
                 key: Key::None,
@@ -201,11 +201,12 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     /// If no file matches, or the first one is unreadable.
     pub fn columns(&self) -> Result<Vec<String>, Error> {
         let (path, _) = &self.paths()?[0];
-        let mut source = source::open(path, &self.decoder.settings).map_err(|problem| problem.at(path.display()))?;
+        let mut source =
+            source::open(path, &self.decoder.settings).map_err(|problem| problem.into_error(path.display()))?;
         while source.names().is_empty() {
             match source.advance() {
                 Ok(false) => break,
-                Err(problem) if !problem.is_row_error() => return Err(problem.at(path.display())),
+                Err(problem) if !problem.is_row_error() => return Err(problem.into_error(path.display())),
                 _ => {}
             }
         }
@@ -213,7 +214,8 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     fn paths(&self) -> Result<Vec<(PathBuf, u64)>, Error> {
-        paths::expand(&self.pattern, self.decoder.settings.format).map_err(|problem| problem.at(self.pattern.display()))
+        paths::expand(&self.pattern, self.decoder.settings.format)
+            .map_err(|problem| problem.into_error(self.pattern.display()))
     }
 
     fn read(&mut self) -> Result<Option<Row<K, V>>, InputError> {
@@ -228,13 +230,13 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         if let Some(row) = &row
             && std::mem::take(&mut self.is_unit_unchecked)
             && self.decoder.settings.times.unit != Some(TimeUnit::Milliseconds)
-            && let Some(unit) = TimeUnit::of(row.timestamp.into()).filter(|unit| *unit != TimeUnit::Milliseconds)
+            && let Some(unit) = TimeUnit::detect(row.timestamp.into()).filter(|unit| *unit != TimeUnit::Milliseconds)
         {
             let problem = Problem::setting(
                 format!("`time` must return milliseconds, but the time appears to be in {unit:?}").to_lowercase(),
                 "use `time_column`, or a field of type `Timestamp`; if the time is right, set `time_unit` to milliseconds",
             );
-            return Err(problem.in_input(self.current_position()));
+            return Err(problem.into_input_error(self.current_position()));
         }
         Ok(row)
     }

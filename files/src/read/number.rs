@@ -51,7 +51,7 @@ fn evidence(text: &str) -> MarkEvidence {
 
 impl DecimalMark {
     /// Infers the mark from sample values. Returns `default` if no value reveals it, and `Unknown` if values disagree.
-    pub(super) fn of<'a>(values: impl Iterator<Item = &'a str>, default: Self) -> Self {
+    pub(super) fn detect<'a>(values: impl Iterator<Item = &'a str>, default: Self) -> Self {
         let mut marks = values.filter_map(unambiguous_mark);
         match marks.next() {
             Some(first) if marks.all(|mark| mark == first) => Self::Seen(first),
@@ -123,12 +123,12 @@ pub(super) enum FieldKind {
 }
 
 impl FieldKind {
-    pub(super) fn of(field: &str) -> Self {
+    pub(super) fn classify(field: &str) -> Self {
         // Delimiters are allowed, because a row that is split with the wrong delimiter has several values in a field.
-        let is_part = |c: char| c.is_ascii_digit() || " +-.,:;|/\tTZ".contains(c);
+        let is_allowed = |c: char| c.is_ascii_digit() || " +-.,:;|/\tTZ".contains(c);
         match field.bytes().filter(u8::is_ascii_digit).count() {
             0 => Self::Text,
-            _ if field.chars().all(is_part) && !field.starts_with(['T', 'Z']) => Self::NumberOrTime,
+            _ if field.chars().all(is_allowed) && !field.starts_with(['T', 'Z']) => Self::NumberOrTime,
             1..6 if field.contains(char::is_alphabetic) => Self::Text,
             _ => Self::Doubtful,
         }

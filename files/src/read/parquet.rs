@@ -53,8 +53,8 @@ pub(super) struct ParquetSource {
 
 impl ParquetSource {
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
-        let file = File::open(path).map_err(Problem::reading)?;
-        let total_bytes = file.metadata().map_err(Problem::reading)?.len();
+        let file = File::open(path).map_err(Problem::read_error)?;
+        let total_bytes = file.metadata().map_err(Problem::read_error)?.len();
         let metadata = catch_decoder_failure(|| metadata(&file))?;
         let mut names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
         if names.len() > MAX_COLUMNS {
@@ -160,7 +160,8 @@ impl Source for ParquetSource {
             for (&index, column) in self.projection.iter().zip(batch.columns()) {
                 if let Some(texts) = column.as_string_opt::<i32>() {
                     let sample = texts.iter().flatten().take(SAMPLE_ROWS);
-                    self.decimal_marks[index].get_or_insert_with(|| DecimalMark::of(sample, DecimalMark::LikelyPoint));
+                    self.decimal_marks[index]
+                        .get_or_insert_with(|| DecimalMark::detect(sample, DecimalMark::LikelyPoint));
                 }
                 self.columns[index] = Some(column.clone());
             }

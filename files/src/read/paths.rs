@@ -9,7 +9,7 @@ use crate::{format::Format, problem::Problem};
 pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(PathBuf, u64)>, Problem> {
     let text = pattern.to_string_lossy();
     let mut paths = if pattern.is_dir() {
-        in_directory(pattern, format)?
+        list_data_files(pattern, format)?
     } else if pattern.exists() || !text.contains(['*', '?', '[']) {
         vec![pattern.to_owned()]
     } else {
@@ -23,7 +23,7 @@ pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(Path
     }
     paths.sort();
     let with_size = |path: PathBuf| {
-        let size = path.metadata().map_err(Problem::reading)?.len();
+        let size = path.metadata().map_err(Problem::read_error)?.len();
         Ok((path, size))
     };
     paths.into_iter().map(with_size).collect()
@@ -31,8 +31,9 @@ pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(Path
 
 /// Returns the data files in a directory. Ignores the auxiliary files of Spark and Hive, such as `_SUCCESS` and
 /// `_temporary/x.csv`. Fails on a name such as `_b.csv` or `b.csv.1`, because ignoring that file might lose data.
-fn in_directory(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>, Problem> {
-    let has_format = |path: &Path| Format::of(path).is_ok_and(|found| format.is_none_or(|wanted| wanted == found));
+fn list_data_files(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>, Problem> {
+    let has_format =
+        |path: &Path| Format::from_extension(path).is_ok_and(|found| format.is_none_or(|wanted| wanted == found));
     let has_underscore_component = |path: &Path| path.iter().any(|name| name.as_encoded_bytes().starts_with(b"_"));
     let mut paths = Vec::new();
     for path in glob_files(&format!("{}/**/*", Pattern::escape(&directory.to_string_lossy())))? {

@@ -57,7 +57,7 @@ impl<R: BufRead> Records<R> {
     /// Skips lines without parsing them as CSV, because text above the header may have an unbalanced quote.
     pub(super) fn skip_lines(&mut self, count: u64) -> Result<(), Problem> {
         while self.lines.count < count {
-            let buffer = self.input.fill_buf().map_err(Problem::reading)?;
+            let buffer = self.input.fill_buf().map_err(Problem::read_error)?;
             let end = buffer.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
             let length = end.map_or(buffer.len(), |end| end + 1);
             if length == 0 {
@@ -72,7 +72,7 @@ impl<R: BufRead> Records<R> {
     /// Skips line breaks, and returns whether a record follows.
     fn skip_line_breaks(&mut self) -> Result<bool, Problem> {
         loop {
-            let buffer = self.input.fill_buf().map_err(Problem::reading)?;
+            let buffer = self.input.fill_buf().map_err(Problem::read_error)?;
             let breaks = buffer.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
             if breaks == 0 {
                 return Ok(!buffer.is_empty());
@@ -91,7 +91,7 @@ impl<R: BufRead> Records<R> {
         self.line = self.lines.count + 1;
         let mut length = 0;
         loop {
-            let buffer = self.input.fill_buf().map_err(Problem::reading)?;
+            let buffer = self.input.fill_buf().map_err(Problem::read_error)?;
             self.is_unterminated = buffer.is_empty();
             // At the end of input, pass the parser a line break. That ends the last record, unless a quote is open.
             let buffer = if self.is_unterminated { &b"\n"[..] } else { buffer };

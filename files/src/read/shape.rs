@@ -17,7 +17,7 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    pub(super) fn of<V: DeserializeOwned>() -> Self {
+    pub(super) fn of_type<V: DeserializeOwned>() -> Self {
         let mut shape = Self::Single;
         let _ = V::deserialize(ShapeProbe(&mut shape));
         shape

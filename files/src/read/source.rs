@@ -42,7 +42,7 @@ pub(super) trait Source: Send {
 }
 
 pub(super) fn open(path: &Path, settings: &Settings) -> Result<Box<dyn Source>, Problem> {
-    let format = settings.format.map_or_else(|| Format::of(path), Ok)?;
+    let format = settings.format.map_or_else(|| Format::from_extension(path), Ok)?;
     settings.check(format)?;
     Ok(match format {
         Format::Csv => Box::new(CsvSource::open(path, settings)?),
@@ -145,7 +145,7 @@ impl Reader {
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, InputError> {
         Ok(Self {
             path: path.to_owned(),
-            source: open(path, settings).map_err(|problem| InputError::Fatal(problem.at(path.display())))?,
+            source: open(path, settings).map_err(|problem| InputError::Fatal(problem.into_error(path.display())))?,
             bindings: None,
         })
     }
@@ -157,7 +157,7 @@ impl Reader {
         let row = self.decode(decoder);
         row.map_err(|problem| {
             self.name_file_columns(problem, &decoder.settings)
-                .in_input(self.position())
+                .into_input_error(self.position())
         })
     }
 

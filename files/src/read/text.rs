@@ -26,7 +26,7 @@ pub(crate) struct Text {
 impl Text {
     pub(crate) fn open(path: &Path) -> Result<Self, Problem> {
         let bytes_read = Arc::new(AtomicU64::new(0));
-        let file = File::open(path).map_err(Problem::reading)?;
+        let file = File::open(path).map_err(Problem::read_error)?;
         let mut bytes: Bytes = Box::new(CountingReader(file, bytes_read.clone()));
         let mut start = read_prefix(&mut bytes, 8)?;
         if start.starts_with(b"\x1f\x8b") {
@@ -59,7 +59,7 @@ impl Text {
 fn read_prefix(bytes: &mut dyn Read, length: usize) -> Result<Vec<u8>, Problem> {
     let mut prefix = Vec::new();
     let read = bytes.take(length as u64).read_to_end(&mut prefix);
-    read.map(|_| prefix).map_err(Problem::reading)
+    read.map(|_| prefix).map_err(Problem::read_error)
 }
 
 type DecodeCodeUnit = fn([u8; 2]) -> u16;

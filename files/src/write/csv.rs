@@ -50,7 +50,7 @@ impl CsvEncoder {
             .iter()
             .map(|name| self.names.iter().position(|old| old == name))
             .collect();
-        self.row(&names, |this, name| this.text(name.as_bytes()))?;
+        self.write_row(&names, |this, name| this.write_text(name.as_bytes()))?;
         self.names = names;
         let Some(old) = old else {
             return Ok(());
@@ -58,14 +58,14 @@ impl CsvEncoder {
         let mut records = Records::new(Text::open(&old.0)?.reader, self.delimiter, usize::MAX);
         records.advance()?;
         while records.advance()? {
-            self.row(&old_indexes, |this, source| {
+            self.write_row(&old_indexes, |this, source| {
                 this.write_field(b"", source.map_or(&[][..], |index| records.field(index)));
             })?;
         }
         Ok(())
     }
 
-    fn row<T>(&mut self, cells: &[T], write: impl Fn(&mut Self, &T)) -> Result<(), Problem> {
+    fn write_row<T>(&mut self, cells: &[T], write: impl Fn(&mut Self, &T)) -> Result<(), Problem> {
         let start = self.buffer.len();
         for (index, cell) in cells.iter().enumerate() {
             self.buffer.extend((index > 0).then_some(self.delimiter));
@@ -82,7 +82,7 @@ impl CsvEncoder {
         }
     }
 
-    fn text(&mut self, text: &[u8]) {
+    fn write_text(&mut self, text: &[u8]) {
         let is_formula = matches!(text.first(), Some(b'\t' | b'\r'))
             || matches!(text.trim_ascii_start().first(), Some(b'=' | b'+' | b'-' | b'@'));
         let prefix: &[u8] = if is_formula && !self.allows_formulas { b"'" } else { b"" };
@@ -102,7 +102,7 @@ impl CsvEncoder {
         self.buffer.extend(quote);
     }
 
-    fn cell(&mut self, column: &Column, row: usize) {
+    fn write_cell(&mut self, column: &Column, row: usize) {
         if !column.valid[row] {
             return;
         }
@@ -114,17 +114,17 @@ impl CsvEncoder {
             Data::Int { values, .. } => write!(out, "{}", values[row]),
             Data::Float(values) => write!(out, "{:?}", values[row]),
             Data::Time(values) => write!(out, "{}", Timestamp(values[row])),
-            Data::Text { ends, bytes } => return self.text(&bytes[row_range(ends, row)]),
+            Data::Text { ends, bytes } => return self.write_text(&bytes[row_range(ends, row)]),
             Data::Bytes { .. } | Data::List { .. } => {
                 let mut text = Vec::new();
-                let _ = json(column, row, &mut text);
+                let _ = write_json(column, row, &mut text);
                 return self.write_field(b"", &text);
             }
         };
     }
 }
 
-fn json(column: &Column, row: usize, out: &mut Vec<u8>) -> serde_json::Result<()> {
+fn write_json(column: &Column, row: usize, out: &mut Vec<u8>) -> serde_json::Result<()> {
     match &column.data {
         _ if !column.valid[row] => serde_json::to_writer(out, &()),
         Data::Unknown => serde_json::to_writer(out, &()),
@@ -140,7 +140,7 @@ fn json(column: &Column, row: usize, out: &mut Vec<u8>) -> serde_json::Result<()
             out.push(b'[');
             for (index, item) in row_range(ends, row).enumerate() {
                 out.extend((index > 0).then_some(b','));
-                json(items, item, out)?;
+                write_json(items, item, out)?;
             }
             out.push(b']');
             Ok(())
@@ -151,7 +151,7 @@ fn json(column: &Column, row: usize, out: &mut Vec<u8>) -> serde_json::Result<()
                 out.extend((index > 0).then_some(b','));
                 serde_json::to_writer(&mut *out, name)?;
                 out.push(b':');
-                json(field, row, out)?;
+                write_json(field, row, out)?;
             }
             out.push(b'}');
             Ok(())
@@ -179,7 +179,7 @@ impl Encoder for CsvEncoder {
             self.change_header(names)?;
         }
         for row in 0..leaves.first().map_or(0, |column| column.len()) {
-            self.row(&leaves, |this, column| this.cell(column, row))?;
+            self.write_row(&leaves, |this, column| this.write_cell(column, row))?;
         }
         Ok(())
     }

@@ -137,7 +137,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
     }
 
     fn start(&self) -> Result<(Writer, TargetClaim), Problem> {
-        let format = self.format.map_or_else(|| Format::of(&self.path), Ok)?;
+        let format = self.format.map_or_else(|| Format::from_extension(&self.path), Ok)?;
         let target = TargetClaim::claim(&self.path)?;
         let path = target.0.clone();
         let writer = match format {
@@ -196,7 +196,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
     /// Closes the output after an error. This deletes the temporary file, which may lack rows.
     fn fail(&mut self, problem: Problem) -> Error {
         self.state = State::Closed;
-        problem.at(self.path.display())
+        problem.into_error(self.path.display())
     }
 }
 

@@ -44,14 +44,14 @@ struct PartialFile {
 
 impl PartialFile {
     fn finish(self) -> Result<TemporaryFile, Problem> {
-        let file = self.writer.into_inner().map_err(Problem::writing)?;
-        file.sync_all().map_err(Problem::writing)?;
+        let file = self.writer.into_inner().map_err(Problem::write_error)?;
+        file.sync_all().map_err(Problem::write_error)?;
         Ok(self.temporary)
     }
 
     fn write(&mut self, columns: Vec<ArrayRef>) -> Result<(), Problem> {
         let batch = RecordBatch::try_new(self.schema.clone(), columns).map_err(encoding_error)?;
-        self.writer.write(&batch).map_err(Problem::writing)
+        self.writer.write(&batch).map_err(Problem::write_error)
     }
 }
 
@@ -77,16 +77,17 @@ impl ParquetEncoder {
         }
         let (temporary, file) = TemporaryFile::create(&self.target)?;
         let schema = Arc::new(Schema::new(fields.clone()));
-        let writer = ArrowWriter::try_new(file, schema.clone(), Some(properties.build())).map_err(Problem::writing)?;
+        let writer =
+            ArrowWriter::try_new(file, schema.clone(), Some(properties.build())).map_err(Problem::write_error)?;
         let mut part = PartialFile {
             writer,
             schema,
             temporary,
         };
         if let Some(old) = old.map(PartialFile::finish).transpose()? {
-            let reader = ParquetRecordBatchReaderBuilder::try_new(File::open(&old.0).map_err(Problem::writing)?);
-            for batch in reader.and_then(|reader| reader.build()).map_err(Problem::writing)? {
-                let batch = StructArray::from(batch.map_err(Problem::writing)?);
+            let reader = ParquetRecordBatchReaderBuilder::try_new(File::open(&old.0).map_err(Problem::write_error)?);
+            for batch in reader.and_then(|reader| reader.build()).map_err(Problem::write_error)? {
+                let batch = StructArray::from(batch.map_err(Problem::write_error)?);
                 part.write(widen_fields(&batch, &fields).map_err(encoding_error)?)?;
             }
         }
@@ -106,7 +107,7 @@ impl Encoder for ParquetEncoder {
 
     fn finish(self: Box<Self>) -> Result<TemporaryFile, Problem> {
         self.part
-            .ok_or_else(|| Problem::writing("there is no schema"))?
+            .ok_or_else(|| Problem::write_error("there is no schema"))?
             .finish()
     }
 }

@@ -119,7 +119,7 @@ impl<'a> Serializer for &'a mut Column {
         variant: &'static str,
         value: &T,
     ) -> Done {
-        value.serialize(Fields::of(self)?.only_field(variant)?)
+        value.serialize(Fields::begin_row(self)?.only_field(variant)?)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Items<'a>, Problem> {
@@ -134,11 +134,11 @@ impl<'a> Serializer for &'a mut Column {
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Fields<'a>, Problem> {
-        Fields::of(self)
+        Fields::begin_row(self)
     }
 
     fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Fields<'a>, Problem> {
-        Fields::of(self)
+        Fields::begin_row(self)
     }
 
     fn serialize_tuple_variant(
@@ -148,15 +148,15 @@ impl<'a> Serializer for &'a mut Column {
         variant: &'static str,
         _: usize,
     ) -> Result<Fields<'a>, Problem> {
-        Fields::of(Fields::of(self)?.only_field(variant)?)
+        Fields::begin_row(Fields::begin_row(self)?.only_field(variant)?)
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Fields<'a>, Problem> {
-        Fields::of(self)
+        Fields::begin_row(self)
     }
 
     fn serialize_struct(self, _: &'static str, _: usize) -> Result<Fields<'a>, Problem> {
-        Fields::of(self)
+        Fields::begin_row(self)
     }
 
     fn serialize_struct_variant(
@@ -166,7 +166,7 @@ impl<'a> Serializer for &'a mut Column {
         variant: &'static str,
         _: usize,
     ) -> Result<Fields<'a>, Problem> {
-        Fields::of(Fields::of(self)?.only_field(variant)?)
+        Fields::begin_row(Fields::begin_row(self)?.only_field(variant)?)
     }
 }
 
@@ -203,7 +203,7 @@ pub(super) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    fn of(column: &'a mut Column) -> Result<Self, Problem> {
+    fn begin_row(column: &'a mut Column) -> Result<Self, Problem> {
         let (row, next) = (column.len(), 0);
         match column.begin(|| Data::Struct(Vec::new())) {
             Data::Struct(fields) => Ok(Self { fields, row, next }),

@@ -23,7 +23,7 @@ pub(super) struct TargetClaim(pub(super) PathBuf);
 impl TargetClaim {
     /// Claims a path. Symbolic links are resolved, because the final rename would otherwise replace the link itself.
     pub(super) fn claim(path: &Path) -> Result<Self, Problem> {
-        let path = std::path::absolute(path).map_err(Problem::writing)?;
+        let path = std::path::absolute(path).map_err(Problem::write_error)?;
         let path = match (path.parent(), path.file_name()) {
             (Some(directory), Some(name)) if !path.exists() => directory.canonicalize().map(|real| real.join(name)),
             _ if path.is_file() => path.canonicalize(),
@@ -34,7 +34,7 @@ impl TargetClaim {
                 ));
             }
         };
-        let path = path.map_err(Problem::writing)?;
+        let path = path.map_err(Problem::write_error)?;
         match TARGETS
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -66,19 +66,20 @@ impl TemporaryFile {
             let path = target.with_file_name(name);
             let file = match File::create_new(&path) {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
-                file => file.map_err(Problem::writing)?,
+                file => file.map_err(Problem::write_error)?,
             };
             let temporary = Self(path);
             // Copy the permissions of the existing target, so that replacing a private file does not make it readable.
             if let Ok(existing) = target.metadata() {
-                file.set_permissions(existing.permissions()).map_err(Problem::writing)?;
+                file.set_permissions(existing.permissions())
+                    .map_err(Problem::write_error)?;
             }
             return Ok((temporary, file));
         }
     }
 
     pub(super) fn commit(self, target: &Path) -> Result<(), Problem> {
-        fs::rename(&self.0, target).map_err(Problem::writing)?;
+        fs::rename(&self.0, target).map_err(Problem::write_error)?;
         // Sync the directory to make the rename durable. Errors are ignored, as not every file system supports this.
         if let Some(directory) = target.parent().and_then(|directory| File::open(directory).ok()) {
             let _ = directory.sync_all();
@@ -119,7 +120,7 @@ impl TextFile {
             Self::Gzip(encoder, _) => encoder.write_all(buffer),
         };
         buffer.clear();
-        written.map_err(Problem::writing)
+        written.map_err(Problem::write_error)
     }
 
     pub(super) fn finish(self) -> Result<TemporaryFile, Problem> {
@@ -127,7 +128,7 @@ impl TextFile {
             Self::Plain(file, temporary) => (Ok(file), temporary),
             Self::Gzip(encoder, temporary) => (encoder.finish(), temporary),
         };
-        file.and_then(|file| file.sync_all()).map_err(Problem::writing)?;
+        file.and_then(|file| file.sync_all()).map_err(Problem::write_error)?;
         Ok(temporary)
     }
 }

@@ -11,14 +11,14 @@ fn bad_csv_rows_name_file_line_and_column_but_no_value() {
         4,0,,\r\n5,0,1,secr\xe9t\r\n6,0,1,,secret\r\n7,0,1,\r\n";
     let outcome = read(Folder::new().payments("p.csv", text));
     assert_eq!((outcome.rows.len(), outcome.bad.len(), outcome.fatal), (2, 5, None));
-    has(&outcome.bad[0], &["p.csv, line 6, column `Amount`: expected a number"]);
-    has(
+    assert_contains(&outcome.bad[0], &["p.csv, line 6, column `Amount`: expected a number"]);
+    assert_contains(
         &outcome.bad[1],
         &["p.csv, line 7: the row has 2 fields, but the header has 4"],
     );
-    has(&outcome.bad[2], &["line 8, column `Amount`", "empty"]);
-    has(&outcome.bad[3], &["line 9, column `note`", "UTF-8"]);
-    has(&outcome.bad[4], &["line 10: the row has 5 fields"]);
+    assert_contains(&outcome.bad[2], &["line 8, column `Amount`", "empty"]);
+    assert_contains(&outcome.bad[3], &["line 9, column `note`", "UTF-8"]);
+    assert_contains(&outcome.bad[4], &["line 10: the row has 5 fields"]);
     assert!(!outcome.bad.concat().contains("secr"));
 }
 
@@ -53,13 +53,13 @@ fn bad_json_rows_name_the_field_but_no_value() {
     let folder = Folder::new();
     let outcome = read(FileInput::<Outer>::open(folder.file("p.jsonl", text)).time(|_| 0));
     assert_eq!((outcome.rows.len(), outcome.bad.len(), outcome.fatal), (1, 7, None));
-    has(
+    assert_contains(
         &outcome.bad[0],
         &["p.jsonl, line 1, column `inner.kind`: expected one of Debit"],
     );
-    has(&outcome.bad[1], &["line 2, column `inner.small`", "u8"]);
-    has(&outcome.bad[5], &["line 6: invalid JSON at character 10"]);
-    has(&outcome.bad[6], &["line 7", "`inner` is missing"]);
+    assert_contains(&outcome.bad[1], &["line 2, column `inner.small`", "u8"]);
+    assert_contains(&outcome.bad[5], &["line 6: invalid JSON at character 10"]);
+    assert_contains(&outcome.bad[6], &["line 7", "`inner` is missing"]);
     let all = outcome.bad.concat();
     assert!(!all.contains("secret") && !all.contains("4242"), "{all}");
 }
@@ -68,16 +68,16 @@ fn bad_json_rows_name_the_field_but_no_value() {
 fn missing_columns_and_wrong_formats_are_fatal() {
     let folder = Folder::new();
     let missing = folder.payments("p.csv", "card_id,at,sum\n1,0,2\n");
-    fails(missing, &["no column `amount`", "card_id, at, sum", "`column`"]);
+    assert_fails(missing, &["no column `amount`", "card_id, at, sum", "`column`"]);
     let no_time = folder.payments("p.csv", "card_id,at,amount\n1,0,2\n");
-    fails(no_time.time_column("booked"), &["no column `booked`", "`time_column`"]);
+    assert_fails(no_time.time_column("booked"), &["no column `booked`", "`time_column`"]);
     let twice = folder.payments("p.csv", "card_id,at,Amount,AMOUNT\n1,0,2,3\n");
-    fails(twice, &["several columns", "`amount`"]);
+    assert_fails(twice, &["several columns", "`amount`"]);
     let headless = read(folder.payments("p.csv", "4242,0,2\n4242,0,3\n")).fatal.unwrap();
     assert!(headless.contains("header") && !headless.contains("4242"), "{headless}");
-    fails(folder.payments("p.csv", b"PK\x03\x04"), &["Excel"]);
-    fails(folder.payments("p.json", "[\n{}\n]\n"), &["not JSON Lines"]);
-    fails(folder.payments("p.json", "[{},{}]"), &["not JSON Lines"]);
+    assert_fails(folder.payments("p.csv", b"PK\x03\x04"), &["Excel"]);
+    assert_fails(folder.payments("p.json", "[\n{}\n]\n"), &["not JSON Lines"]);
+    assert_fails(folder.payments("p.json", "[{},{}]"), &["not JSON Lines"]);
 }
 
 #[test]
@@ -96,11 +96,11 @@ fn first_row_of_a_file_without_a_header_is_not_in_the_error() {
         assert!(error.contains("header") && !error.contains("ann"), "{error}");
     }
     let partly_known = folder.payments("p.csv", "card_id,at,30 day sum\n1,0,2\n");
-    fails(partly_known, &["the columns are card_id, at, 30 day sum"]);
+    assert_fails(partly_known, &["the columns are card_id, at, 30 day sum"]);
 }
 
 #[test]
-fn rows_of_data_are_not_taken_for_a_header_or_a_title() {
+fn data_rows_are_not_mistaken_for_a_header_or_title() {
     let folder = Folder::new();
     for only_row in [
         "c1,2025-03-10 10:00:00,12.5\n",
@@ -108,16 +108,16 @@ fn rows_of_data_are_not_taken_for_a_header_or_a_title() {
         "value,0,2\n",
         "c1,0,2,Amount\n",
     ] {
-        fails(folder.payments("p.csv", only_row), &["add a header"]);
+        assert_fails(folder.payments("p.csv", only_row), &["add a header"]);
     }
     let single = FileInput::<i64>::open(folder.file("v.csv", "value,0,2\n"));
-    fails(single.time(|_| 0), &["add a header"]);
+    assert_fails(single.time(|_| 0), &["add a header"]);
     for header in ["card_id,at,amount\n", "card_id,at,amount,2024\n", "value\n"] {
         assert_eq!(values(folder.payments("p.csv", header)), []);
     }
     for below in ["", "c2,0,3\n"] {
         let late_header = folder.payments("p.csv", format!("c1,0,2\ncard_id,at,amount\n{below}"));
-        fails(late_header, &["line 1", "header in line 2", "`header_line`"]);
+        assert_fails(late_header, &["line 1", "header in line 2", "`header_line`"]);
     }
     let chosen = folder.payments("p.csv", "c1,0,2\ncard_id,at,amount\nc2,0,3\n");
     assert_eq!(values(chosen.header_line(2)).len(), 1);
@@ -126,11 +126,11 @@ fn rows_of_data_are_not_taken_for_a_header_or_a_title() {
 }
 
 #[test]
-fn a_first_row_with_numbers_is_not_taken_for_the_header_of_a_single_column() {
+fn numeric_first_row_is_not_mistaken_for_a_single_column_header() {
     let folder = Folder::new();
     let open = |text: &str| FileInput::<Value>::open(folder.file("p.csv", text)).time(|_| 0);
     for text in ["name,2024,2025\nann,1,2\n", "ann;7\nbob;8\n", "ann\t7\nbob\t8\n"] {
-        fails(open(text), &["add a header", "`header_line`"]);
+        assert_fails(open(text), &["add a header", "`header_line`"]);
     }
     let years = values(open("name,2024\nann,x\n").header_line(1));
     assert_eq!(years, [serde_json::json!({"name": "ann", "2024": "x"})]);
@@ -142,29 +142,29 @@ fn truncated_files_are_errors() {
     let folder = Folder::new();
     let csv = "card_id,at,amount,note\n1,0,2,\"a\"\n";
     let zipped = gzip(csv);
-    fails(folder.payments("p.csv", ""), &["empty"]);
-    fails(
+    assert_fails(folder.payments("p.csv", ""), &["empty"]);
+    assert_fails(
         folder.payments("p.csv", &csv[..csv.len() - 2]),
         &["line 2", "inside quotes"],
     );
-    fails(
+    assert_fails(
         folder.payments("p.csv", &csv[..csv.len() - 6]),
         &["line 2", "truncated"],
     );
-    fails(
+    assert_fails(
         folder.payments("p.csv", &utf16(csv, u16::to_le_bytes)[..csv.len() * 2 - 1]),
         &["truncated"],
     );
-    fails(
+    assert_fails(
         folder.payments("p.jsonl", "{\"card_id\":\"1\",\"at"),
         &["line 1", "truncated"],
     );
     for length in 2..zipped.len() {
-        fails(folder.payments("p.csv.gz", &zipped[..length]), &["p.csv.gz", "export"]);
+        assert_fails(folder.payments("p.csv.gz", &zipped[..length]), &["p.csv.gz", "export"]);
     }
     write(millstream_files::FileOutput::create(folder.path("p.parquet")), [1, 2]).unwrap();
     let parquet = std::fs::read(folder.path("p.parquet")).unwrap();
-    fails(
+    assert_fails(
         folder.payments("p.parquet", &parquet[..parquet.len() - 1]),
         &["truncated"],
     );
@@ -173,23 +173,23 @@ fn truncated_files_are_errors() {
 #[test]
 fn stray_quote_cannot_hide_rows() {
     let text = "card_id,at,amount,note\n1,\"0,2,\n2,0,2,\n3,0,2,\"\n4,0,2,\n";
-    fails(Folder::new().payments("p.csv", text), &["line 2", "quote"]);
+    assert_fails(Folder::new().payments("p.csv", text), &["line 2", "quote"]);
 }
 
 #[test]
 fn oversized_rows_are_rejected_before_the_end_of_the_file() {
     let folder = Folder::new();
     let endless = "x".repeat(9 << 20);
-    fails(
+    assert_fails(
         folder.payments("p.csv", format!("card_id,at,amount\n1,0,\"{endless}")),
         &["line 2", "8 MiB"],
     );
-    fails(folder.payments("p.jsonl", endless), &["line 1", "8 MiB"]);
-    fails(
+    assert_fails(folder.payments("p.jsonl", endless), &["line 1", "8 MiB"]);
+    assert_fails(
         folder.payments("p.csv", format!("at,amount\n1{}", ",".repeat(20_000))),
         &["10000 columns"],
     );
     let deep = format!("{{\"a\":{}{}}}\n", "[".repeat(5_000), "]".repeat(5_000));
     let outcome = read(FileInput::<Value>::open(folder.file("p.jsonl", deep)).time(|_| 0));
-    has(&outcome.bad[0], &["32 levels"]);
+    assert_contains(&outcome.bad[0], &["32 levels"]);
 }

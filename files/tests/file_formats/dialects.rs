@@ -87,11 +87,11 @@ fn an_ambiguous_number_is_resolved_by_another_row_or_by_decimal_mark() {
     let folder = Folder::new();
     let amounts = |input| -> Vec<f64> { values::<FileInput<Payment>>(input).iter().map(|p| p.amount).collect() };
     let file = |rows: &str| folder.payments("p.csv", format!("card_id;at;amount\n{rows}"));
-    fails(
+    assert_fails(
         file("1;0;1.234\n"),
         &["line 2, column `amount`", "ambiguous", "decimal_mark"],
     );
-    fails(file("1;0;1,234\n"), &["ambiguous"]);
+    assert_fails(file("1;0;1,234\n"), &["ambiguous"]);
     assert_eq!(amounts(file("1;0;1.234\n1;0;2,5\n")), [1234.0, 2.5]);
     assert_eq!(amounts(file("1;0;1.234\n1;0;2.5\n")), [1.234, 2.5]);
     assert_eq!(amounts(file("1;0;1.234\n").decimal_mark(',')), [1234.0]);
@@ -107,7 +107,7 @@ fn an_ambiguous_number_is_resolved_by_another_row_or_by_decimal_mark() {
 fn point_is_ambiguous_next_to_a_column_with_decimal_commas() {
     let folder = Folder::new();
     let file = || folder.payments("p.tsv", "card_id\tat\tamount\tfee\n1\t0\t1.000\t2,50\n");
-    fails(file(), &["column `amount`", "ambiguous", "decimal_mark"]);
+    assert_fails(file(), &["column `amount`", "ambiguous", "decimal_mark"]);
     assert_eq!(values(file().decimal_mark(','))[0].amount, 1000.0);
 }
 
@@ -122,10 +122,10 @@ fn options_override_the_detection() {
         .column("at", "When")
         .column("amount", "Sum");
     assert_eq!(values(input.time(|payment| payment.at))[0].amount, 2.0);
-    fails(FileInput::<Payment>::open(&path), &["export.dat", "extension"]);
-    fails(folder.payments("p.jsonl", "{}").delimiter(';'), &["only to CSV"]);
-    fails(folder.payments("p.csv", CLEAN).column("amout", "amount"), &["`amout`"]);
-    fails(
+    assert_fails(FileInput::<Payment>::open(&path), &["export.dat", "extension"]);
+    assert_fails(folder.payments("p.jsonl", "{}").delimiter(';'), &["only to CSV"]);
+    assert_fails(folder.payments("p.csv", CLEAN).column("amout", "amount"), &["`amout`"]);
+    assert_fails(
         FileInput::<Payment>::open(folder.path("p.csv")),
         &["no time", "time_column"],
     );

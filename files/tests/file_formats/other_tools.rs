@@ -36,7 +36,7 @@ mod extended {
         assert!(command.status().unwrap().success(), "{command:?} failed");
     }
 
-    fn script(step: &str, paths: &[&Path]) {
+    fn run_script(step: &str, paths: &[&Path]) {
         let script = Path::new("tests/file_formats/other_tools.py");
         run(Command::new(&*PYTHON).arg(script).arg(step).args(paths));
     }
@@ -48,9 +48,9 @@ mod extended {
     }
 
     #[test]
-    fn parquet_files_of_other_writers_give_the_values_of_pyarrow() {
+    fn third_party_parquet_files_match_pyarrow() {
         let (written, read) = (Folder::new(), Folder::new());
-        script("write-types", &[&written.path("")]);
+        run_script("write-types", &[&written.path("")]);
         let more = std::env::var_os(MORE_FILES).map(PathBuf::from);
         for directory in [written.path("")].into_iter().chain(more) {
             for path in files(&directory)
@@ -63,7 +63,7 @@ mod extended {
                     Value::from(found).to_string(),
                 );
             }
-            script("compare", &[&directory, &read.path("")]);
+            run_script("compare", &[&directory, &read.path("")]);
         }
     }
 
@@ -89,9 +89,9 @@ mod extended {
     }
 
     #[test]
-    fn exports_of_other_tools_give_their_rows() {
+    fn exports_of_other_tools_are_read_correctly() {
         let folder = Folder::new();
-        script("write-flat", &[&folder.path("")]);
+        run_script("write-flat", &[&folder.path("")]);
         assert_eq!(folder.names().len(), 10);
         for path in files(&folder.path("")) {
             let found = values(FileInput::<Flat>::open(&path).time_column("at"));
@@ -134,6 +134,6 @@ mod extended {
             [],
         )
         .unwrap();
-        script("read", &[&folder.path("")]);
+        run_script("read", &[&folder.path("")]);
     }
 }

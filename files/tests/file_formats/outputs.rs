@@ -107,7 +107,7 @@ fn flattened_maps_become_columns_and_integers_widen_to_floats() {
 }
 
 #[test]
-fn the_keys_of_a_map_name_its_columns() {
+fn map_keys_become_column_names() {
     #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
     enum Channel {
         Web,
@@ -121,7 +121,7 @@ fn the_keys_of_a_map_name_its_columns() {
     assert_eq!(text(Some('x')).unwrap(), "x\n1\n");
     assert_eq!(text(Channel::Web).unwrap(), "Web\n1\n");
     for result in [text(true), text((1, 2)), text(None::<u8>), text(Timestamp(0))] {
-        has(&result.unwrap_err(), &["o.csv", "text or integers"]);
+        assert_contains(&result.unwrap_err(), &["o.csv", "text or integers"]);
     }
 }
 
@@ -193,7 +193,7 @@ fn target_changes_only_in_commit() {
         output.write(Row::new(None, Some(1), T)).unwrap();
         output.flush().unwrap();
         let second = write(FileOutput::create(folder.path(name)), [1]).unwrap_err();
-        has(second.message(), &["another output"]);
+        assert_contains(second.message(), &["another output"]);
         drop(output);
         assert_eq!(
             (folder.names(), folder.text(name)),
@@ -210,25 +210,25 @@ fn failed_output_cannot_be_committed() {
     let error = output
         .write(Row::new(None, Some(json!({"a": {"b": "x"}})), T))
         .unwrap_err();
-    has(error.message(), &["o.parquet, column `a.b`", "integers and text"]);
+    assert_contains(error.message(), &["o.parquet, column `a.b`", "integers and text"]);
     assert!(output.flush().is_err() && output.commit().is_err() && folder.names().is_empty());
     let inexact = write(
         FileOutput::create(folder.path("o.parquet")),
         [json!(i64::MAX), json!(0.5)],
     );
-    has(inexact.unwrap_err().message(), &["integers and floats"]);
+    assert_contains(inexact.unwrap_err().message(), &["integers and floats"]);
     for name in NAMES {
         let twice = write(FileOutput::create(folder.path(name)).key_column("id"), [wide(0)]);
-        has(twice.unwrap_err().message(), &["two columns are named `id`"]);
+        assert_contains(twice.unwrap_err().message(), &["two columns are named `id`"]);
     }
     assert!(folder.names().is_empty());
     let nowhere = write(FileOutput::create(folder.path("missing/o.csv")), [1]);
-    has(
+    assert_contains(
         &nowhere.unwrap_err().to_string(),
         &["missing/o.csv", "directory exists"],
     );
     std::fs::create_dir(folder.path("d.csv")).unwrap();
-    has(
+    assert_contains(
         write(FileOutput::create(folder.path("d.csv")), [1])
             .unwrap_err()
             .message(),

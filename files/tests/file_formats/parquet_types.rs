@@ -62,7 +62,7 @@ fn a_text_column_has_one_decimal_mark() {
     let amounts = |input| Vec::from_iter(values(input).iter().map(|sale: &Sale| sale.amount));
     assert_eq!(amounts(file(["1.250", "57,55"])), [1250.0, 57.55]);
     assert_eq!(amounts(file(["1.250", "57.55"])), [1.25, 57.55]);
-    fails(file(["1,250", "7"]), &["row 1, column `amount`", "decimal_mark"]);
+    assert_fails(file(["1,250", "7"]), &["row 1, column `amount`", "decimal_mark"]);
     assert_eq!(amounts(file(["1,250", "7"]).decimal_mark('.')), [1250.0, 7.0]);
 }
 
@@ -114,16 +114,16 @@ fn columns_are_converted_to_the_types_of_the_fields() {
         [&all["name"], &all["amount"], &all["map"]],
         [&json!("abc"), &json!(-19.99), &json!({"3": true})]
     );
-    fails(
+    assert_fails(
         Parquet::<Value>::open(&path).time_column("at"),
         &["no column `at`", "MICROS, nanos"],
     );
     let bad = read(Parquet::<u8>::open(&path).column("value", "card").time(|_| 0)).bad;
-    has(&bad[0], &["types, row 1, column `card`", "u8"]);
+    assert_contains(&bad[0], &["types, row 1, column `card`", "u8"]);
 }
 
 #[test]
-fn int96_reaches_beyond_the_range_of_nanoseconds() {
+fn int96_timestamps_beyond_the_nanosecond_range_are_read() {
     let folder = Folder::new();
     let schema = Arc::new(parse_message_type("message m { required int96 value; }").unwrap());
     let file = File::create(folder.path("t")).unwrap();

@@ -24,7 +24,7 @@ fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
 }
 
 #[test]
-fn tombstones_delete_rows_of_a_table_and_are_written_as_such() {
+fn tombstones_round_trip_through_a_table() {
     let topology = topology(|builder| builder.table::<String, Card>("in").to_stream().to("out"));
     let folder = Folder::new();
     folder.file("in.csv", "card,at,limit,Deleted\na,0,5,\nb,0,7,no\na,0,,yes\n");
@@ -43,8 +43,8 @@ fn tombstones_delete_rows_of_a_table_and_are_written_as_such() {
         let expected = [("a", Some(5)), ("b", Some(7)), ("a", None)].map(|(key, limit)| (key.to_owned(), limit));
         assert_eq!(Vec::from_iter(found), expected, "{name}");
     }
-    fails(open("in.csv").tombstone_column("gone"), &["no column `gone`"]);
-    has(
+    assert_fails(open("in.csv").tombstone_column("gone"), &["no column `gone`"]);
+    assert_contains(
         &read(open("in.csv").time(|card| card.limit)).bad[0],
         &["line 4, column `limit`"],
     );
@@ -79,7 +79,7 @@ fn error_of_an_operator_names_the_file_and_line_of_its_row() {
         };
         let replay = Replay::new(&topology).partitions(4).handlers(handlers);
         let error = replay.input("other", open("in/a.csv")).input("in", input).run();
-        has(&error.unwrap_err().to_string(), &["b.csv, line 3005: ", "operator"]);
+        assert_contains(&error.unwrap_err().to_string(), &["b.csv, line 3005: ", "operator"]);
     }
 }
 
@@ -129,7 +129,7 @@ fn cards(count: i64) -> impl Iterator<Item = Card> + Send {
 fn missing_directory_is_reported_before_the_input_is_read() {
     let folder = Folder::new();
     let input = FileInput::<Card>::open(folder.path("none.csv")).time(|_| 0);
-    has(
+    assert_contains(
         &copy_error(input, folder.path("missing/o.parquet")),
         &["o.parquet", "directory exists"],
     );
@@ -143,7 +143,7 @@ fn truncated_input_leaves_no_output() {
         let bytes = std::fs::read(folder.path(name)).unwrap();
         let input = FileInput::<Card>::open(folder.file(name, &bytes[..bytes.len() - 20]));
         let error = copy_error(input.time(|card| card.limit.signum().abs()), folder.path("o.csv"));
-        has(&error, &[name, "truncated"]);
+        assert_contains(&error, &[name, "truncated"]);
         assert_eq!(folder.names(), [name]);
     }
 }
@@ -158,14 +158,14 @@ fn full_disk_keeps_the_old_output() {
         let mut child = Command::new("sh");
         child.args(["-c", script]).arg(std::env::current_exe().unwrap());
         let output = child.env(IS_LIMITED, "1").output().unwrap();
-        return has(&String::from_utf8_lossy(&output.stdout), &["ok. 1 passed"]);
+        return assert_contains(&String::from_utf8_lossy(&output.stdout), &["ok. 1 passed"]);
     }
     // With few rows the write fails when the file is completed, and with many it fails earlier.
     let names = ["o.csv", "o.csv.gz", "o.jsonl", "o.jsonl.gz", "o.parquet"];
     for (name, count) in names.into_iter().flat_map(|name| [(name, 1_500), (name, 10_000)]) {
         let folder = Folder::new();
         let input = MemoryInput::new(cards(count).map(|card| (String::new(), card, T)));
-        has(&copy_error(input, folder.file(name, "old")), &[name, "free space"]);
+        assert_contains(&copy_error(input, folder.file(name, "old")), &[name, "free space"]);
         assert_eq!((folder.names(), &*folder.text(name)), (vec![name.to_owned()], "old"));
     }
 }

@@ -34,8 +34,8 @@ fn overlapping_files_are_merged_by_time_then_name() {
     assert_eq!(all(open(&folder, "*.csv*")), "b1 a2 b2 a5 b9");
     assert_eq!(all(open(&folder, "").arrival_order()), "a2 a5 b1 b2 b9 d5");
     assert_eq!(open(&folder, "").sort().order(), RowOrder::Sort);
-    fails(open(&folder, "*.parquet"), &["*.parquet", "no file matches"]);
-    fails(open(&folder, "missing.csv"), &["missing.csv", "cannot read"]);
+    assert_fails(open(&folder, "*.parquet"), &["*.parquet", "no file matches"]);
+    assert_fails(open(&folder, "missing.csv"), &["missing.csv", "cannot read"]);
 }
 
 #[test]
@@ -45,9 +45,9 @@ fn position_and_progress_follow_the_rows() {
     folder.file("b.csv", "at,value\n\n2,x\n");
     let mut input = open(&folder, "*.csv");
     assert_eq!(input.progress(), Some(0.0));
-    for place in ["a.csv, line 2", "b.csv, line 3", "a.csv, line 3"] {
+    for position in ["a.csv, line 2", "b.csv, line 3", "a.csv, line 3"] {
         input.next_row().unwrap().unwrap();
-        has(&input.position(), &[place]);
+        assert_contains(&input.position(), &[position]);
     }
     assert!(input.next_row().unwrap().is_none());
     assert_eq!(input.progress(), Some(1.0));
@@ -62,27 +62,27 @@ fn only_overlapping_files_count_towards_the_limit() {
         folder.file(&format!("overlap/{n}.jsonl"), line(n) + &line(1_000));
     }
     assert!(rows(open(&folder, "apart")).iter().map(|row| row.timestamp).eq(0..600));
-    fails(open(&folder, "overlap"), &["256 files overlap", "`sort`"]);
+    assert_fails(open(&folder, "overlap"), &["256 files overlap", "`sort`"]);
     assert_eq!(rows(open(&folder, "overlap").sort()).len(), 600);
 }
 
 #[test]
-fn a_file_in_a_directory_that_may_be_data_is_an_error_instead_of_being_skipped() {
+fn ambiguous_file_name_in_a_directory_is_an_error() {
     for name in ["_b.csv", "old/b.csv.1", "b.csv.2.gz", "b.csv.bz2"] {
         let folder = Folder::new();
         folder.file("a.csv", "at,value\n2,a\n");
         folder.file(name, "at,value\n3,b\n");
-        fails(open(&folder, ""), &[name, "pattern"]);
+        assert_fails(open(&folder, ""), &[name, "pattern"]);
         assert_eq!(values(open(&folder, "a*")), ["a"]);
     }
 }
 
 #[test]
-fn a_part_without_a_header_is_reported_without_its_first_row() {
+fn missing_header_error_does_not_quote_the_first_row() {
     let folder = Folder::new();
     folder.file("a.csv", "at,value\n2,a\n");
     folder.file("b.csv", "1700000000000,secret\n1700000000001,secret\n");
     let message = read(open(&folder, "")).fatal.unwrap();
-    has(&message, &["b.csv", "add a header"]);
+    assert_contains(&message, &["b.csv", "add a header"]);
     assert!(!message.contains("secret"), "{message}");
 }

@@ -100,16 +100,16 @@ pub(crate) fn values<I: Input>(input: I) -> Vec<I::Value> {
 
 /// Asserts that the input fails with a message that has all these parts.
 #[track_caller]
-pub(crate) fn fails(input: impl Input, parts: &[&str]) {
+pub(crate) fn assert_fails(input: impl Input, parts: &[&str]) {
     let outcome = read(input);
     let Some(message) = outcome.fatal else {
         panic!("no failure with {parts:?}, but {:?}", outcome.bad);
     };
-    has(&message, parts);
+    assert_contains(&message, parts);
 }
 
 #[track_caller]
-pub(crate) fn has(message: &str, parts: &[&str]) {
+pub(crate) fn assert_contains(message: &str, parts: &[&str]) {
     assert!(
         parts.iter().all(|part| message.contains(part)),
         "{message} lacks one of {parts:?}"

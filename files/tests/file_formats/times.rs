@@ -50,7 +50,7 @@ fn all_unambiguous_time_formats_are_parsed() {
         "2025-03-04 10:30 CET",
         "",
     ] {
-        has(
+        assert_contains(
             &read(input::<Timestamp>(&folder, wrong)).bad[0],
             &["line 2, column `at`"],
         );
@@ -58,10 +58,10 @@ fn all_unambiguous_time_formats_are_parsed() {
 }
 
 #[test]
-fn date_with_an_hour_is_not_taken_for_epoch_seconds() {
+fn date_with_an_hour_is_not_mistaken_for_epoch_seconds() {
     let folder = Folder::new();
     let file = || input::<Timestamp>(&folder, "2025030410");
-    fails(file(), &["line 2, column `at`", "ambiguous", "%Y%m%d%H"]);
+    assert_fails(file(), &["line 2, column `at`", "ambiguous", "%Y%m%d%H"]);
     assert_eq!(rows(file().time_format("%Y%m%d%H"))[0].timestamp, T - 1_800_000);
 }
 
@@ -69,14 +69,14 @@ fn date_with_an_hour_is_not_taken_for_epoch_seconds() {
 fn ambiguous_time_names_the_option() {
     let folder = Folder::new();
     for text in ["03/04/2025", "03-04-2025 10:30", "03/04/25", "03.04.25"] {
-        fails(
+        assert_fails(
             input::<Timestamp>(&folder, text),
             &["line 2, column `at`", "day or the month", "time_format"],
         );
-        fails(input::<i64>(&folder, text), &["time_format"]);
+        assert_fails(input::<i64>(&folder, text), &["time_format"]);
     }
     for text in ["20250304", "202503041030", "20250304103000", "45720.4375", "1000"] {
-        fails(input::<Timestamp>(&folder, text), &["time_unit"]);
+        assert_fails(input::<Timestamp>(&folder, text), &["time_unit"]);
     }
     for (text, format) in [
         ("03/04/2025 10:30", "%m/%d/%Y %H:%M"),
@@ -100,11 +100,11 @@ fn an_i64_time_accepts_iso_text_and_rejects_numbers_that_are_not_milliseconds() 
     assert_eq!(rows(input::<i64>(&folder, "2025-03-04 10:30:00"))[0].timestamp, T);
     assert_eq!(rows(input::<i64>(&folder, "1741084200000"))[0].timestamp, T);
     assert_eq!(rows(input::<i64>(&folder, "1000"))[0].timestamp, 1_000);
-    fails(
+    assert_fails(
         input::<i64>(&folder, "1741084200"),
         &["line 2", "in seconds", "time_column"],
     );
-    fails(input::<i64>(&folder, "1741084200000000"), &["in microseconds"]);
+    assert_fails(input::<i64>(&folder, "1741084200000000"), &["in microseconds"]);
     assert_eq!(
         rows(input::<i64>(&folder, "1741084200").time_column("at"))[0].timestamp,
         T

@@ -42,7 +42,7 @@ pub(super) fn put_items<I: ExactSizeIterator>(
 
 /// Increments the nesting depth, and fails at the limit.
 #[inline]
-pub(super) fn deeper(depth: usize) -> Result<usize> {
+pub(super) fn increment_depth(depth: usize) -> Result<usize> {
     if depth >= MAX_DEPTH {
         return Err(Mismatch::new("the value is nested too deeply"));
     }
@@ -92,10 +92,10 @@ impl<'a> Input<'a> {
     #[inline]
     pub(super) fn long(&mut self) -> Result<i64> {
         let mut zigzag = 0;
-        for place in 0..10 {
+        for index in 0..10 {
             let [byte] = self.array()?;
-            zigzag |= u64::from(byte & 0x7f) << (7 * place);
-            if byte < 0x80 && (place < 9 || byte < 2) {
+            zigzag |= u64::from(byte & 0x7f) << (7 * index);
+            if byte < 0x80 && (index < 9 || byte < 2) {
                 return Ok((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed());
             }
         }
@@ -108,7 +108,7 @@ impl<'a> Input<'a> {
     }
 
     /// Reads the index of a union branch or an enum symbol, and returns the element of `choices` at that index.
-    pub(super) fn choose<'c, T>(&mut self, choices: &'c [T]) -> Result<&'c T> {
+    pub(super) fn read_indexed<'c, T>(&mut self, choices: &'c [T]) -> Result<&'c T> {
         choices.get(self.number::<usize>()?).ok_or_else(corrupt)
     }
 
@@ -149,18 +149,18 @@ impl<'a> Input<'a> {
             Kind::Double => self.take(8).map(drop),
             Kind::Bytes | Kind::String | Kind::Fixed(_) => self.bytes(kind).map(drop),
             Kind::Union(branches) => self
-                .choose(branches)
+                .read_indexed(branches)
                 .and_then(|branch| self.skip(types, *branch, depth)),
             Kind::Record(fields) => fields
                 .iter()
-                .try_for_each(|field| self.skip(types, field.id, deeper(depth)?)),
+                .try_for_each(|field| self.skip(types, field.id, increment_depth(depth)?)),
             Kind::Array(item) | Kind::Map(item) => {
                 while let count @ 1.. = self.block()? {
                     for _ in 0..count {
                         if matches!(kind, Kind::Map(_)) {
                             self.bytes(&Kind::String)?;
                         }
-                        self.skip(types, *item, deeper(depth)?)?;
+                        self.skip(types, *item, increment_depth(depth)?)?;
                     }
                 }
                 Ok(())

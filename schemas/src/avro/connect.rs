@@ -5,7 +5,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use millstream::dsl::serde::{SerdeError, SharedSerde};
 use serde_json::{Map, Value};
 
-use super::binary::{Input, deeper};
+use super::binary::{Input, increment_depth};
 use super::generic::read_only_error;
 use super::logical::Logical;
 use super::schema::{Field, Id, Kind, Types};
@@ -40,14 +40,14 @@ impl Format for ConnectAvro {
     }
     fn reader(&self, written: &Schema, references: &[(String, Schema)]) -> Result<Self::Reader, SerdeError> {
         let types = parse(written, references)?;
-        let of = column_type(&types, types.root, 0).map_err(|error| SerdeError::new(error.to_string()))?;
-        Ok((types, Arc::new(of)))
+        let data_type = column_type(&types, types.root, 0).map_err(|error| SerdeError::new(error.to_string()))?;
+        Ok((types, Arc::new(data_type)))
     }
-    fn read(&self, (types, of): &Self::Reader, _: &[u8], payload: &[u8]) -> Result<Payload, SerdeError> {
+    fn read(&self, (types, data_type): &Self::Reader, _: &[u8], payload: &[u8]) -> Result<Payload, SerdeError> {
         let value = to_json(types, types.root, &mut Input::new(&with_length(types, payload)));
         let value = value.map_err(|error| schema_mismatch_error(&types[types.root].name, &error))?;
         Ok(Payload {
-            schema: Some(of.clone()),
+            schema: Some(data_type.clone()),
             json: value.to_string(),
         })
     }
@@ -55,20 +55,20 @@ impl Format for ConnectAvro {
 
 fn column_type(types: &Types, id: Id, depth: usize) -> Result<Type, Mismatch> {
     let node = &types[id];
-    let part = |id| column_type(types, id, deeper(depth)?);
+    let child_type = |id| column_type(types, id, increment_depth(depth)?);
     let plain = match &node.kind {
-        Kind::Union(branches) => part(
+        Kind::Union(branches) => child_type(
             types
                 .only_branch(branches)
                 .ok_or_else(|| Mismatch::new("a column cannot have several types"))?,
         )?,
         Kind::Bytes | Kind::Fixed(_) => Type::Bytes,
-        Kind::Array(item) => Type::Array(part(*item)?.into()),
-        Kind::Map(item) => Type::Map(Type::Text.into(), part(*item)?.into()),
+        Kind::Array(item) => Type::Array(child_type(*item)?.into()),
+        Kind::Map(item) => Type::Map(Type::Text.into(), child_type(*item)?.into()),
         Kind::Record(fields) => {
             let field = |field: &Field| {
-                part(field.id)
-                    .map(|of| (field.name.clone(), of))
+                child_type(field.id)
+                    .map(|data_type| (field.name.clone(), data_type))
                     .map_err(|error| error.within(&field.name))
             };
             Type::Struct(fields.iter().map(field).collect::<Result<_, _>>()?)
@@ -84,7 +84,7 @@ fn column_type(types: &Types, id: Id, depth: usize) -> Result<Type, Mismatch> {
                 precision,
                 scale: Some(scale),
             },
-            (Some(Logical::Temporal { of, .. }), _) => Type::Temporal { of, raw: false },
+            (Some(Logical::Temporal { kind, .. }), _) => Type::Temporal { kind, raw: false },
             (_, Some(Type::Decimal { .. })) => return Err(Mismatch::new("the decimal lacks its Avro logical type")),
             (_, named) => named.unwrap_or(plain),
         },
@@ -102,8 +102,8 @@ fn to_json(types: &Types, id: Id, input: &mut Input<'_>) -> Result<Value, Mismat
         Kind::Double => float(f64::from_le_bytes(input.array()?)),
         Kind::String => input.string()?.into(),
         kind @ (Kind::Bytes | Kind::Fixed(_)) => BASE64_STANDARD.encode(input.bytes(kind)?).into(),
-        Kind::Enum(symbols) => input.choose(symbols)?.as_str().into(),
-        Kind::Union(branches) => to_json(types, *input.choose(branches)?, input)?,
+        Kind::Enum(symbols) => input.read_indexed(symbols)?.as_str().into(),
+        Kind::Union(branches) => to_json(types, *input.read_indexed(branches)?, input)?,
         Kind::Record(fields) => {
             let field = |field: &Field| {
                 to_json(types, field.id, input)

@@ -4,7 +4,7 @@ use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
-use super::binary::{Input, deeper};
+use super::binary::{Input, increment_depth};
 use super::logical::Logical;
 use super::schema::{Field, Id, Kind, Node, Types};
 use crate::value::{Mismatch, Result, decimal, is_json, non_finite};
@@ -49,19 +49,19 @@ impl<'a> Decoder<'a> {
 
     pub(super) fn read_as<T: DeserializeOwned>(&mut self, root: Id) -> Result<T> {
         let start = self.input;
-        T::deserialize(self.at(root, 0)?).or_else(|error| {
+        T::deserialize(self.next_item(root, 0)?).or_else(|error| {
             // Serde buffers flattened structs and tagged enums before it knows the types of their fields. The first
             // attempt therefore had to guess that decimals are wanted as text. Try again with decimals as bytes.
             (self.input, self.raw_decimals, self.by_position) = (start, true, 0);
-            T::deserialize(self.at(root, 0)?).map_err(|_| error)
+            T::deserialize(self.next_item(root, 0)?).map_err(|_| error)
         })
     }
 
     /// Returns a deserializer for the next value, whose type is `id`. For a union, this reads the branch index.
     #[inline]
-    fn at(&mut self, id: Id, depth: usize) -> Result<Item<'_, 'a>> {
+    fn next_item(&mut self, id: Id, depth: usize) -> Result<Item<'_, 'a>> {
         let (id, union) = match &self.types[id].kind {
-            Kind::Union(branches) => (*self.input.choose(branches)?, &branches[..]),
+            Kind::Union(branches) => (*self.input.read_indexed(branches)?, &branches[..]),
             _ => (id, &[][..]),
         };
         Ok(Item {
@@ -70,7 +70,7 @@ impl<'a> Decoder<'a> {
             id,
             union,
             union_context: UnionContext::Plain,
-            depth: deeper(depth)?,
+            depth: increment_depth(depth)?,
         })
     }
 }
@@ -132,7 +132,7 @@ impl<'d, 'a> Item<'d, 'a> {
 
     fn blocks<'de, V: Visitor<'de>>(self, item: Id, visitor: V) -> Result<V::Value> {
         let mut blocks = Blocks {
-            left: self.decoder.input.block()?,
+            unread: self.decoder.input.block()?,
             decoder: self.decoder,
             item,
             depth: self.depth,
@@ -141,7 +141,7 @@ impl<'d, 'a> Item<'d, 'a> {
             Kind::Map(_) => visitor.visit_map(&mut blocks),
             _ => visitor.visit_seq(&mut blocks),
         }?;
-        if blocks.left == 0 { Ok(value) } else { Err(too_long()) }
+        if blocks.unread == 0 { Ok(value) } else { Err(too_long()) }
     }
 
     fn binary<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -189,7 +189,7 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
             Kind::Float => visitor.visit_f32(f32::from_le_bytes(input.array()?)),
             Kind::Double => visit_float(f64::from_le_bytes(input.array()?), visitor),
             Kind::String => visitor.visit_str(input.string()?),
-            Kind::Enum(symbols) => visitor.visit_str(input.choose(symbols)?.as_str()),
+            Kind::Enum(symbols) => visitor.visit_str(input.read_indexed(symbols)?.as_str()),
             Kind::Bytes | Kind::Fixed(_) => self.binary(visitor),
             Kind::Array(item) | Kind::Map(item) => self.blocks(*item, visitor),
             Kind::Record(fields) => self.record(fields, node.attributes["org.apache.avro.rust.tuple"] == true, visitor),
@@ -269,7 +269,7 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value> {
         match self.node.only_field().filter(|_| self.node.has_name(name)) {
-            Some(inner) => visitor.visit_newtype_struct(self.decoder.at(inner, self.depth)?),
+            Some(inner) => visitor.visit_newtype_struct(self.decoder.next_item(inner, self.depth)?),
             None => visitor.visit_newtype_struct(self),
         }
     }
@@ -292,7 +292,7 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
         }
         match &self.node.kind {
             Kind::Enum(symbols) => {
-                visitor.visit_enum(StrDeserializer::new(self.decoder.input.choose(symbols)?.as_str()))
+                visitor.visit_enum(StrDeserializer::new(self.decoder.input.read_indexed(symbols)?.as_str()))
             }
             Kind::String => visitor.visit_enum(StrDeserializer::new(self.decoder.input.string()?)),
             _ => self.deserialize_any(visitor),
@@ -366,7 +366,7 @@ impl<'de> VariantAccess<'de> for Item<'_, '_> {
     }
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value> {
         match self.node.variant_content() {
-            Some(inner) => seed.deserialize(self.decoder.at(inner, self.depth)?),
+            Some(inner) => seed.deserialize(self.decoder.next_item(inner, self.depth)?),
             None => seed.deserialize(self),
         }
     }
@@ -403,7 +403,7 @@ impl<'de> SeqAccess<'de> for Fields<'_, '_> {
         };
         let value = self
             .decoder
-            .at(field.id, self.depth)
+            .next_item(field.id, self.depth)
             .and_then(|item| seed.deserialize(item));
         value.map(Some).map_err(|error| error.within(&field.name))
     }
@@ -431,33 +431,33 @@ struct Blocks<'d, 'a> {
     decoder: &'d mut Decoder<'a>,
     item: Id,
     /// The number of unread items in the current block. It is zero only at the end of the array or map.
-    left: usize,
+    unread: usize,
     depth: usize,
 }
 
 impl<'de> SeqAccess<'de> for Blocks<'_, '_> {
     type Error = Mismatch;
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        if self.left == 0 {
+        if self.unread == 0 {
             return Ok(None);
         }
-        let value = seed.deserialize(self.decoder.at(self.item, self.depth)?)?;
-        self.left = if self.left == 1 {
+        let value = seed.deserialize(self.decoder.next_item(self.item, self.depth)?)?;
+        self.unread = if self.unread == 1 {
             self.decoder.input.block()?
         } else {
-            self.left - 1
+            self.unread - 1
         };
         Ok(Some(value))
     }
     fn size_hint(&self) -> Option<usize> {
-        Some(self.left.min(self.decoder.input.rest.len()))
+        Some(self.unread.min(self.decoder.input.rest.len()))
     }
 }
 
 impl<'de> MapAccess<'de> for Blocks<'_, '_> {
     type Error = Mismatch;
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        (self.left > 0)
+        (self.unread > 0)
             .then(|| seed.deserialize(StrDeserializer::new(self.decoder.input.string()?)))
             .transpose()
     }

@@ -1,7 +1,7 @@
 //! Encodes the default values of record fields.
 use serde_json::Value;
 
-use super::binary::{deeper, put_bytes, put_items, put_size};
+use super::binary::{increment_depth, put_bytes, put_items, put_size};
 use super::encode::Encoder;
 use super::schema::{Field, Id, Kind, Types};
 use crate::value::{Datum, Mismatch, Result};
@@ -30,7 +30,7 @@ fn invalid() -> Mismatch {
 }
 
 fn put(types: &Types, id: Id, value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    let depth = deeper(depth)?;
+    let depth = increment_depth(depth)?;
     match (&types[id].kind, value) {
         (Kind::Union(branches), _) => {
             let start = out.len();

@@ -74,14 +74,14 @@ impl<'a> Encoder<'a> {
         let mut input = Input::new(whole);
         let total = input.block()?;
         let (mut start, mut count) = (input.rest, 0);
-        for place in 1..=total {
+        for position in 1..=total {
             if matches!(kind, Kind::Map(_)) {
                 input.string()?;
             }
             input.skip(self.types, item, 0)?;
             count += 1;
             let block = &start[..start.len() - input.rest.len()];
-            if block.len() >= BLOCK_SIZE || place == total {
+            if block.len() >= BLOCK_SIZE || position == total {
                 put_long(-count, out);
                 put_bytes(block, out);
                 (start, count) = (input.rest, 0);
@@ -138,7 +138,7 @@ impl<'a> Encoder<'a> {
             Datum::Variant(variant, content) => (variant, content.as_deref()),
             _ => return self.untagged(branches, datum, out),
         };
-        if let Some(symbols) = find_branch(variant.of).filter(|id| matches!(types[*id].kind, Kind::Enum(_))) {
+        if let Some(symbols) = find_branch(variant.enum_name).filter(|id| matches!(types[*id].kind, Kind::Enum(_))) {
             return self.put(select(branches, symbols, out), datum, out);
         }
         let by_name = find_branch(variant.name).filter(|id| match (self.variants, content) {

@@ -16,7 +16,7 @@ pub(super) enum Logical {
     BigDecimal,
     Uuid,
     Temporal {
-        of: Temporal,
+        kind: Temporal,
         local: bool,
     },
     /// `#[derive(AvroSchema)]` represents `u64`, `u128` and `i128` as `fixed` types, because they do not fit a `long`.
@@ -27,10 +27,10 @@ pub(super) enum Logical {
 
 impl Logical {
     /// Parses a logical type. Returns `None` for an unknown or invalid one, which the specification says to ignore.
-    pub(super) fn of(kind: &Kind, name: &str, json: &Value) -> Option<Self> {
+    pub(super) fn parse(kind: &Kind, name: &str, json: &Value) -> Option<Self> {
         let name = json["logicalType"].as_str().unwrap_or(name);
         let local = name.starts_with("local-");
-        let temporal = |of| Self::Temporal { of, local };
+        let temporal = |kind| Self::Temporal { kind, local };
         Some(match (name, kind) {
             ("decimal", Kind::Bytes | Kind::Fixed(_)) => Self::Decimal {
                 precision: json["precision"].as_u64()?,
@@ -78,8 +78,8 @@ impl Node {
             Some(Logical::Uuid) => Uuid::from_slice(input.bytes(&self.kind)?)
                 .map_err(invalid_uuid)?
                 .to_string(),
-            Some(Logical::Temporal { of, local: false }) => of.format(input.long()?)?,
-            Some(Logical::Temporal { of, local: true }) => of.format(input.long()?)?.replace('Z', ""),
+            Some(Logical::Temporal { kind, local: false }) => kind.format(input.long()?)?,
+            Some(Logical::Temporal { kind, local: true }) => kind.format(input.long()?)?.replace('Z', ""),
             _ => return Ok(None),
         }))
     }
@@ -91,8 +91,8 @@ impl Node {
         let is_string = matches!(self.kind, Kind::String);
         let range = |_| Mismatch::new("the integer is out of range");
         let bytes = match (logical, datum) {
-            (Logical::Temporal { of, .. }, Datum::Str(text)) => {
-                return Ok(Some(Datum::Int(of.parse(text)?.into(), "long")));
+            (Logical::Temporal { kind, .. }, Datum::Str(text)) => {
+                return Ok(Some(Datum::Int(kind.parse(text)?.into(), "long")));
             }
             (Logical::Uuid, Datum::Bytes(bytes)) if is_string => {
                 let uuid = Uuid::from_slice(bytes).map_err(invalid_uuid)?;

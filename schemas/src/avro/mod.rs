@@ -42,7 +42,7 @@ pub struct Avro<T> {
     name: String,
     types: Types,
     variants: MatchMode,
-    of: PhantomData<fn() -> T>,
+    marker: PhantomData<fn() -> T>,
 }
 
 impl SchemaRegistry {
@@ -161,7 +161,7 @@ impl<T> Avro<T> {
             name,
             types,
             variants: MatchMode::Unspecified,
-            of: PhantomData,
+            marker: PhantomData,
         })
     }
 }
@@ -236,16 +236,16 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
         Ok(resolve::resolve(parse(written, references)?, &self.types))
     }
     fn write(&self, writer: &Self::Writer, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.put(writer.as_ref(), value, false, out)
+        self.encode_value(writer.as_ref(), value, false, out)
     }
     fn write_state(&self, writer: &Self::Writer, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.put(writer.as_ref(), value, true, out)
+        self.encode_value(writer.as_ref(), value, true, out)
     }
     fn read(&self, plan: &Plan, _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
-        self.get(plan, payload, false)
+        self.decode_value(plan, payload, false)
     }
     fn read_state(&self, plan: &Plan, _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
-        self.get(plan, payload, true)
+        self.decode_value(plan, payload, true)
     }
     fn json(&self, value: &T) -> Option<String> {
         serde_json::to_string(value).ok()

@@ -40,7 +40,7 @@ impl Resolver<'_> {
         self.steps.len() - 1
     }
 
-    fn copies(&self, step: StepId) -> bool {
+    fn is_copy(&self, step: StepId) -> bool {
         matches!(self.steps[step], Step::Copy(_))
     }
 
@@ -63,8 +63,8 @@ impl Resolver<'_> {
                     .iter()
                     .map(|branch| self.branch(*branch, branches, to))
                     .collect();
-                let unchanged = |(place, step): (usize, &StepId)| match self.steps[*step] {
-                    Step::Branch(index, inner) => index == place && self.copies(inner),
+                let unchanged = |(position, step): (usize, &StepId)| match self.steps[*step] {
+                    Step::Branch(index, inner) => index == position && self.is_copy(inner),
                     _ => false,
                 };
                 if !steps.is_empty() && steps.iter().enumerate().all(unchanged) {
@@ -74,12 +74,12 @@ impl Resolver<'_> {
                 }
             }
             (_, Kind::Union(branches)) => {
-                let index = self.choose(from, &[], branches)?;
+                let index = self.find_reader_branch(from, &[], branches)?;
                 Step::Branch(index, self.step(from, branches[index]))
             }
             (Kind::Record(written), Kind::Record(wanted)) => self.record(from, written, wanted)?,
             (Kind::Array(old), Kind::Array(new)) | (Kind::Map(old), Kind::Map(new)) => match self.step(*old, *new) {
-                item if self.copies(item) => Step::Copy(from),
+                item if self.is_copy(item) => Step::Copy(from),
                 item => Step::Items {
                     item,
                     keyed: matches!(written.kind, Kind::Map(_)),
@@ -138,11 +138,13 @@ impl Resolver<'_> {
             {
                 through_text
             }
-            (Some(Logical::Temporal { of: old, .. }), Some(Logical::Temporal { of: new, .. })) if old == new => plain,
+            (Some(Logical::Temporal { kind: old, .. }), Some(Logical::Temporal { kind: new, .. })) if old == new => {
+                plain
+            }
             (
-                Some(Logical::Temporal { of: old, local }),
+                Some(Logical::Temporal { kind: old, local }),
                 Some(Logical::Temporal {
-                    of: new,
+                    kind: new,
                     local: new_local,
                 }),
             ) => through_text.filter(|_| local == new_local && discriminant(&old) == discriminant(&new)),
@@ -155,9 +157,9 @@ impl Resolver<'_> {
     fn branch(&mut self, from: Id, siblings: &[Id], to: Id) -> StepId {
         let step = match &self.reader[to].kind {
             Kind::Union(branches) => self
-                .choose(from, siblings, branches)
+                .find_reader_branch(from, siblings, branches)
                 .map(|index| Step::Branch(index, self.step(from, branches[index]))),
-            _ => match self.choose(from, siblings, &[to]) {
+            _ => match self.find_reader_branch(from, siblings, &[to]) {
                 Ok(_) => return self.step(from, to),
                 Err(error) => Err(error),
             },
@@ -166,7 +168,7 @@ impl Resolver<'_> {
     }
 
     /// Returns the index of the reader's branch for the writer's type `from`. `siblings` is the writer's union, if any.
-    fn choose(&self, from: Id, siblings: &[Id], branches: &[Id]) -> Result<usize> {
+    fn find_reader_branch(&self, from: Id, siblings: &[Id], branches: &[Id]) -> Result<usize> {
         let written = &self.writer[from];
         let similar_siblings = || {
             siblings
@@ -175,7 +177,7 @@ impl Resolver<'_> {
                 .map(|id| &self.writer[*id])
                 .filter(|node| same_kind(node, written))
         };
-        let has_name = |wanted: &Node, of: &Node| wanted.names().any(|name| name == of.name);
+        let has_name = |wanted: &Node, other: &Node| wanted.names().any(|name| name == other.name);
         let matching_branches = |fits: &dyn Fn(&Node) -> bool| -> Vec<usize> {
             let nodes = branches.iter().map(|id| &self.reader[*id]).enumerate();
             nodes
@@ -193,7 +195,7 @@ impl Resolver<'_> {
                 wanted
                     .names()
                     .any(|name| unqualified(&name) == unqualified(&written.name))
-                    && !similar_siblings().any(|rival| has_name(wanted, rival))
+                    && !similar_siblings().any(|sibling| has_name(wanted, sibling))
             }),
             // If there is only one candidate, its name is ignored. Names are also ignored outside of unions.
             matching_branches(&|_| is_only_choice),
@@ -220,17 +222,17 @@ impl Resolver<'_> {
     }
 
     fn record(&mut self, from: Id, written: &[Field], wanted: &[Field]) -> Result<Step> {
-        let place = |name: &String| written.iter().position(|field| field.name == *name);
+        let position = |name: &String| written.iter().position(|field| field.name == *name);
         let mut unchanged = written.len() == wanted.len();
         let mut fields = Vec::new();
-        let mut places = Vec::new();
+        let mut positions = Vec::new();
         for field in wanted {
-            let source = match place(&field.name).or_else(|| field.aliases.iter().find_map(place)) {
-                Some(place) => {
-                    let step = self.step(written[place].id, field.id);
-                    unchanged &= place == fields.len() && self.copies(step);
-                    places.push(place);
-                    FieldSource::Written(place, step)
+            let source = match position(&field.name).or_else(|| field.aliases.iter().find_map(position)) {
+                Some(position) => {
+                    let step = self.step(written[position].id, field.id);
+                    unchanged &= position == fields.len() && self.is_copy(step);
+                    positions.push(position);
+                    FieldSource::Written(position, step)
                 }
                 None => {
                     let mut bytes = Vec::new();
@@ -247,7 +249,7 @@ impl Resolver<'_> {
         Ok(Step::Record(RecordStep {
             written: written.iter().map(|field| field.id).collect(),
             fields,
-            reordered: !places.is_sorted_by(|a, b| a < b),
+            reordered: !positions.is_sorted_by(|a, b| a < b),
         }))
     }
 }

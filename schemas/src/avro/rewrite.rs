@@ -1,7 +1,7 @@
 //! Rewrites an Avro payload from the writer's schema into the reader's schema, following a `Plan` from `resolve.rs`.
 use std::borrow::Cow;
 
-use super::binary::{Input, deeper, put_bytes, put_size};
+use super::binary::{Input, increment_depth, put_bytes, put_size};
 use super::convert::convert;
 use super::encode::Encoder;
 use super::schema::{Id, Kind, Types};
@@ -99,19 +99,19 @@ impl Rewriter<'_> {
             Step::Convert(from, to) => convert((&plan.writer, *from), (self.reader, *to), input, out)?,
             Step::Symbols(indexes) => {
                 let unknown = || Mismatch::new("the reader's enum has neither this symbol nor a default");
-                put_size(input.choose(indexes)?.ok_or_else(unknown)?, out);
+                put_size(input.read_indexed(indexes)?.ok_or_else(unknown)?, out);
             }
-            Step::Items { item, keyed } => self.items(*item, *keyed, deeper(depth)?)?,
+            Step::Items { item, keyed } => self.items(*item, *keyed, increment_depth(depth)?)?,
             Step::Union(branches) => {
-                let branch = *input.choose(branches)?;
+                let branch = *input.read_indexed(branches)?;
                 self.run(branch, depth)?;
             }
             Step::Branch(index, inner) => {
                 put_size(*index, out);
                 self.run(*inner, depth)?;
             }
-            Step::Record(record) if record.reordered => self.reordered_record(record, deeper(depth)?)?,
-            Step::Record(record) => self.record(record, deeper(depth)?)?,
+            Step::Record(record) if record.reordered => self.reordered_record(record, increment_depth(depth)?)?,
+            Step::Record(record) => self.record(record, increment_depth(depth)?)?,
             Step::Fail(error) => return Err(error.clone()),
         }
         Ok(())
@@ -149,8 +149,8 @@ impl Rewriter<'_> {
     fn record(&mut self, record: &RecordStep, depth: usize) -> Result<()> {
         let (plan, mut uncopied, mut next) = (self.plan, self.input.rest, 0);
         for (name, source) in &record.fields {
-            if let FieldSource::Written(place, step) = source
-                && *place == next
+            if let FieldSource::Written(position, step) = source
+                && *position == next
                 && let Step::Copy(id) = plan.steps[*step]
             {
                 self.input
@@ -162,10 +162,10 @@ impl Rewriter<'_> {
             self.copy_since(uncopied);
             match source {
                 FieldSource::Default(bytes) => self.out.extend_from_slice(bytes),
-                FieldSource::Written(place, step) => {
-                    self.skip(&record.written[next..*place], depth)?;
+                FieldSource::Written(position, step) => {
+                    self.skip(&record.written[next..*position], depth)?;
                     self.run(*step, depth).map_err(|error| error.within(name))?;
-                    next = place + 1;
+                    next = position + 1;
                 }
             }
             uncopied = self.input.rest;
@@ -185,12 +185,12 @@ impl Rewriter<'_> {
         for (name, source) in &record.fields {
             match source {
                 FieldSource::Default(bytes) => self.out.extend_from_slice(bytes),
-                FieldSource::Written(place, step) if matches!(self.plan.steps[*step], Step::Copy(_)) => {
-                    let (start, length) = spans[*place];
+                FieldSource::Written(position, step) if matches!(self.plan.steps[*step], Step::Copy(_)) => {
+                    let (start, length) = spans[*position];
                     self.out.extend_from_slice(&start.rest[..length]);
                 }
-                FieldSource::Written(place, step) => {
-                    self.input = spans[*place].0;
+                FieldSource::Written(position, step) => {
+                    self.input = spans[*position].0;
                     self.run(*step, depth).map_err(|error| error.within(name))?;
                 }
             }

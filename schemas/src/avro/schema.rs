@@ -135,10 +135,10 @@ impl Types {
 
     /// Returns the named union branch with this name, or `None` unless there is exactly one.
     pub(super) fn branch_named(&self, branches: &[Id], name: &str) -> Option<Id> {
-        let mut called = branches
+        let mut matching = branches
             .iter()
             .filter(|id| self[**id].is_named() && self[**id].has_name(name));
-        called.next().copied().filter(|_| called.next().is_none())
+        matching.next().copied().filter(|_| matching.next().is_none())
     }
 
     /// Returns `T` if the union is `["null", T]` or `[T]`.
@@ -237,7 +237,7 @@ impl Types {
         let attributes = json.as_object().into_iter().flatten();
         let attributes = attributes.filter(|(key, _)| !["fields", "items", "values"].contains(&key.as_str()));
         self.nodes.push(Node {
-            logical: Logical::of(&kind, name, json),
+            logical: Logical::parse(&kind, name, json),
             kind,
             name: name.to_owned(),
             attributes: attributes.map(|(key, value)| (key.clone(), value.clone())).collect(),

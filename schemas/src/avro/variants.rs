@@ -45,7 +45,7 @@ impl<T: Serialize + DeserializeOwned + 'static> SchemaSerde<Avro<T>> {
 impl<T: Serialize + DeserializeOwned> Avro<T> {
     /// Encodes a value with the schema `other`, or else with the type's own schema. `is_state` is true for stores and
     /// internal topics, where a value is rejected if an earlier release would have encoded it differently.
-    pub(super) fn put(
+    pub(super) fn encode_value(
         &self,
         other: Option<&Types>,
         value: &T,
@@ -71,7 +71,7 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
     }
 
     /// Decodes a payload. If `is_state` is set, rejects a payload that decodes differently by name and by position.
-    pub(super) fn get(&self, plan: &Plan, payload: &[u8], is_state: bool) -> Result<T, SerdeError> {
+    pub(super) fn decode_value(&self, plan: &Plan, payload: &[u8], is_state: bool) -> Result<T, SerdeError> {
         let schema_mismatch_error = |error| schema_mismatch_error(&self.name, &error);
         let payload = with_length(&plan.writer, payload);
         let payload = plan.rewrite(&self.types, &payload).map_err(schema_mismatch_error)?;

@@ -19,7 +19,7 @@ type Names = &'static [&'static str];
 
 #[derive(Clone, Copy)]
 pub(super) struct Column<'a> {
-    pub(super) of: &'a Type,
+    pub(super) data_type: &'a Type,
     /// Valid JSON without surrounding whitespace. It is empty if Debezium omitted the value (see `unchanged.rs`).
     pub(super) json: &'a str,
     depth: usize,
@@ -28,9 +28,9 @@ pub(super) struct Column<'a> {
 }
 
 impl<'a> Column<'a> {
-    pub(super) fn new(of: &'a Type, json: &'a str) -> Self {
+    pub(super) fn new(data_type: &'a Type, json: &'a str) -> Self {
         Self {
-            of,
+            data_type,
             json,
             depth: 0,
             complete: false,
@@ -48,26 +48,26 @@ impl<'a> Column<'a> {
     /// Deserializes the value. If that fails for a record with one column, such as a key, deserializes that column.
     pub(super) fn read<T: DeserializeOwned>(self) -> Result<T> {
         T::deserialize(self).or_else(|error| {
-            let only = || match entries(self.json).ok()?[..] {
+            let read_only_column = || match entries(self.json).ok()?[..] {
                 [(name, json)] => T::deserialize(self.field(&unquote(name).ok()?, json)).ok(),
                 _ => None,
             };
-            only().ok_or(error)
+            read_only_column().ok_or(error)
         })
     }
 
     pub(super) fn field(self, name: &str, json: &'a str) -> Self {
-        match self.of {
-            _ if self.complete && unchanged::is_placeholder(json) => self.part(&Type::Plain, ""),
-            Type::Map(_, values) => self.part(values, json),
-            of => self.part(of.field(name).unwrap_or(&Type::Plain), json),
+        match self.data_type {
+            _ if self.complete && unchanged::is_placeholder(json) => self.child(&Type::Plain, ""),
+            Type::Map(_, values) => self.child(values, json),
+            data_type => self.child(data_type.field(name).unwrap_or(&Type::Plain), json),
         }
     }
 
-    fn part<'b>(self, of: &'b Type, json: &'b str) -> Column<'b> {
+    fn child<'b>(self, data_type: &'b Type, json: &'b str) -> Column<'b> {
         Column {
             depth: self.depth + 1,
-            ..Column::new(of, json)
+            ..Column::new(data_type, json)
         }
     }
 
@@ -80,12 +80,12 @@ impl<'a> Column<'a> {
     }
 
     fn is_document(self) -> bool {
-        matches!(self.of, Type::Json | Type::Document { .. }) && self.is_string()
+        matches!(self.data_type, Type::Json | Type::Document { .. }) && self.is_string()
     }
 
     /// Parses the JSON text inside this string, and passes the result to `read`.
     fn document<T>(self, read: impl FnOnce(Column<'_>) -> Result<T>) -> Result<T> {
-        read(self.part(&Type::Plain, parse::<&RawValue>(&unquote(self.json)?)?.get()))
+        read(self.child(&Type::Plain, parse::<&RawValue>(&unquote(self.json)?)?.get()))
     }
 
     fn decimal(self) -> Result<Option<BigDecimal>> {
@@ -95,7 +95,7 @@ impl<'a> Column<'a> {
             #[serde(borrow)]
             value: &'a RawValue,
         }
-        match self.of {
+        match self.data_type {
             Type::Decimal { .. } if self.is_number() => decimal::parse(self.json).map(Some),
             Type::Decimal { scale: Some(scale), .. } if self.is_string() => {
                 decimal::from_bytes(&base64(self.json)?, *scale).map(Some)
@@ -111,15 +111,15 @@ impl<'a> Column<'a> {
     /// Returns the value as an integer: a decimal without a fraction, a date in days, or a time in milliseconds.
     fn integer(self) -> Result<Option<i128>> {
         let millis = |nanos: i128| nanos.div_euclid(MILLIS.into());
-        Ok(match self.of {
+        Ok(match self.data_type {
             Type::Temporal {
-                of: Temporal::Time(unit) | Temporal::Timestamp(unit),
+                kind: Temporal::Time(unit) | Temporal::Timestamp(unit),
                 raw: false,
             } if self.is_number() => Some(millis(i128::from(parse::<i64>(self.json)?) * i128::from(*unit))),
-            Type::Iso(of) if self.is_string() => Some(match &*unquote(self.json)? {
+            Type::Iso(kind) if self.is_string() => Some(match &*unquote(self.json)? {
                 "infinity" => i64::MAX.into(),
                 "-infinity" => i64::MIN.into(),
-                text => millis(of.nanos(text)?),
+                text => millis(kind.nanos(text)?),
             }),
             Type::Key => unquote(self.json)?.parse().ok(),
             _ => match self.decimal()? {
@@ -130,19 +130,20 @@ impl<'a> Column<'a> {
     }
 
     /// Visits the JSON value without converting a logical type.
-    fn plain<'de, V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value> {
+    fn visit_plain<'de, V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value> {
         match self.json.as_bytes().first() {
             None => Err(unchanged::unavailable()),
             Some(b'{') => visitor.visit_map(self.object(names)?),
             Some(b'[') => {
                 // If the user has declared a scalar type for an array column, it applies to the elements.
-                let of = if let Type::Array(items) = self.of {
+                let data_type = if let Type::Array(items) = self.data_type {
                     items
                 } else {
-                    self.of
+                    self.data_type
                 };
                 let items = self.nested().and_then(parse::<Vec<&RawValue>>)?;
-                SeqDeserializer::new(items.iter().map(|item| self.part(of, item.get()))).deserialize_any(visitor)
+                SeqDeserializer::new(items.iter().map(|item| self.child(data_type, item.get())))
+                    .deserialize_any(visitor)
             }
             Some(b'"') => visitor.visit_str(&unquote(self.json)?),
             Some(b'n') => visitor.visit_unit(),
@@ -190,8 +191,8 @@ impl<'de> Deserializer<'de> for Column<'_> {
         // A decimal that is a JSON number stays a number for `serde_json::Value` and for serde's buffer of a flattened
         // struct. Other Rust types receive the decimal as text, so that a decimal type loses no digits.
         let is_untyped = || std::any::type_name::<V::Value>().starts_with("serde");
-        match self.of {
-            Type::Decimal { .. } if self.is_number() && is_untyped() => self.plain(&[], visitor),
+        match self.data_type {
+            Type::Decimal { .. } if self.is_number() && is_untyped() => self.visit_plain(&[], visitor),
             // Only a `Document` is parsed. A `Type::Json` column stays text, as it is in the rows of existing stores.
             Type::Document { .. } if is_json::<V::Value>() => self.deserialize_map(visitor),
             _ => self.deserialize_str(visitor),
@@ -199,12 +200,12 @@ impl<'de> Deserializer<'de> for Column<'_> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match (self.of, self.decimal()?) {
+        match (self.data_type, self.decimal()?) {
             (_, Some(value)) => visitor.visit_string(value.to_plain_string()),
-            (Type::Temporal { of, .. }, _) if self.is_number() => {
-                visitor.visit_string(temporal_text(*of, parse(self.json)?)?)
+            (Type::Temporal { kind, .. }, _) if self.is_number() => {
+                visitor.visit_string(temporal_text(*kind, parse(self.json)?)?)
             }
-            _ => self.plain(&[], visitor),
+            _ => self.visit_plain(&[], visitor),
         }
     }
 
@@ -236,19 +237,19 @@ impl<'de> Deserializer<'de> for Column<'_> {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.of {
+        match self.data_type {
             Type::Bytes if self.is_string() => visitor.visit_byte_buf(base64(self.json)?),
             _ => self.deserialize_str(visitor),
         }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.of {
+        match self.data_type {
             Type::Bytes if self.is_string() => {
                 SeqDeserializer::new(base64(self.json)?.into_iter()).deserialize_any(visitor)
             }
             Type::Json | Type::Document { .. } => self.deserialize_map(visitor),
-            _ => self.plain(&[], visitor),
+            _ => self.visit_plain(&[], visitor),
         }
     }
 
@@ -261,13 +262,13 @@ impl<'de> Deserializer<'de> for Column<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.of {
+        match self.data_type {
             // Connect writes a map as an array of pairs unless its keys are strings.
             Type::Map(keys, values) if self.json.starts_with('[') => {
                 let pairs: Vec<[&RawValue; 2]> = parse(self.json)?;
                 let pairs = pairs
                     .iter()
-                    .map(|[key, value]| (self.part(keys, key.get()), self.part(values, value.get())));
+                    .map(|[key, value]| (self.child(keys, key.get()), self.child(values, value.get())));
                 MapDeserializer::new(pairs).deserialize_any(visitor)
             }
             _ => self.deserialize_struct("", &[], visitor),
@@ -276,9 +277,9 @@ impl<'de> Deserializer<'de> for Column<'_> {
 
     fn deserialize_struct<V: Visitor<'de>>(self, _: &'static str, names: Names, visitor: V) -> Result<V::Value> {
         if self.is_document() {
-            return self.document(|document| document.plain(names, visitor));
+            return self.document(|document| document.visit_plain(names, visitor));
         }
-        self.plain(names, visitor)
+        self.visit_plain(names, visitor)
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -294,7 +295,7 @@ impl<'de> Deserializer<'de> for Column<'_> {
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
-        self.plain(&[], visitor)
+        self.visit_plain(&[], visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(self, _: &'static str, variants: Names, visitor: V) -> Result<V::Value> {
@@ -306,7 +307,7 @@ impl<'de> Deserializer<'de> for Column<'_> {
         }
         match self.object(variants) {
             Ok(object) if object.entries.len() == 1 => visitor.visit_enum(MapAccessDeserializer::new(object)),
-            _ => self.plain(&[], visitor),
+            _ => self.visit_plain(&[], visitor),
         }
     }
 
@@ -353,7 +354,7 @@ impl<'de> MapAccess<'de> for Object<'_> {
         let (name, parent) = (&*self.current.0, self.parent);
         seed.deserialize(parent.field(name, self.current.1)).map_err(|error| {
             // An error message may name a column. Any other key, such as a map key, may be user data and is hidden.
-            let is_column = parent.complete || self.names.contains(&name) || parent.of.field(name).is_some();
+            let is_column = parent.complete || self.names.contains(&name) || parent.data_type.field(name).is_some();
             error.within(if is_column { name } else { "*" })
         })
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::column::Column;
 use super::payload::{Payload, PayloadReader};
 use super::raw::{entries, find, parse};
-use super::{unreadable, write_plain};
+use super::{read_error, write_plain};
 
 /// The kind of change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ pub struct Change<R> {
 /// A serde for the change events of one table, created by [`debezium`].
 pub struct DebeziumSerde<R> {
     payloads: PayloadReader,
-    of: PhantomData<fn(R) -> R>,
+    marker: PhantomData<fn(R) -> R>,
     table: Option<String>,
 }
 
@@ -88,7 +88,7 @@ pub struct DebeziumSerde<R> {
 pub fn debezium<R: Serialize + DeserializeOwned>() -> DebeziumSerde<R> {
     DebeziumSerde {
         payloads: PayloadReader::default(),
-        of: PhantomData,
+        marker: PhantomData,
         table: None,
     }
 }
@@ -116,9 +116,14 @@ impl<R: Serialize + DeserializeOwned> Serde<Change<R>> for DebeziumSerde<R> {
         write_plain(change, out)
     }
 
-    fn serialize_at(&self, change: &Change<R>, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+    fn serialize_at(
+        &self,
+        change: &Change<R>,
+        context: &SerdeContext<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SerdeError> {
         // Remove the schema ID header inherited from the input record. It would make a reader decode this JSON as Avro.
-        at.headers.remove(crate::framing::header(at.is_key));
+        context.headers.remove(crate::framing::header(context.is_key));
         self.serialize(change, out)
     }
 
@@ -129,10 +134,10 @@ impl<R: Serialize + DeserializeOwned> Serde<Change<R>> for DebeziumSerde<R> {
     fn deserialize_at(
         &self,
         bytes: &[u8],
-        at: &SerdeContext<'_>,
+        context: &SerdeContext<'_>,
         value: &mut Option<Change<R>>,
     ) -> Result<(), SerdeError> {
-        let payload = self.payloads.read(bytes, Some(at))?;
+        let payload = self.payloads.read(bytes, Some(context))?;
         *value = (!payload.column().is_null())
             .then(|| self.change(&payload))
             .transpose()?;
@@ -156,7 +161,7 @@ impl<R: DeserializeOwned> DebeziumSerde<R> {
         let after = event.after.map(R::deserialize).transpose();
         Ok(Change {
             before: event.before.and_then(|row| R::deserialize(row).ok()),
-            after: after.map_err(|error| unreadable(&error))?,
+            after: after.map_err(|error| read_error(&error))?,
             op: event.op,
             source: event.source,
         })
@@ -169,8 +174,8 @@ pub(super) type Event<'a> = Change<Column<'a>>;
 impl<'a> Event<'a> {
     pub(super) fn parse(event: Column<'a>) -> Result<Self, SerdeError> {
         let parts = entries(event.json).unwrap_or_default();
-        let part = |name| Some(event.field(name, find(&parts, name)?)).filter(|part| !part.is_null());
-        let (Some(op), Some(source)) = (part("op"), part("source")) else {
+        let field = |name| Some(event.field(name, find(&parts, name)?)).filter(|field| !field.is_null());
+        let (Some(op), Some(source)) = (field("op"), field("source")) else {
             return Err(SerdeError::new(
                 "not a Debezium change event, which has `op` and `source`; read the rows of ExtractNewRecordState \
                  with `DebeziumTable::flattened`, or as a stream with `connect_json`",
@@ -179,7 +184,7 @@ impl<'a> Event<'a> {
         let op = parse(op.json).map_err(|_| SerdeError::new("an operation of Debezium that is not known here"))?;
         let source =
             parse(source.json).map_err(|_| SerdeError::new("the event does not say when the change was made"))?;
-        let (before, after) = (part("before"), part("after"));
+        let (before, after) = (field("before"), field("after"));
         if after.is_none() && !matches!(op, Operation::Delete | Operation::Truncate) {
             return Err(SerdeError::new("the event has no row after the change"));
         }

@@ -30,7 +30,7 @@ pub struct ConnectJson<T> {
     payloads: PayloadReader,
     /// Present if each record is written with its schema.
     envelope: Option<Envelope>,
-    of: PhantomData<fn(T) -> T>,
+    marker: PhantomData<fn(T) -> T>,
 }
 
 /// Creates a serde for the records of Kafka Connect's `JsonConverter`, keys and values.
@@ -62,7 +62,7 @@ pub fn connect_json<T: Serialize + DeserializeOwned>() -> ConnectJson<T> {
     ConnectJson {
         payloads: PayloadReader::default(),
         envelope: None,
-        of: PhantomData,
+        marker: PhantomData,
     }
 }
 
@@ -113,17 +113,19 @@ impl<T: Serialize + DeserializeOwned> ConnectJson<T> {
 
     fn write(&self, value: &T, is_state: bool, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         match &self.envelope {
-            Some(envelope) => envelope.write(value, is_state, out).map_err(|error| unwritable(&error)),
+            Some(envelope) => envelope
+                .write(value, is_state, out)
+                .map_err(|error| write_error(&error)),
             None => write_plain(value, out),
         }
     }
 }
 
-fn unreadable(error: &Mismatch) -> SerdeError {
+fn read_error(error: &Mismatch) -> SerdeError {
     SerdeError::new(format!("the record does not fit the Rust type: {error}"))
 }
 
-fn unwritable(error: &Mismatch) -> SerdeError {
+fn write_error(error: &Mismatch) -> SerdeError {
     SerdeError::new(format!("cannot write the value for Kafka Connect: {error}"))
 }
 
@@ -136,7 +138,7 @@ fn write_plain<T: Serialize + DeserializeOwned>(value: &T, out: &mut Vec<u8>) ->
         return Ok(());
     }
     out.truncate(start);
-    let datum = Datum::capture(value, true).map_err(|error| unwritable(&error))?;
+    let datum = Datum::capture(value, true).map_err(|error| write_error(&error))?;
     serde_json::to_writer(out, &datum).map_err(|_| SerdeError::new("the value has no JSON form"))
 }
 
@@ -145,10 +147,10 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for ConnectJson<T> {
         self.write(value, true, out)
     }
 
-    fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        let is_internal = crate::serde::is_internal(at);
+    fn serialize_at(&self, value: &T, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        let is_internal = crate::serde::is_internal(context);
         self.write(value, is_internal, out)?;
-        if !(is_internal && at.is_key && self.envelope.is_some()) {
+        if !(is_internal && context.is_key && self.envelope.is_some()) {
             return Ok(());
         }
         // Stores find rows by their key bytes, and earlier releases wrote keys without converting fields to logical
@@ -170,16 +172,21 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for ConnectJson<T> {
             .read(bytes, None)?
             .column()
             .read()
-            .map_err(|error| unreadable(&error))
+            .map_err(|error| read_error(&error))
     }
 
     /// If `T` cannot represent a null payload, sets `value` to `None`. A table or an `OptionSerde` then treats the
     /// record as a tombstone.
-    fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<T>) -> Result<(), SerdeError> {
-        let payload = self.payloads.read(bytes, Some(at))?;
+    fn deserialize_at(
+        &self,
+        bytes: &[u8],
+        context: &SerdeContext<'_>,
+        value: &mut Option<T>,
+    ) -> Result<(), SerdeError> {
+        let payload = self.payloads.read(bytes, Some(context))?;
         *value = match payload.column().read() {
             Err(_) if payload.column().is_null() => None,
-            read => Some(read.map_err(|error| unreadable(&error))?),
+            read => Some(read.map_err(|error| read_error(&error))?),
         };
         Ok(())
     }

@@ -32,11 +32,11 @@ pub(super) struct PayloadReader {
 }
 
 impl PayloadReader {
-    pub(super) fn read(&self, bytes: &[u8], at: Option<&SerdeContext<'_>>) -> Result<Payload, SerdeError> {
-        match (&self.avro, at) {
-            (Some(avro), Some(at)) if at.headers.last(header(at.is_key)).is_some() => {
+    pub(super) fn read(&self, bytes: &[u8], context: Option<&SerdeContext<'_>>) -> Result<Payload, SerdeError> {
+        match (&self.avro, context) {
+            (Some(avro), Some(context)) if context.headers.last(header(context.is_key)).is_some() => {
                 let mut payload = None;
-                match avro.deserialize_at(bytes, at, &mut payload).map(|()| payload)? {
+                match avro.deserialize_at(bytes, context, &mut payload).map(|()| payload)? {
                     Some(payload) => Ok(payload),
                     None => self.read_json(b"null"),
                 }
@@ -55,7 +55,7 @@ impl PayloadReader {
             .filter(|_| parts.len() == 2);
         let (schema, json) = match envelope {
             Some(("null", payload)) => (None, payload),
-            Some((schema, payload)) if schema.starts_with('{') => (Some(self.parsed(schema)?), payload),
+            Some((schema, payload)) if schema.starts_with('{') => (Some(self.parse_cached(schema)?), payload),
             _ => (None, text.trim()),
         };
         Ok(Payload {
@@ -64,7 +64,7 @@ impl PayloadReader {
         })
     }
 
-    fn parsed(&self, schema: &str) -> Result<Arc<Type>, SerdeError> {
+    fn parse_cached(&self, schema: &str) -> Result<Arc<Type>, SerdeError> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, parsed)) = last.as_ref().filter(|(text, _)| text == schema) {
             return Ok(parsed.clone());

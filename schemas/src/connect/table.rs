@@ -149,7 +149,7 @@ where
             types.iter().map(
                 |(column, name)| match declared(name).map(|schema| Type::parse(&schema, &Value::Null)) {
                     Ok(Type::Plain | Type::Literal { .. }) => Err(format!("field `{column}`: unknown type `{name}`")),
-                    Ok(of) => Ok(((*column).to_owned(), of)),
+                    Ok(data_type) => Ok(((*column).to_owned(), data_type)),
                     Err(error) => Err(error.within(column).to_string()),
                 },
             );

@@ -10,7 +10,7 @@ use super::payload::{Payload, PayloadReader};
 use super::raw::{entries, find};
 use super::types::Type;
 use super::unchanged::has_placeholder;
-use super::{Operation, unreadable, write_plain};
+use super::{Operation, read_error, write_plain};
 use crate::value::Mismatch;
 
 /// A deserialized value of the source topic. It is a deletion if both `row` and `columns` are `None`.
@@ -44,12 +44,12 @@ pub(super) struct Columns {
 
 impl Columns {
     pub(super) fn read<R: DeserializeOwned>(&self, json: &str) -> Result<R, Mismatch> {
-        let of = if self.in_event {
+        let data_type = if self.in_event {
             self.schema.field("after").unwrap_or(&Type::Plain)
         } else {
             &self.schema
         };
-        R::deserialize(Column::new(of, json).complete())
+        R::deserialize(Column::new(data_type, json).complete())
     }
 }
 
@@ -66,7 +66,7 @@ impl Layout {
     pub(super) fn key<K: DeserializeOwned>(&self, payload: &Payload) -> Result<Option<K>, SerdeError> {
         let key = Column::new(payload.schema.as_ref().unwrap_or(&self.declared), &payload.json);
         (!key.is_null())
-            .then(|| key.read().map_err(|error| unreadable(&error)))
+            .then(|| key.read().map_err(|error| read_error(&error)))
             .transpose()
     }
 
@@ -75,7 +75,7 @@ impl Layout {
         let row = if value.is_null() {
             None
         } else if self.flattened {
-            let columns = entries(value.json).map_err(|error| unreadable(&error))?;
+            let columns = entries(value.json).map_err(|error| read_error(&error))?;
             (!matches!(find(&columns, "__deleted"), Some("true" | "\"true\""))).then_some(value)
         } else {
             let event = Event::parse(value)?;
@@ -89,7 +89,7 @@ impl Layout {
             in_event: payload.schema.is_some() && !self.flattened,
         };
         if !(self.keep_unchanged && has_placeholder(row.json)) {
-            update.row = Some(columns.read(row.json).map_err(|error| unreadable(&error))?);
+            update.row = Some(columns.read(row.json).map_err(|error| read_error(&error))?);
         }
         update.columns = self.keep_unchanged.then_some(columns);
         Ok(update)
@@ -112,8 +112,13 @@ impl<T> Serde<T> for SourceSerde<T> {
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
         (self.read)(&self.layout, &self.payloads.read(bytes, None)?)
     }
-    fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<T>) -> Result<(), SerdeError> {
-        *value = Some((self.read)(&self.layout, &self.payloads.read(bytes, Some(at))?)?);
+    fn deserialize_at(
+        &self,
+        bytes: &[u8],
+        context: &SerdeContext<'_>,
+        value: &mut Option<T>,
+    ) -> Result<(), SerdeError> {
+        *value = Some((self.read)(&self.layout, &self.payloads.read(bytes, Some(context))?)?);
         Ok(())
     }
     fn null(&self) -> Option<T> {

@@ -59,15 +59,15 @@ struct TraceState {
 
 impl TraceState {
     fn choose(&mut self, options: Names) -> (usize, &'static str) {
-        let place = self.next;
+        let index = self.next;
         self.next += 1;
         self.choices.resize(self.choices.len().max(self.next), 0);
-        (place, options.get(self.choices[place]).copied().unwrap_or_default())
+        (index, options.get(self.choices[index]).copied().unwrap_or_default())
     }
 
-    fn advance(&mut self, place: usize, options: usize) {
-        if self.choices[place] + 1 < options {
-            self.choices[place] += 1;
+    fn advance(&mut self, index: usize, options: usize) {
+        if self.choices[index] + 1 < options {
+            self.choices[index] += 1;
             self.needs_another_pass = true;
         }
     }
@@ -91,7 +91,7 @@ impl<'a> Tracer<'a> {
         Parts { tracer: self, rest }
     }
 
-    fn deeper(&mut self) -> Result<usize> {
+    fn child_depth(&mut self) -> Result<usize> {
         self.run.last_string = None;
         (self.depth < MAX_DEPTH)
             .then_some(self.depth + 1)
@@ -147,8 +147,8 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
 
     fn deserialize_str<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value> {
         self.set_type("string");
-        let (place, sample) = self.run.choose(SAMPLES);
-        self.run.last_string = Some(place);
+        let (index, sample) = self.run.choose(SAMPLES);
+        self.run.last_string = Some(index);
         visitor.visit_str(sample)
     }
 
@@ -158,7 +158,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(mut self, _: &'static str, visitor: V) -> Result<V::Value> {
-        self.depth = self.deeper()?;
+        self.depth = self.child_depth()?;
         visitor.visit_newtype_struct(self)
     }
 
@@ -185,11 +185,11 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
 
     fn deserialize_enum<V: Visitor<'de>>(mut self, _: &'static str, variants: Names, visitor: V) -> Result<V::Value> {
         self.set_type("string");
-        let (place, variant) = self.run.choose(variants);
+        let (index, variant) = self.run.choose(variants);
         let Ok(value) = visitor.visit_enum(StrDeserializer::<Mismatch>::new(variant)) else {
             return self.unsupported("an enum with values");
         };
-        self.run.advance(place, variants.len());
+        self.run.advance(index, variants.len());
         Ok(value)
     }
 
@@ -229,7 +229,7 @@ impl<'de> SeqAccess<'de> for Parts<'_> {
         let Some(&name) = self.rest.split_off_first() else {
             return Ok(None);
         };
-        let (mut schema, depth) = (Value::Null, self.tracer.deeper()?);
+        let (mut schema, depth) = (Value::Null, self.tracer.child_depth()?);
         let value = seed.deserialize(Tracer {
             run: self.tracer.run,
             schema: &mut schema,

@@ -25,7 +25,7 @@ pub(crate) enum Type {
     /// A date or time as an integer. A Rust integer normally receives a time in milliseconds. `raw` is set if this
     /// serde wrote the column itself. The integer then keeps its original unit.
     Temporal {
-        of: Temporal,
+        kind: Temporal,
         raw: bool,
     },
     /// A date or time in ISO 8601.
@@ -69,8 +69,8 @@ impl Type {
                 precision: parameter("connect.decimal.precision").parse().unwrap_or(u64::MAX),
                 scale: parameter("scale").parse().ok(),
             },
-            (Some(Self::Temporal { of, .. }), _) => Self::Temporal {
-                of,
+            (Some(Self::Temporal { kind, .. }), _) => Self::Temporal {
+                kind,
                 raw: !own.is_null(),
             },
             (Some(named), _) => named,
@@ -92,7 +92,7 @@ impl Type {
     }
 
     pub(crate) fn named(name: &str) -> Option<Self> {
-        let temporal = |of| Self::Temporal { of, raw: false };
+        let temporal = |kind| Self::Temporal { kind, raw: false };
         Some(match name {
             DECIMAL => Self::Decimal {
                 precision: u64::MAX,
@@ -148,7 +148,7 @@ pub(super) fn declared(name: &str) -> Result<Value> {
     let mut schema = json!({"name": name, "version": 1});
     let kind = match Type::named(name) {
         None => return Ok(schema),
-        Some(Type::Temporal { of, .. }) if is_int32(of) => "int32",
+        Some(Type::Temporal { kind, .. }) if is_int32(kind) => "int32",
         Some(Type::Temporal { .. }) => "int64",
         Some(Type::Bytes) => "bytes",
         Some(Type::VariableDecimal) => {
@@ -167,14 +167,14 @@ pub(super) fn is_int32(temporal: Temporal) -> bool {
 }
 
 /// Formats a date or time. Debezium's special numbers for PostgreSQL's infinities become `infinity` and `-infinity`.
-pub(super) fn temporal_text(of: Temporal, count: i64) -> Result<String> {
-    match (of, count) {
+pub(super) fn temporal_text(kind: Temporal, count: i64) -> Result<String> {
+    match (kind, count) {
         (Temporal::Date, 2_146_033_979) | (Temporal::Timestamp(_), i64::MAX | 9_223_372_036_825_200_000) => {
             Ok("infinity".to_owned())
         }
         (Temporal::Date, -2_147_472_691) | (Temporal::Timestamp(_), i64::MIN | -9_223_372_036_832_400_000) => {
             Ok("-infinity".to_owned())
         }
-        _ => of.format(count),
+        _ => kind.format(count),
     }
 }

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use super::raw::{entries, object};
 use super::table::primary_key;
 use super::table_source::Update;
-use super::{Operation, unreadable};
+use super::{Operation, read_error};
 use crate::value::{Mismatch, Result};
 
 const PLACEHOLDER_TEXT: &str = "__debezium_unavailable_value";
@@ -90,7 +90,7 @@ impl<K: Clone + 'static, R: Clone + DeserializeOwned + 'static> Processor<Option
             _ => columns.json.clone(),
         };
         store.put(record.key, &json)?;
-        let row = columns.read(&json).map_err(|error| unreadable(&error))?;
+        let row = columns.read(&json).map_err(|error| read_error(&error))?;
         Ok(context.forward(record.with_value(&Some(row)))?)
     }
 }

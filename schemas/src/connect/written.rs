@@ -11,7 +11,7 @@ use crate::value::{Datum, Mismatch, Result, Temporal, decimal};
 pub(super) struct Envelope {
     /// The constant start of each record: `{"schema":<schema>,"payload":`.
     head: String,
-    of: Type,
+    data_type: Type,
 }
 
 impl Envelope {
@@ -26,12 +26,12 @@ impl Envelope {
         }
         let head = format!(r#"{{"schema":{schema},"payload":"#);
         let head = head.replace(&format!(r#""type":"{DOCUMENT}""#), r#""type":"string""#);
-        let of = Type::parse(&schema, &Value::Null);
-        Ok((Self { head, of }, schema))
+        let data_type = Type::parse(&schema, &Value::Null);
+        Ok((Self { head, data_type }, schema))
     }
 
     pub(super) fn write<T: Serialize>(&self, value: &T, is_state: bool, out: &mut Vec<u8>) -> Result<()> {
-        let payload = convert(&self.of, Datum::capture(value, true)?, is_state)?;
+        let payload = convert(&self.data_type, Datum::capture(value, true)?, is_state)?;
         out.extend_from_slice(self.head.as_bytes());
         serde_json::to_writer(&mut *out, &payload).map_err(no_json)?;
         out.push(b'}');
@@ -99,14 +99,14 @@ fn check_literal(field: &Value, is_datetime: bool) -> Result<()> {
     }
 }
 
-/// Converts a value to the JSON form of the column type `of`. `is_state` is true for stores and internal topics.
-fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
-    Ok(match (of, datum) {
+/// Converts a value to the JSON form of the column type `data_type`. `is_state` is true for stores and internal topics.
+fn convert(data_type: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
+    Ok(match (data_type, datum) {
         (Type::Document { optional }, datum) if !(*optional && matches!(datum, Datum::Null(_))) => {
             Datum::Str(serde_json::to_string(&datum).map_err(no_json)?)
         }
         (_, null @ Datum::Null(_)) => null,
-        (_, Datum::Some(inner) | Datum::Newtype(_, inner)) => convert(of, *inner, is_state)?,
+        (_, Datum::Some(inner) | Datum::Newtype(_, inner)) => convert(data_type, *inner, is_state)?,
         // Connect never reads stores or internal topics, so integers there may exceed Connect's `int64` range.
         (Type::Plain, number @ Datum::Int(..)) if is_state => number,
         (Type::Literal { .. }, datum) if is_state => datum,
@@ -114,17 +114,20 @@ fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
         (Type::Struct(_), Datum::Struct(name, fields)) => {
             let fields = fields.into_iter().map(|(name, value)| {
                 // The derived schema lacks fields that the type serializes but does not deserialize. Keep them as is.
-                let Some(of) = of.field(name) else {
+                let Some(data_type) = data_type.field(name) else {
                     return Ok((name, value));
                 };
-                Ok((name, convert(of, value, is_state).map_err(|error| error.within(name))?))
+                Ok((
+                    name,
+                    convert(data_type, value, is_state).map_err(|error| error.within(name))?,
+                ))
             });
             Datum::Struct(name, fields.collect::<Result<_>>()?)
         }
-        (Type::Array(of), Datum::Seq(items)) => Datum::Seq(
+        (Type::Array(data_type), Datum::Seq(items)) => Datum::Seq(
             items
                 .into_iter()
-                .map(|item| convert(of, item, is_state))
+                .map(|item| convert(data_type, item, is_state))
                 .collect::<Result<_>>()?,
         ),
         (Type::Map(keys, values), Datum::Map(entries)) => {
@@ -142,15 +145,15 @@ fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
                 ),
             }
         }
-        (_, datum) => scalar(of, datum)?,
+        (_, datum) => scalar(data_type, datum)?,
     })
 }
 
-fn scalar(of: &Type, datum: Datum) -> Result<Datum> {
+fn scalar(data_type: &Type, datum: Datum) -> Result<Datum> {
     let base64 = |bytes: Vec<u8>| Datum::Str(BASE64_STANDARD.encode(bytes));
     let range = |_| Mismatch::new("the integer is out of range for its type in Connect");
     let type_error = || Mismatch::new("the value does not have the type of its column");
-    Ok(match (of, &datum) {
+    Ok(match (data_type, &datum) {
         (
             Type::Decimal {
                 precision,
@@ -173,22 +176,22 @@ fn scalar(of: &Type, datum: Datum) -> Result<Datum> {
                 "this type has no infinity; for PostgreSQL, use `postgres.datetime`",
             ));
         }
-        (Type::Temporal { of: temporal, .. }, Datum::Str(text)) => {
-            scalar(of, Datum::Int(temporal.parse(text)?.into(), "long"))?
+        (Type::Temporal { kind: temporal, .. }, Datum::Str(text)) => {
+            scalar(data_type, Datum::Int(temporal.parse(text)?.into(), "long"))?
         }
-        (Type::Temporal { of, .. }, Datum::Int(count, _)) if is_int32(*of) => {
+        (Type::Temporal { kind, .. }, Datum::Int(count, _)) if is_int32(*kind) => {
             i32::try_from(*count).map_err(range).map(|_| datum)?
         }
         (Type::Temporal { .. } | Type::Plain, Datum::Int(number, _)) => {
             i64::try_from(*number).map_err(range).map(|_| datum)?
         }
         (Type::Plain, Datum::U128(number)) => i64::try_from(*number).map_err(range).map(|_| datum)?,
-        (Type::Iso(of), Datum::Int(millis, _)) => Datum::Str(match (of, i64::try_from(*millis).map_err(range)?) {
-            (Temporal::Time(_), millis) => of.format(millis)? + "Z",
-            (_, millis) => super::types::temporal_text(*of, millis)?,
+        (Type::Iso(kind), Datum::Int(millis, _)) => Datum::Str(match (kind, i64::try_from(*millis).map_err(range)?) {
+            (Temporal::Time(_), millis) => kind.format(millis)? + "Z",
+            (_, millis) => super::types::temporal_text(*kind, millis)?,
         }),
-        (Type::Iso(of), Datum::Str(text)) if !["infinity", "-infinity"].contains(&text.as_str()) => {
-            of.nanos(text).map(|_| datum)?
+        (Type::Iso(kind), Datum::Str(text)) if !["infinity", "-infinity"].contains(&text.as_str()) => {
+            kind.nanos(text).map(|_| datum)?
         }
         (Type::Bytes, Datum::Str(text)) => {
             base64(BASE64_STANDARD.decode(text).map_err(|_| Mismatch::new("not base64"))?)

@@ -26,8 +26,8 @@ pub struct Protobuf<T> {
     schema: Schema,
     referenced_schemas: Vec<(String, Schema)>,
     name: String,
-    choice: Vec<u8>,
-    of: PhantomData<fn() -> T>,
+    message_indexes: Vec<u8>,
+    marker: PhantomData<fn() -> T>,
 }
 
 impl SchemaRegistry {
@@ -54,8 +54,8 @@ impl SchemaRegistry {
             schema: schema(file),
             referenced_schemas,
             name,
-            choice: encode_indexes(&path),
-            of: PhantomData,
+            message_indexes: encode_indexes(&path),
+            marker: PhantomData,
         };
         Ok(SchemaSerde::new(self, format))
     }
@@ -110,9 +110,9 @@ fn path(file: &FileDescriptorProto, name: &str) -> Option<Vec<i32>> {
     };
     let (mut messages, mut path): (&[DescriptorProto], _) = (&file.message_type, Vec::new());
     for part in inside.split('.') {
-        let place = messages.iter().position(|message| message.name() == part)?;
-        path.push(i32::try_from(place).ok()?);
-        messages = &messages.get(place)?.nested_type;
+        let index = messages.iter().position(|message| message.name() == part)?;
+        path.push(i32::try_from(index).ok()?);
+        messages = &messages.get(index)?.nested_type;
     }
     Some(path)
 }
@@ -174,7 +174,7 @@ impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
         let Some((schema, references)) = other else {
             return Ok(());
         };
-        if self.reader(schema, references)? == self.choice {
+        if self.reader(schema, references)? == self.message_indexes {
             return Ok(());
         }
         Err(SerdeError::new("the latest schema has the message at another index"))
@@ -188,7 +188,7 @@ impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
             .ok_or_else(|| SerdeError::new(format!("the schema has no message `{}`", self.name)))
     }
     fn choice(&self) -> &[u8] {
-        &self.choice
+        &self.message_indexes
     }
     fn split_choice<'a>(&self, bytes: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), SerdeError> {
         split_indexes(bytes)

@@ -48,19 +48,19 @@ impl<E: 'static> ProtobufEnum<E> {
     ) -> Self {
         let reader = Arc::new(serde);
         let writer = reader.clone();
-        let read: Read<E> = Box::new(move |bytes, at| {
-            let Some(at) = at else {
+        let read: Read<E> = Box::new(move |bytes, context| {
+            let Some(context) = context else {
                 return reader.deserialize(bytes).map(wrap);
             };
             let mut message = None;
-            reader.deserialize_at(bytes, at, &mut message)?;
+            reader.deserialize_at(bytes, context, &mut message)?;
             message
                 .map(wrap)
                 .ok_or_else(|| SerdeError::new("the record has no message"))
         });
-        let write: Write<E> = Box::new(move |value, at, out| {
-            unwrap(value).map(|message| match at {
-                Some(at) => writer.serialize_at(message, at, out),
+        let write: Write<E> = Box::new(move |value, context, out| {
+            unwrap(value).map(|message| match context {
+                Some(context) => writer.serialize_at(message, context, out),
                 None => writer.serialize(message, out),
             })
         });
@@ -68,8 +68,8 @@ impl<E: 'static> ProtobufEnum<E> {
         self
     }
 
-    fn write(&self, value: &E, at: TopicContext<'_>, out: &mut Vec<u8>) -> Result<()> {
-        let written = self.variants.iter().find_map(|(_, write)| write(value, at, out));
+    fn write(&self, value: &E, context: TopicContext<'_>, out: &mut Vec<u8>) -> Result<()> {
+        let written = self.variants.iter().find_map(|(_, write)| write(value, context, out));
         written.ok_or_else(|| {
             let name = std::any::type_name::<E>();
             SerdeError::wrong_type(format!(
@@ -78,21 +78,21 @@ impl<E: 'static> ProtobufEnum<E> {
         })?
     }
 
-    fn read(&self, bytes: &[u8], at: TopicContext<'_>) -> Result<E> {
-        let in_header = at.and_then(|at| at.headers.last(header(at.is_key))?.value);
+    fn read(&self, bytes: &[u8], context: TopicContext<'_>) -> Result<E> {
+        let in_header = context.and_then(|context| context.headers.last(header(context.is_key))?.value);
         let framed = in_header.as_deref().unwrap_or(bytes);
         let (_, payload) = split_indexes(SchemaId::split(framed)?.1)?;
         let (prefix, variant_cache) = (
             &framed[..framed.len() - payload.len()],
-            &self.variant_cache[usize::from(at.is_some())],
+            &self.variant_cache[usize::from(context.is_some())],
         );
         if let Some(index) = get(variant_cache, prefix) {
-            return self.variants[index].0(bytes, at);
+            return self.variants[index].0(bytes, context);
         }
         // Try the variants in turn. Each variant's serde rejects the records of all other messages.
         let mut errors = Vec::new();
         for (index, (read, _)) in self.variants.iter().enumerate() {
-            match read(bytes, at) {
+            match read(bytes, context) {
                 Ok(value) => {
                     put(variant_cache, prefix.to_vec(), index);
                     return Ok(value);
@@ -116,11 +116,11 @@ impl<E: 'static> Serde<E> for ProtobufEnum<E> {
     fn deserialize(&self, bytes: &[u8]) -> Result<E> {
         self.read(bytes, None)
     }
-    fn serialize_at(&self, value: &E, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<()> {
-        self.write(value, Some(at), out)
+    fn serialize_at(&self, value: &E, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<()> {
+        self.write(value, Some(context), out)
     }
-    fn deserialize_at(&self, bytes: &[u8], at: &SerdeContext<'_>, value: &mut Option<E>) -> Result<()> {
-        *value = Some(self.read(bytes, Some(at))?);
+    fn deserialize_at(&self, bytes: &[u8], context: &SerdeContext<'_>, value: &mut Option<E>) -> Result<()> {
+        *value = Some(self.read(bytes, Some(context))?);
         Ok(())
     }
 }

@@ -155,7 +155,7 @@ impl RegistryBuilder {
             headers: self.headers,
             current: AtomicUsize::new(0),
         };
-        Ok(SchemaRegistry::of(Box::new(rest), self.retry_timeout, self.serializer))
+        Ok(SchemaRegistry::new(Box::new(rest), self.retry_timeout, self.serializer))
     }
 
     fn tls(&self) -> Result<TlsConfig> {
@@ -286,10 +286,10 @@ pub(super) fn split_credentials(address: &str) -> Result<(String, Option<String>
         .filter(|(scheme, _)| ["http", "https"].contains(scheme))
     else {
         // The part before an `@` may be a password.
-        let shown = address.rsplit('@').next().unwrap_or_default();
+        let redacted = address.rsplit('@').next().unwrap_or_default();
         return Err(setting_error(
             URL,
-            &format!("`{shown}` does not begin with http:// or https://"),
+            &format!("`{redacted}` does not begin with http:// or https://"),
         ));
     };
     let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));

@@ -16,33 +16,33 @@ struct Contents {
 }
 
 impl Contents {
-    fn schema(&self, number: u32) -> Option<&Schema> {
-        self.schemas.get(usize::try_from(number).ok()?.checked_sub(1)?)
+    fn schema(&self, id: u32) -> Option<&Schema> {
+        self.schemas.get(usize::try_from(id).ok()?.checked_sub(1)?)
     }
-    fn number(&self, schema: &Schema) -> Option<u32> {
+    fn id(&self, schema: &Schema) -> Option<u32> {
         let index = self.schemas.iter().position(|known| known == schema)?;
         u32::try_from(index + 1).ok()
     }
     fn schema_ids<'a>(&'a self, subject: &'a str) -> impl Iterator<Item = u32> + 'a {
         let of_subject = self.versions.iter().filter(move |(known, _)| known == subject);
-        of_subject.map(|(_, number)| *number)
+        of_subject.map(|(_, id)| *id)
     }
     /// Returns the registration of a schema ID under `subject`. Fails if the ID is `None` or is not in that subject.
-    fn registered(&self, subject: &str, number: Option<u32>) -> Result<Registered> {
-        let number = number.ok_or_else(|| not_found_error(subject))?;
-        let index = self.schema_ids(subject).position(|known| known == number);
+    fn registered(&self, subject: &str, id: Option<u32>) -> Result<Registered> {
+        let id = id.ok_or_else(|| not_found_error(subject))?;
+        let index = self.schema_ids(subject).position(|known| known == id);
         Ok(Registered {
-            number,
-            guid: Some(guid(number)),
+            id,
+            guid: Some(guid(id)),
             version: u32::try_from(index.ok_or_else(|| not_found_error(subject))? + 1).ok(),
-            schema: self.schema(number).cloned(),
+            schema: self.schema(id).cloned(),
         })
     }
 }
 
 /// Returns a GUID that is unique for each ID.
-fn guid(number: u32) -> [u8; 16] {
-    u128::from(number).to_be_bytes()
+fn guid(id: u32) -> [u8; 16] {
+    u128::from(id).to_be_bytes()
 }
 
 fn not_found_error(subject: &str) -> RegistryError {
@@ -72,28 +72,28 @@ impl Backend for Memory {
     }
     fn register(&self, subject: &str, schema: &Schema, _: bool) -> Result<Registered> {
         let mut contents = self.lock();
-        let number = match contents.number(schema) {
-            Some(number) => number,
+        let id = match contents.id(schema) {
+            Some(id) => id,
             None => {
                 contents.schemas.push(schema.clone());
                 u32::try_from(contents.schemas.len()).unwrap_or(u32::MAX)
             }
         };
-        if !contents.schema_ids(subject).any(|known| known == number) {
-            contents.versions.push((subject.to_owned(), number));
+        if !contents.schema_ids(subject).any(|known| known == id) {
+            contents.versions.push((subject.to_owned(), id));
         }
-        contents.registered(subject, Some(number))
+        contents.registered(subject, Some(id))
     }
     fn find(&self, subject: &str, schema: &Schema, _: bool) -> Result<Registered> {
         let contents = self.lock();
-        contents.registered(subject, contents.number(schema))
+        contents.registered(subject, contents.id(schema))
     }
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered> {
         let contents = self.lock();
-        let number = match version.map(|version| usize::try_from(version).unwrap_or(0)) {
+        let id = match version.map(|version| usize::try_from(version).unwrap_or(0)) {
             None => contents.schema_ids(subject).last(),
             Some(version) => contents.schema_ids(subject).nth(version.wrapping_sub(1)),
         };
-        contents.registered(subject, number)
+        contents.registered(subject, id)
     }
 }

@@ -115,14 +115,14 @@ impl SchemaRegistry {
     /// ```
     #[must_use]
     pub fn in_memory() -> Self {
-        Self::of(
+        Self::new(
             Box::new(memory::Memory::default()),
             Duration::ZERO,
             SerializerSettings::default(),
         )
     }
 
-    fn of(backend: Box<dyn Backend>, retry_timeout: Duration, settings: SerializerSettings) -> Self {
+    fn new(backend: Box<dyn Backend>, retry_timeout: Duration, settings: SerializerSettings) -> Self {
         Self(Arc::new(Inner {
             backend,
             retry_timeout,
@@ -137,8 +137,8 @@ impl SchemaRegistry {
     /// # Errors
     /// Fails if the registry is unreachable or rejects the schema, for example as incompatible with earlier versions.
     pub fn register(&self, subject: &str, schema: &Schema) -> Result<u32> {
-        self.registered(subject, schema, self.0.settings.normalize)
-            .map(|registered| registered.number)
+        self.register_schema(subject, schema, self.0.settings.normalize)
+            .map(|registered| registered.id)
     }
 
     /// Returns the schema with this ID.
@@ -157,11 +157,11 @@ impl SchemaRegistry {
         self.latest(subject).map(|latest| latest.schema.unwrap_or_default())
     }
 
-    pub(crate) fn registered(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
+    pub(crate) fn register_schema(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         self.with_retries(|backend| backend.register(subject, schema, normalize))
     }
 
-    pub(crate) fn found(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
+    pub(crate) fn find_schema(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         self.with_retries(|backend| backend.find(subject, schema, normalize))
     }
 

@@ -139,7 +139,7 @@ fn body(schema: &Schema) -> Value {
 fn schema(reply: &Value) -> Result<Schema> {
     let text = |value: &Value| value.as_str().map(str::to_owned);
     let kind = reply["schemaType"].as_str();
-    let kind = SchemaKind::of(kind).ok_or_else(|| {
+    let kind = SchemaKind::parse(kind).ok_or_else(|| {
         let kind = kind.unwrap_or_default();
         RegistryError::Schema(format!("the schema type `{kind}` is not supported"))
     })?;
@@ -160,7 +160,7 @@ fn schema(reply: &Value) -> Result<Schema> {
 
 fn parse_registration(reply: &Value) -> Result<Registered> {
     Ok(Registered {
-        number: number(&reply["id"]).ok_or_else(|| incomplete_response("the schema ID"))?,
+        id: number(&reply["id"]).ok_or_else(|| incomplete_response("the schema ID"))?,
         guid: reply["guid"].as_str().and_then(framing::guid),
         version: number(&reply["version"]),
         schema: reply["schema"].is_string().then(|| schema(reply)).transpose()?,

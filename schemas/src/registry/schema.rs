@@ -23,7 +23,7 @@ impl SchemaKind {
         }
     }
     /// Parses a `schemaType`. Registries omit it for Avro.
-    pub(super) fn of(name: Option<&str>) -> Option<Self> {
+    pub(super) fn parse(name: Option<&str>) -> Option<Self> {
         [Self::Avro, Self::Protobuf, Self::Json]
             .into_iter()
             .find(|kind| kind.name() == name.unwrap_or("AVRO"))
@@ -55,7 +55,7 @@ pub struct Schema {
 /// The response for a schema that is registered under a subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Registered {
-    pub(crate) number: u32,
+    pub(crate) id: u32,
     /// The GUID, which older registries omit.
     pub(crate) guid: Option<[u8; 16]>,
     /// The version within the subject. `None` in the response to a registration.

@@ -36,7 +36,7 @@ pub(crate) enum Datum {
 #[derive(Clone, Copy)]
 pub(crate) struct Variant {
     /// The name of the enum that the variant belongs to.
-    pub(crate) of: Name,
+    pub(crate) enum_name: Name,
     pub(crate) index: u32,
     pub(crate) name: Name,
 }
@@ -85,9 +85,11 @@ impl Serialize for Datum {
                     .try_for_each(|(name, value)| record.serialize_field(name, value))?;
                 record.end()
             }
-            Self::Variant(Variant { of, index, name }, None) => to.serialize_unit_variant(of, *index, name),
-            Self::Variant(Variant { of, index, name }, Some(inner)) => {
-                to.serialize_newtype_variant(of, *index, name, inner)
+            Self::Variant(Variant { enum_name, index, name }, None) => {
+                to.serialize_unit_variant(enum_name, *index, name)
+            }
+            Self::Variant(Variant { enum_name, index, name }, Some(inner)) => {
+                to.serialize_newtype_variant(enum_name, *index, name, inner)
             }
         }
     }
@@ -180,21 +182,21 @@ impl Serializer for Capture {
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Datum> {
         Ok(Datum::Some(Box::new(value.serialize(self)?)))
     }
-    fn serialize_unit_variant(self, of: Name, index: u32, name: Name) -> Result<Datum> {
-        Ok(Datum::Variant(Variant { of, index, name }, None))
+    fn serialize_unit_variant(self, enum_name: Name, index: u32, name: Name) -> Result<Datum> {
+        Ok(Datum::Variant(Variant { enum_name, index, name }, None))
     }
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result<Datum> {
         Ok(Datum::Newtype(name, Box::new(value.serialize(self)?)))
     }
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
         self,
-        of: Name,
+        enum_name: Name,
         index: u32,
         name: Name,
         value: &T,
     ) -> Result<Datum> {
         let inner = Box::new(value.serialize(self)?);
-        Ok(Datum::Variant(Variant { of, index, name }, Some(inner)))
+        Ok(Datum::Variant(Variant { enum_name, index, name }, Some(inner)))
     }
     fn serialize_seq(self, length: Option<usize>) -> Result<Parts<Datum>> {
         Ok(self.parts(length.map_or(UNSIZED, |_| ""), None, length.unwrap_or(0)))
@@ -205,8 +207,8 @@ impl Serializer for Capture {
     fn serialize_tuple_struct(self, name: Name, length: usize) -> Result<Parts<Datum>> {
         Ok(self.parts(name, None, length))
     }
-    fn serialize_tuple_variant(self, of: Name, index: u32, name: Name, length: usize) -> Result<Parts<Datum>> {
-        Ok(self.parts(name, Some(Variant { of, index, name }), length))
+    fn serialize_tuple_variant(self, enum_name: Name, index: u32, name: Name, length: usize) -> Result<Parts<Datum>> {
+        Ok(self.parts(name, Some(Variant { enum_name, index, name }), length))
     }
     fn serialize_map(self, length: Option<usize>) -> Result<Self::SerializeMap> {
         Ok(self.parts(length.map_or(UNSIZED, |_| ""), None, length.unwrap_or(0)))
@@ -216,12 +218,12 @@ impl Serializer for Capture {
     }
     fn serialize_struct_variant(
         self,
-        of: Name,
+        enum_name: Name,
         index: u32,
         name: Name,
         length: usize,
     ) -> Result<Self::SerializeStruct> {
-        Ok(self.parts(name, Some(Variant { of, index, name }), length))
+        Ok(self.parts(name, Some(Variant { enum_name, index, name }), length))
     }
 }
 

@@ -6,7 +6,7 @@ use super::{Datum, Mismatch, Result};
 /// The largest scale, which exceeds PostgreSQL's limit. Without it, `1e999999999` would expand to a huge number.
 const MAX_SCALE: u64 = 200_000;
 
-fn checked(scale: i64) -> Result<i64> {
+fn check_scale(scale: i64) -> Result<i64> {
     if scale.unsigned_abs() > MAX_SCALE {
         return Err(Mismatch::new("the scale of the decimal is out of range"));
     }
@@ -14,7 +14,10 @@ fn checked(scale: i64) -> Result<i64> {
 }
 
 pub(crate) fn from_bytes(unscaled: &[u8], scale: i64) -> Result<BigDecimal> {
-    Ok(BigDecimal::new(BigInt::from_signed_bytes_be(unscaled), checked(scale)?))
+    Ok(BigDecimal::new(
+        BigInt::from_signed_bytes_be(unscaled),
+        check_scale(scale)?,
+    ))
 }
 
 pub(crate) fn to_bytes(decimal: &BigDecimal) -> Vec<u8> {
@@ -23,7 +26,7 @@ pub(crate) fn to_bytes(decimal: &BigDecimal) -> Vec<u8> {
 
 pub(crate) fn parse(text: &str) -> Result<BigDecimal> {
     let decimal: BigDecimal = text.parse().map_err(|_| Mismatch::new("not a decimal number"))?;
-    checked(decimal.fractional_digit_count())?;
+    check_scale(decimal.fractional_digit_count())?;
     Ok(decimal)
 }
 
@@ -40,7 +43,7 @@ pub(crate) fn from_datum(datum: &Datum) -> Result<BigDecimal> {
 }
 
 pub(crate) fn rescale(decimal: &BigDecimal, precision: u64, scale: i64) -> Result<BigDecimal> {
-    let scaled = decimal.with_scale(checked(scale)?);
+    let scaled = decimal.with_scale(check_scale(scale)?);
     if scaled != *decimal {
         return Err(Mismatch::new(format!(
             "the value has more than {scale} decimal places; round it or increase the scale"

@@ -236,7 +236,7 @@ fn a_value_that_does_not_fit_a_narrower_type_is_an_error() {
 }
 
 #[test]
-fn another_scale_or_unit_keeps_the_value_or_fails() -> Outcome {
+fn scale_and_unit_conversions_are_exact_or_fail() -> Outcome {
     let decimal = |scale| {
         record_of(&format!(
             r#"{{"type":"bytes","logicalType":"decimal","precision":9,"scale":{scale}}}"#

@@ -81,7 +81,7 @@ fn a_json_value_is_written_as_an_avro_record() -> Outcome {
 
 /// Asserts that `x`, in a record field of the Avro type `field`, serializes to `payload` and deserializes unchanged.
 #[track_caller]
-fn check(field: &str, x: impl TestValue, payload: &[u8]) {
+fn assert_round_trip(field: &str, x: impl TestValue, payload: &[u8]) {
     let (serde, value) = (
         SchemaRegistry::in_memory().avro_of(&record_of(field)).unwrap(),
         One { x },
@@ -94,11 +94,11 @@ fn check(field: &str, x: impl TestValue, payload: &[u8]) {
 #[test]
 fn logical_types_round_trip() -> Outcome {
     let fixed = r#"{"type":"fixed","name":"D","size":3,"logicalType":"decimal","precision":4,"scale":2}"#;
-    check(fixed, "-0.01".parse::<BigDecimal>()?, &[255; 3]);
-    check(fixed, 12.5, &[0, 4, 226]);
-    check(fixed, 1, &[0, 0, 100]);
-    check(fixed, json!("12.50"), &[0, 4, 226]);
-    check(fixed, apache_avro::Decimal::new([0, 4, 226])?, &[0, 4, 226]);
+    assert_round_trip(fixed, "-0.01".parse::<BigDecimal>()?, &[255; 3]);
+    assert_round_trip(fixed, 12.5, &[0, 4, 226]);
+    assert_round_trip(fixed, 1, &[0, 0, 100]);
+    assert_round_trip(fixed, json!("12.50"), &[0, 4, 226]);
+    assert_round_trip(fixed, apache_avro::Decimal::new([0, 4, 226])?, &[0, 4, 226]);
     for invalid in ["0.001", "100", "secret"] {
         let serde = SchemaRegistry::in_memory().avro_of(&record_of(fixed))?;
         assert_fails(write(&serde, &One { x: invalid.to_owned() }), "field `x`");
@@ -111,25 +111,25 @@ fn logical_types_round_trip() -> Outcome {
         ("long", "timestamp-nanos", "1970-01-01T00:00:00.000000001Z", &[2]),
         ("long", "local-timestamp-millis", "1969-12-31T23:59:59.999", &[1]),
     ] {
-        check(
+        assert_round_trip(
             &json!({"type": base, "logicalType": logical}).to_string(),
             text.to_owned(),
             payload,
         );
     }
-    check(
+    assert_round_trip(
         r#"{"type":"string","logicalType":"uuid"}"#,
         Uuid::nil(),
         format!("H{}", Uuid::nil()).as_bytes(),
     );
-    check(
+    assert_round_trip(
         r#"{"type":"fixed","name":"T","size":12,"logicalType":"duration"}"#,
         apache_avro::Duration::from([1; 12]),
         &[1; 12],
     );
-    check(r#"["null","bytes"]"#, json!([0, 255]), &[2, 4, 0, 255]);
-    check(r#"["double","long"]"#, json!(1), &[2, 2]);
-    check(
+    assert_round_trip(r#"["null","bytes"]"#, json!([0, 255]), &[2, 4, 0, 255]);
+    assert_round_trip(r#"["double","long"]"#, json!(1), &[2, 2]);
+    assert_round_trip(
         r#"["null",{"type":"enum","name":"Color","symbols":["Blue","Red"]}]"#,
         Color::Red,
         &[2, 2],
@@ -146,14 +146,14 @@ enum Color {
 /// Asserts that our bytes equal those of `apache-avro`. Earlier releases wrote their state with that crate, so their
 /// keys would not be found if the bytes differed.
 #[track_caller]
-fn same_bytes<T: AvroSchema + TestValue>(value: T) {
+fn assert_same_bytes<T: AvroSchema + TestValue>(value: T) {
     let (schema, mut expected) = (T::get_schema(), Vec::new());
     GenericDatumWriter::builder(&schema)
         .build()
         .unwrap()
         .write_ser(&mut expected, &value)
         .unwrap();
-    check(&serde_json::to_string(&schema).unwrap(), value, &expected);
+    assert_round_trip(&serde_json::to_string(&schema).unwrap(), value, &expected);
 }
 
 #[test]
@@ -182,10 +182,10 @@ fn derived_structs_keep_their_bytes() {
         children: Vec<Tree>,
         tags: HashMap<String, Option<Color>>,
     }
-    same_bytes((Unit, Id(Some(7)), Some(Id(None)), Pair(-1, 'é'), (), true));
-    same_bytes((u64::MAX, i128::MIN, u128::MAX, Some(1_u64), i64::MIN, 0.1_f32));
-    same_bytes(([1_u8, 2], [3], vec![0_u8, 255], seconds(5)));
-    same_bytes(Outer {
+    assert_same_bytes((Unit, Id(Some(7)), Some(Id(None)), Pair(-1, 'é'), (), true));
+    assert_same_bytes((u64::MAX, i128::MIN, u128::MAX, Some(1_u64), i64::MIN, 0.1_f32));
+    assert_same_bytes(([1_u8, 2], [3], vec![0_u8, 255], seconds(5)));
+    assert_same_bytes(Outer {
         inner: Inner {
             uuid: Uuid::max(),
             weight: 0.1,
@@ -197,7 +197,7 @@ fn derived_structs_keep_their_bytes() {
         children: Vec::new(),
         tags: [("a".into(), color)].into(),
     };
-    same_bytes(Tree {
+    assert_same_bytes(Tree {
         children: vec![leaf(Some(Color::Red)), leaf(None)],
         tags: HashMap::new(),
     });
@@ -210,7 +210,7 @@ fn derived_enums_keep_their_bytes() {
             #[derive(Debug, PartialEq, AvroSchema, Serialize, Deserialize)]
             $(#[$attribute])*
             enum E { A, B(i64), C(i32, bool), D { x: f64 }, F(Color) }
-            same_bytes(vec![E::A, E::B(1), E::C(2, true), E::D { x: 0.5 }, E::F(Color::Blue)]);
+            assert_same_bytes(vec![E::A, E::B(1), E::C(2, true), E::D { x: 0.5 }, E::F(Color::Blue)]);
         }};
     }
     #[derive(Debug, PartialEq, AvroSchema, Serialize, Deserialize)]
@@ -235,8 +235,8 @@ fn derived_enums_keep_their_bytes() {
     representation!(#[avro(repr = "union_of_records")]);
     representation!(#[avro(repr = "bare_union")]);
     representation!(#[avro(repr = "record_tag_content")] #[serde(tag = "t", content = "c")]);
-    same_bytes(vec![Internal::A, Internal::B { x: 1 }]);
-    same_bytes(vec![
+    assert_same_bytes(vec![Internal::A, Internal::B { x: 1 }]);
+    assert_same_bytes(vec![
         Untagged::A,
         Untagged::B(1),
         Untagged::C("c".into()),

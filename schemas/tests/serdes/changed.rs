@@ -44,8 +44,8 @@ fn avro_record_is_read_with_its_writer_schema() {
     let read = registry.avro_of::<New>(NEW).unwrap().deserialize(&bytes).unwrap();
     assert_eq!(read, New { tip: 7, cents: 5 });
     // `New` has no `colour`, so a reader that requires `colour` cannot read its records.
-    let back = serialize_value(&registry.avro_of::<New>(NEW).unwrap(), &read);
-    let error = registry.avro_of::<Old>(OLD).unwrap().deserialize(&back).unwrap_err();
+    let newer = serialize_value(&registry.avro_of::<New>(NEW).unwrap(), &read);
+    let error = registry.avro_of::<Old>(OLD).unwrap().deserialize(&newer).unwrap_err();
     assert!(error.to_string().starts_with("the record does not fit"), "{error}");
     assert!(!error.is_unavailable());
 }
@@ -60,8 +60,10 @@ fn use_latest_writes_with_the_latest_schema() {
     let orders = registry.avro_of::<New>(NEW).unwrap().use_latest();
     let headers = Headers::new();
     let mut bytes = Vec::new();
-    let at = SerdeContext::value("orders", &headers);
-    orders.serialize_at(&New { tip: 1, cents: 2 }, &at, &mut bytes).unwrap();
+    let context = SerdeContext::value("orders", &headers);
+    orders
+        .serialize_at(&New { tip: 1, cents: 2 }, &context, &mut bytes)
+        .unwrap();
     assert_eq!((bytes[4], &bytes[5..]), (u8::try_from(schema_id).unwrap(), &[4, 2][..]));
     assert_eq!(orders.deserialize(&bytes).unwrap(), New { tip: 1, cents: 2 });
 }
@@ -96,9 +98,9 @@ fn record_name_subject_works_with_id_in_header() {
             .subject(subject)
             .id_in_header();
         let headers = Headers::new();
-        let at = SerdeContext::key("orders", &headers);
+        let context = SerdeContext::key("orders", &headers);
         let mut bytes = Vec::new();
-        orders.serialize_at(&purchase(), &at, &mut bytes).unwrap();
+        orders.serialize_at(&purchase(), &context, &mut bytes).unwrap();
         assert_eq!(bytes[..2], [8, 7], "the payload alone");
         assert_eq!(
             headers
@@ -109,11 +111,11 @@ fn record_name_subject_works_with_id_in_header() {
             19
         );
         let mut read = None;
-        orders.deserialize_at(&bytes, &at, &mut read).unwrap();
+        orders.deserialize_at(&bytes, &context, &mut read).unwrap();
         assert_eq!(read, Some(purchase()));
         let lookup_only_serde = registry.protobuf::<Purchase>(PROTOBUF).unwrap().never_register();
         let found = lookup_only_serde.subject(SubjectName::Named(name.to_owned()));
-        assert!(found.serialize_at(&purchase(), &at, &mut bytes).is_ok(), "{name}");
+        assert!(found.serialize_at(&purchase(), &context, &mut bytes).is_ok(), "{name}");
     }
 }
 
@@ -171,19 +173,19 @@ fn arbitrary_bytes_are_rejected_without_panic() {
     );
     for (format_index, bytes) in valid_records.iter().enumerate() {
         for length in 0..bytes.len() {
-            let cut = &bytes[..length];
+            let truncated = &bytes[..length];
             let read = if format_index == 0 {
-                avro.deserialize(cut).is_ok()
+                avro.deserialize(truncated).is_ok()
             } else {
-                protobuf.deserialize(cut).is_ok()
+                protobuf.deserialize(truncated).is_ok()
             };
             // A truncated Protobuf record may be valid, because all its fields are optional.
             assert!(!read || format_index == 1, "{length} bytes of an Avro record");
         }
-        for place in 5..bytes.len() {
+        for index in 5..bytes.len() {
             for value in [0, 1, 0x7f, 0x80, 0xff] {
                 let mut changed = bytes.clone();
-                changed[place] = value;
+                changed[index] = value;
                 let _ = (
                     avro.deserialize(&changed).is_ok(),
                     protobuf.deserialize(&changed).is_ok(),

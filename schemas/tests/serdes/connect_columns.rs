@@ -17,7 +17,7 @@ fn row<R: Serialize + DeserializeOwned>(fields: &str, after: &str) -> Outcome<R>
 
 /// `price` is valid; `tier` is not a number.
 #[test]
-fn the_error_names_the_column_that_is_wrong() -> Outcome {
+fn error_names_the_invalid_column() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
     struct Row {
         price: f64,

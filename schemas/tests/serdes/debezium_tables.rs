@@ -110,7 +110,7 @@ fn updates<R: Clone + Serialize + DeserializeOwned + 'static>(
 }
 
 #[test]
-fn unchanged_large_columns_keep_their_values() -> Outcome {
+fn unchanged_toast_columns_keep_their_values() -> Outcome {
     // Event 4 is an insert, 5 an update and 6 a deletion. The update and the deletion are redelivered.
     let rows = updates::<Value>(table().keep_unchanged_columns(), &[4, 5, 5, 6, 5, 6].map(postgres))?;
     let mut updated = rows[0].clone().ok_or("no row")?;
@@ -122,7 +122,7 @@ fn unchanged_large_columns_keep_their_values() -> Outcome {
 }
 
 #[test]
-fn an_unknown_large_column_is_an_error_if_the_row_type_has_it() -> Outcome {
+fn unavailable_toast_column_fails_only_if_the_row_type_needs_it() -> Outcome {
     assert_fails(updates::<Value>(table(), &[4, 5].map(postgres)), "field `body`");
     assert_fails(
         updates::<Value>(table().keep_unchanged_columns(), &[postgres(5)]),

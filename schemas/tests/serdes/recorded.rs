@@ -20,13 +20,13 @@ fn hex(bytes: &[u8]) -> String {
 /// Serializes a value, compares the bytes after the schema ID, and deserializes it again.
 fn check<T: PartialEq + Debug>(serde: &impl Serde<T>, value: &T, recorded: &str) {
     let headers = Headers::new();
-    let at = SerdeContext::value("orders", &headers);
+    let context = SerdeContext::value("orders", &headers);
     let mut bytes = Vec::new();
-    serde.serialize_at(value, &at, &mut bytes).unwrap();
+    serde.serialize_at(value, &context, &mut bytes).unwrap();
     assert_eq!(bytes[0], 0);
     assert_eq!(hex(&bytes[5..]), recorded);
     let mut read = None;
-    serde.deserialize_at(&bytes, &at, &mut read).unwrap();
+    serde.deserialize_at(&bytes, &context, &mut read).unwrap();
     assert_eq!(read.as_ref(), Some(value));
 }
 

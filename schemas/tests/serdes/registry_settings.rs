@@ -37,7 +37,7 @@ fn owner_join_driver(owners: impl Serde<Key> + 'static) -> Outcome<TopologyTestD
 
 /// The schema is registered for the topic, and the application may register nothing.
 #[test]
-fn a_table_needs_no_further_subject_with_never_register() -> Outcome {
+fn table_store_reuses_topic_schema_when_registration_is_disabled() -> Outcome {
     let registry = SchemaRegistry::in_memory();
     let driver = owner_join_driver(registry.avro_of::<Key>(KEY)?.never_register())?;
     driver
@@ -50,7 +50,7 @@ fn a_table_needs_no_further_subject_with_never_register() -> Outcome {
 
 /// With RecordNameStrategy, the producer's subject is the type's full name. The application's type lacks `note`.
 #[test]
-fn reading_a_table_leaves_the_subject_of_the_producer_alone() -> Outcome {
+fn table_store_adds_no_version_to_the_producer_subject() -> Outcome {
     let registry = SchemaRegistry::in_memory();
     let producer_schema = r#"{"type":"record","name":"Key","namespace":"shop","fields":[{"name":"id","type":"long"},
         {"name":"note","type":["null","string"],"default":null}]}"#;

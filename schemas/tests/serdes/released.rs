@@ -203,7 +203,7 @@ fn transcript() -> Vec<String> {
 }
 
 #[test]
-fn bytes_schemas_and_values_are_those_of_the_release() -> Outcome {
+fn bytes_schemas_and_values_match_the_previous_release() -> Outcome {
     let (ours, released) = (transcript(), std::fs::read_to_string("tests/files/released.txt")?);
     assert_eq!(ours.len(), released.lines().count());
     for (line, (ours, released)) in (1..).zip(ours.iter().zip(released.lines())) {

@@ -37,7 +37,7 @@ fn send(cluster: &MemoryCluster) -> Outcome {
 }
 
 #[tokio::test]
-async fn each_application_has_its_own_subject_whether_a_query_or_a_task_comes_first() -> Outcome {
+async fn first_query_or_write_registers_a_state_subject_per_application() -> Outcome {
     let (registry, cluster) = (SchemaRegistry::in_memory(), MemoryCluster::new());
     cluster.create_topics(&["in"], 4)?;
     assert_eq!(count("queried", &registry, &cluster, None).await?, None);
@@ -51,7 +51,7 @@ async fn each_application_has_its_own_subject_whether_a_query_or_a_task_comes_fi
 }
 
 #[tokio::test]
-async fn state_under_the_subject_of_earlier_releases_continues() -> Outcome {
+async fn state_subject_of_earlier_releases_is_reused() -> Outcome {
     let (registry, cluster) = (SchemaRegistry::in_memory(), MemoryCluster::new());
     cluster.create_topics(&["in"], 4)?;
     for (subject, expected) in [(Some("shop.Key"), 1), (None, 2)] {

@@ -87,7 +87,7 @@ async fn a_join_after_select_key_finds_the_rows_of_another_producer() -> Outcome
 }
 
 #[tokio::test]
-async fn repartitioning_brings_all_encodings_of_a_key_together() -> Outcome {
+async fn repartitioning_sends_all_encodings_of_a_key_to_one_partition() -> Outcome {
     for (_, format) in Format::all() {
         let (cluster, dir, builder) = (MemoryCluster::new(), tempfile::tempdir()?, StreamsBuilder::new());
         cluster.create_topics(&["in"], 5)?;

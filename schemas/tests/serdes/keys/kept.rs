@@ -7,31 +7,31 @@ use millstream::prelude::*;
 use super::{
     migration::{directory, recorded},
     recording::{self, Format, T0, append, rename_customer},
-    repartitioned::{instance, settle},
+    repartitioned::{catch_up, instance},
     tied::{IDS, STREAMS, send, topology},
     tied_through_stores,
 };
 use crate::support::Outcome;
 
 /// Asserts that every key has the expected results after `round` rounds of input, and that its customer is `name`.
-fn check(cluster: &MemoryCluster, round: usize, name: &str) -> Outcome {
+fn assert_results(cluster: &MemoryCluster, round: usize, name: &str) -> Outcome {
     let mut results = BTreeMap::<String, Vec<String>>::new();
     for (key, value) in cluster.read("out", StringSerde, StringSerde)? {
         results.entry(key).or_default().push(value);
     }
     for id in IDS {
-        let of = |label: &str| results.get(&format!("{label} {id}")).cloned().unwrap_or_default();
+        let values = |label: &str| results.get(&format!("{label} {id}")).cloned().unwrap_or_default();
         let counts: Vec<_> = (2..round + 2).map(|count| format!("Some({count})")).collect();
-        assert_eq!(of("name"), vec!["row"; round], "key {id}");
-        assert_eq!(of("price"), vec!["row"; round], "key {id}");
-        assert_eq!(of("count"), counts, "key {id}");
-        assert_eq!(of("visit"), counts, "key {id}");
+        assert_eq!(values("name"), vec!["row"; round], "key {id}");
+        assert_eq!(values("price"), vec!["row"; round], "key {id}");
+        assert_eq!(values("count"), counts, "key {id}");
+        assert_eq!(values("visit"), counts, "key {id}");
         assert_eq!(
-            of("order").last(),
+            values("order").last(),
             Some(&format!("Some({})", 2 * round + 2)),
             "key {id}"
         );
-        assert_eq!(of("customer").last(), Some(&format!("Some({name})")), "key {id}");
+        assert_eq!(values("customer").last(), Some(&format!("Some({name})")), "key {id}");
     }
     Ok(())
 }
@@ -48,10 +48,10 @@ async fn joins_with_another_producers_topic_continue_after_the_upgrade_and_after
             app.until_running(seconds(120)).await?;
             if round > 0 {
                 send(&cluster, &format, &STREAMS, "c");
-                settle(&app).await;
+                catch_up(&app).await;
                 rename_customer(&cluster, name);
-                settle(&app).await;
-                check(&cluster, round, name)?;
+                catch_up(&app).await;
+                assert_results(&cluster, round, name)?;
             }
             app.close(CloseOptions::default()).await?;
         }
@@ -76,7 +76,7 @@ async fn joins_downstream_of_a_store_or_topic_continue_after_the_upgrade() -> Ou
             if minute > 0 {
                 tied_through_stores::send_minute(&cluster, &format, minute);
                 rename_customer(&cluster, name);
-                settle(&app).await;
+                catch_up(&app).await;
                 assert_results_are_joined(&cluster, minute, name)?;
             }
             app.close(CloseOptions::default()).await?;
@@ -93,20 +93,24 @@ fn assert_results_are_joined(cluster: &MemoryCluster, minute: i64, customer: &st
         "{results:?}"
     );
     for id in tied_through_stores::IDS {
-        let of = |label: &str| {
+        let values = |label: &str| {
             let found = results.iter().filter(|(key, _)| *key == format!("{label} {id}"));
             Vec::from_iter(found.map(|(_, value)| value.replace(", Some(row))", "").replace('(', "")))
         };
         let count = (minute + 1).to_string();
-        assert_eq!([of("count").last(), of("visit").last()], [Some(&count); 2], "key {id}");
-        assert!(!of("held").is_empty(), "key {id}");
-        assert_eq!(of("price"), vec!["9"; minute as usize], "key {id}");
         assert_eq!(
-            of("alone"),
+            [values("count").last(), values("visit").last()],
+            [Some(&count); 2],
+            "key {id}"
+        );
+        assert!(!values("held").is_empty(), "key {id}");
+        assert_eq!(values("price"), vec!["9"; minute as usize], "key {id}");
+        assert_eq!(
+            values("alone"),
             Vec::from_iter((0..minute).map(|n| n.to_string())),
             "key {id}"
         );
-        assert_eq!(of("order").last().map(String::as_str), Some(customer), "key {id}");
+        assert_eq!(values("order").last().map(String::as_str), Some(customer), "key {id}");
     }
     Ok(())
 }
@@ -122,7 +126,7 @@ async fn a_new_application_partitions_by_its_own_encoding_also_after_a_restart()
             .await?;
         let row = (Some(format.key(0, encoding)), Some("c".into()), T0, Vec::new());
         append(&cluster, "visits", 0, &[row]);
-        settle(&app).await;
+        catch_up(&app).await;
         app.close(CloseOptions::default()).await?;
     }
     let results = cluster.read("out", StringSerde, StringSerde)?;

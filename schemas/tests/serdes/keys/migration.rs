@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use millstream::{ErrorKind, prelude::*};
 use tempfile::TempDir;
 
-use super::recording::{Format, IDS, Key, Row, Snapshot, T0, application, copy, rename_customer};
+use super::recording::{Format, IDS, Key, Row, Snapshot, T0, application, copy_state, rename_customer};
 use crate::support::Outcome;
 
 fn folder(name: &str) -> PathBuf {
@@ -23,7 +23,7 @@ pub(super) fn recorded(name: &str) -> Outcome<Snapshot> {
 pub(super) fn directory(name: &str, with_state: bool) -> Outcome<TempDir> {
     let dir = tempfile::tempdir()?;
     if with_state {
-        copy(&folder(name).join("state"), dir.path());
+        copy_state(&folder(name).join("state"), dir.path());
     }
     Ok(dir)
 }
@@ -140,7 +140,7 @@ fn assert_price_history(app: &KafkaStreams) -> Outcome {
 }
 
 #[tokio::test]
-async fn state_continues_from_its_directory_and_from_its_changelogs() -> Outcome {
+async fn state_is_migrated_from_local_stores_or_from_changelogs() -> Outcome {
     for (name, format) in Format::all() {
         for guarantee in [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce] {
             for with_state in [true, false] {
@@ -166,7 +166,7 @@ async fn state_continues_from_its_directory_and_from_its_changelogs() -> Outcome
 }
 
 #[tokio::test]
-async fn a_backlog_waits_for_the_migration() -> Outcome {
+async fn backlog_is_processed_after_the_migration() -> Outcome {
     let [(name, format), _] = Format::all();
     let (cluster, dir) = (recorded(name)?.cluster(), directory(name, true)?);
     rename_customer(&cluster, "Bea");
@@ -185,7 +185,7 @@ async fn snapshot_after_migration(name: &str, format: &Format) -> Outcome<Snapsh
         .await?
         .close(CloseOptions::default())
         .await?;
-    Ok(Snapshot::of(&cluster))
+    Ok(Snapshot::capture(&cluster))
 }
 
 /// Simulates log compaction: keeps the last record of each key, unless that record is a tombstone.
@@ -236,13 +236,13 @@ async fn a_migration_may_be_killed_after_any_changelog_record() -> Outcome {
 }
 
 #[tokio::test]
-async fn another_instance_follows_a_migration_without_repeating_it() -> Outcome {
+async fn completed_migration_is_not_repeated_by_another_instance() -> Outcome {
     for (name, format) in Format::all() {
         let after = snapshot_after_migration(name, &format).await?;
         for with_state in [true, false] {
             let (cluster, dir) = (after.cluster(), directory(name, with_state)?);
             let app = start(application(dir.path()), &cluster, &format).await?;
-            for (topic, now) in Snapshot::of(&cluster).topics {
+            for (topic, now) in Snapshot::capture(&cluster).topics {
                 assert_eq!(now.partitions, after.topics[&topic].partitions, "{topic}");
             }
             assert_processing_continues(&app, &cluster, &format).await?;
@@ -254,7 +254,7 @@ async fn another_instance_follows_a_migration_without_repeating_it() -> Outcome 
 }
 
 #[tokio::test]
-async fn standby_replicas_are_migrated_and_take_over() -> Outcome {
+async fn standby_replicas_are_migrated_and_promoted() -> Outcome {
     let [_, (name, format)] = Format::all();
     let (cluster, dirs) = (
         recorded(name)?.cluster(),
@@ -277,12 +277,12 @@ async fn standby_replicas_are_migrated_and_take_over() -> Outcome {
                 .get(&Key { id })
                 .is_ok_and(|name| name.is_none() == (1..3).contains(&id))
     };
-    let followed = async {
+    let caught_up = async {
         while !(0..IDS.end).all(is_current) {
             tokio::time::sleep(millis(20)).await;
         }
     };
-    tokio::time::timeout(seconds(60), followed).await?;
+    tokio::time::timeout(seconds(60), caught_up).await?;
     first.close(CloseOptions::default()).await?;
     (1..3).for_each(|id| format.send(&cluster, "names", (id, 1), "old", -1));
     second.until_caught_up(seconds(60)).await?;

@@ -7,7 +7,7 @@ use millstream::{ErrorKind, partition_of, prelude::*};
 use super::{
     moved::PreviousVersion,
     recording::{Format, Key, Snapshot, append},
-    repartitioned::{Count, IDS, Input, PARTITIONS, instance, new_cluster, settle},
+    repartitioned::{Count, IDS, Input, PARTITIONS, catch_up, instance, new_cluster},
 };
 use crate::support::Outcome;
 
@@ -32,7 +32,7 @@ fn counting(keys: &SharedSerde<Key>, build: Build) -> Topology {
 async fn count_clicks(cluster: &MemoryCluster, format: &Format, app: &KafkaStreams) -> Outcome<Vec<i64>> {
     app.until_running(seconds(120)).await?;
     Input::new(cluster, format, 2).send("clicks", IDS, "click", 0);
-    settle(app).await;
+    catch_up(app).await;
     let counts = app.local(&app.store::<Key, i64>("counts")?)?;
     let mut counts: Vec<i64> = IDS.map(|id| counts.get(&Key { id }).unwrap().value.unwrap()).collect();
     counts.dedup();
@@ -40,7 +40,7 @@ async fn count_clicks(cluster: &MemoryCluster, format: &Format, app: &KafkaStrea
 }
 
 fn contents(cluster: &MemoryCluster) -> Outcome<Vec<u8>> {
-    Ok(serde_json::to_vec(&Snapshot::of(cluster))?)
+    Ok(serde_json::to_vec(&Snapshot::capture(cluster))?)
 }
 
 /// Asserts that the move fails with `cause` and changes nothing, so that the previous schema still works. Returns the

@@ -12,8 +12,8 @@ use tempfile::TempDir;
 use super::{
     crashing::{CrashTrigger, CrashingCluster},
     migration::{directory, recorded},
-    recording::{Format, Key, Snapshot, copy, rename_customer, report},
-    repartitioned::{IDS, Input, before_upgrade, instance, new_cluster, settle, topology},
+    recording::{Format, Key, Snapshot, copy_state, rename_customer, report},
+    repartitioned::{IDS, Input, before_upgrade, catch_up, instance, new_cluster, topology},
 };
 use crate::support::Outcome;
 
@@ -55,7 +55,7 @@ impl PreviousVersion {
     pub(super) fn directory(&self, with_state: bool) -> Outcome<TempDir> {
         let dir = tempfile::tempdir()?;
         if with_state {
-            copy(self.state.path(), dir.path());
+            copy_state(self.state.path(), dir.path());
             std::fs::remove_file(dir.path().join("keys/kafka-streams-process-metadata"))?;
         }
         Ok(dir)
@@ -73,7 +73,7 @@ impl PreviousVersion {
     /// Sends the last input in a third key encoding, and returns the results of the previous and the current version.
     async fn finish(&self, app: &KafkaStreams, cluster: &MemoryCluster) -> Outcome<Results> {
         app.until_running(seconds(120)).await?;
-        last_part(&Input::new(cluster, &self.format, 2), app).await;
+        send_last_part(&Input::new(cluster, &self.format, 2), app).await;
         let text = |bytes: &Option<Vec<u8>>| String::from_utf8(bytes.clone().unwrap()).unwrap();
         let earlier = self.snapshot.topics["out"].partitions[0].iter();
         let earlier = earlier.map(|(key, value, ..)| (text(key), text(value)));
@@ -85,9 +85,9 @@ impl PreviousVersion {
         let (cluster, dir) = (new_cluster(), tempfile::tempdir()?);
         let app = instance(dir.path()).start_on(cluster.clone(), self.topology()).await?;
         let input = Input::new(&cluster, &self.format, 0);
-        input.first_part(&app).await;
-        input.second_part(&app).await;
-        last_part(&input, &app).await;
+        input.send_first_part(&app).await;
+        input.send_second_part(&app).await;
+        send_last_part(&input, &app).await;
         app.close(CloseOptions::default()).await?;
         let results = sorted(cluster.read("out", StringSerde, StringSerde)?);
         assert_eq!(
@@ -99,17 +99,17 @@ impl PreviousVersion {
     }
 }
 
-async fn last_part(input: &Input<'_>, app: &KafkaStreams) {
-    settle(app).await;
+async fn send_last_part(input: &Input<'_>, app: &KafkaStreams) {
+    catch_up(app).await;
     rename_customer(input.cluster, "Cat");
     input.send("visits", IDS, "visit", 26);
     input.send("clicks", IDS, "c26", 26);
-    settle(app).await;
+    catch_up(app).await;
     input.send("views", IDS.step_by(3), "v27", 27);
-    settle(app).await;
+    catch_up(app).await;
     // Closes all earlier windows and releases all buffers.
     input.send("clicks", IDS, "c2000", 2_000);
-    settle(app).await;
+    catch_up(app).await;
 }
 
 fn sorted(records: impl IntoIterator<Item = (String, String)>) -> Results {
@@ -167,7 +167,7 @@ async fn rows_move_after_a_change_of_the_key_schema() -> Outcome {
 }
 
 #[tokio::test]
-async fn instances_that_start_together_share_the_move_and_their_standbys_take_over() -> Outcome {
+async fn concurrent_instances_move_rows_and_promoted_standbys_have_them() -> Outcome {
     let previous = PreviousVersion::release()?;
     let expected = previous.expected().await?;
     for (guarantee, protocol) in GUARANTEES.into_iter().flat_map(|g| PROTOCOLS.map(|p| (g, p))) {
@@ -182,7 +182,7 @@ async fn instances_that_start_together_share_the_move_and_their_standbys_take_ov
         for app in [&first, &second, &third] {
             app.until_running(seconds(120)).await?;
         }
-        settle(&first).await;
+        catch_up(&first).await;
         first.close(CloseOptions::default()).await?;
         third.close(CloseOptions::default()).await?;
         let case = format!("{guarantee:?}, {protocol:?}");
@@ -209,7 +209,7 @@ async fn an_instance_joins_an_idle_application_after_its_move() -> Outcome {
 }
 
 #[tokio::test]
-async fn input_that_waits_during_the_move_finds_its_rows() -> Outcome {
+async fn backlog_is_processed_against_the_moved_rows() -> Outcome {
     let previous = PreviousVersion::release()?;
     let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(true)?);
     Input::new(&cluster, &previous.format, 2).send("visits", IDS, "visit", 26);
@@ -218,7 +218,7 @@ async fn input_that_waits_during_the_move_finds_its_rows() -> Outcome {
     let builder = instance(dir.path()).stream_threads(8);
     let app = builder.start_on(cluster.clone(), previous.topology()).await?;
     app.until_running(seconds(120)).await?;
-    settle(&app).await;
+    catch_up(&app).await;
     let results = sorted(cluster.read("out", StringSerde, StringSerde)?);
     for id in IDS {
         assert_eq!(results[&format!("visit {id}")], ["2"]);
@@ -278,7 +278,7 @@ async fn a_move_resumes_after_a_crash_in_each_phase() -> Outcome {
 }
 
 /// Crashes an instance repeatedly during the move, a little later each time. The runs rotate over three directories.
-async fn survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtocol) -> Outcome {
+async fn assert_move_survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtocol) -> Outcome {
     let previous = PreviousVersion::release()?;
     let (cluster, trigger) = (previous.snapshot.cluster(), Arc::new(CrashTrigger::default()));
     let dirs = previous.three_directories()?;
@@ -314,16 +314,16 @@ async fn survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtoco
 
 #[tokio::test]
 async fn a_move_resumes_after_crashes_under_exactly_once() -> Outcome {
-    survives_crashes(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams).await
+    assert_move_survives_crashes(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams).await
 }
 
 #[tokio::test]
 async fn a_move_resumes_after_crashes_under_at_least_once() -> Outcome {
-    survives_crashes(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic).await
+    assert_move_survives_crashes(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic).await
 }
 
 #[tokio::test]
-async fn a_later_start_moves_nothing_and_another_schema_moves_the_rows_again() -> Outcome {
+async fn rows_move_again_only_after_another_schema_change() -> Outcome {
     let previous = PreviousVersion::schema().await?;
     let (cluster, dir, other) = (
         previous.snapshot.cluster(),
@@ -334,7 +334,7 @@ async fn a_later_start_moves_nothing_and_another_schema_moves_the_rows_again() -
         |dir: &Path, encoding| instance(dir).start_on(cluster.clone(), topology(&previous.format.serde(encoding)));
     let first = start(dir.path(), 2).await?;
     first.until_running(seconds(120)).await?;
-    settle(&first).await;
+    catch_up(&first).await;
     // The second instance starts, which shows that it needs no move. A move would wait for the first instance to stop.
     start(other.path(), 2).await?.close(CloseOptions::default()).await?;
     first.close(CloseOptions::default()).await?;
@@ -419,7 +419,7 @@ async fn timers_expiry_times_duplicates_and_headers_move_with_their_rows() -> Ou
             for (value, second) in clicks {
                 Input::new(&cluster, &format, encoding).send("clicks", IDS, value, second);
             }
-            settle(&app).await;
+            catch_up(&app).await;
             app.close(CloseOptions::default()).await?;
         }
         runs.push(sorted(cluster.read("out", StringSerde, StringSerde)?));

@@ -31,7 +31,7 @@ fn send(cluster: &MemoryCluster, keys: i64) -> Outcome {
 }
 
 /// Runs the topology until it has caught up, and returns the counts of the keys, without consecutive duplicates.
-async fn counts(
+async fn run_and_count(
     cluster: &MemoryCluster,
     builder: KafkaStreamsBuilder,
     topology: Topology,
@@ -89,7 +89,7 @@ async fn counts_continue_after_an_interrupted_migration_over_several_commits() -
         cluster.create_topics(&["in"], 1)?;
         send(&cluster, KEYS)?;
         assert_eq!(
-            counts(&cluster, app(dir.path()), counting(avro.serde(1)), KEYS).await?,
+            run_and_count(&cluster, app(dir.path()), counting(avro.serde(1)), KEYS).await?,
             [1]
         );
         send(&cluster, KEYS)?;
@@ -111,12 +111,12 @@ async fn counts_continue_after_an_interrupted_migration_over_several_commits() -
         );
         assert!(changelog_length() > before);
         assert_eq!(
-            counts(&cluster, app(dir.path()), counting(avro.serde(0)), KEYS).await?,
+            run_and_count(&cluster, app(dir.path()), counting(avro.serde(0)), KEYS).await?,
             [2]
         );
         let empty = tempfile::tempdir()?;
         assert_eq!(
-            counts(&cluster, app(empty.path()), counting(avro.serde(0)), KEYS).await?,
+            run_and_count(&cluster, app(empty.path()), counting(avro.serde(0)), KEYS).await?,
             [2]
         );
     }
@@ -130,7 +130,7 @@ async fn a_serde_that_cannot_read_stored_keys_stops_the_application_and_can_be_r
     let app = || application(dir.path());
     cluster.create_topics(&["in"], 4)?;
     send(&cluster, 100)?;
-    assert_eq!(counts(&cluster, app(), counting(avro.serde(0)), 100).await?, [1]);
+    assert_eq!(run_and_count(&cluster, app(), counting(avro.serde(0)), 100).await?, [1]);
     send(&cluster, 100)?;
     let error = run_until_error(&cluster, app(), counting(json.serde(0))).await?;
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
@@ -138,9 +138,9 @@ async fn a_serde_that_cannot_read_stored_keys_stops_the_application_and_can_be_r
         error.message().contains("cannot be converted") && error.message().contains("counts"),
         "{error}"
     );
-    assert_eq!(counts(&cluster, app(), counting(avro.serde(0)), 100).await?, [2]);
+    assert_eq!(run_and_count(&cluster, app(), counting(avro.serde(0)), 100).await?, [2]);
     send(&cluster, 100)?;
-    assert_eq!(counts(&cluster, app(), counting(avro.serde(1)), 100).await?, [3]);
+    assert_eq!(run_and_count(&cluster, app(), counting(avro.serde(1)), 100).await?, [3]);
     Ok(())
 }
 
@@ -168,7 +168,7 @@ async fn a_partitioner_keeps_rows_reachable_under_a_new_schema() -> Outcome {
     for (count, repartitioned) in [(1, by(0)), (2, by(1).partitioner(as_before))] {
         send(&cluster, 100)?;
         assert_eq!(
-            counts(&cluster, application(dir.path()), topology(repartitioned), 100).await?,
+            run_and_count(&cluster, application(dir.path()), topology(repartitioned), 100).await?,
             [count]
         );
     }
@@ -176,7 +176,7 @@ async fn a_partitioner_keeps_rows_reachable_under_a_new_schema() -> Outcome {
 }
 
 #[tokio::test]
-async fn checking_stored_keys_needs_no_further_subject() -> Outcome {
+async fn stored_key_check_works_when_registration_is_disabled() -> Outcome {
     let (registry, cluster, dir) = (SchemaRegistry::in_memory(), MemoryCluster::new(), tempfile::tempdir()?);
     registry.register("in-key", &schema(KEY))?;
     cluster.create_topics(&["in"], 1)?;
@@ -190,7 +190,7 @@ async fn checking_stored_keys_needs_no_further_subject() -> Outcome {
             .count_with("counts");
         cluster.write("in", keys(), I64Serde, [(Key { id: 0 }, 0_i64)])?;
         assert_eq!(
-            counts(&cluster, application(dir.path()), builder.build()?, 1).await?,
+            run_and_count(&cluster, application(dir.path()), builder.build()?, 1).await?,
             [count]
         );
     }

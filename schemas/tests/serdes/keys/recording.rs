@@ -238,7 +238,7 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    pub(super) fn of(cluster: &MemoryCluster) -> Self {
+    pub(super) fn capture(cluster: &MemoryCluster) -> Self {
         let topic = |name: String| {
             let configs = cluster.topic_configs(&name).unwrap();
             let partitions = (0..partition_count(cluster, &name))
@@ -305,12 +305,12 @@ impl Snapshot {
 }
 
 /// Copies a state directory, except for RocksDB's logs and options, lock files, and the file with the host name.
-pub(super) fn copy(from: &Path, to: &Path) {
+pub(super) fn copy_state(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
         if entry.path().is_dir() {
-            copy(&entry.path(), &to.join(name));
+            copy_state(&entry.path(), &to.join(name));
         } else if !["LOG", "OPTIONS", "LOCK", ".lock", "millstream-home"]
             .iter()
             .any(|skip| name.starts_with(skip))
@@ -360,7 +360,7 @@ pub(super) async fn record(folder: &Path) {
             .unwrap();
         app.until_caught_up(seconds(60)).await.unwrap();
         app.close(CloseOptions::default()).await.unwrap();
-        copy(dir.path(), &folder.join(name).join("state"));
-        Snapshot::of(&cluster).save(&folder.join(name));
+        copy_state(dir.path(), &folder.join(name).join("state"));
+        Snapshot::capture(&cluster).save(&folder.join(name));
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use millstream::{KafkaStreamsBuilder, cluster::memory::MemoryCluster, partition_of, prelude::*};
 
-use super::recording::{Format, Key, Snapshot, T0, append, application, copy, rename_customer, report};
+use super::recording::{Format, Key, Snapshot, T0, append, application, copy_state, rename_customer, report};
 
 pub(super) const PARTITIONS: i32 = 3;
 pub(super) const IDS: std::ops::Range<i64> = 0..12;
@@ -123,39 +123,39 @@ impl<'a> Input<'a> {
         append(self.cluster, topic, 0, &ids.map(row).collect::<Vec<_>>());
     }
 
-    pub(super) async fn first_part(&self, app: &KafkaStreams) {
+    pub(super) async fn send_first_part(&self, app: &KafkaStreams) {
         rename_customer(self.cluster, "Ann");
         self.send("names", IDS, "name", -50);
         for (price, second) in [("old", -30), ("current", -10), ("new", 3)] {
             self.send("prices", IDS, price, second);
         }
         self.send("views", IDS.step_by(2), "v1", 1);
-        settle(app).await;
+        catch_up(app).await;
         self.send("orders", IDS, "c", 0);
         self.send("visits", IDS, "visit", 0);
         self.send("clicks", IDS, "c0", 0);
-        settle(app).await;
+        catch_up(app).await;
     }
 
     /// Sends more records. They close the first windows only for the keys that encoding 1 hashes to partition 0.
-    pub(super) async fn second_part(&self, app: &KafkaStreams) {
-        let ahead = || IDS.filter(|id| is_ahead(self.format, *id));
+    pub(super) async fn send_second_part(&self, app: &KafkaStreams) {
+        let leading_ids = || IDS.filter(|id| in_leading_task(self.format, *id));
         rename_customer(self.cluster, "Bea");
         self.send("clicks", IDS, "c6", 6);
-        settle(app).await;
-        self.send("views", ahead().step_by(2), "v24", 24);
-        settle(app).await;
-        self.send("clicks", ahead(), "c25", 25);
-        settle(app).await;
+        catch_up(app).await;
+        self.send("views", leading_ids().step_by(2), "v24", 24);
+        catch_up(app).await;
+        self.send("clicks", leading_ids(), "c25", 25);
+        catch_up(app).await;
     }
 }
 
-pub(super) async fn settle(app: &KafkaStreams) {
+pub(super) async fn catch_up(app: &KafkaStreams) {
     app.until_caught_up(seconds(120)).await.unwrap();
 }
 
 /// Returns whether a key belongs to partition 0, whose task is ahead of the other tasks in `before_upgrade`.
-fn is_ahead(format: &Format, id: i64) -> bool {
+fn in_leading_task(format: &Format, id: i64) -> bool {
     partition_of(&format.key(id, 1), PARTITIONS) == 0
 }
 
@@ -168,22 +168,22 @@ pub(super) fn new_cluster() -> MemoryCluster {
 
 /// Runs a version that partitions by encoding 1, and returns a snapshot as if that version had stopped with a backlog.
 ///
-/// In the snapshot, only the clicks task of partition 0 has processed `second_part`. The responses of the foreign-key
+/// In the snapshot, only the clicks task of partition 0 has processed `send_second_part`. The responses of the foreign-key
 /// join are also unread. Tasks are independent of each other, so the snapshot can be assembled from two real snapshots,
-/// taken after `first_part` and after `second_part`.
+/// taken after `send_first_part` and after `send_second_part`.
 pub(super) async fn before_upgrade(format: &Format, keys: &SharedSerde<Key>, state: &Path) -> Snapshot {
     let (cluster, dir) = (new_cluster(), tempfile::tempdir().unwrap());
     let input = Input::new(&cluster, format, 1);
     let start = || instance(dir.path()).start_on(cluster.clone(), topology(keys));
     let app = start().await.unwrap();
-    input.first_part(&app).await;
+    input.send_first_part(&app).await;
     app.close(CloseOptions::default()).await.unwrap();
-    copy(dir.path(), state);
-    let first = Snapshot::of(&cluster);
+    copy_state(dir.path(), state);
+    let first = Snapshot::capture(&cluster);
     let app = start().await.unwrap();
-    input.second_part(&app).await;
+    input.send_second_part(&app).await;
     app.close(CloseOptions::default()).await.unwrap();
-    let mut mixed = Snapshot::of(&cluster);
+    let mut mixed = Snapshot::capture(&cluster);
 
     let is_behind = |topic: &str, partition| match topic {
         _ if SOURCES.contains(&topic) || topic.contains("customers") || topic.contains("REGISTRATION") => false,
@@ -211,7 +211,7 @@ pub(super) async fn before_upgrade(format: &Format, keys: &SharedSerde<Key>, sta
             .unwrap()
             .split_once(' ')
             .unwrap();
-        label != "order" && is_ahead(format, id.parse().unwrap())
+        label != "order" && in_leading_task(format, id.parse().unwrap())
     }));
     mixed
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use millstream::{cluster::memory::MemoryCluster, prelude::*};
 
-use super::recording::{Format, Key, Snapshot, application, copy, rename_customer, report};
+use super::recording::{Format, Key, Snapshot, application, copy_state, rename_customer, report};
 
 const PARTITIONS: i32 = 3;
 pub(super) const IDS: std::ops::Range<i64> = 0..12;
@@ -65,6 +65,6 @@ pub(super) async fn record(folder: &Path) {
     send(&cluster, &format, &STREAMS, "c");
     app.until_caught_up(seconds(60)).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
-    copy(dir.path(), &folder.join("state"));
-    Snapshot::of(&cluster).save(folder);
+    copy_state(dir.path(), &folder.join("state"));
+    Snapshot::capture(&cluster).save(folder);
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use millstream::{cluster::memory::MemoryCluster, prelude::*};
 
-use super::recording::{Format, Key, Snapshot, application, copy, rename_customer, report};
+use super::recording::{Format, Key, Snapshot, application, copy_state, rename_customer, report};
 
 pub(super) const IDS: std::ops::Range<i64> = 0..8;
 /// The joined topic `names` has 3 partitions, so a key's source partition does not reveal its partition in `names`.
@@ -78,6 +78,6 @@ pub(super) async fn record(folder: &Path) {
     send_minute(&cluster, &format, 0);
     app.until_caught_up(seconds(60)).await.unwrap();
     app.close(CloseOptions::default()).await.unwrap();
-    copy(dir.path(), &folder.join("state"));
-    Snapshot::of(&cluster).save(folder);
+    copy_state(dir.path(), &folder.join("state"));
+    Snapshot::capture(&cluster).save(folder);
 }
