@@ -103,7 +103,6 @@ impl ClusterAdmin {
         Ok(application)
     }
 
-    /// Returns the application's position in each input partition.
     pub(crate) fn partition_lags(&mut self, application: &Application) -> Result<Vec<PartitionLag>> {
         let topics: Vec<String> = application.inputs().into_iter().collect();
         let partitions = self.topics.partitions(&topics, REQUEST_TIMEOUT)?;

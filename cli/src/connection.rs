@@ -6,7 +6,6 @@ use millstream::{cluster::kafka::KafkaCluster, config::StreamsConfig};
 
 use crate::failure::{Exit, Failure, Result};
 
-/// The prefix of environment variables, as in applications.
 const ENV_PREFIX: &str = "MILLSTREAM_";
 
 /// Connection settings, the same as an application's.

@@ -12,7 +12,6 @@ use crate::{
     terminal::{Terminal, row, table},
 };
 
-/// The data to display.
 struct Description {
     name: String,
     application: Application,

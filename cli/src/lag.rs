@@ -37,7 +37,6 @@ fn fetch(admin: &mut ClusterAdmin, application: &str) -> Result<Vec<PartitionLag
     admin.partition_lags(&application)
 }
 
-/// Sums the lag by topic.
 pub(crate) fn lag_by_topic(lags: &[PartitionLag]) -> BTreeMap<&str, i64> {
     let mut sums = BTreeMap::new();
     for position in lags {

@@ -14,7 +14,6 @@ pub(crate) fn parse_time_ms(text: &str) -> Result<i64, String> {
     since.ok_or_else(|| "neither a time such as 2026-01-31T12:00:00Z nor a duration such as 2h".to_owned())
 }
 
-/// Formats a timestamp for display.
 pub(crate) fn format_time(timestamp_ms: i64) -> String {
     let since = u64::try_from(timestamp_ms).ok().map(Duration::from_millis);
     // Times after the year 9999 cannot be formatted as dates.

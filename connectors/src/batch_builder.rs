@@ -9,7 +9,6 @@ use tokio::time::Instant;
 /// pass through the client's tasks.
 const LINGER: Duration = Duration::from_millis(5);
 
-/// A batch that is being read.
 pub(crate) struct BatchBuilder {
     limit: Limit,
     batch: Batch,

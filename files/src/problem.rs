@@ -8,8 +8,8 @@ pub(crate) const EXPORT_AGAIN: &str = "export or copy the file again";
 const BAD_ROW_ADVICE: &str =
     "correct the row or the field's type, or install a deserialization handler that skips the row";
 
-/// An error without a location. `into_error` and `into_input_error` add the file and the line. The details are boxed to keep the type
-/// small, because reading each cell returns a `Result` with this error type.
+/// An error without a location. `into_error` and `into_input_error` add the file and the line. The details are boxed
+/// to keep the type small, because reading each cell returns a `Result` with this error type.
 #[derive(Debug)]
 pub(crate) struct Problem(Box<Details>);
 

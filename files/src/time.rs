@@ -264,7 +264,6 @@ fn epoch_milliseconds(time: DateTime, offset: Option<Offset>) -> i64 {
     ms - i64::from(offset.map_or(0, Offset::seconds)) * 1_000
 }
 
-/// Splits a date into three groups of digits.
 fn date_parts<'a>(date: &'a str, separators: &[char]) -> Option<[&'a str; 3]> {
     let parts: [&str; 3] = date.splitn(4, separators).collect::<Vec<_>>().try_into().ok()?;
     let is_number = |part: &&str| (1..=4).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());

@@ -7,12 +7,10 @@ use millstream::dsl::serde::SerdeError;
 const ID_MAGIC: u8 = 0;
 const GUID_MAGIC: u8 = 1;
 
-/// A schema identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum SchemaId {
     /// An ID that is local to one registry.
     Number(u32),
-    /// A GUID.
     Guid([u8; 16]),
 }
 
@@ -70,7 +68,6 @@ pub(crate) fn guid(text: &str) -> Option<[u8; 16]> {
     (digits.len() == 32).then(|| number.to_be_bytes())
 }
 
-/// Returns the name of the schema ID header.
 pub(crate) fn header(is_key: bool) -> &'static str {
     if is_key { "__key_schema_id" } else { "__value_schema_id" }
 }

@@ -131,7 +131,6 @@ pub struct SchemaSerde<F: Format> {
 
 type Readers<R> = RwLock<HashMap<(SchemaId, bool), Arc<R>>>;
 
-/// The resolved schema ID and writer of each topic.
 type Targets<W> = RwLock<HashMap<String, Arc<Target<W>>>>;
 
 /// Everything that is needed to serialize for one topic, or for state: the registered schema's IDs and the writer.

@@ -17,7 +17,6 @@ pub enum SubjectName {
 }
 
 impl SubjectName {
-    /// Returns the subject for a record of a topic.
     pub(crate) fn subject_for(&self, context: &SerdeContext<'_>, record: &str) -> String {
         match self {
             Self::Topic => format!("{}-{}", context.topic, if context.is_key { "key" } else { "value" }),

@@ -118,7 +118,7 @@ mod tests {
             (ledger, offset) = (extended, offset + 2);
         }
         assert!(ledger.metadata().len() <= 4096 && offset > 1000, "{offset}");
-        assert!(ledger.with_range(0, 1).is_some(), "a gap that closes makes room");
+        assert!(ledger.with_range(0, 1).is_some(), "filling a gap should free space");
     }
 
     #[test]

@@ -90,7 +90,6 @@ impl Letter {
         self.source.clone().map(|source| RecordId { source, payload_hash })
     }
 
-    /// Returns whether the letter matches the filter.
     pub(super) fn matches(&self, filter: &Filter) -> bool {
         let mentions = |text: &String| {
             let text = text.to_lowercase();

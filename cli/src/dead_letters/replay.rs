@@ -23,7 +23,6 @@ use crate::{
     terminal::Terminal,
 };
 
-/// The number of letters per transaction.
 const LETTERS_PER_TRANSACTION: u64 = 500;
 
 pub(super) fn run(

@@ -164,7 +164,6 @@ impl Read {
     }
 }
 
-/// Formats a value without the quotes of a string.
 fn format_unquoted(value: &Value) -> String {
     value.as_str().map_or_else(|| escape::json(value), escape)
 }

@@ -19,7 +19,6 @@ pub(super) struct Shape {
 
 /// The number of upstream steps that are hashed.
 const MAX_UPSTREAM_STEPS: usize = 32;
-/// The length of the number in a generated name.
 const GENERATED_NUMBER_DIGITS: usize = 10;
 
 /// Returns a generated name without its numbers, or `None` for an explicit name.
@@ -50,7 +49,6 @@ pub(super) fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// Shapes of all operators, by name.
 pub(super) fn shapes(operators: &Operators) -> BTreeMap<String, Shape> {
     let upstream: BTreeMap<&str, Vec<&str>> = operators
         .iter()

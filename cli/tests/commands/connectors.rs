@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use self::fakes::{Broker, Target, message, now_ms};
 use crate::support::{APP, TIMEOUT, cluster, counts, succeed, topology};
 
-/// Returns a source with the line `a b`, and an empty sink target.
 fn source_and_sink() -> (Broker, Target) {
     let (log, mut line) = (Broker::new(Recovery::Position, 1), message(0));
     line.value = Some("a b".into());
@@ -48,7 +47,7 @@ async fn reset_keeps_source_positions_and_sink_offsets() {
     assert_eq!(stored.unwrap().pop(), Some(("lines".to_owned(), None)));
     run(&cluster, dir.path(), &system).await;
     assert_eq!(counts(&cluster), [("a".to_owned(), 1), ("b".to_owned(), 1)].into());
-    assert_eq!(system.1.lock().values.len(), 4, "the results of each run, once");
+    assert_eq!(system.1.lock().values.len(), 4, "each run should publish two results");
 }
 
 #[test]

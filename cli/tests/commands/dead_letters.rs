@@ -70,7 +70,7 @@ async fn listed_letters_are_escaped() {
         "{text}"
     );
     assert!(!text.chars().any(|c| c.is_control() && c != '\n'), "{text}");
-    assert!(!text.contains("three"), "values only when asked for: {text}");
+    assert!(!text.contains("three"), "value printed without --values: {text}");
     assert!(succeed(&cluster, &["dead-letters", "list", "failed", "--values"]).contains("value three"));
 
     let json = succeed(&cluster, &["--json", "dead-letters", "list", "failed", "--key", ANSI]);

@@ -119,7 +119,7 @@ async fn watch_repeats_until_output_is_closed() {
         watch: true,
     };
     assert_eq!(run(&cluster, &watch, &mut terminal).unwrap_err().exit, Exit::Done);
-    assert_eq!(out.0, 0, "it was shown twice");
+    assert_eq!(out.0, 0, "the lag should be printed twice");
 }
 
 #[test]

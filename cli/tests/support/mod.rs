@@ -100,13 +100,11 @@ pub fn command(cluster: &dyn Cluster, arguments: &[&str]) -> (Result<Exit, Failu
     (outcome, String::from_utf8(out).unwrap())
 }
 
-/// Runs a command that must fail.
 #[track_caller]
 pub fn fail(cluster: &dyn Cluster, arguments: &[&str]) -> Failure {
     command(cluster, arguments).0.unwrap_err()
 }
 
-/// Runs a command that must succeed.
 #[track_caller]
 pub fn succeed(cluster: &dyn Cluster, arguments: &[&str]) -> String {
     let (outcome, text) = command(cluster, arguments);

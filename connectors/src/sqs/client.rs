@@ -55,7 +55,6 @@ struct FailedEntry {
     code: String,
 }
 
-/// The attributes of a queue.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Attributes {

@@ -22,7 +22,6 @@ const URL: UrlFormat = UrlFormat {
     parameters: &["region", "session_token"],
 };
 
-/// The maximum number of messages per request.
 const MESSAGES_PER_REQUEST: usize = 10;
 /// The maximum number of requests of one kind that a reader or writer has in flight.
 const CONCURRENCY: usize = 16;

@@ -124,7 +124,7 @@ mod extended {
         let wait_until_published = async |target: &mut Directory, rounds: u64| {
             let start = Instant::now();
             while !target.read_back().await.into_iter().eq(0..rounds * RECORDS_PER_ROUND) {
-                assert!(start.elapsed() < TIMEOUT, "the records are not published once each");
+                assert!(start.elapsed() < TIMEOUT, "records are missing or duplicated");
                 sleep(millis(100)).await;
             }
         };

@@ -140,7 +140,7 @@ impl<'a, E: Pipeline> Run<'a, E> {
         }
         let arrived = self.pipeline.arrived().await;
         let distinct: BTreeSet<u64> = arrived.iter().copied().collect();
-        assert!(distinct.into_iter().eq(0..self.sent), "other messages have arrived");
+        assert!(distinct.into_iter().eq(0..self.sent), "unexpected messages arrived");
         let duplicates = arrived.len() as u64 - self.sent;
         self.log_event(&format!("{duplicates} duplicates"));
         assert!(!exactly_once || duplicates == 0, "{duplicates} messages are duplicated");
@@ -158,7 +158,7 @@ impl<'a, E: Pipeline> Run<'a, E> {
             if statuses.iter().all(Option::is_some) {
                 return self.log_event(&format!("both instances died at {failpoint}"));
             }
-            assert!(start.elapsed() < TIMEOUT, "an instance never reaches {failpoint}");
+            assert!(start.elapsed() < TIMEOUT, "timed out waiting for {failpoint}");
             self.send(5).await;
             sleep(POLL_INTERVAL).await;
         }

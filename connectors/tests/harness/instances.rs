@@ -100,7 +100,7 @@ impl Instance {
         drop(self.child.stdin.take());
         let start = Instant::now();
         while self.exit_status().is_none() {
-            assert!(start.elapsed() < TIMEOUT, "an instance does not close");
+            assert!(start.elapsed() < TIMEOUT, "timed out waiting for an instance to close");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         assert!(self.exit_status().unwrap().success(), "an instance failed");

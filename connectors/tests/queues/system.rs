@@ -15,7 +15,6 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// Set in a child process whose credentials are in its environment.
 pub(crate) const CHILD_URL: &str = "MILLSTREAM_TEST_CHILD_URL";
 
-/// Returns the parameter of a URL that trusts `ca.crt` or `other.crt`.
 pub(crate) fn ca_param(certificates: &Certificates, ca: &str) -> String {
     format!("ca_file={}", certificates.path(ca))
 }
@@ -60,7 +59,6 @@ impl System {
         self.client.send(queue, format, &[message]).unwrap();
     }
 
-    /// Consumes the queue.
     pub(crate) fn consume_bodies(&mut self, queue: &str) -> Vec<String> {
         let bodies = self.client.receive(queue).unwrap().into_iter().flat_map(|m| m.body);
         bodies.map(|body| String::from_utf8(body).unwrap()).collect()

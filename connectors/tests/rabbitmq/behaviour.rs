@@ -65,7 +65,7 @@ async fn dropping_a_blocked_writer_closes_its_socket() {
     // The server blocks a connection only after it has published.
     let (start, records) = (Instant::now(), [Default::default()]);
     while timeout(Duration::from_secs(3), writer.write(&records)).await.is_ok() {
-        assert!(start.elapsed() < Duration::from_secs(30), "the server raises no alarm");
+        assert!(start.elapsed() < Duration::from_secs(30), "the writer was not blocked");
     }
     assert!(!connection.is_finished());
     drop(writer);

@@ -71,7 +71,6 @@ impl Client {
     }
 }
 
-/// Returns a message whose ID and body are both `text`.
 pub(crate) fn message_with_id(text: String) -> (BasicProperties, String) {
     (BasicProperties::default().with_message_id(&text).finish(), text)
 }

@@ -87,13 +87,13 @@ impl Application {
         let app = self.start(builder).await.unwrap();
         app.until_caught_up(seconds(60)).await.unwrap();
         app.close(CloseOptions::default()).await.unwrap();
-        assert!(LOG_LINES.load(Relaxed) > 0, "the log is not searched");
+        assert!(LOG_LINES.load(Relaxed) > 0, "no log output was checked for secrets");
         assert_no_secret("");
     }
 
     pub(crate) async fn assert_start_fails(&self, builder: KafkaStreamsBuilder, text: &str) {
         let Err(error) = self.start(builder).await else {
-            panic!("it started; expected `{text}`");
+            panic!("expected start-up to fail with `{text}`");
         };
         assert_error(&error, text);
     }
@@ -101,7 +101,7 @@ impl Application {
     pub(crate) async fn assert_stops(&self, builder: KafkaStreamsBuilder, text: &str) {
         let (app, start) = (self.start(builder).await.unwrap(), Instant::now());
         while app.error().is_none() {
-            assert!(start.elapsed() < seconds(60), "it keeps running; expected `{text}`");
+            assert!(start.elapsed() < seconds(60), "timed out waiting for error `{text}`");
             tokio::time::sleep(millis(20)).await;
         }
         assert_error(&app.until_stopped().await.unwrap_err(), text);
@@ -117,7 +117,6 @@ impl Application {
         records.into_iter().map(|(_, value)| value).collect()
     }
 
-    /// Asserts that there is one dead letter for each reason.
     #[track_caller]
     pub(crate) fn assert_dead_letters(&self, reasons: &[&str]) {
         let (bytes, mut found) = (|| OptionSerde::new(BytesSerde), Vec::new());

@@ -24,7 +24,6 @@ pub(super) struct Dialect {
     pub(super) header_line: u64,
     /// True if the detected header may really be the first data row of a file without a header.
     pub(super) header_may_be_data: bool,
-    /// The decimal mark of each column of the header.
     pub(super) decimal_marks: Vec<DecimalMark>,
 }
 

@@ -61,7 +61,6 @@ impl DecimalMark {
     }
 }
 
-/// Returns the decimal mark of a number, if it is unambiguous.
 fn unambiguous_mark(text: &str) -> Option<char> {
     let MarkEvidence::Decimal(mark) = evidence(text.trim()) else {
         return None;

@@ -134,7 +134,6 @@ fn read<'a, T>(
     })
 }
 
-/// Reads the rows of one file.
 pub(super) struct Reader {
     path: PathBuf,
     source: Box<dyn Source>,

@@ -185,7 +185,6 @@ impl Column {
             }
     }
 
-    /// Returns the fields of a struct, if it has any.
     pub(super) fn fields(&self) -> Option<&[(String, Column)]> {
         match &self.data {
             Data::Struct(fields) if !fields.is_empty() => Some(fields),

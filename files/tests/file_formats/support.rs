@@ -77,7 +77,7 @@ pub(crate) fn read<I: Input>(mut input: I) -> Outcome<I::Key, I::Value> {
             Err(InputError::Fatal(error)) => {
                 assert!(
                     matches!(input.next_row(), Err(InputError::Fatal(_))),
-                    "a failure is final"
+                    "a fatal error must repeat on the next read"
                 );
                 break Some(error.to_string());
             }
@@ -98,12 +98,11 @@ pub(crate) fn values<I: Input>(input: I) -> Vec<I::Value> {
     rows(input).into_iter().map(|row| row.value.unwrap()).collect()
 }
 
-/// Asserts that the input fails with a message that has all these parts.
 #[track_caller]
 pub(crate) fn assert_fails(input: impl Input, parts: &[&str]) {
     let outcome = read(input);
     let Some(message) = outcome.fatal else {
-        panic!("no failure with {parts:?}, but {:?}", outcome.bad);
+        panic!("expected a fatal error with {parts:?}; row errors: {:?}", outcome.bad);
     };
     assert_contains(&message, parts);
 }

@@ -40,7 +40,6 @@ pub(super) fn put_items<I: ExactSizeIterator>(
     Ok(())
 }
 
-/// Increments the nesting depth, and fails at the limit.
 #[inline]
 pub(super) fn increment_depth(depth: usize) -> Result<usize> {
     if depth >= MAX_DEPTH {

@@ -99,7 +99,7 @@ fn check_literal(field: &Value, is_datetime: bool) -> Result<()> {
     }
 }
 
-/// Converts a value to the JSON form of the column type `data_type`. `is_state` is true for stores and internal topics.
+/// Converts a value to the JSON form of its column type. `is_state` is true for stores and internal topics.
 fn convert(data_type: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
     Ok(match (data_type, datum) {
         (Type::Document { optional }, datum) if !(*optional && matches!(datum, Datum::Null(_))) => {

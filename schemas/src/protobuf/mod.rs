@@ -130,7 +130,6 @@ fn encode_indexes(path: &[i32]) -> Vec<u8> {
     bytes
 }
 
-/// Splits the message indexes from the payload.
 pub(crate) fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> {
     let truncated_error = || SerdeError::new("the record ends within its Protobuf message indexes");
     let mut rest = bytes;

@@ -15,7 +15,6 @@ use super::serializer::SerializerSettings;
 use super::{RegistryError, Result, SchemaRegistry};
 
 const URL: &str = "schema.registry.url";
-/// The prefix of registry properties.
 const PREFIX: &str = "schema.registry.";
 
 /// Configures a schema registry client. Created by [`SchemaRegistry::builder`].

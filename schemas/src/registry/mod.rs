@@ -29,9 +29,7 @@ pub(crate) type Result<T> = std::result::Result<T, RegistryError>;
 /// How long the client remembers that a schema ID is unknown. Without this cache, every record that happens to start
 /// with the magic byte would cause a registry request.
 const MISSING_ID_TTL: Duration = Duration::from_secs(10);
-/// The maximum number of cached unknown IDs.
 const MAX_MISSING_IDS: usize = 10_000;
-/// The bounds of the retry backoff.
 const RETRY_BACKOFF: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(5);
 
 /// The operations of a remote or in-memory registry. Each call makes one attempt; `with_retries` repeats it.
@@ -40,7 +38,6 @@ trait Backend: Send + Sync {
     fn by_id(&self, id: SchemaId, subject: &str) -> Result<Schema>;
     /// Registers a schema. Identical schemas get the same ID.
     fn register(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered>;
-    /// Finds a schema that has been registered.
     fn find(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered>;
     /// Returns a version of a subject, or the latest for `None`.
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered>;

@@ -20,7 +20,6 @@ pub(super) struct Rest {
     pub(super) agent: Agent,
     /// Base URLs without credentials or a trailing slash.
     pub(super) addresses: Vec<String>,
-    /// The source of the `Authorization` header.
     pub(super) authorization: Option<Authorization>,
     /// Additional headers that are sent with each request, as (name, value).
     pub(super) headers: Vec<(&'static str, String)>,

@@ -35,7 +35,6 @@ pub(crate) enum Datum {
 
 #[derive(Clone, Copy)]
 pub(crate) struct Variant {
-    /// The name of the enum that the variant belongs to.
     pub(crate) enum_name: Name,
     pub(crate) index: u32,
     pub(crate) name: Name,

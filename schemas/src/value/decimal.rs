@@ -60,7 +60,6 @@ pub(crate) fn to_integer(decimal: &BigDecimal) -> Result<i128> {
     integer.ok_or_else(|| Mismatch::new("the decimal does not fit an integer"))
 }
 
-/// Converts a decimal to the nearest float.
 pub(crate) fn to_float(decimal: &BigDecimal) -> Result<f64> {
     let float = decimal.to_string().parse().ok().filter(|float: &f64| float.is_finite());
     float.ok_or_else(|| Mismatch::new("the decimal does not fit a float"))

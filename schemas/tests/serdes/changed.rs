@@ -73,7 +73,7 @@ fn missing_required_schema_stops_the_task() {
     let registry = SchemaRegistry::in_memory();
     let orders = registry.avro_of::<Old>(OLD).unwrap().never_register();
     let error = orders.serialize(&old(), &mut Vec::new()).unwrap_err();
-    assert!(error.is_unavailable(), "no record is to blame");
+    assert!(error.is_unavailable(), "a missing schema must not be a record error");
     assert_eq!(
         error.to_string(),
         "the schema registry does not have this schema under the subject `old.Order`"
@@ -101,7 +101,7 @@ fn record_name_subject_works_with_id_in_header() {
         let context = SerdeContext::key("orders", &headers);
         let mut bytes = Vec::new();
         orders.serialize_at(&purchase(), &context, &mut bytes).unwrap();
-        assert_eq!(bytes[..2], [8, 7], "the payload alone");
+        assert_eq!(bytes[..2], [8, 7], "the payload must have no ID prefix");
         assert_eq!(
             headers
                 .last("__key_schema_id")

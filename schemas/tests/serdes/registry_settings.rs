@@ -35,7 +35,6 @@ fn owner_join_driver(owners: impl Serde<Key> + 'static) -> Outcome<TopologyTestD
     Ok(TopologyTestDriver::new(&builder.build()?)?)
 }
 
-/// The schema is registered for the topic, and the application may register nothing.
 #[test]
 fn table_store_reuses_topic_schema_when_registration_is_disabled() -> Outcome {
     let registry = SchemaRegistry::in_memory();

@@ -194,7 +194,6 @@ fn connect_cases() -> Vec<Outcome<String>> {
     ]
 }
 
-/// Returns one line of text for each case.
 fn transcript() -> Vec<String> {
     let cases = avro_cases().into_iter().chain(connect_cases());
     cases

@@ -76,7 +76,7 @@ fn busy_registry_is_retried() {
     assert_eq!(bytes, [0, 0, 0, 0, 7, 6, b't', b'e', b'a']);
     names.serialize(&"tea".to_owned(), &mut bytes).unwrap();
     let requests = requests.lock().unwrap();
-    assert_eq!(requests.len(), 3, "and never again for a schema that is known");
+    assert_eq!(requests.len(), 3, "a cached schema must not be registered again");
     assert!(
         requests[0].starts_with("POST /subjects/string/versions "),
         "{}",

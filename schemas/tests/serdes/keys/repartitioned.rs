@@ -168,9 +168,9 @@ pub(super) fn new_cluster() -> MemoryCluster {
 
 /// Runs a version that partitions by encoding 1, and returns a snapshot as if that version had stopped with a backlog.
 ///
-/// In the snapshot, only the clicks task of partition 0 has processed `send_second_part`. The responses of the foreign-key
-/// join are also unread. Tasks are independent of each other, so the snapshot can be assembled from two real snapshots,
-/// taken after `send_first_part` and after `send_second_part`.
+/// In the snapshot, only the clicks task of partition 0 has processed the second input part. The responses of the
+/// foreign-key join are also unread. Tasks are independent of each other, so the snapshot can be assembled from two
+/// real snapshots, one taken after each part.
 pub(super) async fn before_upgrade(format: &Format, keys: &SharedSerde<Key>, state: &Path) -> Snapshot {
     let (cluster, dir) = (new_cluster(), tempfile::tempdir().unwrap());
     let input = Input::new(&cluster, format, 1);
