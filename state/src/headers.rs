@@ -50,6 +50,7 @@ pub trait UpdateContext {
     fn timestamp(&self) -> i64;
     /// Headers at the time of the update.
     fn headers(&self) -> &Headers;
+    /// Returns an owned copy.
     fn to_record_context(&self) -> RecordContext;
     /// Returns the topic, partition and offset, but only if the context is known to have no headers and no raw record.
     fn origin(&self) -> Option<(Rc<str>, i32, i64)> {

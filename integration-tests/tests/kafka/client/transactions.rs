@@ -79,7 +79,7 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
     let mut kafka = Kafka::start();
     let (input, output, group) = (kafka.topic("in", 1), kafka.topic("out", 1), unique("group"));
     let mut member = Member::new(&kafka, &group, "m", &input);
-    member.until_settled(&[0]);
+    member.wait_for_assignment(&[0]);
     let identity = member.identity();
     let partition = TopicPartition::new(&*input, 0);
     let offset = |offset: i64| [OffsetToCommit::new(partition.clone(), offset, format!("time {offset}"))];
