@@ -11,7 +11,10 @@ use millstream::cluster::{
     OffsetToCommit, Result, TopicInfo, TopicPartition,
     wire::{WireClient, WireConfig},
 };
-use millstream_integration_tests::kafka::{CertKind, KafkaServer, Security, ServerConfig, free_ports};
+use millstream_integration_tests::kafka::{
+    CertKind::{Expired, Foreign, OtherHost, SelfSigned},
+    KafkaServer, Security, ServerConfig, free_ports,
+};
 
 use crate::support::{TIMEOUT, waker};
 
@@ -113,8 +116,6 @@ fn expect_rejection(name: &str, bootstrap: &str, properties: &[(String, String)]
 
 #[test]
 fn security_misconfigurations_fail_quickly_with_a_reason() {
-    use CertKind::{Expired, Foreign, OtherHost, SelfSigned};
-
     let security = Security::new(1).unwrap();
     let bad_certificates = [Expired, Foreign, SelfSigned, OtherHost];
     let ports = free_ports(bad_certificates.len()).unwrap();
