@@ -43,7 +43,7 @@ pub(super) struct Ranking<K, V, G> {
     pub(super) select: Select<K, V, G>,
 }
 
-struct LocalRanker<K, V, G> {
+struct Local<K, V, G> {
     node: Arc<str>,
     ranking: Arc<Ranking<K, V, G>>,
     index: Index,
@@ -57,7 +57,7 @@ struct LocalRanker<K, V, G> {
 pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V, G>) -> Arc<dyn NodeFactory> {
     let ranking = Arc::new(ranking);
     factory(move |scope| {
-        let local = Rc::new(LocalRanker {
+        let local = Rc::new(Local {
             node: scope.name().clone(),
             ranking: ranking.clone(),
             index: Index {
@@ -87,7 +87,7 @@ fn task_update_context(cx: &TaskContext) -> impl UpdateContext + '_ {
     cx.update_context(cx.stream_time().max(0), cx.no_headers())
 }
 
-impl<K: 'static, V: 'static, G: 'static> LocalRanker<K, V, G> {
+impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
     fn map_error<T>(&self, result: Result<T, StateError>) -> Result<T, Box<ProcessError>> {
         result.map_err(|error| faults::store(&self.node, error))
     }
@@ -254,7 +254,7 @@ impl<K: 'static, V: 'static, G: 'static> LocalRanker<K, V, G> {
     }
 }
 
-impl<K: 'static, V: 'static, G: 'static> TableReceiver<K, V> for Rc<LocalRanker<K, V, G>> {
+impl<K: 'static, V: 'static, G: 'static> TableReceiver<K, V> for Rc<Local<K, V, G>> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         if self.ranking.versioned && !change.is_latest {
             return Ok(());
