@@ -40,6 +40,18 @@ fn with_gated_calls(stream: &Stream, gate: &Arc<Semaphore>, options: Async<i64, 
     stream.map_values_async(call, options.timeout(hours(1)))
 }
 
+/// Emits the sum of each closed window of `size` ms under the key 0.
+fn final_sums(stream: Stream, size: u64) -> Stream {
+    let windows = stream
+        .group_by_key()
+        .windowed_by(TimeWindows::of(millis(size)))
+        .emit(EmitStrategy::OnWindowClose);
+    windows
+        .reduce(|sum, n| sum + n)
+        .to_stream()
+        .map(|_, sum| (0i64, sum.unwrap()))
+}
+
 fn metrics(app: &KafkaStreams) -> CallMetrics {
     app.metrics_handle().report().calls.pop().unwrap_or_default()
 }
@@ -109,22 +121,12 @@ async fn idle_time_and_ordered_readers_wait_for_held_records() {
     let cluster = cluster(3, 10, 200);
     let dir = tempfile::tempdir().unwrap();
     let gate = Arc::new(Semaphore::new(25));
-    let sums = |stream: Stream, size| {
-        let windows = stream
-            .group_by_key()
-            .windowed_by(TimeWindows::of(millis(size)))
-            .emit(EmitStrategy::OnWindowClose);
-        windows
-            .reduce(|sum, n| sum + n)
-            .to_stream()
-            .map(|_, sum| (0i64, sum.unwrap()))
-    };
     // Closed windows feed operator `b`, which is full with one record. Its results pass through a repartition topic.
     let topology = topology(
         EventTime::ordered().max_delay(millis(10)).close_when_idle(millis(10)),
         |s| {
-            let first = sums(with_gated_calls(&s, &gate, Async::named("a")), 100);
-            sums(with_gated_calls(&first, &gate, Async::named("b").hold(1, 1)), 1_000)
+            let first = final_sums(with_gated_calls(&s, &gate, Async::named("a")), 100);
+            final_sums(with_gated_calls(&first, &gate, Async::named("b").hold(1, 1)), 1_000)
         },
     );
     let app = start_app(app(dir.path()), &cluster, topology).await;
@@ -137,6 +139,32 @@ async fn idle_time_and_ordered_readers_wait_for_held_records() {
     assert_eq!(app.metrics().records_dropped, 0);
     drain(app).await;
     assert_eq!(values(&cluster, "out"), [199 * 100]);
+}
+
+#[tokio::test]
+async fn window_result_between_two_async_operators_is_not_late_after_an_idle_period() {
+    let cluster = cluster_with(&["in", "out"], 1);
+    write_numbers(&cluster, "in", [(0, 1, 0), (0, 2, 100)]);
+    let dir = tempfile::tempdir().unwrap();
+    let (first_gate, open_gate) = (Arc::new(Semaphore::new(0)), Arc::new(Semaphore::new(10)));
+    let time = EventTime::ordered().max_delay(millis(10)).close_when_idle(millis(10));
+    let topology = topology(time, |s| {
+        let first = final_sums(with_gated_calls(&s, &first_gate, Async::named("a").concurrency(1)), 100);
+        final_sums(with_gated_calls(&first, &open_gate, Async::named("b")), 1_000)
+    });
+    let app = start_app(app(dir.path()), &cluster, topology).await;
+    until("the input is held", || app.metrics().records_processed >= 2).await;
+    // While the first window is still empty, the time of the idle input advances to the wall clock. The first result
+    // then fills that window, which closes in the same round, because the next held record belongs to a later window.
+    for _ in 0..2 {
+        tokio::time::sleep(millis(700)).await;
+        first_gate.add_permits(1);
+    }
+    let has_ended = || !values(&cluster, "out").is_empty() || app.metrics().records_dropped > 0;
+    until("the last window closes", has_ended).await;
+    assert_eq!(app.metrics().records_dropped, 0);
+    drain(app).await;
+    assert_eq!(values(&cluster, "out"), [3]);
 }
 
 /// Appends as many characters to its state as the record's value says, and emits the new length of the state.

@@ -71,11 +71,20 @@ pub(crate) struct PollState {
     pub(crate) cause: Cell<ForwardCause>,
     /// One source record can cause several calls. This number identifies the call whose result is being forwarded.
     pub(crate) call: Cell<u64>,
-    pub(crate) is_polling: Cell<bool>,
+    pub(super) is_polling: Cell<bool>,
+    pub(super) in_due_work: Cell<bool>,
     /// The nodes downstream of an async operator.
     pub(crate) delayed_nodes: BTreeSet<Arc<str>>,
     /// The stream-time punctuations of `delayed_nodes`.
     pub(super) punctuations: PunctuationQueue,
+}
+
+impl PollState {
+    /// Whether the current record has no position in the time order yet, as in a punctuation. The output of async
+    /// results and of due work has the stamp of its cause. With a higher stamp, it would close downstream windows early.
+    pub(crate) fn needs_new_stamp(&self) -> bool {
+        self.cause.get() == ForwardCause::Deferred && !self.is_polling.get() && !self.in_due_work.get()
+    }
 }
 
 impl TaskContext {

@@ -157,7 +157,10 @@ impl TaskGraph {
             cx.collector().set_stamp((stamp, scheduled.lane));
         }
         let emit = || cx.in_punctuation(|| node.operator.emit_next(cx, has_time));
-        cx.at_stream_time(time_of(stamp), emit).map(|()| true)
+        cx.poll.in_due_work.set(true);
+        let result = cx.at_stream_time(time_of(stamp), emit);
+        cx.poll.in_due_work.set(false);
+        result.map(|()| true)
     }
 
     /// Announces that the next record has this stamp. The due work that precedes it must have run.

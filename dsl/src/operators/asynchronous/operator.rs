@@ -171,9 +171,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         let held = HeldRecord {
             number: self.ids.borrow_mut().next_number(cx, &context, &input, queue.next),
             stream_time: cx.stream_time(),
-            stamp: cx
-                .collector()
-                .stamp(cx.poll.cause.get() == ForwardCause::Deferred && !cx.poll.is_polling.get()),
+            stamp: cx.collector().stamp(cx.poll.needs_new_stamp()),
             input,
             context,
         };
