@@ -125,6 +125,7 @@ impl Capture {
     }
 
     /// Retains a record, discards it or passes it to a callback, as set for its topic.
+    #[inline(always)]
     fn handle(
         &self,
         topic: usize,

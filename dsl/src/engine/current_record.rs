@@ -268,12 +268,11 @@ impl TaskContext {
 
 /// Copies `bytes` into `slot`, reusing its allocation.
 pub(crate) fn copy_into(slot: &mut Option<Vec<u8>>, bytes: Option<&[u8]>) {
-    match bytes {
-        None => *slot = None,
-        Some(bytes) => {
-            let buffer = slot.get_or_insert_with(Vec::new);
+    match (slot, bytes) {
+        (Some(buffer), Some(bytes)) => {
             buffer.clear();
             buffer.extend_from_slice(bytes);
         }
+        (slot, bytes) => *slot = bytes.map(Vec::from),
     }
 }

@@ -80,7 +80,7 @@ impl<K, V: 'static> Forwarder<K, V> {
 
     /// Forwards an update that was just written to `rows` under the bytes `key`, unless the store has rejected it or
     /// the record cache will forward it later.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn forward_stored(
         &self,
         cx: &TaskContext,
