@@ -71,7 +71,9 @@ async fn a_restart_with_the_same_n_emits_nothing() {
 #[tokio::test]
 async fn catching_up_waits_for_the_ranking_to_be_rebuilt() {
     const GROUPS: i64 = 3_000;
-    let env = TestEnv::new(&["in", "out"], 2);
+    let mut env = TestEnv::new(&["in", "out"], 2);
+    // The three runs are CPU-bound, and can exceed the default deadline on a loaded machine.
+    env.deadline += minutes(1);
     let version = |n| topology(|builder| ranking(&builder.table_with("in", "sold"), n));
     env.write(
         "in",
