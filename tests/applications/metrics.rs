@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{
     self, Lines, PARTITIONS, TIMEOUT, close, cluster, cluster_with, cluster_with_heartbeat, records_in, running_app,
-    skip_failed, start_app, wait_for_counts, word_count,
+    skip_failed, start_app, until, wait_for_counts, word_count,
 };
 use millstream::{
     cluster::Isolation,
@@ -124,30 +124,28 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
         let app = support::app(dir.path()).standby_replicas(1);
         apps.push(app.start_on(cluster.clone(), word_count()).await.unwrap());
     }
-    // Each instance has standby replicas of the other instance's tasks, so both instances report every store.
-    let standbys = |r: &MetricsReport| r.stores.iter().filter(|store| store.is_copy).count();
-    let has_active_and_standby_stores =
-        |r: &MetricsReport| r.stores.len() == PARTITIONS as usize && (1..3).contains(&standbys(r));
-    for app in &apps {
-        wait_for_report(&app.metrics_handle(), "the assignment", has_active_and_standby_stores).await;
-    }
+    // Each instance has standby replicas of the other instance's tasks, so both instances report every store. The
+    // assignor balances the number of tasks, and may give all stateful tasks to one instance.
+    let reports = || -> Vec<_> { apps.iter().map(|app| app.metrics_handle().report()).collect() };
+    let standbys = || -> Vec<_> {
+        let stores = reports().into_iter().flat_map(|report| report.stores);
+        stores.filter(|store| store.is_copy).collect()
+    };
+    let tasks = PARTITIONS as usize;
+    let is_balanced = |r: &MetricsReport| r.tasks.len() == tasks && r.stores.len() == tasks;
+    until("the assignment", || {
+        reports().iter().all(is_balanced) && standbys().len() == tasks
+    })
+    .await;
     let mut lines = Lines::new(&cluster);
     lines.send_many(200);
     wait_for_counts(&cluster, &lines.words).await;
     let changes = records_in(&cluster, "word-count-counts-changelog", Isolation::ReadCommitted) as u64;
-    let mut replicated = 0;
-    for app in &apps {
-        let is_caught_up = |r: &MetricsReport| {
-            let mut standbys = r.stores.iter().filter(|store| store.is_copy);
-            has_active_and_standby_stores(r) && standbys.all(|standby| standby.remaining_records == Some(0))
-        };
-        let report = wait_for_report(&app.metrics_handle(), "standbys", is_caught_up).await;
-        let standbys = report.stores.iter().filter(|store| store.is_copy);
-        replicated += standbys.map(|standby| standby.restored_records).sum::<u64>();
-        assert!(report.openmetrics().contains(r#"role="standby"} "#));
-    }
-    // The number can be lower: a standby replica does not restore what its instance processed before the task moved.
-    assert!((1..=changes).contains(&replicated), "{replicated} of {changes} changes");
+    let replicated = || standbys().iter().map(|store| store.restored_records).sum::<u64>();
+    let is_caught_up = || standbys().iter().all(|store| store.remaining_records == Some(0));
+    until("the standby replicas", || replicated() == changes && is_caught_up()).await;
+    let text: String = reports().iter().map(MetricsReport::openmetrics).collect();
+    assert!(text.contains(r#"role="standby"} "#) && text.contains(r#"role="active"} "#));
     for app in apps {
         close(app).await;
     }
