@@ -1,7 +1,13 @@
 //! Async operators in a running application: limits, restarts, queries, metrics and idle time. An async operator
 //! *holds* each record until its call has completed.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use millstream::{metrics::CallMetrics, prelude::*};
 use tokio::sync::Semaphore;
@@ -165,6 +171,56 @@ async fn window_result_between_two_async_operators_is_not_late_after_an_idle_per
     assert_eq!(app.metrics().records_dropped, 0);
     drain(app).await;
     assert_eq!(values(&cluster, "out"), [3]);
+}
+
+/// Forwards its input. Its first wall-clock punctuation also forwards the value 10, with the timestamp 0.
+struct PunctuateOnce(Arc<AtomicBool>);
+
+impl Processor<i64, i64, i64, i64> for PunctuateOnce {
+    fn init(&mut self, ctx: &ProcessorContext<'_, i64, i64>) -> Result<(), BoxError> {
+        ctx.schedule(millis(700), PunctuationType::WallClock)?;
+        Ok(())
+    }
+
+    fn process(&mut self, ctx: &ProcessorContext<'_, i64, i64>, record: Record<'_, i64, i64>) -> Result<(), BoxError> {
+        Ok(ctx.forward(record)?)
+    }
+
+    fn punctuate(&mut self, ctx: &ProcessorContext<'_, i64, i64>, _: Punctuation) -> Result<(), BoxError> {
+        if !self.0.swap(true, Relaxed) {
+            ctx.forward(Record::new(&0, &10, 0, ctx.no_headers()))?;
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn punctuation_between_two_async_operators_does_not_make_held_records_late() {
+    let cluster = cluster_with(&["in", "out"], 1);
+    write_numbers(&cluster, "in", [(0, 1, 0), (0, 2, 100)]);
+    let dir = tempfile::tempdir().unwrap();
+    let (first_gate, open_gate) = (Arc::new(Semaphore::new(1)), Arc::new(Semaphore::new(10)));
+    // Punctuations forward nothing until the first operator holds the input.
+    let has_punctuated = Arc::new(AtomicBool::new(true));
+    let time = EventTime::ordered().max_delay(millis(10)).close_when_idle(millis(10));
+    let topology = topology(time, |s| {
+        let flag = has_punctuated.clone();
+        let first = with_gated_calls(&s, &first_gate, Async::named("a").concurrency(1));
+        let first = first.process_with(move || PunctuateOnce(flag.clone()), Processing::new().hold(millis(0)));
+        final_sums(with_gated_calls(&first, &open_gate, Async::named("b")), 1_000)
+    });
+    let app = start_app(app(dir.path()), &cluster, topology).await;
+    until("the input is held", || app.metrics().records_processed >= 2).await;
+    has_punctuated.store(false, Relaxed);
+    until("the punctuation has run", || has_punctuated.load(Relaxed)).await;
+    tokio::time::sleep(millis(300)).await;
+    first_gate.add_permits(1);
+    let has_ended = || !values(&cluster, "out").is_empty() || app.metrics().records_dropped > 0;
+    until("the first window closes", has_ended).await;
+    let metrics = app.metrics_handle();
+    drain(app).await;
+    assert_eq!(metrics.report().counters.records_dropped, 0);
+    assert_eq!(values(&cluster, "out"), [13]);
 }
 
 /// Appends as many characters to its state as the record's value says, and emits the new length of the state.

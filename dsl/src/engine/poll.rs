@@ -35,6 +35,8 @@ pub(crate) trait AsyncOperator {
     fn sequences(&self) -> std::ops::Range<u64>;
     fn lowest_timestamp(&self) -> Option<i64>;
     fn oldest_stamp(&self) -> Option<Stamp>;
+    /// Sets the highest stamp for a record that [needs a new one](PollState::needs_new_stamp).
+    fn limit_new_stamps(&self, limit: u128);
     /// The stream time of the last released record, or `None` if the operator holds no records.
     fn stream_time(&self) -> Option<i64>;
 }
@@ -71,8 +73,8 @@ pub(crate) struct PollState {
     pub(crate) cause: Cell<ForwardCause>,
     /// One source record can cause several calls. This number identifies the call whose result is being forwarded.
     pub(crate) call: Cell<u64>,
-    pub(super) is_polling: Cell<bool>,
-    pub(super) in_due_work: Cell<bool>,
+    /// Whether async results or due work are being forwarded. Both set the stamp of their output.
+    has_stamp: Cell<bool>,
     /// The nodes downstream of an async operator.
     pub(crate) delayed_nodes: BTreeSet<Arc<str>>,
     /// The stream-time punctuations of `delayed_nodes`.
@@ -83,7 +85,15 @@ impl PollState {
     /// Whether the current record has no position in the time order yet, as in a punctuation. The output of async
     /// results and of due work has the stamp of its cause. With a higher stamp, it would close downstream windows early.
     pub(crate) fn needs_new_stamp(&self) -> bool {
-        self.cause.get() == ForwardCause::Deferred && !self.is_polling.get() && !self.in_due_work.get()
+        self.cause.get() == ForwardCause::Deferred && !self.has_stamp.get()
+    }
+
+    /// Runs `f`, which sets the stamp of its output.
+    pub(super) fn with_own_stamp<T>(&self, f: impl FnOnce() -> T) -> T {
+        let outer = self.has_stamp.replace(true);
+        let result = f();
+        self.has_stamp.set(outer);
+        result
     }
 }
 
@@ -166,9 +176,8 @@ impl TaskGraph {
         let cx = &*self.context;
         let interrupted_stamp = self.is_emitting().then(|| cx.collector().stamp(false));
         cx.end_global_update();
-        cx.poll.is_polling.set(true);
-        let needs_commit = self.release_results(has_time);
-        cx.poll.is_polling.set(false);
+        let needs_commit = cx.poll.with_own_stamp(|| self.release_results(has_time));
+        self.limit_new_stamps();
         // Forwarding the results has changed the collector's stamp. If a timed operator was interrupted while it
         // emitted results, restore the previous stamp, because that operator will resume with it. Otherwise set the
         // stamp of the oldest held record, so that output without an input record does not overtake the held records.
@@ -176,6 +185,17 @@ impl TaskGraph {
             cx.collector().set_stamp(stamp);
         }
         needs_commit
+    }
+
+    /// Keeps the output of a punctuation from overtaking what earlier async operators have yet to forward: their held
+    /// records, and the due work that their results have created.
+    fn limit_new_stamps(&self) {
+        let mut limit = u128::MAX;
+        for (index, pair) in self.async_operators.windows(2).enumerate() {
+            let held = pair[0].operator.oldest_stamp().map_or(u128::MAX, |(stamp, _)| stamp);
+            limit = limit.min(held).min(self.next_due_stamp(InputOrigin::Results(index)));
+            pair[1].operator.limit_new_stamps(limit);
+        }
     }
 
     fn release_results(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {

@@ -157,10 +157,16 @@ impl TaskGraph {
             cx.collector().set_stamp((stamp, scheduled.lane));
         }
         let emit = || cx.in_punctuation(|| node.operator.emit_next(cx, has_time));
-        cx.poll.in_due_work.set(true);
-        let result = cx.at_stream_time(time_of(stamp), emit);
-        cx.poll.in_due_work.set(false);
+        let result = cx.poll.with_own_stamp(|| cx.at_stream_time(time_of(stamp), emit));
         result.map(|()| true)
+    }
+
+    /// Returns a lower bound for the stamps of future due work.
+    pub(super) fn next_due_stamp(&self, origin: InputOrigin) -> u128 {
+        let stamps = self
+            .scheduled(origin)
+            .map(|(node, scheduled)| node.due_stamp(scheduled));
+        stamps.min().unwrap_or(u128::MAX)
     }
 
     /// Announces that the next record has this stamp. The due work that precedes it must have run.
@@ -195,10 +201,7 @@ impl TaskGraph {
     pub fn due_outlook(&self, lane: usize, limit: u128) -> Result<(bool, u128), Box<ProcessError>> {
         let origin = InputOrigin::Lane(Some(lane));
         let is_due = self.first_due(origin, limit)?.is_some();
-        let stamps = self
-            .scheduled(origin)
-            .map(|(node, scheduled)| node.due_stamp(scheduled));
-        Ok((is_due, stamps.min().unwrap_or(u128::MAX)))
+        Ok((is_due, self.next_due_stamp(origin)))
     }
 
     /// Announces the stamp of a lane's next record. [`run_due`](Self::run_due) must have returned `false` for it.

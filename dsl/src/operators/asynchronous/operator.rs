@@ -74,6 +74,7 @@ pub(super) struct Operator<K, V, W, S> {
     arrival_set_below_sequence: Cell<u64>,
     /// The stream time at which the last result was forwarded.
     released_time: Cell<i64>,
+    new_stamp_limit: Cell<u128>,
     fallback_warning: RefCell<Throttle>,
     /// The downstream timers and TTLs whose time advances with this operator's results.
     gate: Option<Gate>,
@@ -96,6 +97,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             is_bounded: Cell::new(false),
             arrival_set_below_sequence: Cell::new(0),
             released_time: Cell::new(-1),
+            new_stamp_limit: Cell::new(u128::MAX),
             fallback_warning: RefCell::default(),
             gate: Gate::after(scope.context(), &name),
             buffer: RefCell::default(),
@@ -171,7 +173,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         let held = HeldRecord {
             number: self.ids.borrow_mut().next_number(cx, &context, &input, queue.next),
             stream_time: cx.stream_time(),
-            stamp: cx.collector().stamp(cx.poll.needs_new_stamp()),
+            stamp: self.stamp_of_arrival(cx),
             input,
             context,
         };
@@ -180,6 +182,15 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             .transpose()?;
         queue.push(held, row);
         Ok(())
+    }
+
+    fn stamp_of_arrival(&self, cx: &TaskContext) -> Stamp {
+        let (current, lane) = cx.collector().stamp(false);
+        if !cx.poll.needs_new_stamp() {
+            return (current, lane);
+        }
+        let (promise, _) = cx.collector().stamp(true);
+        (current.max(promise.min(self.new_stamp_limit.get())), lane)
     }
 
     /// Returns a copy of the state of a record's key, and its serialized size.
@@ -456,6 +467,10 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
 
     fn oldest_stamp(&self) -> Option<Stamp> {
         self.queue.borrow().lower_bounds().map(|(_, stamp)| stamp)
+    }
+
+    fn limit_new_stamps(&self, limit: u128) {
+        self.new_stamp_limit.set(limit);
     }
 
     fn stream_time(&self) -> Option<i64> {
