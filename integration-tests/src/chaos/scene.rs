@@ -197,6 +197,7 @@ impl Execution<'_> {
             if restarts < MAX_BROKER_RESTARTS && self.restart_failed_brokers()? {
                 restarts += 1;
                 since = Instant::now();
+                app.history.add(Event::Cleared)?;
             }
         }
     }
