@@ -50,11 +50,16 @@ impl Endpoint {
 
     fn parse_with(url: &str, format: &UrlFormat, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         const ENCODING_HINT: &str = "percent-encode special characters in the user and the password";
-        let url = Url::parse(url).map_err(|error| format!("{error}; {ENCODING_HINT}"))?;
-        let Some(&(scheme, port, is_tls)) = format.schemes.iter().find(|(name, ..)| *name == url.scheme()) else {
+        let wrong_scheme = || {
             let names: Vec<_> = format.schemes.iter().map(|(name, ..)| format!("{name}://")).collect();
-            return Err(format!("it must start with {}", names.join(" or ")));
+            format!("it must start with {}", names.join(" or "))
         };
+        let url = Url::parse(url).map_err(|error| match error {
+            url::ParseError::RelativeUrlWithoutBase => wrong_scheme(),
+            error => format!("{error}; {ENCODING_HINT}"),
+        })?;
+        let scheme = format.schemes.iter().find(|(name, ..)| *name == url.scheme());
+        let &(scheme, port, is_tls) = scheme.ok_or_else(wrong_scheme)?;
         // `user:123/abc@host` parses as the host `user` with a path, and `Display` would show the password.
         if url.fragment().is_some() || url.path().contains('@') || url.query().is_some_and(|query| query.contains('@'))
         {

@@ -173,6 +173,7 @@ fn missing_topics(admin: &mut dyn Admin, topic_names: &[String]) -> Result<Vec<S
 
 fn unknown_topic_error(topic: &str) -> Error {
     Error::new(ErrorKind::MissingSourceTopic, format!("there is no topic `{topic}`"))
+        .advised("create the topic, or correct its name")
 }
 
 fn timeout_error(what: &str) -> Error {

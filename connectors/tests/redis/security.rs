@@ -17,7 +17,7 @@ async fn check(url: &str) -> Result<(), millstream::connect::ConnectError> {
 #[tokio::test]
 async fn an_invalid_url_is_not_quoted() {
     for (url, reason) in [
-        ("s3cret", "relative URL"),
+        ("s3cret", "must start with redis:// or rediss://"),
         ("app:s3cret@127.0.0.1", "must start with redis:// or rediss://"),
         ("redis://app:s3cret/x@127.0.0.1", "percent-encode"),
         ("redis://127.0.0.1:1/s3cret@127.0.0.1", "percent-encode"),
