@@ -14,4 +14,6 @@ pub use group::GroupProtocol;
 pub(crate) use group::GroupSettings;
 pub use millstream_kafka::{SaslToken, SaslTokens};
 pub use properties::Property;
+#[cfg(not(feature = "rocksdb"))]
+pub(crate) use streams::default_state_dir;
 pub use streams::{ProcessingGuarantee, StreamsConfig, TopologyChanges};

@@ -84,6 +84,10 @@ pub struct StreamsConfig {
     pub(super) origins: std::collections::BTreeMap<&'static str, String>,
 }
 
+pub(crate) fn default_state_dir() -> PathBuf {
+    std::env::temp_dir().join("millstream")
+}
+
 impl StreamsConfig {
     /// Creates default settings. The ID names the group, internal topics, transactional IDs and state directory.
     #[doc(alias = "application.id")]
@@ -97,7 +101,7 @@ impl StreamsConfig {
             commit_interval: None,
             commit_when_idle: false,
             stream_threads: 1,
-            state_dir: std::env::temp_dir().join("millstream"),
+            state_dir: default_state_dir(),
             state_cleanup_delay: Duration::from_secs(600),
             memory: Memory::default(),
             buffered_records: 1000,

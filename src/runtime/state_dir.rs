@@ -28,16 +28,23 @@ pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateE
     }
 }
 
-/// Creates an in-memory engine.
+/// Creates an in-memory engine. If `state_dir` is set and usable, it stores the process ID.
 #[cfg(not(feature = "rocksdb"))]
-pub(crate) fn open(_: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
+pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
     if has_persistent_store(topology) {
         tracing::info!(
             "state is kept in memory, and restored from its changelogs at every start: this program is built without the \
              feature `rocksdb`"
         );
     }
-    Ok(StateEngine::in_memory())
+    if config.state_dir == crate::config::default_state_dir() {
+        return Ok(StateEngine::in_memory());
+    }
+    let engine = StateEngine::in_memory_with_identity(&config.state_dir, &config.application_id);
+    Ok(engine.unwrap_or_else(|reason| {
+        tracing::info!(%reason, "continuing without a state directory, under a new process ID");
+        StateEngine::in_memory()
+    }))
 }
 
 /// Records which cluster the local state belongs to, because a recreated cluster has none of the state's changelogs.

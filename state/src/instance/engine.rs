@@ -21,6 +21,8 @@ pub struct StateEngine {
 struct Inner {
     process_id: String,
     directory: Option<Directory>,
+    /// A directory that only holds the process ID. Its lock keeps a second instance from using that ID.
+    _identity_directory: Option<Directory>,
     disk: Option<MemoryDisk>,
     #[cfg(feature = "rocksdb")]
     budget: Option<Budget>,
@@ -69,6 +71,19 @@ impl StateEngine {
             ..Inner::default()
         };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// Like [`in_memory`](Self::in_memory), but locks `state_dir/application_id` and keeps the process ID there. Any
+    /// task state in that directory is neither read nor changed.
+    #[doc(hidden)]
+    pub fn in_memory_with_identity(state_dir: &Path, application_id: &str) -> Result<Self> {
+        let directory = Directory::open(state_dir, application_id)?;
+        let inner = Inner {
+            process_id: directory.process_id()?,
+            _identity_directory: Some(directory),
+            ..Inner::default()
+        };
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Creates an engine on a simulated disk, which outlives it.

@@ -91,10 +91,11 @@ fn host() -> Option<String> {
     gethostname::gethostname().into_string().ok()
 }
 
-/// Returns `None`, because this build stores nothing on disk.
+/// Knows the host name only on Linux, where container images matter. That keeps the pure Rust build small.
 #[cfg(not(feature = "rocksdb"))]
 fn host() -> Option<String> {
-    None
+    let name = fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
+    Some(name.trim_end().to_owned())
 }
 
 /// Returns the file's creation time in nanoseconds since the epoch, if the file system records it.
