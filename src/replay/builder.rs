@@ -23,6 +23,7 @@ use super::{
 use crate::{
     application_scope,
     clock::Clock,
+    dsl::engine::repeats::Repeats,
     dsl::engine::{DropReason, Handlers, Topology, calls::CallRuntime},
     error::{Error, ErrorKind, Result},
     runtime::calls::on_current_runtime,
@@ -236,7 +237,8 @@ impl Replay {
             ..Progress::default()
         };
         let id = Some(self.application_id.to_string());
-        let mut outcome = application_scope::within(id, || self.execute(&resources, sources, sinks, &progress))?;
+        let execute = || Repeats::default().collect(|| self.execute(&resources, sources, sinks, &progress));
+        let mut outcome = application_scope::within(id, execute)?;
         outcome.sinks.iter_mut().try_for_each(|sink| sink.commit())?;
         let late = outcome.dropped.of(DropReason::Late);
         Ok(Report {

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     application_scope,
+    dsl::engine::repeats::Repeats,
     error::{Error, ErrorKind, Result},
     state::GlobalReader,
     task::order::replay::Round,
@@ -47,7 +48,11 @@ impl<'scope, T: Send + 'scope> Thread<'scope, T> {
             Err(error.advised("see the panic message, and correct the input, output or serde"))
         };
         let guarded = || application_scope::within(Some(id), || catch_unwind(AssertUnwindSafe(work)));
-        let handle = builder.spawn_scoped(scope, || guarded().unwrap_or_else(panicked));
+        let warnings = Repeats::current();
+        let handle = builder.spawn_scoped(scope, move || {
+            warnings.iter().for_each(Repeats::install);
+            guarded().unwrap_or_else(panicked)
+        });
         let handle = handle.map_err(|e| Error::new(ErrorKind::Fatal, format!("a thread cannot be started: {e}")))?;
         Ok(Self(Some(handle)))
     }

@@ -1,6 +1,6 @@
 //! Combines identical warnings from many tasks or partitions into one log line with a count.
 //!
-//! The threads of an instance share one [`Repeats`]. Other threads, such as that of the test driver, log immediately.
+//! The threads of an instance or a replay share one [`Repeats`]. Other threads, such as that of the test driver, log immediately.
 use std::{
     cell::RefCell,
     collections::BTreeMap,
@@ -61,6 +61,20 @@ impl Repeats {
     /// Collects the warnings of this thread from now on.
     pub fn install(&self) {
         CURRENT.set(Some(self.clone()));
+    }
+
+    /// Collects the warnings of this thread while `f` runs, and then logs all that were collected.
+    pub fn collect<T>(&self, f: impl FnOnce() -> T) -> T {
+        struct Restore(Option<Repeats>);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                if let Some(collected) = CURRENT.replace(self.0.take()) {
+                    collected.log_due(Duration::MAX);
+                }
+            }
+        }
+        let _restore = Restore(CURRENT.replace(Some(self.clone())));
+        f()
     }
 
     /// Logs the warnings that are due. `Duration::MAX` logs all.
