@@ -9,6 +9,12 @@ pub trait Sink: Send + Sync + 'static {
     /// Names the system and the target for logs and the web UI, without credentials.
     fn describe(&self) -> String;
 
+    /// Whether the target keeps only the last value of each key, as a table does. Start-up then warns if the topology
+    /// can write the records of a key out of order. The default is `false`.
+    fn keeps_last_value(&self) -> bool {
+        false
+    }
+
     /// Checks the settings against the external system without writing records. Every instance calls this at start-up.
     async fn check(&self) -> Result<(), ConnectError>;
 

@@ -5,6 +5,7 @@
 #[allow(unreachable_pub, reason = "shared with other test programs")]
 mod log;
 mod settings;
+mod warnings;
 
 use millstream::prelude::*;
 

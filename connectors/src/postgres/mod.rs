@@ -74,6 +74,10 @@ impl Sink for Postgres {
         format!("PostgreSQL table {} at {}", self.table, self.server)
     }
 
+    fn keeps_last_value(&self) -> bool {
+        true
+    }
+
     async fn check(&self) -> Result<(), ConnectError> {
         Writer::open(self, &SinkPartition::default()).await?.check().await
     }

@@ -95,6 +95,10 @@ impl Sink for Redis {
         format!("Redis {kind} {}* at {}", self.prefix, self.server)
     }
 
+    fn keeps_last_value(&self) -> bool {
+        true
+    }
+
     async fn check(&self) -> Result<(), ConnectError> {
         let target = self.target()?;
         target.check(&mut Connection::open(&self.server).await?).await

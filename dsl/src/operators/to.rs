@@ -115,8 +115,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             partitioner: produced.partitioner,
         };
         let factory = sink_factory(options);
+        let is_rekeyed = self.repartition_required;
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_sink(name, target.clone(), parents, factory.clone());
+            if let (true, SinkTarget::Topic(topic)) = (is_rekeyed, &target) {
+                writer.rekeyed_outputs.insert(topic.clone());
+            }
         };
         builder.add(&[self.node], GraphNode::new(name, write));
     }

@@ -46,6 +46,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             source_serdes: writer.source_serdes,
             stores: writer.stores,
             warnings: writer.warnings,
+            rekeyed_outputs: writer.rekeyed_outputs,
             global_store_builders: writer.global_stores,
             subtopologies,
             globals,

@@ -123,6 +123,7 @@ pub(crate) struct TopologyData {
     pub(crate) stores: Vec<StoreBuilder>,
     pub(crate) global_store_builders: Vec<StoreBuilder>,
     pub(crate) warnings: Vec<String>,
+    pub(crate) rekeyed_outputs: std::collections::HashSet<Arc<str>>,
     pub(crate) description: String,
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
@@ -361,6 +362,12 @@ impl Topology {
     /// change. An application logs them when it starts, and the test driver prints them.
     pub fn warnings(&self) -> &[String] {
         &self.inner.warnings
+    }
+    /// Whether records reach the output topic after a key change without a repartition. Several tasks can then write
+    /// one key, in any order.
+    #[doc(hidden)]
+    pub fn is_rekeyed_output(&self, topic: &str) -> bool {
+        self.inner.rekeyed_outputs.contains(topic)
     }
     /// Builds the operators of one task.
     pub fn build_task(&self, subtopology: u32, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {

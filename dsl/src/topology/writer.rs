@@ -51,6 +51,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) added_sources: Vec<Arc<str>>,
     /// Maps the source of an internal topic to its `Route`, if equal keys of that topic can have several encodings.
     pub(crate) hashed_sources: HashMap<Arc<str>, super::keys::AnySerde>,
+    pub(crate) rekeyed_outputs: HashSet<Arc<str>>,
     pub(crate) key_preserving_sinks: Vec<(Arc<str>, Arc<str>)>,
     pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// The generated names of topics and stores, including stores that were not created.

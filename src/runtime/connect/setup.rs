@@ -28,6 +28,8 @@ const POLL: Duration = Duration::from_millis(2);
 const BACKOFF: Duration = Duration::from_millis(200);
 /// How long to wait for the brokers to create a missing topic.
 const TOPIC_CREATION_TIMEOUT: Duration = Duration::from_secs(2);
+const REKEYED_WARNING: &str = "a sink can keep an outdated value, because its topic is written after a key change, so \
+    several tasks can write one key in any order; call repartition() before to(), in a topology with EventTime::ordered()";
 
 /// The sources and sinks that were added to the application's builder, each with the name of its topic.
 #[derive(Clone, Default)]
@@ -88,6 +90,9 @@ impl ConnectorSetup {
         }
         for (topic, SinkOptions { adapter, name }) in declared.sinks {
             let endpoint = endpoint("sink", topic, name, adapter.describe())?;
+            if adapter.keeps_last_value() && topology.is_rekeyed_output(&endpoint.topic) {
+                tracing::warn!(sink = endpoint.name, topic = endpoint.topic, "{REKEYED_WARNING}");
+            }
             let group = format!("{id}-sink-{}", endpoint.name);
             sinks.push(SinkPlan {
                 endpoint,

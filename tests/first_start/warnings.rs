@@ -1,0 +1,88 @@
+//! A likely mistake gets a warning, and gets it once.
+use millstream::{
+    connect::{ConnectError, Sink, SinkPartition, SinkWriter},
+    prelude::*,
+    replay::{MemoryInput, MemoryOutput, Replay},
+};
+
+use super::{log, rerun_in_child_process};
+
+fn lines_with(text: &str) -> Vec<String> {
+    let log = log::captured();
+    log.lines()
+        .filter(|line| line.contains(text))
+        .map(str::to_owned)
+        .collect()
+}
+
+#[test]
+fn replay_logs_a_warning_of_many_tasks_once() {
+    if rerun_in_child_process("warnings::replay_logs_a_warning_of_many_tasks_once", 1) {
+        return;
+    }
+    log::start_capture();
+    let builder = StreamsBuilder::new();
+    let keys = builder.stream::<i64, i64>("in").group_by_key();
+    let counts = keys.windowed_by(TimeWindows::of(minutes(1))).count();
+    counts.to_stream().map(|_, count| (0i64, count.unwrap())).to("out");
+    // Each partition has a gap of ten days.
+    let times = [1_700_000_000_000, 1_700_864_000_000];
+    let rows = times.map(|time| (0..100i64).map(move |key| (key, 1i64, time)));
+    let replay = Replay::new(&builder.build().unwrap()).partitions(6).threads(2);
+    let replay = replay.input("in", MemoryInput::new(rows.into_iter().flatten()));
+    replay.output("out", MemoryOutput::<i64, i64>::new()).run().unwrap();
+    let warnings = lines_with("stream time jumped");
+    assert!(warnings.len() == 1 && warnings[0].contains("count=6"), "{warnings:#?}");
+}
+
+struct OfflineTarget {
+    keeps_last_value: bool,
+}
+
+#[async_trait]
+impl Sink for OfflineTarget {
+    fn describe(&self) -> String {
+        "a target".into()
+    }
+
+    fn keeps_last_value(&self) -> bool {
+        self.keeps_last_value
+    }
+
+    async fn check(&self) -> Result<(), ConnectError> {
+        Ok(())
+    }
+
+    async fn open(&self, _: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
+        Err(ConnectError::unavailable("offline"))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sink_that_keeps_the_last_value_of_a_changed_key_gets_a_warning() {
+    let test = "warnings::sink_that_keeps_the_last_value_of_a_changed_key_gets_a_warning";
+    if rerun_in_child_process(test, 1) {
+        return;
+    }
+    log::start_capture();
+    let (cluster, builder) = (MemoryCluster::new(), StreamsBuilder::new());
+    let topics = ["in", "same-key", "new-key", "queue", "repartitioned"];
+    cluster.create_topics(&topics, 2).unwrap();
+    builder.event_time(EventTime::ordered());
+    let input = builder.stream::<i64, i64>("in");
+    input.to("same-key");
+    let rekeyed = input.select_key(|_, value| *value);
+    rekeyed.to("new-key");
+    rekeyed.to("queue");
+    rekeyed.repartition().to("repartitioned");
+    let dir = tempfile::tempdir().unwrap();
+    let mut app = KafkaStreams::builder("sinks").state_dir(dir.path());
+    for topic in &topics[1..] {
+        let keeps_last_value = *topic != "queue";
+        app = app.sink(*topic, OfflineTarget { keeps_last_value });
+    }
+    let app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
+    app.close(CloseOptions::default()).await.unwrap();
+    let warnings = lines_with("outdated value");
+    assert!(warnings.len() == 1 && warnings[0].contains("new-key"), "{warnings:#?}");
+}
