@@ -277,49 +277,53 @@ async fn a_move_resumes_after_a_crash_in_each_phase() -> Outcome {
     Ok(())
 }
 
-/// Crashes an instance repeatedly during the move, a little later each time. The runs rotate over three directories.
-async fn assert_move_survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtocol) -> Outcome {
-    let previous = PreviousVersion::release()?;
-    let (cluster, trigger) = (previous.snapshot.cluster(), Arc::new(CrashTrigger::default()));
-    let dirs = previous.three_directories()?;
-    // Without transactions, a crash causes duplicate results. So at-least-once runs crash only once rows are moving.
-    trigger
-        .is_armed
-        .store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
-    let builder = |run: usize| {
-        let builder = instance(dirs[run % 3].path()).processing_guarantee(guarantee);
-        builder.group_protocol(protocol).instance_name("only")
-    };
-    let mut run = 0;
-    loop {
-        trigger.remaining_requests.store(1 + 9 * i64::try_from(run)?, SeqCst);
-        if !run_until_moved_or_crashed(builder(run), &previous, &cluster, &trigger).await? {
-            break;
+mod extended {
+    use super::*;
+
+    /// Crashes an instance repeatedly during the move, a little later each time. The runs rotate over three directories.
+    async fn assert_move_survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtocol) -> Outcome {
+        let previous = PreviousVersion::release()?;
+        let (cluster, trigger) = (previous.snapshot.cluster(), Arc::new(CrashTrigger::default()));
+        let dirs = previous.three_directories()?;
+        // Without transactions, a crash causes duplicate results. So at-least-once runs crash only once rows are moving.
+        trigger
+            .is_armed
+            .store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
+        let builder = |run: usize| {
+            let builder = instance(dirs[run % 3].path()).processing_guarantee(guarantee);
+            builder.group_protocol(protocol).instance_name("only")
+        };
+        let mut run = 0;
+        loop {
+            trigger.remaining_requests.store(1 + 9 * i64::try_from(run)?, SeqCst);
+            if !run_until_moved_or_crashed(builder(run), &previous, &cluster, &trigger).await? {
+                break;
+            }
+            run += 1;
         }
-        run += 1;
+        assert!(run > 15, "only {run} crashes");
+        let app = builder(run + 1).start_on(cluster.clone(), previous.topology()).await?;
+        let mut found = previous.finish(&app, &cluster).await?;
+        if guarantee == ProcessingGuarantee::AtLeastOnce {
+            // The sub-topology of the orders may have crashed while it processed its backlog, which duplicates results.
+            found
+                .iter_mut()
+                .filter(|(key, _)| key.starts_with("order"))
+                .for_each(|(_, values)| values.dedup());
+        }
+        assert_same(&found, &previous.expected().await?, "after crashes");
+        Ok(app.close(CloseOptions::default()).await?)
     }
-    assert!(run > 15, "only {run} crashes");
-    let app = builder(run + 1).start_on(cluster.clone(), previous.topology()).await?;
-    let mut found = previous.finish(&app, &cluster).await?;
-    if guarantee == ProcessingGuarantee::AtLeastOnce {
-        // The sub-topology of the orders may have crashed while it processed its backlog, which duplicates results.
-        found
-            .iter_mut()
-            .filter(|(key, _)| key.starts_with("order"))
-            .for_each(|(_, values)| values.dedup());
+
+    #[tokio::test]
+    async fn a_move_resumes_after_crashes_under_exactly_once() -> Outcome {
+        assert_move_survives_crashes(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams).await
     }
-    assert_same(&found, &previous.expected().await?, "after crashes");
-    Ok(app.close(CloseOptions::default()).await?)
-}
 
-#[tokio::test]
-async fn a_move_resumes_after_crashes_under_exactly_once() -> Outcome {
-    assert_move_survives_crashes(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams).await
-}
-
-#[tokio::test]
-async fn a_move_resumes_after_crashes_under_at_least_once() -> Outcome {
-    assert_move_survives_crashes(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic).await
+    #[tokio::test]
+    async fn a_move_resumes_after_crashes_under_at_least_once() -> Outcome {
+        assert_move_survives_crashes(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic).await
+    }
 }
 
 #[tokio::test]
