@@ -6,10 +6,7 @@ mod support;
 
 use std::collections::BTreeMap;
 
-use millstream::prelude::*;
-use support::{
-    Lines, PARTITIONS, app, assert_exactly_once, close, cluster, log, start_app, until, wait_for_counts, word_count,
-};
+use support::{Lines, app, assert_exactly_once, close, cluster, log, start_app, wait_for_counts, word_count};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_restores_counts_and_logs_that_state_is_in_memory() {
@@ -24,22 +21,5 @@ async fn restart_restores_counts_and_logs_that_state_is_in_memory() {
         close(app).await;
         let said = log::captured().matches("state is kept in memory").count();
         assert_eq!(said as i64, run, "once a start");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restart_on_the_same_directory_does_not_wait_for_the_old_session() {
-    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-    // Stateless, because the other test counts a log line about state.
-    let copy = || {
-        let builder = StreamsBuilder::new();
-        builder.stream::<String, String>("lines").to("counts");
-        builder.build().unwrap()
-    };
-    for _ in 0..2 {
-        let app = start_app(app(dir.path()), &cluster, copy()).await;
-        let has_all_tasks = || app.metrics_handle().report().tasks.len() == PARTITIONS as usize;
-        until("the instance has all tasks", has_all_tasks).await;
-        app.close(CloseOptions::default().remain_in_group()).await.unwrap();
     }
 }

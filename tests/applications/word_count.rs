@@ -93,7 +93,6 @@ async fn application_resumes_after_switching_the_group_protocol() {
 
 /// The test needs a state directory, which keeps the process ID. A killed instance that restarted with a new ID would
 /// have to wait for the session timeout.
-#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn counts_stay_exact_after_a_kill_during_a_transaction() {
     let cluster = cluster();

@@ -168,6 +168,8 @@ async fn offsets_that_are_behind_the_state_repeat_no_final_result() {
     }
 }
 
+/// Only local state can tell a new source topic from a lost offset. Without it, the start fails with `OffsetsLost`.
+#[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn another_source_topic_repeats_no_final_result() {
     let (env, t) = (TestEnv::new(&["in", "other", "out"], 1), ago(6 * HOUR));
