@@ -178,8 +178,7 @@ async fn global_table_is_restored_before_processing_and_updated_on_every_thread(
     }
 }
 
-/// The instance is killed, and its successor reuses the process ID in the state directory. Without the `rocksdb`
-/// feature there is no such directory, and the successor would have to wait for the session timeout.
+/// The instance is killed, and its successor reuses the state directory.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn restart_restores_new_records_of_a_persistent_store_and_all_of_an_in_memory_store() {

@@ -123,6 +123,8 @@ impl ChaosEnv {
     /// Reverts [`use_librdkafka`](Self::use_librdkafka).
     pub fn use_native_client(&mut self) {
         self.arguments.retain(|argument| argument != "--librdkafka");
+        // Scenarios inject faults into the APIs that the proxy has seen, and the two clients use different ones.
+        self.proxy.forget_requests();
     }
 
     /// Makes new applications pass their records through an ordered chain of stateful operators before counting them.

@@ -129,6 +129,11 @@ impl Proxy {
         self.shared.stats(|stats| stats.seen(api_key))
     }
 
+    /// Resets the counts of [`seen`](Self::seen).
+    pub fn forget_requests(&self) {
+        self.shared.stats(|stats| stats.forget_requests());
+    }
+
     /// Returns whether a producer whose client ID starts with `client` has an open transaction.
     pub fn in_transaction(&self, client: &str) -> bool {
         self.shared.stats(|stats| stats.in_transaction(client))

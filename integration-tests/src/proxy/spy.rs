@@ -41,6 +41,10 @@ impl TrafficStats {
         self.seen.get(&api_key).copied().unwrap_or_default()
     }
 
+    pub(super) fn forget_requests(&mut self) {
+        self.seen.clear();
+    }
+
     pub(super) fn in_transaction(&self, client: &str) -> bool {
         self.clients_in_transaction.iter().any(|c| c.starts_with(client))
     }
