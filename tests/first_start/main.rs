@@ -7,7 +7,12 @@ mod log;
 mod settings;
 mod warnings;
 
-use millstream::prelude::*;
+use std::sync::Arc;
+
+use millstream::{
+    cluster::memory::{MemoryClusterConfig, SystemClock},
+    prelude::*,
+};
 
 /// Runs `test` in a child process, `times` times, and returns true. In that child it returns false, so the body runs.
 fn rerun_in_child_process(test: &str, times: usize) -> bool {
@@ -28,9 +33,9 @@ fn rerun_in_child_process(test: &str, times: usize) -> bool {
 }
 
 /// Starts a windowed count whose input has one late record in each partition.
-async fn start(app: KafkaStreamsBuilder, partitions: i32) -> KafkaStreams {
-    let (cluster, builder) = (MemoryCluster::new(), StreamsBuilder::new());
-    cluster.create_topics(&["in"], partitions).unwrap();
+async fn start(app: KafkaStreamsBuilder, cluster: MemoryCluster) -> KafkaStreams {
+    let builder = StreamsBuilder::new();
+    cluster.create_topics(&["in"], 24).unwrap();
     let mut writer = cluster.writer("in", StringSerde, I64Serde).unwrap();
     for (key, time) in (0..400).flat_map(|key| [(key, 200_000), (key, 0)]) {
         writer.send_at(format!("key {key}"), 1, time).unwrap();
@@ -48,9 +53,14 @@ async fn start_on_many_partitions_logs_few_lines() {
     }
     log::start_capture();
     let dir = tempfile::tempdir().unwrap();
+    // Kafka's default delay lets all threads join before the first assignment. Each later one would add a rebalance.
+    let config = MemoryClusterConfig {
+        initial_rebalance_delay_ms: 3_000,
+        ..MemoryClusterConfig::default()
+    };
     let app = start(
         KafkaStreams::builder("quiet").state_dir(dir.path()).stream_threads(4),
-        24,
+        MemoryCluster::with(config, Arc::new(SystemClock::new())),
     )
     .await;
     app.until_caught_up(seconds(60)).await.unwrap();
@@ -78,7 +88,7 @@ async fn exit_while_databases_open_keeps_its_status() {
     }
     let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("exit");
     std::fs::remove_dir_all(&dir).ok();
-    let _app = start(KafkaStreams::builder("exit").state_dir(dir), 24).await;
+    let _app = start(KafkaStreams::builder("exit").state_dir(dir), MemoryCluster::new()).await;
     tokio::time::sleep(millis(30)).await;
     std::process::exit(0);
 }
