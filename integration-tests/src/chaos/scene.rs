@@ -163,7 +163,6 @@ impl Execution<'_> {
         let wanted = app.sent();
         if let Some(after) = self.wait_for_counts(app, &wanted)? {
             self.outcome.record_recovery(after);
-            app.history.add(Event::Recovered)?;
         } else if app.checker.seen().violations.is_empty() {
             let missing = app.checker.seen().describe_missing(&wanted);
             let offsets = describe_offsets(&self.env.observer, &app.id);
@@ -189,6 +188,7 @@ impl Execution<'_> {
         loop {
             let remaining = bound.saturating_sub(since.elapsed());
             if app.checker.wait_for(wanted, remaining.min(LOG_CHECK_INTERVAL)) {
+                app.history.add(Event::Recovered)?;
                 return Ok(Some(since.elapsed()));
             }
             if remaining.is_zero() || !app.checker.seen().violations.is_empty() {
