@@ -4,8 +4,12 @@
 //! sent. A large transaction would time out, and so would its retry. After a slow commit, each transaction is therefore
 //! limited to a fifth of the records that were committed within the last transaction timeout. For example, if the
 //! timeout is 10 s and 5,000 records were committed in the last 10 s, the limit is 1,000 records. Measuring over the
-//! whole timeout averages out the bursts that a quota allows. Without throttling, each commit raises the limit by a
-//! fifth, so the limit soon has no effect.
+//! whole timeout averages out the bursts that a quota allows.
+//!
+//! Commits can also be slow because of latency, and then few of them fit into a timeout. So a transaction may always be
+//! a fifth larger than the previous one, unless that commit took over half the timeout. Faster growth would turn a burst
+//! into a delay that exceeds the timeout. After an abort the limit can fall to one record, so it doubles with each commit
+//! until it is back at the rate that the brokers sustained before.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -44,6 +48,9 @@ pub struct TransactionLimit {
     recent: VecDeque<(Duration, Size)>,
     /// The limit, and when it expires.
     limit: Option<(Size, Duration)>,
+    /// The limit that the commits before the last abort would have allowed.
+    before_abort: Size,
+    has_committed_since_abort: bool,
 }
 
 impl TransactionLimit {
@@ -90,10 +97,16 @@ impl TransactionLimit {
         };
         let duration = now.saturating_sub(since);
         self.recent.push_back((now, transaction.size));
-        // If this commit took at most half the timeout, the new limit is at least the size of this transaction.
-        // Otherwise, commits that are slow because of latency rather than size would shrink the limit indefinitely.
+        self.has_committed_since_abort = true;
+        let grow = |count: u64, before_abort: u64| {
+            let by_a_fifth = count + count.div_ceil(LIMIT_DIVISOR);
+            by_a_fifth.max(before_abort.min(2 * count))
+        };
         let minimum_size = if duration <= self.timeout / 2 {
-            transaction.size
+            Size {
+                processed: grow(transaction.size.processed, self.before_abort.processed),
+                sent: grow(transaction.size.sent, self.before_abort.sent),
+            }
         } else {
             Size::default()
         };
@@ -110,7 +123,22 @@ impl TransactionLimit {
         let open = std::mem::take(&mut self.open);
         let failed = self.committing.take().map_or(open, |(transaction, _)| transaction);
         let age = now.saturating_sub(failed.began.unwrap_or(now));
+        if std::mem::take(&mut self.has_committed_since_abort) {
+            self.before_abort = self.share_of_recent(Size::default());
+        }
         self.update(age > self.timeout / 2 && failed.size.sent > 0, Size::default(), now);
+    }
+
+    /// Returns a fifth of the recently committed records, but at least `minimum_size` and one record.
+    fn share_of_recent(&self, minimum_size: Size) -> Size {
+        let share = |count: fn(&Size) -> u64| {
+            let total: u64 = self.recent.iter().map(|(_, size)| count(size)).sum();
+            (total / LIMIT_DIVISOR).max(count(&minimum_size)).max(1)
+        };
+        Size {
+            processed: share(|size| size.processed),
+            sent: share(|size| size.sent),
+        }
     }
 
     fn update(&mut self, is_slow: bool, minimum_size: Size, now: Duration) {
@@ -130,15 +158,7 @@ impl TransactionLimit {
                 .map(|(_, expires_at)| expires_at)
                 .filter(|expires_at| now < *expires_at),
         };
-        let limit_for = |count: fn(&Size) -> u64| {
-            let total: u64 = self.recent.iter().map(|(_, size)| count(size)).sum();
-            (total / LIMIT_DIVISOR).max(count(&minimum_size)).max(1)
-        };
-        let size = || Size {
-            processed: limit_for(|size| size.processed),
-            sent: limit_for(|size| size.sent),
-        };
-        self.limit = expires_at.map(|expires_at| (size(), expires_at));
+        self.limit = expires_at.map(|expires_at| (self.share_of_recent(minimum_size), expires_at));
     }
 }
 
@@ -165,7 +185,7 @@ mod tests {
         }
 
         /// Runs `count` transactions. Each commit takes `millis(size)` ms. Returns the sizes, with 0 for an abort.
-        fn run(&mut self, count: usize, millis: impl Fn(u64) -> u64) -> Vec<u64> {
+        fn run(&mut self, count: usize, mut millis: impl FnMut(u64) -> u64) -> Vec<u64> {
             let transaction = |_| {
                 let size = UNLIMITED_SIZE.min(self.limit.room() as u64);
                 self.sent += size;
@@ -207,5 +227,58 @@ mod tests {
     #[test]
     fn latency_alone_does_not_shrink_transactions() {
         assert_eq!(Thread::new().run(100, |_| 4000), [UNLIMITED_SIZE; 100]);
+    }
+
+    #[test]
+    fn transactions_grow_although_every_commit_is_slow() {
+        for latency in [500, 1000, 2000, 4000] {
+            let mut thread = Thread::new();
+            thread.run(1, |_| 60_000);
+            assert_eq!(
+                thread.run(60, |_| latency).last(),
+                Some(&UNLIMITED_SIZE),
+                "{latency} ms"
+            );
+        }
+    }
+
+    #[test]
+    fn transactions_double_after_an_outage_until_they_reach_the_earlier_rate() {
+        let mut thread = Thread::new();
+        thread.run(100, |_| 100);
+        thread.run(3, |_| 60_000);
+        assert_eq!(thread.run(18, |_| 2000).last(), Some(&UNLIMITED_SIZE));
+    }
+
+    /// Returns the commit durations under a quota of one record per millisecond. Like a broker, it averages the rate over
+    /// eleven windows of a second, responds immediately, and delays the next request.
+    fn broker_quota(latency: u64) -> impl FnMut(u64) -> u64 {
+        let (mut now, mut delay, mut requests) = (0, 0, Vec::new());
+        move |size| {
+            let duration = latency + delay;
+            now += duration;
+            requests.retain(|(second, _)| now / 1000 - second < 11);
+            requests.push((now / 1000, size));
+            let total: u64 = requests.iter().map(|(_, size)| size).sum();
+            delay = total.saturating_sub(10_000 + now % 1000);
+            duration
+        }
+    }
+
+    #[test]
+    fn a_quota_that_allows_bursts_is_used_with_few_aborts_at_any_latency() {
+        for latency in [10, 100, 500, 1000, 2000] {
+            let mut thread = Thread::new();
+            // The rate before the quota is far too high.
+            thread.run(100, |_| 100);
+            thread.run(1, |_| 60_000);
+            let sizes = thread.run(2000, broker_quota(latency));
+            let aborts = sizes.iter().filter(|size| **size == 0).count();
+            let rate = sizes.iter().sum::<u64>() / (thread.now.as_secs() - 20);
+            assert!(
+                aborts <= 10 && rate > 900,
+                "{latency} ms: {aborts} aborts, {rate} records/s"
+            );
+        }
     }
 }
