@@ -23,16 +23,19 @@ fn ensure_prerequisites() -> Result {
 fn cargo(subcommand: &str) -> Command {
     let mut cargo = run::cargo();
     cargo.args([subcommand, "--locked", "--package", PACKAGE]);
-    for name in ["CARGO_PROFILE_DEV_DEBUG", "CARGO_INCREMENTAL"] {
-        run::default_env(&mut cargo, name, "0");
-    }
+    cargo
+}
+
+fn debug_cargo(subcommand: &str) -> Command {
+    let mut cargo = cargo(subcommand);
+    run::compile_quickly(&mut cargo);
     cargo
 }
 
 pub(crate) fn test() -> Result {
     ensure_prerequisites()?;
     let with_all = |subcommand| {
-        let mut cargo = cargo(subcommand);
+        let mut cargo = debug_cargo(subcommand);
         cargo.arg("--all-features");
         cargo.env("RUSTC_WORKSPACE_WRAPPER", test::compiler());
         cargo
@@ -42,7 +45,7 @@ pub(crate) fn test() -> Result {
     build.deny_unbuilt_tests(&["connectors/tests"])?;
     // Check each feature alone. A user enables one adapter, which must not need the dependencies of another adapter.
     for adapter in ADAPTERS {
-        Build::of(cargo("clippy").args(["--features", adapter]))?.deny_warnings()?;
+        Build::of(debug_cargo("clippy").args(["--features", adapter]))?.deny_warnings()?;
     }
     run::run(with_all("doc").arg("--no-deps").env("RUSTDOCFLAGS", "-D warnings"))?;
     // Two at a time, because each test starts its own servers.

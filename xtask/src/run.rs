@@ -98,6 +98,15 @@ pub(crate) fn default_env(command: &mut Command, variable: &str, value: &str) {
     command.env(variable, std::env::var_os(variable).unwrap_or_else(|| value.into()));
 }
 
+/// Makes a debug build of tests as short as possible. All builds that share C libraries need the same settings, or each
+/// one would compile those libraries and their dependents again.
+pub(crate) fn compile_quickly(cargo: &mut Command) {
+    default_env(cargo, "CARGO_PROFILE_DEV_DEBUG", "0");
+    default_env(cargo, "CARGO_INCREMENTAL", "0");
+    // librdkafka ignores the profile and would be compiled with `-O2 -g`.
+    default_env(cargo, "CFLAGS", "-O0 -g0");
+}
+
 /// Returns the environment variables that a command sets.
 pub(crate) fn variables(command: &Command) -> Vec<(OsString, OsString)> {
     let set = command.get_envs();

@@ -151,7 +151,9 @@ impl Options {
             Step::Format => run::run(cargo().args(["fmt", "--all", "--check"])),
             Step::Tidy => tidy::run(),
             Step::Lints => lints(&build()?),
-            Step::Conformance => run::run(build()?.binary("conformance")?.arg(paths::root().join(CASES))),
+            // Many cases are questionable topologies on purpose, so their warnings are shown only after a failure.
+            Step::Conformance => run::capture_output(build()?.binary("conformance")?.arg(paths::root().join(CASES)))
+                .map(|summary| print!("{summary}")),
             Step::DocTests => run::run(&mut self.doc_tests()),
             Step::Tests => std::thread::scope(|scope| {
                 let build = build()?;
@@ -231,11 +233,7 @@ impl Options {
         );
         cargo.args(["--config", "profile.dev.package.librocksdb-sys.opt-level=1"]);
         cargo.env("RUSTC_WORKSPACE_WRAPPER", compiler());
-        for name in ["CARGO_PROFILE_DEV_DEBUG", "CARGO_INCREMENTAL"] {
-            run::default_env(&mut cargo, name, "0");
-        }
-        // librdkafka ignores the profile and would be compiled with `-O2 -g`.
-        run::default_env(&mut cargo, "CFLAGS", "-O0 -g0");
+        run::compile_quickly(&mut cargo);
         rocksdb::link(&mut cargo);
         cargo
     }
