@@ -13,8 +13,10 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-/// A limited transaction takes about the transaction timeout divided by this.
+/// The limit is at least the records of the last transaction timeout divided by this.
 const LIMIT_DIVISOR: u64 = 5;
+/// A transaction may exceed the previous one by that one's size divided by this.
+const GROWTH_DIVISOR: u64 = 5;
 /// A commit is slow if it takes longer than the transaction timeout divided by this.
 const SLOW_COMMIT_DIVISOR: u32 = 8;
 /// The limit expires after this many transaction timeouts without a slow commit.
@@ -99,7 +101,7 @@ impl TransactionLimit {
         self.recent.push_back((now, transaction.size));
         self.has_committed_since_abort = true;
         let grow = |count: u64, before_abort: u64| {
-            let by_a_fifth = count + count.div_ceil(LIMIT_DIVISOR);
+            let by_a_fifth = count + count.div_ceil(GROWTH_DIVISOR);
             by_a_fifth.max(before_abort.min(2 * count))
         };
         let minimum_size = if duration <= self.timeout / 2 {
