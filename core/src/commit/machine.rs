@@ -9,7 +9,7 @@ use super::{
     Attempt, CommitIo,
     classify::{FailedStep, Recovery, is_stale_epoch, recovery_for},
 };
-use crate::cluster::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID};
+use crate::cluster::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID, UNSTABLE_OFFSET_COMMIT};
 use crate::{
     cluster::{ClusterError, ErrorClass, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step},
     failpoint::fail_point,
@@ -90,6 +90,8 @@ pub struct CommitMachine {
     refreshed_epoch: bool,
     /// The number of `ILLEGAL_GENERATION` errors in this commit.
     generation_retries: u32,
+    /// Whether the last read-back of this commit found the offsets held by an open transaction.
+    offsets_are_unstable: bool,
 }
 
 /// How often an offset commit is retried after `ILLEGAL_GENERATION`. The coordinator announces a new generation to all
@@ -108,6 +110,7 @@ impl CommitMachine {
             deadline: None,
             refreshed_epoch: false,
             generation_retries: 0,
+            offsets_are_unstable: false,
         }
     }
 
@@ -137,6 +140,10 @@ impl CommitMachine {
             State::SendOffsets | State::AwaitOffsets(..) => "the group coordinator to commit offsets",
             State::Transaction => "the transaction coordinator to commit, or brokers to acknowledge records",
             State::Renew | State::Init => "the transaction coordinator to initialize a producer",
+            State::SendReadBack | State::AwaitReadBack(_) if self.offsets_are_unstable => {
+                "an open transaction to release the committed offsets (UNSTABLE_OFFSET_COMMIT); if it outlasts the \
+                 transaction timeout, find it with kafka-transactions.sh"
+            }
             State::SendReadBack | State::AwaitReadBack(_) => "the group coordinator to return the committed offsets",
         }
     }
@@ -147,6 +154,7 @@ impl CommitMachine {
         self.identity = None;
         self.refreshed_epoch = false;
         self.generation_retries = 0;
+        self.offsets_are_unstable = false;
         self.enter(if self.settings.exactly_once {
             State::Transaction
         } else {
@@ -415,7 +423,10 @@ impl CommitMachine {
                 Progress::Finish(Outcome::Committed)
             }
             Some(Ok(_)) => Progress::Finish(self.take_outcome()),
-            Some(Err(e)) => Progress::Error(FailedStep::ReadBack, e),
+            Some(Err(e)) => {
+                self.offsets_are_unstable = e.code == UNSTABLE_OFFSET_COMMIT;
+                Progress::Error(FailedStep::ReadBack, e)
+            }
         }
     }
 }

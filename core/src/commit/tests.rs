@@ -6,6 +6,7 @@ use super::*;
 use crate::cluster::{
     ClusterError, ErrorClass, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step,
     TopicPartition,
+    codes::{COORDINATOR_NOT_AVAILABLE, UNSTABLE_OFFSET_COMMIT},
 };
 
 /// After an aborted transaction, the task's next owner commits the same offsets. If the first owner took that for its
@@ -370,6 +371,26 @@ fn exactly_once_pending_commit_times_out_into_a_read_back() {
         s.calls[s.calls.len() - 3..],
         ["renew", "init", "read back fenced=false stable=true"]
     );
+}
+
+/// A broker that skips a transaction marker leaves the offsets unstable forever, although the coordinator is healthy.
+#[test]
+fn read_back_names_the_open_transaction_that_blocks_it() {
+    let mut s = script().on_commit([Err(error(ErrorClass::Unknown, 0))]).on_request(
+        [UNSTABLE_OFFSET_COMMIT, COORDINATOR_NOT_AVAILABLE].map(|code| Err(error(ErrorClass::Retry, code))),
+    );
+    let mut m = machine(true);
+    m.start_commit(Attempt::new(vec![offset(0, 10)]));
+    let mut reasons = Vec::new();
+    for second in 0..6 {
+        assert!(matches!(
+            m.step(&mut s, Duration::from_secs(second)),
+            CommitStep::Pending { .. }
+        ));
+        reasons.push(m.waits_for().contains("UNSTABLE_OFFSET_COMMIT"));
+    }
+    reasons.dedup();
+    assert_eq!(reasons, [false, true, false]);
 }
 
 #[test]
