@@ -1,9 +1,5 @@
-//! Detects a running broker whose group coordinator has failed, so that the harness can restart it.
-//!
-//! After all brokers were killed, Kafka 4.3.1 has been seen to load a partition of `__consumer_offsets` twice
-//! concurrently and fail ("Failed to load metadata from __consumer_offsets-1 ... Group r11-11 is not a streams group").
-//! The broker then returns NOT_COORDINATOR for the groups of that partition, and no other broker takes over. After the
-//! broker is restarted, the partition's next leader loads the same log successfully.
+//! Detects known faults of Kafka in a broker's log, so that they are not attributed to the application.
+//! `docs/guarantees.md` describes them.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};
@@ -11,7 +7,16 @@ use std::path::Path;
 
 use super::ChaosResult;
 
+/// The broker then returns NOT_COORDINATOR for the groups of that partition until it is restarted.
 const LOAD_FAILURE: &str = "Failed to load metadata from __consumer_offsets";
+
+/// Returns whether a transaction coordinator has skipped a marker of this application, because a partition had no
+/// leader (KAFKA-20734). The broker logs the same line for a deleted topic.
+pub(super) fn has_skipped_marker(log: &str, application_id: &str) -> bool {
+    let transaction = format!("transaction markers for {application_id}-");
+    log.lines()
+        .any(|line| line.contains("Couldn't find leader endpoint") && line.contains(&transaction))
+}
 
 /// The read position in a broker's log file.
 #[derive(Clone, Copy, Default)]
@@ -41,6 +46,16 @@ mod tests {
     use std::io::Write;
 
     use super::*;
+
+    #[test]
+    fn skipped_marker_counts_only_for_its_application() {
+        let log = "INFO Sending transaction markers for r16-2-caa967fb-1\n\
+            INFO Couldn't find leader endpoint for partitions Set(__consumer_offsets-1) while trying to send \
+            transaction markers for r16-16-caa967fb-1, these partitions are likely deleted already\n";
+        assert!(has_skipped_marker(log, "r16-16"));
+        assert!(!has_skipped_marker(log, "r16-1"));
+        assert!(!has_skipped_marker(log, "r16-2"));
+    }
 
     #[test]
     fn load_failure_is_reported_once_when_its_line_is_complete() {

@@ -31,6 +31,9 @@ pub use world::ChaosEnv;
 pub const RECOVERY_BOUND: Duration = Duration::from_secs(60);
 
 const SETUP_AND_TEARDOWN_SECONDS: f64 = 15.0;
+/// The scenarios in which a partition can lose all of its in-sync replicas.
+const LEADERLESS: [&str; 2] = ["R15", "R16"];
+const SKIPPED_MARKER: &str = "a broker skipped a transaction marker (KAFKA-20734)";
 
 /// The result of a harness operation. An `ApplicationFailure` error means that the application under test misbehaved.
 /// Any other error means that the harness failed, for example because it could not inject the fault.
@@ -74,12 +77,30 @@ impl Scenario {
     }
 
     /// Runs the scenario and records failures in the outcome. Starts at a random variant.
+    ///
+    /// No client can keep its guarantees if a broker skips a transaction marker. A run that fails after that is
+    /// repeated once, and the outcome says so.
     pub fn run(&self, env: &mut ChaosEnv, count: u64) -> Outcome {
         let first = env.random(self.full_count);
-        self.run_from(env, first, count)
+        let has_broker_fault = |env: &ChaosEnv, outcome: &Outcome| {
+            !outcome.violations.is_empty() && LEADERLESS.contains(&self.id) && env.has_skipped_marker(self.id)
+        };
+        let outcome = self.run_from(env, first, count);
+        if !has_broker_fault(env, &outcome) {
+            return outcome;
+        }
+        let mut repeated = self.run_from(env, first, count);
+        let violations = outcome.violations.len();
+        repeated.notes.push(format!(
+            "second attempt; the first had {violations} violations after {SKIPPED_MARKER}"
+        ));
+        if has_broker_fault(env, &repeated) {
+            repeated.violation(SKIPPED_MARKER);
+        }
+        repeated
     }
 
-    /// Like [`run`](Self::run), starting at variant `first`.
+    /// Runs the scenario once, starting at variant `first`.
     pub fn run_from(&self, env: &mut ChaosEnv, first: u64, count: u64) -> Outcome {
         let started = std::time::Instant::now();
         let mut scenario = Execution {

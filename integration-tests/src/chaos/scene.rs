@@ -241,6 +241,9 @@ impl Execution<'_> {
         let report = check(&History::read(&app.root.join(HISTORY))?);
         let violations = report.violations().iter().take(10).map(ToString::to_string);
         self.outcome.violations.extend(violations);
+        if self.outcome.violations.is_empty() {
+            self.env.delete_topics_of(&app.id)?;
+        }
         Ok(())
     }
 

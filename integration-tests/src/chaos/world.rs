@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::broker_log::LogPosition;
+use super::broker_log::{LogPosition, has_skipped_marker};
 use super::polling::{poll_for, wait_until};
 use super::{ChaosResult, RECOVERY_BOUND};
 use crate::kafka::{Access, KafkaServer, Observer, Security, ServerConfig, free_ports};
@@ -140,7 +140,27 @@ impl ChaosEnv {
     /// Returns a unique application ID for the next run of the scenario, such as `r01-3`.
     pub(super) fn next_application_id(&mut self, scenario: &str) -> String {
         self.apps_started += 1;
+        self.last_application_id(scenario)
+    }
+
+    fn last_application_id(&self, scenario: &str) -> String {
         format!("{}-{}", scenario.to_lowercase(), self.apps_started)
+    }
+
+    /// Returns whether a broker has [skipped a marker](has_skipped_marker) of the scenario that ran last.
+    pub(super) fn has_skipped_marker(&self, scenario: &str) -> bool {
+        let id = self.last_application_id(scenario);
+        let mut logs = self.server.logs().into_iter().flat_map(std::fs::read);
+        logs.any(|log| has_skipped_marker(&String::from_utf8_lossy(&log), &id))
+    }
+
+    /// Deletes an application's topics. Idle partitions would take the brokers' CPU time from all later scenarios.
+    pub(super) fn delete_topics_of(&self, application_id: &str) -> ChaosResult {
+        let prefix = format!("{application_id}-");
+        for topic in self.observer.topics()?.iter().filter(|name| name.starts_with(&prefix)) {
+            self.observer.delete_topic(topic)?;
+        }
+        Ok(())
     }
 
     /// Returns the directory for application state and logs.
