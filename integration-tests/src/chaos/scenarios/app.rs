@@ -1,6 +1,7 @@
 //! Chaos scenarios that kill, freeze, stop and duplicate application instances.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::super::scene::TestApp;
@@ -250,7 +251,7 @@ fn rebalance_storm(s: &mut Execution<'_>) -> ChaosResult {
     std::thread::sleep(Duration::from_secs(5));
     let after = count_threads_and_fds(app.process(0)?.pid())?;
     let note = format!(
-        "threads {} then {}, descriptors {} then {}",
+        "threads {} then {}, descriptors other than data files {} then {}",
         before.0, after.0, before.1, after.1
     );
     s.outcome.notes.push(note.clone());
@@ -260,10 +261,16 @@ fn rebalance_storm(s: &mut Execution<'_>) -> ChaosResult {
     s.close(app)
 }
 
-/// Returns the numbers of threads and open file descriptors of a process.
+/// Returns the numbers of threads and open file descriptors of a process, less one descriptor for each data file.
+///
+/// Reopening a task adds a data file to each of its stores, until they are compacted. A data file that is open twice, or
+/// is open although it was deleted, still counts.
 fn count_threads_and_fds(pid: u32) -> ChaosResult<(usize, usize)> {
-    let count = |what: &str| -> ChaosResult<usize> { Ok(std::fs::read_dir(format!("/proc/{pid}/{what}"))?.count()) };
-    Ok((count("task")?, count("fd")?))
+    let list = |what: &str| std::fs::read_dir(format!("/proc/{pid}/{what}"));
+    let files: Vec<_> = list("fd")?.flatten().flat_map(|fd| fd.path().read_link()).collect();
+    let is_data_file = |file: &&PathBuf| file.extension().is_some_and(|extension| extension == "sst");
+    let data_files: BTreeSet<_> = files.iter().filter(is_data_file).collect();
+    Ok((list("task")?.count(), files.len() - data_files.len()))
 }
 
 fn duplicate_identity(s: &mut Execution<'_>) -> ChaosResult {
