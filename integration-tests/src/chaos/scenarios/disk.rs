@@ -204,7 +204,9 @@ fn crash_during_restore(s: &mut Execution<'_>, app: &mut TestApp, batch: u64) ->
         return Err(format!("the process did not reach {point} (built without failpoints?)").into());
     }
     drop(app.take(0)?);
-    restart(app, 0)?;
+    // The crash discards buffered batches. Keep them small, or the short changelog would now be restored as one batch.
+    app.start(0, &[small])?;
+    app.wait_until_running(0)?;
     restart(app, 1)
 }
 
