@@ -10,6 +10,8 @@ mod heads;
 mod open_files;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod wal_tests;
 mod write_memory;
 
 use std::collections::BTreeSet;

@@ -22,6 +22,9 @@ const FILTER_SIZE_DIVISOR: usize = 10;
 const INSERT_HINT_OPTION: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.0";
 /// Disables preallocation, which reserves tens of megabytes on disk for each database's log and manifest.
 const NO_PREALLOCATION: &str = "allow_fallocate=false";
+/// Makes each write-ahead log describe its predecessor. Otherwise recovery would skip a lost log, and the checkpoints in
+/// later logs would cover rows that are missing.
+const VERIFY_WALS: &str = "track_and_verify_wals=true";
 /// The disk space for all write-ahead logs, followed by the minimum and maximum for one database.
 const WAL_BYTES: usize = 1024 * MIB;
 const WAL_BYTES_PER_DATABASE: (usize, usize) = (MIB, 64 * MIB);
@@ -69,7 +72,8 @@ impl Budget {
     }
 
     pub(super) fn database_options(&self) -> Options {
-        let (mut options, databases) = (options_from(NO_PREALLOCATION), self.databases());
+        let mut options = options_from(&format!("{NO_PREALLOCATION};{VERIFY_WALS}"));
+        let databases = self.databases();
         options.create_if_missing(true);
         options.create_missing_column_families(true);
         let (least, most) = WAL_BYTES_PER_DATABASE;
