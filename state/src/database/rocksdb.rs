@@ -7,6 +7,9 @@
 mod backlog;
 mod budget;
 mod heads;
+mod manifest;
+#[cfg(test)]
+mod manifest_tests;
 mod open_files;
 #[cfg(test)]
 mod tests;
@@ -55,6 +58,7 @@ pub(crate) struct RocksDatabase {
 
 impl RocksDatabase {
     pub(crate) fn open(path: &Path, specs: &[StoreSpec], budget: &Budget) -> Result<Self> {
+        manifest::verify(path)?;
         let options = budget.database_options();
         let families: Vec<String> = specs.iter().map(|spec| format!("store-{}", spec.name)).collect();
         // RocksDB requires opening every existing family, including those of stores removed from the topology. They are
@@ -80,6 +84,7 @@ impl RocksDatabase {
         });
         let database =
             DB::open_cf_descriptors(&options, path, descriptors).map_err(|error| open_error(path, &error))?;
+        manifest::save_checksum(path)?;
         let mut opened = Self {
             database: Arc::new(database),
             path: path.to_owned(),
@@ -203,7 +208,8 @@ impl RocksDatabase {
         let added = self
             .database
             .ingest_external_file_cf_opts(self.family(family)?, &ingest_options, vec![&path]);
-        added.map_err(|error| self.error(&error))
+        added.map_err(|error| self.error(&error))?;
+        manifest::save_checksum(&self.path)
     }
 
     fn property(&self, family: usize, name: &str) -> Result<u64> {
@@ -516,7 +522,8 @@ impl Database for RocksDatabase {
             .drop_cf(&name)
             .and_then(|()| database.create_cf(&name, options));
         self.allow_flushes();
-        recreated.map_err(|error| self.error(&error))
+        recreated.map_err(|error| self.error(&error))?;
+        manifest::save_checksum(&self.path)
     }
 
     fn flush(&mut self) -> Result<()> {
