@@ -115,7 +115,7 @@ impl TaskManager {
     /// silently.
     fn report_unstable_offsets(&self, tasks: &[TaskId], error: &ClusterError) {
         const CAUSE: &str = "an open transaction holds committed offsets (UNSTABLE_OFFSET_COMMIT); if it outlasts the \
-                             transaction timeout, find and abort it with kafka-transactions.sh";
+                             transaction timeout, find it with kafka-transactions.sh";
         let (failures, now) = (&self.cx.metrics.registry.read_failures, Instant::now());
         for task in tasks.iter().filter(|_| error.code == UNSTABLE_OFFSET_COMMIT) {
             let sources = self.subtopology(*task).into_iter().flat_map(|s| &s.sources);
