@@ -1,5 +1,4 @@
 //! `cargo xtask chaos`: injects faults into three local brokers and reports the outcomes.
-#[path = "../../integration-tests/src/bin/options/chaos.rs"]
 mod options;
 
 use crate::prerequisites::{self, Need};

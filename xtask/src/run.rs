@@ -73,9 +73,8 @@ pub(crate) fn published_crates() -> Result<Vec<(String, Vec<String>)>> {
         .ok_or("cargo metadata lists no packages")?;
     let published = packages.iter().filter_map(|package| {
         let features = package["features"].as_object()?.keys().cloned().collect();
-        package["publish"]
-            .is_null()
-            .then_some((package["name"].as_str()?.to_owned(), features))
+        let is_released = package["publish"].is_null() && package["metadata"]["release"]["release"] != false;
+        is_released.then_some((package["name"].as_str()?.to_owned(), features))
     });
     Ok(published.collect())
 }

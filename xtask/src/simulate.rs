@@ -1,5 +1,4 @@
 //! `cargo xtask simulate` and `mutants`: build and run the deterministic simulations.
-#[path = "../../integration-tests/src/bin/options/simulate.rs"]
 mod options;
 
 use clap::Args;

@@ -2,7 +2,8 @@
 use serde_json::Value as Json;
 
 const CORRECTIONS: &str = include_str!("../corrections.jsonl");
-const DOCUMENTATION: &str = include_str!("../../../docs/from-kafka-streams.md");
+/// A symbolic link, because a package cannot include files from outside its directory.
+const DOCUMENTATION: &str = include_str!("../manual-page");
 const HEADING: &str = "## Quirks that Millstream does not share";
 
 /// Returns the names of the deviating cases, from the manual's table below `HEADING`.

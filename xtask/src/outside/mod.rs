@@ -108,12 +108,11 @@ fn follow_tutorial(folder: &Path) -> Result<(PathBuf, Vec<String>)> {
     Ok((directory, last))
 }
 
-/// Packages every published crate and unpacks it in `folder`. Projects in `folder` then use these instead of crates.io.
+/// Packages the workspace and unpacks the published crates in `folder`. Projects there use these instead of crates.io.
 fn unpack_packages(folder: &Path) -> Result {
     let (crates, target) = (run::published_crates()?, folder.join("packages"));
     let mut package = lean::plain_cargo();
-    package.args(["package", "--no-verify", "--allow-dirty", "--quiet"]);
-    package.args(crates.iter().flat_map(|(name, _)| ["--package", name]));
+    package.args(["package", "--workspace", "--no-verify", "--allow-dirty", "--quiet"]);
     run::run(package.arg("--target-dir").arg(&target))?;
     let mut patch = "[patch.crates-io]\n".to_owned();
     for (name, _) in crates {
