@@ -133,12 +133,14 @@ impl AppProcess {
         })
     }
 
-    /// Waits until the instance has reached RUNNING. Returns the result of `first_running`, or `None` on timeout.
+    /// Waits until the instance has reached RUNNING. Returns the result of `first_running`, or `None` on timeout or
+    /// if the instance has failed.
     pub fn wait_until_running(&self, limit: Duration) -> Option<(u64, u64)> {
         let deadline = Instant::now() + limit;
         loop {
+            let has_failed = self.error().is_some();
             let running = self.first_running();
-            if running.is_some() || Instant::now() >= deadline {
+            if running.is_some() || has_failed || Instant::now() >= deadline {
                 return running;
             }
             thread::sleep(Duration::from_millis(20));

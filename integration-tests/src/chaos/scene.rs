@@ -389,8 +389,13 @@ impl TestApp {
 
     /// Waits until an instance is RUNNING. Returns the milliseconds since its start and the number of restored records.
     pub(super) fn wait_until_running(&mut self, index: usize) -> ChaosResult<(u64, u64)> {
-        let running = self.process(index)?.wait_until_running(START_LIMIT);
-        running.ok_or_else(|| ApplicationFailure(format!("instance {index} not RUNNING after {START_LIMIT:?}")).into())
+        let process = self.process(index)?;
+        process.wait_until_running(START_LIMIT).ok_or_else(|| {
+            let reason = process
+                .error()
+                .unwrap_or_else(|| format!("no error within {START_LIMIT:?}"));
+            ApplicationFailure(format!("instance {index} did not reach RUNNING: {reason}")).into()
+        })
     }
 
     pub(super) fn wait_until_all_running(&mut self) -> ChaosResult {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::super::scene::TestApp;
 use super::super::{ApplicationFailure, polling::wait_until};
@@ -292,21 +292,30 @@ fn duplicate_identity(s: &mut Execution<'_>) -> ChaosResult {
         }
         let id = app.transactional_id(1)?;
         let other_producer = s.env.observer.producer(Some(&id))?;
-        if (round / 2) % 2 == 0 {
-            s.outcome.variant("transactional id, in a commit");
-            delay_offset_commit(s, &app.client(1))?;
-        } else {
+        let fence = || other_producer.init_transactions(Duration::from_secs(20));
+        if (round / 2) % 2 == 1 {
             s.outcome.variant("transactional id");
+            return Ok(fence()?);
         }
-        other_producer.init_transactions(Duration::from_secs(20))?;
+        s.outcome.variant("transactional id, in a commit");
+        delay_offset_commit(s, &app.client(1))?;
+        let delayed_at = Instant::now();
+        fence()?;
+        let took = delayed_at.elapsed();
+        tracing::debug!(?took, "fenced the producer");
+        s.outcome
+            .require_event("fenced before the commit arrived", took < COMMIT_DELAY);
         Ok(())
     })
 }
 
+/// Longer than a new producer needs to find its coordinator, and shorter than the transaction timeout.
+const COMMIT_DELAY: Duration = Duration::from_secs(3);
+
 /// Delays the client's next transactional offset commit, and returns during that delay. The transaction has written
 /// all its records by then.
 fn delay_offset_commit(s: &Execution<'_>, client: &str) -> ChaosResult {
-    let delay = Action::Delay(Duration::from_secs(1));
+    let delay = Action::Delay(COMMIT_DELAY);
     let first = super::used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
     let offsets = Rule::new(first[0], Side::Request, delay).client(client);
     await_match(&s.env.proxy.arm(offsets), NO_OFFSETS_MESSAGE)

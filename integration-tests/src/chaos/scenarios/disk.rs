@@ -108,9 +108,10 @@ fn corrupt_state(s: &mut Execution<'_>) -> ChaosResult {
         corrupt_file(file, (round as usize / FILE_KINDS.len()) % 3, random)?;
         app.start(0, &[])?;
         let process = app.process(0)?;
-        if process.wait_until_running(Duration::from_secs(20)).is_none() && process.has_ended() {
-            let mut process = app.take(0)?;
-            process.wait_until_ended(Duration::from_secs(1));
+        if process.wait_until_running(Duration::from_secs(20)).is_none()
+            && process.wait_until_ended(Duration::from_secs(5))
+        {
+            let process = app.take(0)?;
             if process.error().is_none_or(|e| e.is_empty()) {
                 s.outcome.violation(format!("{kind} corrupted: ended without an error"));
             }
