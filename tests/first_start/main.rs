@@ -1,6 +1,7 @@
 //! A new user's first experience: the log, settings files, store sizes, and an exit without `close`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod aborts;
 #[path = "../support/log.rs"]
 #[allow(unreachable_pub, reason = "shared with other test programs")]
 mod log;

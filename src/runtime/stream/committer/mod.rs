@@ -71,6 +71,8 @@ pub(super) struct Committer {
     /// The value of `StopFlags::commit_request_count` when the last commit began.
     served_commit_requests: u64,
     aborts_in_a_row: u32,
+    /// Whether the cause of the abort in progress has been logged.
+    is_abort_logged: bool,
     /// The member ID and epoch of the last failed commit, if it failed because the group had removed the member.
     rejected_as: Option<GroupIdentity>,
     /// The ID of the last commit, which is written to the offset metadata. If the outcome of a commit is unknown, the
@@ -104,6 +106,7 @@ impl Committer {
             idle_commit: idle_commit::IdleCommit::default(),
             served_commit_requests: 0,
             aborts_in_a_row: 0,
+            is_abort_logged: false,
             rejected_as: None,
             signature: first_signature(&cx, now),
             longest_step: Duration::ZERO,
@@ -237,13 +240,19 @@ impl Committer {
 
     /// Starts discarding all work since the last commit.
     pub(super) fn abort(&mut self, cause: ClusterError) {
-        tracing::warn!(thread = self.cx.index, error = %cause, class = ?cause.class, "everything since the last commit is undone");
+        // Log now, because the abort lasts as long as the coordinator is unavailable.
+        self.log_abort(&cause);
+        self.is_abort_logged = true;
         self.purpose = match std::mem::replace(&mut self.purpose, CommitPurpose::Abort) {
             // The group is waiting for these tasks, so revoke them after the abort.
             CommitPurpose::Revoke(lists) => CommitPurpose::Revoke(lists),
             _ => CommitPurpose::Abort,
         };
         self.commit.start_abort(cause);
+    }
+
+    fn log_abort(&self, cause: &ClusterError) {
+        tracing::warn!(thread = self.cx.index, error = %cause, class = ?cause.class, "everything since the last commit is undone");
     }
 
     pub(super) fn step(&mut self, parts: Participants<'_>, now: Now) -> Result<Next> {
@@ -270,6 +279,7 @@ impl Committer {
         self.next_commit = now.elapsed + self.cx.config.effective_commit_interval();
         parts.recorder.commit_span = tracing::Span::none();
         let long_work = self.describe_long_step(tasks);
+        let is_abort_logged = std::mem::take(&mut self.is_abort_logged);
         match outcome {
             Outcome::Ready => {}
             Outcome::Committed => {
@@ -308,6 +318,8 @@ impl Committer {
                 if let Some(work) = long_work {
                     e.message = format!("{}; {work}", e.message);
                     tracing::warn!(thread = self.cx.index, error = %e, "uncommitted work was aborted and is repeated");
+                } else if !is_abort_logged {
+                    self.log_abort(&e);
                 }
                 parts.executor.aborted();
                 self.restart_tasks(tasks, e, now)?;
