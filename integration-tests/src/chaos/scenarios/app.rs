@@ -300,9 +300,10 @@ fn duplicate_identity(s: &mut Execution<'_>) -> ChaosResult {
         s.outcome.variant("transactional id, in a commit");
         delay_offset_commit(s, &app.client(1))?;
         let delayed_at = Instant::now();
+        // Let the brokers acknowledge the transaction's records. Otherwise a Produce response reveals the fencing first.
+        std::thread::sleep(COMMIT_DELAY / 6);
         fence()?;
         let took = delayed_at.elapsed();
-        tracing::debug!(?took, "fenced the producer");
         s.outcome
             .require_event("fenced before the commit arrived", took < COMMIT_DELAY);
         Ok(())
@@ -312,8 +313,7 @@ fn duplicate_identity(s: &mut Execution<'_>) -> ChaosResult {
 /// Longer than a new producer needs to find its coordinator, and shorter than the transaction timeout.
 const COMMIT_DELAY: Duration = Duration::from_secs(3);
 
-/// Delays the client's next transactional offset commit, and returns during that delay. The transaction has written
-/// all its records by then.
+/// Delays the client's next transactional offset commit, and returns during that delay.
 fn delay_offset_commit(s: &Execution<'_>, client: &str) -> ChaosResult {
     let delay = Action::Delay(COMMIT_DELAY);
     let first = super::used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
