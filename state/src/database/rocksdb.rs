@@ -53,6 +53,7 @@ pub(crate) struct RocksDatabase {
     family_options: Vec<Options>,
     /// Tracks the memory of this database's memtables. `None` in a read-only handle.
     account: Option<Arc<MemtableAccount>>,
+    checksum: manifest::Checksum,
     poisoned: bool,
 }
 
@@ -84,7 +85,6 @@ impl RocksDatabase {
         });
         let database =
             DB::open_cf_descriptors(&options, path, descriptors).map_err(|error| open_error(path, &error))?;
-        manifest::save_checksum(path)?;
         let mut opened = Self {
             database: Arc::new(database),
             path: path.to_owned(),
@@ -92,8 +92,10 @@ impl RocksDatabase {
             families,
             family_options,
             account: Some(account),
+            checksum: manifest::Checksum::default(),
             poisoned: false,
         };
+        opened.checksum.save(path)?;
         for (family, spec) in specs.iter().enumerate() {
             let checkpoint = opened.read_checkpoint(family)?;
             if let Some(known) = opened.checkpoints.get_mut(family) {
@@ -114,6 +116,7 @@ impl RocksDatabase {
             families: self.families.clone(),
             family_options: self.family_options.clone(),
             account: None,
+            checksum: manifest::Checksum::default(),
             poisoned: false,
         }
     }
@@ -208,8 +211,7 @@ impl RocksDatabase {
         let added = self
             .database
             .ingest_external_file_cf_opts(self.family(family)?, &ingest_options, vec![&path]);
-        added.map_err(|error| self.error(&error))?;
-        manifest::save_checksum(&self.path)
+        added.map_err(|error| self.error(&error))
     }
 
     fn property(&self, family: usize, name: &str) -> Result<u64> {
@@ -243,6 +245,7 @@ impl Drop for RocksDatabase {
     fn drop(&mut self) {
         if let Some(account) = &self.account {
             account.forbid_flushes();
+            self.checksum.refresh(&self.path);
         }
     }
 }
@@ -467,6 +470,7 @@ impl Database for RocksDatabase {
         if let Some(account) = &self.account {
             account.add(&added);
         }
+        self.checksum.refresh(&self.path);
         Ok(())
     }
 
@@ -476,6 +480,7 @@ impl Database for RocksDatabase {
         let is_file = bytes >= MIN_INGEST_BYTES;
         if is_file {
             self.ingest_sst_file(family, rows)?;
+            self.checksum.save(&self.path)?;
         }
         self.apply(&mut |batch| {
             if !is_file {
@@ -523,7 +528,7 @@ impl Database for RocksDatabase {
             .and_then(|()| database.create_cf(&name, options));
         self.allow_flushes();
         recreated.map_err(|error| self.error(&error))?;
-        manifest::save_checksum(&self.path)
+        self.checksum.save(&self.path)
     }
 
     fn flush(&mut self) -> Result<()> {

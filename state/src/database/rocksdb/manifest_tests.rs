@@ -22,7 +22,7 @@ fn write(database: &mut RocksDatabase, offset: u8, bytes: usize) {
     loaded.unwrap();
 }
 
-/// Returns a closed database with the rows 1 to 3, where the rows or the checkpoint depend on the manifest's last `edit`.
+/// Returns the files of a database with the rows 1 to 3, where the rows or the checkpoint depend on the manifest's last `edit`.
 fn database_after(edit: &str) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let mut database = open(dir.path()).unwrap();
@@ -35,13 +35,21 @@ fn database_after(edit: &str) -> TempDir {
     if edit == "reopen" {
         drop(database);
         database = open(dir.path()).unwrap();
-    } else if edit == "flush" {
-        for name in ["store-store", CHECKPOINT_FAMILY] {
-            database.database.flush_cf(database.handle(name).unwrap()).unwrap();
-        }
+    } else if edit == "flush before a crash" {
+        flush_memtables(&database);
     }
     write(&mut database, 3, 0);
-    dir
+    if edit == "flush before closing" {
+        flush_memtables(&database);
+        return dir;
+    }
+    copy_of(dir.path())
+}
+
+fn flush_memtables(database: &RocksDatabase) {
+    for name in ["store-store", CHECKPOINT_FAMILY] {
+        database.database.flush_cf(database.handle(name).unwrap()).unwrap();
+    }
 }
 
 fn manifest(directory: &Path) -> PathBuf {
@@ -51,7 +59,9 @@ fn manifest(directory: &Path) -> PathBuf {
 fn copy_of(directory: &Path) -> TempDir {
     let copy = tempfile::tempdir().unwrap();
     for file in fs::read_dir(directory).unwrap().map(|file| file.unwrap()) {
-        fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+        // An open database deletes obsolete files in the background.
+        let copied = fs::copy(file.path(), copy.path().join(file.file_name()));
+        assert!(copied.is_ok() || !file.path().exists(), "{copied:?}");
     }
     copy
 }
@@ -67,7 +77,13 @@ fn content(directory: &Path) -> Result<(Option<i64>, Vec<u8>)> {
 fn rows_match_their_checkpoint_despite_a_corrupt_manifest() {
     let complete = (Some(3), vec![1, 2, 3]);
     let mut wrong = BTreeSet::new();
-    for edit in ["reopen", "ingest", "wipe", "flush"] {
+    for edit in [
+        "reopen",
+        "ingest",
+        "wipe",
+        "flush before a crash",
+        "flush before closing",
+    ] {
         let original = database_after(edit);
         assert_eq!(content(copy_of(original.path()).path()).unwrap(), complete, "{edit}");
         let bytes = fs::read(manifest(original.path())).unwrap();
@@ -85,8 +101,6 @@ fn rows_match_their_checkpoint_despite_a_corrupt_manifest() {
             fs::write(manifest(dir.path()), bytes).unwrap();
             match content(dir.path()) {
                 Ok(found) if found == complete => {}
-                // The log that the lost flush had replaced is missing, so recovery stops before it.
-                Ok(found) if edit == "flush" && found == (None, Vec::new()) => {}
                 Ok(found) => drop(wrong.insert(format!("{corruption} after {edit}: {found:?}"))),
                 Err(error) => assert!(error.is_corruption(), "{corruption} after {edit}: {error}"),
             }

@@ -108,6 +108,7 @@ impl Fixture {
                 families,
                 checkpoints,
                 account: None,
+                checksum: manifest::Checksum::default(),
                 poisoned: false,
             };
         }
