@@ -248,7 +248,8 @@ impl NativeProducer {
                 self.operation_result = Some(operation_result);
             }
             OperationResult::TimedOut => {
-                let message = "the transaction has timed out (transaction.timeout.ms) and was aborted";
+                let message = "the coordinator has aborted the transaction (INVALID_PRODUCER_EPOCH): it timed out \
+                               (transaction.timeout.ms), or another producer has taken its transactional ID";
                 self.failed = Some(ClusterError::new(ErrorClass::AbortTransaction, 47, message));
             }
             OperationResult::Failed(class) => {

@@ -315,10 +315,10 @@ impl Committer {
                 }
             }
             Outcome::Aborted(mut e) | Outcome::Migrated(mut e) => {
-                if let Some(work) = long_work {
+                if let Some(work) = &long_work {
                     e.message = format!("{}; {work}", e.message);
-                    tracing::warn!(thread = self.cx.index, error = %e, "uncommitted work was aborted and is repeated");
-                } else if !is_abort_logged {
+                }
+                if long_work.is_some() || !is_abort_logged {
                     self.log_abort(&e);
                 }
                 parts.executor.aborted();
