@@ -1,50 +1,14 @@
 //! A stream thread keeps processing while its commit is in flight, and stays exactly-once whatever the outcome of that
 //! commit.
 
-use std::sync::{
-    Arc, Mutex,
-    atomic::{AtomicBool, Ordering::SeqCst},
-};
+use std::sync::Arc;
 
 use millstream::{
-    cluster::memory::{
-        RequestKind,
-        transport::{Connection, Delivery, Message, Network, NetworkError},
-    },
+    cluster::memory::transport::{Delivery, Message, NetworkError},
     prelude::*,
 };
 
-use crate::support::{TIMEOUT, close, until};
-
-/// Holds one EndTxn request until the test decides how it is delivered.
-#[derive(Default)]
-struct EndTxnGate {
-    is_armed: AtomicBool,
-    held: Mutex<Option<Box<dyn Message>>>,
-}
-
-impl Network for EndTxnGate {
-    fn send(&self, _: Connection, mut message: Box<dyn Message>) {
-        if message.kind() == RequestKind::EndTransaction && self.is_armed.swap(false, SeqCst) {
-            *self.held.lock().unwrap() = Some(message);
-            return;
-        }
-        message.arrive().ok();
-        message.answer();
-    }
-    fn fate(&self, _: RequestKind) -> Delivery {
-        Delivery::Answered
-    }
-    fn clients_ask_again(&self, _: RequestKind) -> bool {
-        false
-    }
-    fn fetch_limit(&self, max_records: usize) -> usize {
-        max_records
-    }
-    fn fetches_former_end(&self) -> bool {
-        false
-    }
-}
+use crate::support::{TIMEOUT, close, end_txn::EndTxnGate, until};
 
 const KEYS: i64 = 20;
 /// An input value that makes processing fail.
@@ -86,10 +50,9 @@ impl Fixture {
         };
         fixture.write(1);
         fixture.app.until_caught_up(TIMEOUT).await.unwrap();
-        gate.is_armed.store(true, SeqCst);
+        gate.arm();
         fixture.write(1);
-        until("a commit is in flight", || gate.held.lock().unwrap().is_some()).await;
-        fixture.commit = gate.held.lock().unwrap().take();
+        fixture.commit = Some(gate.request().await);
         fixture
     }
 

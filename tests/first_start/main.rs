@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod aborts;
+#[path = "../support/end_txn.rs"]
+mod end_txn;
 #[path = "../support/log.rs"]
 #[allow(unreachable_pub, reason = "shared with other test programs")]
 mod log;

@@ -7,6 +7,7 @@
     reason = "tests; every scenario uses its own part"
 )]
 
+pub mod end_txn;
 mod instances;
 pub mod log;
 pub mod old_broker;
