@@ -7,11 +7,11 @@ use millstream::cluster::kafka::Client;
 use millstream::dsl::engine::{Handlers, LogAndContinue};
 use millstream::prelude::*;
 use millstream::{Error, ErrorKind};
-use millstream_integration_tests::kafka::{Access, KafkaServer, NewRecord, Observer};
+use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer};
 use millstream_integration_tests::random::Lcg;
 use tokio::runtime::Runtime;
 
-use crate::support::{TIMEOUT, exactly_once, until};
+use crate::support::{TIMEOUT, access_for, exactly_once, until};
 
 /// Bad input must be reported within this time.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -178,12 +178,7 @@ fn rows_and_dead_letters_that_are_too_large(server: &KafkaServer, runtime: &Runt
             dead_letter_topic: Some(dead.as_str().into()),
             ..Handlers::default()
         };
-        let access = match client {
-            // Tests build librdkafka without TLS.
-            Client::Rdkafka => Access::plain(server.bootstrap()),
-            _ => server.access().clone(),
-        };
-        let app = exactly_once(&access, id, dir.path())
+        let app = exactly_once(&access_for(client, server), id, dir.path())
             .client(client)
             .property("compression.type", codec)
             .handlers(handlers);

@@ -11,7 +11,7 @@ use millstream_integration_tests::{
 };
 
 use crate::scenarios::run_all;
-use crate::support::unique;
+use crate::support::{access_for, unique};
 
 #[test]
 fn every_scenario_holds_in_memory() {
@@ -53,11 +53,7 @@ fn every_scenario_holds_with(client: Client) {
         }
         Err(_) => {
             let server = KafkaServer::start_with(&broker()).unwrap();
-            let access = match client {
-                // Tests build librdkafka without TLS, which takes minutes to compile.
-                Client::Rdkafka => Access::plain(server.bootstrap()),
-                _ => server.access().clone(),
-            };
+            let access = access_for(client, &server);
             (Some(server), access, SESSION)
         }
     };

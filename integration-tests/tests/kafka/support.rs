@@ -11,18 +11,28 @@ use std::{
 
 use clap::Parser;
 use millstream::{
+    Client,
     cluster::{Producer, ProducerRecord, Sent, Step, TopicHandle, Waker},
     prelude::*,
 };
 use millstream_cli::{Arguments, Exit, Failure, Terminal, run_arguments};
 use millstream_integration_tests::{
     fold::PerKey,
-    kafka::{Access, Observer},
+    kafka::{Access, KafkaServer, Observer},
 };
 
 /// The timeout of every wait. Keep it well below five minutes, after which clients refresh their metadata anyway.
 /// Otherwise a client that fails to request a refresh would pass.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Returns the connection settings that `client` supports.
+pub(crate) fn access_for(client: Client, server: &KafkaServer) -> Access {
+    match client {
+        // Tests build librdkafka without TLS, which takes minutes to compile.
+        Client::Rdkafka => Access::plain(server.bootstrap()),
+        _ => server.access().clone(),
+    }
+}
 
 /// Calls `poll` until it returns a value. The pause between calls grows, because some callers read whole topics.
 #[track_caller]

@@ -10,7 +10,7 @@ use millstream::{Client, client::RequestError, prelude::*};
 use millstream_integration_tests::kafka::KafkaServer;
 use millstream_test_broker::spring_kafka_libs;
 
-use crate::support::{Process, TIMEOUT, exactly_once, unique, until};
+use crate::support::{Process, TIMEOUT, access_for, exactly_once, unique, until};
 
 /// Replies with the sum of the numbers of a key.
 async fn start_totals(server: &KafkaServer, name: &str, dir: &Path) -> KafkaStreams {
@@ -54,7 +54,7 @@ fn a_request_that_was_not_sent_during_an_outage_is_never_processed() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let app = runtime.block_on(start_totals(&server, "outage", dir.path()));
     let clients = [("native", Client::Native), ("librdkafka", Client::Rdkafka)].map(|(key, client)| {
-        let cluster = server.access().connect_with(client, &[]).unwrap();
+        let cluster = access_for(client, &server).connect_with(client, &[]).unwrap();
         let client = cluster.requester_with("outage-in", "outage-own", StringSerde, json::<i64>(), json::<i64>());
         (key, client.unwrap().timeout(TIMEOUT))
     });
