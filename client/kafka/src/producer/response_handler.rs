@@ -129,7 +129,7 @@ impl NativeProducer {
     }
 
     /// Handles INVALID_PRODUCER_EPOCH in a Produce response. A transactional producer aborts its transaction. The
-    /// response to the abort shows whether the transaction has timed out or the producer was fenced.
+    /// response to the abort shows whether the producer can continue.
     fn check_fencing(&mut self) {
         match &mut self.transaction {
             Some(transaction) => {

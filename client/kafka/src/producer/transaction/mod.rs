@@ -34,8 +34,7 @@ enum Phase {
     Open,
     Committing,
     Aborting,
-    /// A request was rejected for its epoch. An abort will show whether the transaction timed out or the producer was
-    /// fenced.
+    /// A request was rejected for its epoch. An abort will show whether this producer can continue.
     CheckingFencing,
 }
 
@@ -76,7 +75,7 @@ pub(super) struct AccumulatorState {
 pub(super) enum OperationResult {
     /// The initialization, commit or abort succeeded.
     Completed,
-    /// The transaction timed out and was aborted. The producer was not fenced.
+    /// The coordinator had already aborted the transaction, after a timeout or for another producer with the same ID.
     TimedOut,
     Failed(ErrorClass),
 }
