@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use millstream::{cluster::memory::transport::NetworkError, prelude::*};
 
-use crate::{end_txn::EndTxnGate, log, rerun_in_child_process, start};
+use crate::{log, rerun_in_child_process, start, support::end_txn::EndTxnGate};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_commit_is_logged_once_with_its_cause() {

@@ -2,12 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod aborts;
-#[path = "../support/end_txn.rs"]
-mod end_txn;
-#[path = "../support/log.rs"]
-#[allow(unreachable_pub, reason = "shared with other test programs")]
-mod log;
 mod settings;
+#[path = "../support/mod.rs"]
+mod support;
 mod warnings;
 
 use std::sync::Arc;
@@ -16,6 +13,8 @@ use millstream::{
     cluster::memory::{MemoryClusterConfig, SystemClock},
     prelude::*,
 };
+
+use support::log;
 
 /// Runs `test` in a child process, `times` times, and returns true. In that child it returns false, so the body runs.
 fn rerun_in_child_process(test: &str, times: usize) -> bool {

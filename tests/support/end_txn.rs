@@ -1,10 +1,7 @@
 //! A network that intercepts one commit.
-use std::{
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
-    time::{Duration, Instant},
+use std::sync::{
+    Mutex,
+    atomic::{AtomicBool, Ordering::SeqCst},
 };
 
 use millstream::cluster::memory::{
@@ -27,14 +24,8 @@ impl EndTxnGate {
 
     /// Waits for the held request.
     pub(crate) async fn request(&self) -> Box<dyn Message> {
-        let start = Instant::now();
-        loop {
-            if let Some(request) = self.held.lock().unwrap().take() {
-                return request;
-            }
-            assert!(start.elapsed() < Duration::from_secs(60), "no commit has begun");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        super::until("a commit begins", || self.held.lock().unwrap().is_some()).await;
+        self.held.lock().unwrap().take().unwrap()
     }
 }
 
