@@ -21,8 +21,8 @@ pub(crate) struct Options {
 }
 
 /// The default filter: the benchmarks in the table of `bench/README.md`, with ten keys in memory.
-const DEFAULT: &str = "^(count|table group_by|stream-stream left join|outer join without partners|self-join\
-    |sliding windows)/memory/10$";
+const DEFAULT: &str = "^(count|table group_by|windows, suppressed until close|(session|sliding) windows\
+    |foreign-key join|stream-stream (left|outer) join|outer join without partners|self-join)/memory/10$";
 
 pub(crate) fn run(options: &Options) -> Result {
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Valgrind])?;
