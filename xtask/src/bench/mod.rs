@@ -11,7 +11,7 @@ mod tables;
 use clap::{Args, Subcommand};
 
 use crate::prerequisites::{self, Need};
-use crate::run::{self, Result, cargo_on_workspace, program};
+use crate::run::{self, Result, cargo_on_workspace, program_for_comparisons};
 
 const WITH_KAFKA_STREAMS: &[Need] = &[
     Need::Compiler,
@@ -85,11 +85,11 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Consume(forwarded)) => with_kafka_streams("compare", Some("consume"), forwarded),
         Some(Benchmark::Failover(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
-            run::run(program("failover")?.args(arguments))
+            run::run(program_for_comparisons("failover")?.args(arguments))
         }
         Some(Benchmark::Queries { arguments }) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;
-            run::run(program("queries")?.args(arguments))
+            run::run(program_for_comparisons("queries")?.args(arguments))
         }
         Some(Benchmark::Replay(ForwardedArguments { arguments })) => replay::run(arguments),
         Some(Benchmark::Operators(options)) => operators::run(options),
@@ -101,11 +101,7 @@ pub(crate) fn run(options: &Options) -> Result {
 
 fn with_kafka_streams(name: &str, suite: Option<&str>, forwarded: &ForwardedArguments) -> Result {
     prerequisites::ensure(WITH_KAFKA_STREAMS)?;
-    run::run(
-        run::program_for_comparisons(name)?
-            .args(suite)
-            .args(&forwarded.arguments),
-    )
+    run::run(program_for_comparisons(name)?.args(suite).args(&forwarded.arguments))
 }
 
 fn run_criterion(arguments: &[String]) -> Result {
