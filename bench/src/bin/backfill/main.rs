@@ -2,6 +2,7 @@
 #![expect(clippy::print_stdout, reason = "the results are the program's output")]
 mod input;
 mod instance;
+mod report;
 mod rows;
 
 use std::{process::Command, time::Instant};
@@ -12,6 +13,7 @@ use millstream_test_broker::{JvmCluster, ServerConfig, kafka_streams_libs};
 
 use input::Counts;
 use instance::{Instance, Settings};
+use report::{Costs, Run};
 use rows::{Engine, ROWS, Row};
 
 const PARTITIONS: i32 = 8;
@@ -25,6 +27,9 @@ struct Arguments {
     /// Factor for the number of records.
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
+    /// Runs of each scenario on each engine, in turns. The report has their medians.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    runs: u16,
     #[command(subcommand)]
     child: Option<Child>,
 }
@@ -45,12 +50,11 @@ fn main() -> Result<(), BoxError> {
         .property("group.streams.min.heartbeat.interval.ms", 300)
         .property("group.streams.heartbeat.interval.ms", 300);
     let broker = JvmCluster::start(&config)?;
-    println!("| Scenario | Records | Engine | Lost | Excess | Seconds | CPU seconds | Peak MiB | Notes |");
-    println!("|---|---|---|---|---|---|---|---|---|");
+    println!("{}", report::HEADER);
     let mut is_correct = true;
     for row in ROWS {
         if arguments.rows.is_empty() || arguments.rows.iter().any(|name| name == row.name) {
-            is_correct &= run(&broker.bootstrap(), &row.scaled(arguments.scale))?;
+            is_correct &= run(&broker.bootstrap(), &row.scaled(arguments.scale), arguments.runs)?;
         }
     }
     if is_correct {
@@ -61,11 +65,12 @@ fn main() -> Result<(), BoxError> {
 }
 
 /// Runs a scenario on each of its engines. Returns false if a count is too high, or if records were lost unexpectedly.
-fn run(bootstrap: &str, row: &Row) -> Result<bool, BoxError> {
+fn run(bootstrap: &str, row: &Row, rounds: u16) -> Result<bool, BoxError> {
     let cluster = KafkaCluster::connect(bootstrap, &[])?;
     let (mut expected, mut is_correct) = (Counts::new(), true);
-    for &engine in row.engines {
-        let (id, state) = (format!("{}-{engine:?}", row.name), tempfile::tempdir()?);
+    let mut runs = Vec::new();
+    for (round, &engine) in (0..rounds).flat_map(|round| row.engines.iter().map(move |engine| (round, engine))) {
+        let (id, state) = (format!("{}-{engine:?}-{round}", row.name), tempfile::tempdir()?);
         let input = format!("{}-in", if row.live_speed.is_some() { &id } else { row.name });
         let output = format!("{id}-out");
         cluster.create_topics(&[&input, &output], PARTITIONS)?;
@@ -81,20 +86,26 @@ fn run(bootstrap: &str, row: &Row) -> Result<bool, BoxError> {
             engine,
         };
         let costs = match engine {
-            Engine::KafkaStreams => run_on_kafka_streams(&settings, row)?,
-            _ => run_on_millstream(&cluster, &settings, row, &mut expected)?,
+            Engine::KafkaStreams => run_on_kafka_streams(&settings, row).map(|()| None)?,
+            _ => Some(run_on_millstream(&cluster, &settings, row, &mut expected)?),
         };
         let (lost, excess) = input::compare(&cluster, &output, &expected)?;
-        let (name, records) = (row.name, row.records());
-        let percent = 100.0 * lost as f64 / records as f64;
-        println!("| {name} | {records} | {engine:?} | {lost} ({percent:.1} %) | {excess} | {costs} |");
+        runs.push(Run {
+            engine,
+            lost,
+            excess,
+            costs,
+        });
         let may_lose = engine == Engine::KafkaStreams || (engine == Engine::Default && row.instances > 1);
         is_correct &= excess == 0 && (lost == 0 || may_lose);
+    }
+    for &engine in row.engines {
+        println!("{}", report::line(row, engine, &runs));
     }
     Ok(is_correct)
 }
 
-fn run_on_kafka_streams(settings: &Settings, row: &Row) -> Result<String, BoxError> {
+fn run_on_kafka_streams(settings: &Settings, row: &Row) -> Result<(), BoxError> {
     let source = settings.state.join("Backfill.java");
     std::fs::write(&source, include_str!("../../../backfill/Backfill.java"))?;
     let status = Command::new("java")
@@ -105,7 +116,7 @@ fn run_on_kafka_streams(settings: &Settings, row: &Row) -> Result<String, BoxErr
         .args([row.grace_seconds.to_string(), row.records().to_string()])
         .status()?;
     if status.success() {
-        Ok("| | | stores in memory".to_owned())
+        Ok(())
     } else {
         Err(format!("Kafka Streams failed: {status}").into())
     }
@@ -115,48 +126,47 @@ fn call_all(instances: &mut [Instance], command: &str) -> Result<Vec<f64>, BoxEr
     instances.iter_mut().map(|instance| instance.call(command)).collect()
 }
 
-/// Runs the backfill on Millstream and returns the last four columns of the result table.
 fn run_on_millstream(
     cluster: &KafkaCluster,
     settings: &Settings,
     row: &Row,
     expected: &mut Counts,
-) -> Result<String, BoxError> {
+) -> Result<Costs, BoxError> {
     let mut instances = (0..row.instances)
         .map(|number| Instance::start(settings, number))
         .collect::<Result<Vec<_>, _>>()?;
     call_all(&mut instances, "join")?;
     call_all(&mut instances, "resume")?;
-    let (start, mut notes) = (Instant::now(), String::new());
+    let (start, mut costs) = (Instant::now(), Costs::default());
     if row.kill
         && let Some(mut victim) = instances.pop()
     {
         // Wait until the victim has processed 5 % of the input. Every task receives more than that, so the wait ends.
         victim.call(&(row.records() / 20).to_string())?;
         drop(victim);
-        notes = format!(
-            "killed at a lag of {}; CPU without that process",
-            instances[0].call("lag")?
-        );
+        costs.lag_at_kill = Some(instances[0].call("lag")?);
         let mut successor = Instance::start(settings, instances.len())?;
         successor.call("resume")?;
         instances.push(successor);
     }
     match row.live_speed {
-        Some(1) => (*expected, notes) = measure_latency(cluster, settings, row)?,
+        Some(1) => {
+            (*expected, costs.latency_ms) =
+                measure_latency(cluster, settings, row).map(|(counts, ms)| (counts, Some(ms)))?
+        }
         Some(_) => *expected = input::write(cluster, &settings.input, row)?,
         None => {}
     }
     call_all(&mut instances, "finish")?;
-    let elapsed = start.elapsed().as_secs_f64();
-    let cpu: f64 = call_all(&mut instances, "cpu")?.iter().sum();
-    let memory = call_all(&mut instances, "memory")?.into_iter().fold(0.0, f64::max);
+    costs.seconds = start.elapsed().as_secs_f64();
+    costs.cpu_s = call_all(&mut instances, "cpu")?.iter().sum();
+    costs.peak_mib = call_all(&mut instances, "memory")?.into_iter().fold(0.0, f64::max);
     instances.into_iter().try_for_each(Instance::close)?;
-    Ok(format!("{elapsed:.1} | {cpu:.2} | {memory:.0} | {notes}"))
+    Ok(costs)
 }
 
 /// Writes in real time, and measures the time from a payment to its committed result.
-fn measure_latency(cluster: &KafkaCluster, settings: &Settings, row: &Row) -> Result<(Counts, String), BoxError> {
+fn measure_latency(cluster: &KafkaCluster, settings: &Settings, row: &Row) -> Result<(Counts, [f64; 2]), BoxError> {
     let mut results = cluster.reader(
         &format!("{}-out", settings.id),
         I64Serde,
@@ -178,10 +188,8 @@ fn measure_latency(cluster: &KafkaCluster, settings: &Settings, row: &Row) -> Re
     let percentile = |p: usize| {
         latencies
             .get(latencies.len() * p / 100)
+            .map(|&ms| ms as f64)
             .ok_or("no result arrived while input was written")
     };
-    Ok((
-        expected,
-        format!("latency: median {} ms, p99 {} ms", percentile(50)?, percentile(99)?),
-    ))
+    Ok((expected, [percentile(50)?, percentile(99)?]))
 }

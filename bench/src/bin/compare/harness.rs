@@ -51,10 +51,11 @@ impl<'a> Harness<'a> {
         let mut durations = vec![Duration::ZERO; workloads.len()];
         // Each round runs every workload once. A slow period of the machine then affects only one run of a workload,
         // which the median ignores.
-        for round in 1..=options.runs {
+        let rounds = workloads.iter().map(|workload| options.runs(workload)).max();
+        for round in 1..=rounds.unwrap_or(0) {
             for (workload, duration) in workloads.iter().zip(&mut durations) {
                 let fits_time_limit = began.elapsed() + *duration < options.time_limit();
-                if round > 1 && (workload.runs_once || !fits_time_limit) {
+                if round > options.runs(workload) || (round > 1 && !fits_time_limit) {
                     continue;
                 }
                 let start = Instant::now();

@@ -73,13 +73,13 @@ pub(crate) struct Options {
     /// Preloads the system's mimalloc into Millstream.
     #[arg(long)]
     pub(crate) mimalloc: bool,
-    /// Runs of each workload.
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
-    pub(crate) runs: u16,
+    /// Runs of each workload. Default: 3, but 1 for the workloads that take long or mostly wait.
+    #[arg(long, value_parser = value_parser!(u16).range(1..))]
+    runs: Option<u16>,
     /// Minimum warm-up of each JVM.
     #[arg(long, default_value_t = 60)]
     pub(crate) warm_up_seconds: u64,
-    /// Skips repetitions that would end after this time. Default: 14 for `real`, otherwise 5.
+    /// Skips repetitions that would end after this time. Default: no limit with `--runs`, else 14 for `real` and 5 for others.
     #[arg(long)]
     minutes: Option<u32>,
     /// Fails a measurement after this time. Default: a minute, and more for large inputs.
@@ -139,8 +139,16 @@ impl Options {
         ((records as f64 * self.scale) as u64).max(100)
     }
 
+    pub(crate) fn runs(&self, workload: &Workload) -> u16 {
+        self.runs.unwrap_or(if workload.runs_once { 1 } else { 3 })
+    }
+
     pub(crate) fn time_limit(&self) -> Duration {
-        let default = if self.suite == Suite::Real { 14 } else { 5 };
+        let default = match (self.runs, self.suite) {
+            (Some(_), _) => u32::MAX,
+            (None, Suite::Real) => 14,
+            (None, _) => 5,
+        };
         Duration::from_secs(60) * self.minutes.unwrap_or(default)
     }
 
@@ -174,5 +182,28 @@ impl fmt::Display for Options {
             f.write_str(" **Millstream was not optimised.**")?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn explicit_runs_apply_to_long_workloads_and_lift_the_default_time_limit() {
+        let plan = |flags: &[&str]| {
+            let options = Options::parse_from([&["compare", "scaling", "--rows=table,table-10x"], flags].concat());
+            let runs = Vec::from_iter(
+                options
+                    .workloads()
+                    .unwrap()
+                    .iter()
+                    .map(|workload| options.runs(workload)),
+            );
+            (runs, options.time_limit().as_secs() / 60)
+        };
+        assert_eq!(plan(&[]), (vec![3, 1], 5));
+        assert_eq!(plan(&["--runs=5"]), (vec![5, 5], u32::MAX.into()));
+        assert_eq!(plan(&["--runs=5", "--minutes=9"]), (vec![5, 5], 9));
     }
 }

@@ -1,6 +1,6 @@
 //! Collects runs, compares their outputs, and formats medians and ratios as Markdown.
 //! A *stage* is a separately measured part of a workload, such as loading a table or joining with it.
-use millstream_bench::BoxError;
+use millstream_bench::{BoxError, median};
 
 use crate::{digest::Digest, engine::Engine, options::Options, workloads::Workload};
 
@@ -38,12 +38,6 @@ impl Sample {
     pub(crate) fn rate(&self) -> f64 {
         self.records / self.seconds
     }
-}
-
-pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
-    let mut values: Vec<_> = values.collect();
-    values.sort_by(f64::total_cmp);
-    f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2])
 }
 
 pub(crate) struct Run {

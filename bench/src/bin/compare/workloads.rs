@@ -33,7 +33,7 @@ pub(crate) struct Workload {
     pub(crate) expected_results: Option<fn(u64) -> u64>,
     /// The name of another workload. The report shows CPU time and throughput relative to that workload.
     pub(crate) baseline: Option<&'static str>,
-    /// Whether the workload runs only once, because it takes long or mostly waits.
+    /// Whether the workload runs only once by default, because it takes long or mostly waits.
     pub(crate) runs_once: bool,
     /// Overrides options. Only Millstream runs such a workload.
     pub(crate) vary: Option<fn(&mut Options)>,

@@ -9,7 +9,10 @@ use std::{
 
 use clap::Parser;
 use millstream::prelude::*;
-use millstream_bench::usage::{Usage, resident_mib};
+use millstream_bench::{
+    median,
+    usage::{Usage, resident_mib},
+};
 use millstream_test_broker::ServerConfig;
 
 use self::{
@@ -43,6 +46,7 @@ struct Case {
     /// The commit interval of Kafka Streams, or `None` for Millstream with `commit_when_idle`.
     commit_ms: Option<u64>,
     seconds: u64,
+    runs: u16,
 }
 
 impl Case {
@@ -71,7 +75,7 @@ pub(crate) fn run() -> Result<(), BoxError> {
         return Err("Flink has none of these topologies; choose kafka-streams or millstream".into());
     }
     let runs = options.backlog_runs.max(1).to_string();
-    let common = Common::parse_from(["compare", "backlog", "--runs", &runs, "--minutes", "60"]);
+    let common = Common::parse_from(["compare", "backlog", "--runs", &runs]);
     let (mut previous, mut table, mut backlog) = (None::<Harness<'_>>, vec![HEADER.to_owned()], None);
     for &brokers in &options.brokers {
         // Kafka Streams keeps its JVM from one cluster to the next, to stay warm.
@@ -129,6 +133,7 @@ impl Runner<'_, '_> {
                 rate: 500,
                 commit_ms: (*engine == Engine::KafkaStreams).then_some(5),
                 seconds,
+                runs: 1,
             })?;
         }
         Ok(())
@@ -143,6 +148,7 @@ impl Runner<'_, '_> {
                 rate,
                 commit_ms,
                 seconds: options.seconds,
+                runs: options.runs,
             };
             if options.engines.contains(&Engine::KafkaStreams) && !row.is_ordered() {
                 let all = intervals.iter().map(|ms| self.measure(case(Some(*ms))));
@@ -167,16 +173,21 @@ impl Runner<'_, '_> {
         // A record cache would merge requests.
         common.cache_mib = 0;
         let load = Load::new(case.rate, case.row.repartitions() + 1, LEAD_IN, case.seconds);
-        let (sample, brokers) = measure(self.harness, &common, engine, topology, &load)?;
-        let [engine_cores, broker_cores] = [[sample.cpu_s, sample.jit_s], brokers]
-            .map(|[cpu, jit]| format!("{:.2} ({:.2})", cpu / sample.seconds, jit / sample.seconds));
+        let runs = (0..case.runs).map(|_| measure(self.harness, &common, engine, topology, &load));
+        let (samples, brokers): (Vec<_>, Vec<_>) = runs.collect::<Result<_, _>>()?;
+        let ms @ [p50, p99, max] = [0, 1, 2].map(|at| median(samples.iter().map(|sample| sample.latency_ms[at])));
+        let engines = Vec::from_iter(samples.iter().map(|sample| [sample.cpu_s, sample.jit_s]));
+        let [engine_cores, broker_cores] = [engines, brokers].map(|runs| {
+            let [cpu, jit] = [0, 1].map(|at| median(runs.iter().map(|run| run[at])) / case.seconds as f64);
+            format!("{cpu:.2} ({jit:.2})")
+        });
         let commits = case.commit_ms.map_or("when idle".to_owned(), |ms| format!("{ms} ms"));
-        let (size, rate, ms @ [p50, p99, max]) = (self.harness.broker.pids().len(), case.rate, sample.latency_ms);
+        let (size, rate) = (self.harness.broker.pids().len(), case.rate);
         let line = format!(
             "| {size} | {rate} | `{topology}` | {engine} | {commits} | {p50:.1} | {p99:.1} | {max:.0} | {engine_cores} | \
              {broker_cores} |"
         );
-        println!("{line} {}", sample.note);
+        println!("{line} {}", samples.last().map_or("", |sample| &sample.note));
         Ok(CaseResult { case, ms, line })
     }
 }

@@ -69,6 +69,9 @@ pub(super) struct Options {
     /// The measured period of each case.
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u64).range(1..=600))]
     pub(super) seconds: u64,
+    /// Runs of each case. The report has their medians.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
+    pub(super) runs: u16,
     /// The warm-up of one broker, which the engines share. Three brokers compile less, and get a third of it.
     #[arg(long, default_value_t = 120, value_parser = value_parser!(u64).range(..=600))]
     pub(super) warm_up_seconds: u64,

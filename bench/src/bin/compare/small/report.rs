@@ -2,10 +2,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use crate::{
-    report::{Sample, median},
-    workloads::Measure,
-};
+use millstream_bench::median;
+
+use crate::{report::Sample, workloads::Measure};
 
 type Field = fn(&Sample) -> f64;
 
